@@ -123,6 +123,7 @@ runtime_counters! {
     collection_disk_errors: "failed collection writes to data_dir",
     collection_files_damaged: "collection files opened with torn or corrupt records",
     collections_parked: "collections that this node now keeps because their last replica has left",
+    event_logs_stalled: "logs whose total order is now stalled",
 }
 
 /// A snapshot of a node's counters.

@@ -100,6 +100,7 @@ impl World {
             pages: self.opened % 4,
             span: 4,
             keep: self.keep,
+            is_ordered: false,
         };
         let mut log = Log::open(settings, &*store, 1 + 1_000 * self.opened, self.opened).expect("memory does not fail");
         let mut access = Access::default();

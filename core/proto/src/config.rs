@@ -589,6 +589,19 @@ impl Config {
         }
     }
 
+    /// The options for one log: this node's, except for those that `own` sets.
+    #[doc(hidden)]
+    pub fn for_log(&self, own: Option<&Config>) -> Result<Config> {
+        let mut merged = Config::new();
+        for key in ["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "one_order"] {
+            let row = row(key).expect("it is an option");
+            let (get, set) = (ACCESS[row].get, ACCESS[row].set);
+            let source = own.filter(|own| own.explicit[row] || get(own) != get(&merged)).unwrap_or(self);
+            set(&mut merged, &get(source))?;
+        }
+        Ok(merged)
+    }
+
     /// Applies one line of a file. There may be any number of seeds, keys and metadata.
     #[doc(hidden)]
     pub fn load_value(&mut self, key: &str, value: &str) -> Result<()> {

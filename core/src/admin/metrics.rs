@@ -34,6 +34,7 @@ const GAUGES: &[&str] = &[
     "collections",
     "collections_unsaved",
     "collections_parked",
+    "event_logs_stalled",
     "replica_sets_unknown",
     "replicas_missing",
     "event_log_bytes",

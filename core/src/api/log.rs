@@ -270,7 +270,7 @@ impl EventLog {
 
     /// Returns the approximate number of events in this replica.
     pub fn len(&self) -> u64 {
-        self.0.log.read(|log| log.size().0)
+        self.0.log.read(Log::events)
     }
 
     pub fn is_empty(&self) -> bool {

@@ -115,9 +115,11 @@ impl Ownership {
     }
 
     /// Opens the store of a log. Errors as for [`Ownership::directory`].
-    pub fn open_log(&self, data_dir: &str, name: &str) -> Result<Arc<Segments>> {
+    pub fn open_log(&self, data_dir: &str, name: &str, keep_bytes: u64) -> Result<Arc<Segments>> {
         let directory = self.directory(data_dir)?.join(store_names::log_directory(name));
-        let store = Arc::new(Segments::open(directory).map_err(|e| Error::new(Code::Io, e.0))?);
+        let store = Arc::new(
+            Segments::open_sized(directory, Segments::sizes_for(keep_bytes)).map_err(|e| Error::new(Code::Io, e.0))?,
+        );
         let mut stores = self.stores.lock();
         stores.retain(|_, store| store.strong_count() > 0);
         stores.insert(name.into(), Arc::downgrade(&store));

@@ -27,6 +27,9 @@ use crate::time::Instant;
 /// this is the only value that cannot be rebuilt.
 pub(super) const REPLICA_SET: &str = "replicas";
 
+/// The prefix of the values that hold the positions of named readers.
+pub(super) const PLACES: &str = "reader/";
+
 /// How many transitions a sequencer makes before the worker serves the other logs: about two cuts.
 const SEQUENCER_STEPS: usize = 12;
 
@@ -93,6 +96,9 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
     let is_sequencer_busy = is_ordered && (0..SEQUENCER_STEPS).all(|_| step_sequencer(host, log));
     if log.lock(|log| log.take_tidy_turn(now)) {
         tidy(host, log);
+        if let Some(text) = log.lock(LogSession::take_stall_warning) {
+            host.warn(format!("log {:?}: {text}", log.storage().name));
+        }
     }
     if is_sequencer_busy { Some(now) } else { log.lock(|log| log.deadline()) }
 }
@@ -122,7 +128,7 @@ pub(super) fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actio
         store_replica_set(host, log);
     }
     if !actions.confirmed.is_empty() {
-        log.lock(|log| log.complete(core::mem::take(&mut actions.confirmed)));
+        log.lock(|log| log.session.complete(core::mem::take(&mut actions.confirmed)));
     }
     let Storage { name, store, page, .. } = log.storage();
     let mut jobs = VecDeque::from(core::mem::take(&mut actions.jobs));
@@ -166,23 +172,27 @@ fn step_sequencer(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
 
 /// Writes a batch from [`LogSession::begin_write`]. [`LogSession::appended`] has the result for its appenders.
 pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> Stored<()> {
-    let result = match log.storage() {
-        // The open files would still take writes, and lose them all when they are closed.
-        Storage { files: Some(files), .. } if !files.exists() => {
-            Err(StoreError(format!("the directory {} was removed", files.location())))
-        }
-        Storage { store, .. } => batch.write(&**store),
+    let Storage { store, files, .. } = log.storage();
+    // The open files would still take writes, and lose them all when they are closed.
+    let removed = files.as_ref().filter(|files| !files.exists());
+    let result = match removed {
+        Some(files) => Err(StoreError(format!("the directory {} was removed", files.location()))),
+        None => batch.write(&**store),
     };
-    step(host, log, |log, actions| log.end_write(host.now(), batch, &result, actions));
+    let intact_end = (result.is_err() && removed.is_none() && store.is_intact()).then(|| store.range().end);
+    step(host, log, |log, actions| log.end_write(host.now(), batch, &result, intact_end, actions));
     result
 }
 
 pub(super) fn write_queued(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     while let Some(batch) = log.lock(LogSession::begin_write) {
-        if let Err(error) = write(host, log, batch)
-            && is_open(log)
-        {
-            host.warn(format!("log {:?}: {error}; appends fail until you reopen it", log.storage().name));
+        let error = write(host, log, batch).err();
+        let (is_repeated, is_final) = log.lock(|log| {
+            (core::mem::replace(&mut log.are_writes_failing, error.is_some()), log.log().failure().is_some())
+        });
+        if let Some(error) = error.filter(|_| (is_final || !is_repeated) && is_open(log)) {
+            let consequence = if is_final { "appends fail until you reopen it" } else { "the node tries again" };
+            host.warn(format!("log {:?}: {error}; {consequence}", log.storage().name));
         }
     }
 }
@@ -203,7 +213,7 @@ pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 
 /// Fills a reader from the store, and starts the repair of damaged records. The session's news says when to try again.
 pub fn fill(host: &impl Host, log: &(impl LogLock + ?Sized), reader: &mut Reader) -> Stored<()> {
-    let extent = log.lock(|log| log.log().extent());
+    let Some(extent) = log.lock(|log| reader.extent(log.log())) else { return Ok(()) };
     while let Some(position) = reader.fill(&extent, &*log.storage().store)? {
         if !step(host, log, |log, actions| log.is_lost(host.now(), position, actions)) {
             break;
@@ -229,7 +239,7 @@ pub fn place(log: &(impl LogLock + ?Sized), reader: &str) -> Stored<Option<u64>>
 }
 
 fn place_name(reader: &str) -> String {
-    format!("reader/{reader}")
+    format!("{PLACES}{reader}")
 }
 
 // --- checkpoints ---

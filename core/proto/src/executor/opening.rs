@@ -12,7 +12,7 @@ use core::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::collections::CollectionLock;
-use super::logs::{LogLock, REPLICA_SET, Storage};
+use super::logs::{LogLock, PLACES, REPLICA_SET, Storage};
 use super::{Counter, Host, SessionLock, parking};
 use crate::config::Config;
 use crate::crdt::journal::{self, JournalFile};
@@ -23,7 +23,7 @@ use crate::id::NodeName;
 use crate::log::access::Access;
 use crate::log::record::Record;
 use crate::log::replica::Log;
-use crate::log::retention::Keep;
+use crate::log::retention::{Keep, MEMORY_BYTES};
 use crate::log::store::{Found, Store, StoreError, Stored};
 use crate::replication::enrollment::{self, Enrollment};
 use crate::replication::store_names;
@@ -35,9 +35,6 @@ use crate::session::{Home, Phase, Session};
 use crate::sorted::SortedSet;
 use crate::storage::files::Files;
 use crate::time::{Duration, nanos};
-
-/// How much a log in memory keeps by default.
-const MEMORY_BYTES: u64 = 256 << 20;
 
 /// How much of each end of a log is searched for the names of writers. Chosen, to keep opening fast.
 const SAMPLE_RECORDS: u64 = 1024;
@@ -310,6 +307,7 @@ pub fn open_log(
         pages: (config.send_queue / 2 / storage.page) as u64,
         span: tuning.span,
         keep: keep(options, home),
+        is_ordered: options.one_order,
     };
     let unreadable = |StoreError(error)| match &storage.files {
         None => Error::new(Code::Io, error),
@@ -318,10 +316,14 @@ pub fn open_log(
             Error::new(Code::Io, format!("log {name:?} in {}: {error}; {remedy}", files.location()))
         }
     };
+    let label = format!("log {name:?}");
+    if storage.store.salvage_values(PLACES).map_err(unreadable)? {
+        host.warn(format!("{label}: its metadata was damaged, and is rebuilt; named readers may get events again"));
+    }
     // Far above the numbers of a total order, and with room for the jumps of later openings.
     let first = at >> 2 | 1 << 62;
     let mut log = Log::open_under(tuning.log_rules, settings, &*storage.store, first, seed).map_err(unreadable)?;
-    let label = format!("log {name:?}");
+    log.restore_times(host.now().wall, &*storage.store);
     warn_of_recovery(host, &label, &log);
     log.peers.acks.replicas.rules = tuning.enrollment_rules;
     log.peers.acks.store_key = store_names::key(&store_names::log_directory(name));

@@ -8,8 +8,9 @@
 //! writer that dies while sending leaves nothing behind.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::recovery;
+use super::recovery::{self, Rollback};
 use super::store::{Store, Stored};
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
@@ -30,6 +31,8 @@ pub struct Batch {
     pub at: u64,
     bytes: Vec<u8>,
     items: Vec<Item>,
+    /// What a refused batch has left in the store.
+    pub(super) leftover: Range<u64>,
 }
 
 #[derive(Debug)]
@@ -40,22 +43,35 @@ struct Item {
 
 #[derive(Debug)]
 pub(super) enum What {
-    /// When it was created, and the member that it came from; `None`: it is an own event.
-    Event(Dot, u64, Option<NodeName>),
+    /// With the member that it came from; `None`: it is an own event.
+    Event(Dot, Arrival, Option<NodeName>),
     /// A note, and the events that count as known because of it.
     Note(Vec<(Dot, u64)>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    /// When it was created, if it was fetched. Otherwise it is new.
+    pub created: Option<u64>,
+    /// It belongs to the total order.
+    pub is_note: bool,
 }
 
 impl Batch {
     /// Returns when all records are durable. After an error, the store is asked to remember that they must be discarded.
     pub fn write(&self, store: &dyn Store) -> Stored<()> {
+        if !self.leftover.is_empty() {
+            Rollback::of_aborted(self.leftover.clone()).run(store)?;
+        }
         let records: Vec<&[u8]> = self.iter().map(|(record, _)| record).collect();
         let (mut first, mut bytes) = (0, 0);
         for (last, record) in records.iter().enumerate() {
             bytes += record.len();
             if bytes >= WRITE_BYTES || last + 1 == records.len() {
                 let written = store.append(self.at + first as u64, &records[first..=last]);
-                written.map_err(|error| recovery::abort(store, self.at, &self.dots(), error))?;
+                let is_untouched = || first == 0 && store.is_intact();
+                written
+                    .map_err(|e| if is_untouched() { e } else { recovery::abort(store, self.at, &self.dots(), e) })?;
                 (first, bytes) = (last + 1, 0);
             }
         }

@@ -24,6 +24,7 @@ use crate::id::{NodeName, RunId};
 use crate::replication::acks::Heard;
 use crate::replication::newcomers::{Newcomers, Next};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now};
 
 /// How often a page is asked for before another member is.
@@ -68,6 +69,8 @@ pub struct Repair {
     doubted: VersionVector,
     /// A page has come that may have left out compacted events.
     pub(super) is_sparse: bool,
+    /// For an ordered log: when the last complete fetch from each live replica began, and what it has brought.
+    synced: SortedMap<RunId, (Instant, Vec<Dot>)>,
 }
 
 /// How much of a page was taken in.
@@ -123,6 +126,12 @@ impl Repair {
 
     pub fn is_fetching(&self) -> bool {
         matches!(self.stage, Stage::Fetching(_))
+    }
+
+    /// The events that a fetch has brought are dropped.
+    pub fn start_over(&mut self, at: Instant) {
+        self.stage = Stage::Idle;
+        self.expect_news(at);
     }
 
     pub fn note_recent(&mut self, writer: Writer) {
@@ -265,6 +274,29 @@ impl Log {
 
     // --- fetching ---
 
+    /// Whether the first catch-up is bringing or storing events.
+    pub(super) fn is_catching_up(&self) -> bool {
+        !self.is_complete() && (self.repair.is_fetching() || self.repair.is_complete && self.queued_bytes > 0)
+    }
+
+    pub(super) fn fetch_from(&mut self, now: Now, from: RunId, out: &mut Outcome) {
+        self.start_fetch(now, from, Vec::new(), false, out);
+    }
+
+    /// Whether the store has all that a replica had at that time.
+    pub(super) fn has_fetched_since(&self, from: RunId, since: Instant) -> bool {
+        let synced = self.repair.synced.get(&from).filter(|(began, _)| since <= *began);
+        synced.is_some_and(|(_, queued)| queued.iter().all(|&dot| self.stored.covers(dot)))
+    }
+
+    /// No replica has the missing ones of these events.
+    pub(super) fn give_up_on(&mut self, events: &VersionVector) {
+        let lost: Vec<_> = lacking(&self.taken, events).filter(|(first, _)| first.writer != self.writer()).collect();
+        if !lost.is_empty() {
+            self.take_gap(lost);
+        }
+    }
+
     fn start_fetch(&mut self, now: Now, from: RunId, short: Vec<(RunId, u64)>, takes_gap: bool, out: &mut Outcome) {
         let (place, until, began) = (0, now.mono, now.mono);
         self.repair.doubted = VersionVector::default();
@@ -372,6 +404,8 @@ impl Log {
             }
         }
         self.repair.is_sparse |= !page.is_dense;
+        self.order.on_page(page.order, &page.known);
+        out.has_news |= self.order.on_stored(&self.stored);
         if !self.rules.lack(Mutant::IgnoresDoubt) {
             self.repair.doubted.join(&page.doubted);
         }
@@ -414,6 +448,12 @@ impl Log {
             }
         }
         self.commit_parts_within(&page.known);
+        if self.settings.is_ordered {
+            self.repair.synced.retain(|&run, _| self.peers.is_live(run));
+            self.repair
+                .synced
+                .insert(from, (fetched.0, page.known.iter().filter(|&dot| !self.stored.covers(dot)).collect()));
+        }
         if let Some(dot) = self.repair.sought.filter(|&dot| !self.taken.covers(dot)) {
             // This member does not know of the event, so there are others to ask.
             return self.seek_event(now, (from, UNKNOWN), dot, out);
@@ -486,10 +526,12 @@ impl Log {
                         let first = Dot { seq: self.taken.get(needed.writer) + 1, ..needed };
                         self.take_gap(Vec::from([(first, needed.seq)]));
                     }
-                    self.take(&event, record, from)
+                    self.take(&event, record, from, true)
                 }
                 Ok((_, Record::Withheld(event))) if self.taken.covers(event.dot) => true,
-                Ok((record, Record::Withheld(event))) if !self.is_for_me(&event) => self.take(&event, record, from),
+                Ok((record, Record::Withheld(event))) if !self.is_for_me(&event) => {
+                    self.take(&event, record, from, true)
+                }
                 Ok((_, Record::Withheld(event))) => {
                     // After one gap, because another member may have the next event.
                     if !core::mem::take(&mut takes_gap) {
@@ -644,6 +686,7 @@ impl Log {
             positions: self.positions.clone(),
             expected: expected.take(EXPECTED_MAX).collect(),
             doubted,
+            order: self.order.summary(),
             floor,
             known,
             is_newcomer: !self.is_complete(),

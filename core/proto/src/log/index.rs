@@ -11,8 +11,9 @@ use core::ops::Range;
 use super::record::{Record, read_vector, vector_bytes};
 use super::recovery::Mark;
 use super::replica::Settings;
-use super::retention::Keep;
+use super::retention::{Cutoff, Keep, PARTS, Times, weight};
 use super::store::{Found, Store, Stored};
+use super::total_order::CUT_TOPIC;
 use crate::crdt::messages::{list, read_dot, write_dot};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::SortedMap;
@@ -44,6 +45,8 @@ pub struct Index {
     floor: VersionVector,
     /// The stored index described records that the store had lost.
     was_stale: bool,
+    /// When [`Index::close_if_old`] first saw the open span.
+    open_since: Option<Wall>,
 }
 
 /// A stretch of records.
@@ -54,8 +57,11 @@ struct Span {
     end: u64,
     count: u64,
     bytes: u64,
-    /// When its latest event was created.
-    created: u64,
+    /// How many of its records are no events of the application.
+    notes: u64,
+    times: Times,
+    /// None of its events has a higher position in total order. 0: unknown.
+    ordered_until: u64,
     /// The last event of each writer in it.
     dots: Vec<Dot>,
 }
@@ -63,17 +69,25 @@ struct Span {
 impl Span {
     fn write(&self, w: &mut Bytes<'_>) {
         w.prefixed(|w| {
-            [self.first, self.end, self.count, self.bytes, self.created].iter().for_each(|&number| w.varint(number));
+            [self.first, self.end, self.count, self.bytes, self.times.newest]
+                .iter()
+                .for_each(|&number| w.varint(number));
             w.varint(self.dots.len() as u64);
             self.dots.iter().for_each(|&dot| write_dot(w, dot));
+            w.value(&(self.notes, self.times.oldest, self.ordered_until));
         });
     }
 
     fn read(r: &mut Reader<'_>) -> Read<Span> {
         r.part(|r| {
-            let [first, end, count, bytes, created] = [r.varint()?, r.varint()?, r.varint()?, r.varint()?, r.varint()?];
-            Ok(Span { first, end, count, bytes, created, dots: list(r, read_dot)? })
+            let [first, end, count, bytes, newest] = [r.varint()?, r.varint()?, r.varint()?, r.varint()?, r.varint()?];
+            let (dots, (notes, oldest, ordered_until)) = (list(r, read_dot)?, r.value()?);
+            Ok(Span { first, end, count, bytes, notes, times: Times { oldest, newest }, ordered_until, dots })
         })
+    }
+
+    fn events(&self) -> u64 {
+        self.count.saturating_sub(self.notes)
     }
 }
 
@@ -103,7 +117,7 @@ impl Index {
         checkpoint: &Mark,
         settings: &Settings,
     ) -> Stored<VersionVector> {
-        let (index, range, span) = (self, store.range(), settings.span);
+        let (index, range) = (self, store.range());
         let from = index.end().unwrap_or(range.start);
         let mut known = index.floor.clone();
         index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
@@ -138,17 +152,19 @@ impl Index {
                         }
                     }
                     known.raise(event.dot);
-                    index.add(position, Some(event.dot), event.created, bytes);
+                    index.has(event.dot);
+                    index.add(position, event.topic == CUT_TOPIC, Some(event.created), bytes);
                 }
                 Record::Gap(gap) | Record::Removed(gap) => {
                     gap.iter().for_each(|&(first, last)| known.raise(Dot { seq: last, ..first }));
                     index.cover(&gap);
-                    index.add(position, None, 0, bytes);
+                    index.add(position, true, None, bytes);
                 }
-                Record::Skipped(_) | Record::Unknown => index.add(position, None, 0, bytes),
+                Record::Skipped(_) => index.add(position, true, None, bytes),
+                Record::Unknown => index.add(position, false, None, bytes),
             }
             if !is_damaged {
-                index.close_if_full(span);
+                index.close_if_full(settings);
             }
             true
         })?;
@@ -238,14 +254,14 @@ impl Index {
 
     pub fn count(&mut self, position: u64, bytes: u64) {
         if let Some(span) = self.span_of(position) {
-            (span.count, span.bytes) = (span.count + 1, span.bytes + bytes);
+            (span.count, span.bytes) = (span.count + 1, span.bytes + weight(bytes));
         }
     }
 
     /// Compaction has removed a record, so it no longer counts towards the limits.
     pub fn remove(&mut self, position: u64, bytes: u64) {
         let Some(span) = self.span_of(position) else { return };
-        (span.count, span.bytes) = (span.count.saturating_sub(1), span.bytes.saturating_sub(bytes));
+        (span.count, span.bytes) = (span.count.saturating_sub(1), span.bytes.saturating_sub(weight(bytes)));
         if span.count == 0 {
             self.join_empty(position);
         }
@@ -260,6 +276,9 @@ impl Index {
         let gone = self.spans.remove(at).expect("it is one of them");
         let other = &mut self.spans[at.saturating_sub(1)];
         (other.first, other.end) = (other.first.min(gone.first), other.end.max(gone.end));
+        if other.ordered_until > 0 {
+            other.ordered_until = other.ordered_until.max(gone.ordered_until);
+        }
         for dot in gone.dots {
             match other.dots.iter_mut().find(|known| known.writer == dot.writer) {
                 Some(known) => known.seq = known.seq.max(dot.seq),
@@ -274,31 +293,80 @@ impl Index {
         (span.first..span.end).contains(&position).then_some(span)
     }
 
-    /// A record that is on disk now. `span`: how many records are described at once.
-    pub fn note(&mut self, position: u64, dot: Option<Dot>, created: u64, bytes: usize, span: u64) {
-        self.add(position, dot, created, bytes);
-        self.close_if_full(span);
+    /// A record that is on disk now, and the time from which its age counts. [`Index::has`] or [`Index::cover`] comes first.
+    pub fn add(&mut self, position: u64, is_note: bool, time: Option<u64>, bytes: usize) {
+        let open = &mut self.open;
+        if open.end == 0 {
+            (open.first, open.times.oldest) = (position, u64::MAX);
+        }
+        open.end = position + 1;
+        open.count += 1;
+        open.notes += u64::from(is_note);
+        open.bytes += weight(bytes as u64);
+        if let Some(time) = time {
+            open.times = Times { oldest: open.times.oldest.min(time), newest: open.times.newest.max(time) };
+        }
     }
 
-    fn add(&mut self, position: u64, dot: Option<Dot>, created: u64, bytes: usize) {
-        if self.open.end == 0 {
-            self.open.first = position;
+    pub fn close_if_full(&mut self, settings: &Settings) {
+        let bytes_max = (settings.keep.bytes / PARTS).clamp(SPAN_BYTES / PARTS, SPAN_BYTES);
+        if self.open.count >= settings.span || self.open.bytes >= bytes_max {
+            self.close();
         }
-        self.open.end = position + 1;
-        self.open.count += 1;
-        self.open.bytes += bytes as u64;
-        self.open.created = self.open.created.max(created);
-        dot.into_iter().for_each(|dot| self.has(dot));
     }
 
-    fn close_if_full(&mut self, span: u64) {
-        if self.open.count >= span || self.open.bytes >= SPAN_BYTES {
-            let open = core::mem::take(&mut self.open);
-            let dots =
-                core::mem::take(&mut self.writers).into_iter().map(|(writer, seq)| Dot { writer, seq }).collect();
-            self.spans.push_back(Span { dots, ..open });
-            self.untold += 1;
+    /// Lets a quiet log expire.
+    pub fn close_if_old(&mut self, keep: &Keep, now: Wall) {
+        let is_expired = now.0.saturating_sub(self.open.times.newest) > keep.millis();
+        if self.open.end > 0
+            && (is_expired || now.0.abs_diff(self.open_since.get_or_insert(now).0) > keep.millis() / PARTS)
+        {
+            self.close();
+            self.untold = usize::MAX / 2;
         }
+    }
+
+    fn close(&mut self) {
+        let dots = core::mem::take(&mut self.writers).into_iter().map(|(writer, seq)| Dot { writer, seq }).collect();
+        self.spans.push_back(Span { dots, ..core::mem::take(&mut self.open) });
+        (self.untold, self.open_since) = (self.untold + 1, None);
+    }
+
+    fn unsaved(&mut self) -> impl Iterator<Item = &mut Span> {
+        [&mut self.open].into_iter().chain(self.spans.iter_mut().rev()).filter(|span| span.end > self.saved_until)
+    }
+
+    /// The times of the spans that the next opening has to rebuild.
+    pub fn unsaved_times(&mut self) -> Option<Times> {
+        let times = self.unsaved().map(|span| span.times);
+        times.reduce(|a, b| Times { oldest: a.oldest.min(b.oldest), newest: a.newest.max(b.newest) })
+    }
+
+    /// Rebuilt spans have their writers' times. `saved`: the result of [`Index::unsaved_times`] at the checkpoint.
+    pub fn correct_times(&mut self, saved: Option<Times>, checkpoint: u64, now: Wall) {
+        let saved = saved.unwrap_or(Times { oldest: 0, newest: now.0 });
+        for Span { times, end, .. } in self.unsaved() {
+            let bounds =
+                Times { newest: if *end <= checkpoint { saved.newest } else { saved.newest.max(now.0) }, ..saved };
+            let newest = if times.newest < bounds.oldest { bounds.newest } else { bounds.clamp(times.newest) };
+            *times = Times { oldest: bounds.clamp(times.oldest), newest };
+        }
+        // Release 0d3d937 stored the writers' times.
+        let released = self.spans.iter_mut().filter(|span| span.times.oldest == 0);
+        released.for_each(|span| span.times.newest = span.times.newest.min(saved.newest.max(now.0)));
+    }
+
+    /// The cuts up to a position in total order cover these events. The last one's note is the record `note`.
+    pub fn on_ordered(&mut self, ordered: &VersionVector, note: u64, until: u64) {
+        let spans = self.spans.range_mut(self.spans.partition_point(|span| span.ordered_until > 0)..);
+        let is_ordered = |span: &&mut Span| span.end <= note && span.dots.iter().all(|&dot| ordered.covers(dot));
+        spans.take_while(is_ordered).for_each(|span| span.ordered_until = until);
+    }
+
+    /// Where to look for the events behind a position in total order.
+    pub fn seek_ordered(&self, position: u64) -> u64 {
+        let passed = self.spans.partition_point(|span| (1..=position).contains(&span.ordered_until));
+        passed.checked_sub(1).map_or(0, |last| self.spans[last].end)
     }
 
     /// The next record is a note that stands for these events.
@@ -307,7 +375,7 @@ impl Index {
     }
 
     /// The open span has that event.
-    fn has(&mut self, dot: Dot) {
+    pub fn has(&mut self, dot: Dot) {
         let seq = self.writers.entry(dot.writer).or_default();
         *seq = dot.seq.max(*seq);
     }
@@ -354,22 +422,42 @@ impl Index {
         open.contains(&position).then_some((open, before, dots))
     }
 
-    /// Which records may go, so that the rest keeps the limits: those before a position. They are whole spans.
-    pub fn too_many(&self, keep: &Keep, now: Wall) -> Option<u64> {
-        let (mut count, mut bytes) = self.size();
-        let mut cut = None;
-        for span in &self.spans {
-            if keep.allows(count, bytes, now.0.saturating_sub(span.created)) {
+    /// How many events of the application there are.
+    pub fn events(&self) -> u64 {
+        self.spans.iter().chain([&self.open]).map(Span::events).sum()
+    }
+
+    /// What is beyond the limits before `until`. `events`: how many count towards them. An untouched log has its span at 0.
+    pub fn cutoff(&self, keep: &Keep, events: u64, now: Wall, until: u64) -> Cutoff {
+        let mut cutoff = Cutoff {
+            events: events.saturating_sub(keep.events),
+            bytes: self.size().1.saturating_sub(keep.bytes),
+            older_than: now.0.saturating_sub(keep.millis()),
+            others: events.saturating_sub(1),
+            ..Cutoff::default()
+        };
+        for (span, is_closed) in self.spans.iter().map(|span| (span, true)).chain([(&self.open, false)]) {
+            (cutoff.span.end, cutoff.times) = (span.end.min(until), span.times);
+            let is_surplus = cutoff.events >= span.events().max(1)
+                || cutoff.bytes >= span.bytes.max(1) && cutoff.others >= span.events();
+            if !is_closed || span.end > until || !is_surplus && cutoff.older_than <= span.times.newest {
                 break;
             }
-            (count, bytes, cut) = (count - span.count, bytes - span.bytes, Some(span.end));
+            cutoff.span.start = span.end;
+            cutoff.events = cutoff.events.saturating_sub(span.events());
+            cutoff.others = cutoff.others.saturating_sub(span.events());
+            cutoff.bytes = cutoff.bytes.saturating_sub(span.bytes);
         }
-        cut
+        cutoff
+    }
+
+    pub fn has_span_before(&self, position: u64) -> bool {
+        self.spans.front().is_some_and(|span| span.end <= position)
     }
 
     /// Takes out what lies before a position. Returns what the store has to keep before it forgets the records.
     pub fn cut(&mut self, before: u64) -> Vec<u8> {
-        while self.spans.front().is_some_and(|span| span.end <= before) {
+        while self.has_span_before(before) {
             let span = self.spans.pop_front().expect("it was looked at");
             span.dots.into_iter().for_each(|dot| self.floor.raise(dot));
         }
@@ -404,7 +492,13 @@ mod tests {
     fn a_description_is_read_as_it_was_written() {
         let dot = |writer, seq| Dot { writer: Writer::new(writer).unwrap(), seq };
         let mut index = Index::default();
-        (0..100).for_each(|n| index.note(1000 + n, Some(dot(n % 3 + 1, n)), n, 100, 10));
+        for n in 0..100 {
+            index.has(dot(n % 3 + 1, n));
+            index.add(1000 + n, n % 7 == 0, Some(n), 100);
+            if n % 10 == 9 {
+                index.close();
+            }
+        }
         index.cut(1010);
         let again = Index::read(&index.bytes()).unwrap();
         assert_eq!((again.spans, again.floor), (index.spans.clone(), index.floor.clone()));

@@ -74,6 +74,8 @@ pub struct Page<'a> {
     pub is_dense: bool,
     /// The sender's disk has lost records. An event up to these that is left out may be lost rather than compacted.
     pub doubted: VersionVector,
+    /// The sender's summary of the total order, with the first and the last page.
+    pub order: &'a [u8],
 }
 
 /// Starts an EVENTS. Records follow, each by [`add`].
@@ -113,12 +115,16 @@ pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     w.bytes(&vector_bytes(&page.floor));
     w.bytes(&vector_bytes(&page.known));
     w.bytes(page.records);
-    if page.rules != 0 || page.is_of_newcomer || page.is_dense || !page.doubted.is_empty() {
+    let has_more = !page.doubted.is_empty() || !page.order.is_empty();
+    if page.rules != 0 || page.is_of_newcomer || page.is_dense || has_more {
         w.varint(page.rules);
         w.byte(u8::from(page.is_of_newcomer) | u8::from(page.is_dense) << 1);
     }
-    if !page.doubted.is_empty() {
+    if has_more {
         w.bytes(&vector_bytes(&page.doubted));
+    }
+    if !page.order.is_empty() {
+        w.bytes(page.order);
     }
     bytes
 }
@@ -176,6 +182,7 @@ impl<'a> Message<'a> {
                     is_of_newcomer,
                     is_dense,
                     doubted,
+                    order: if r.is_empty() { &[] } else { r.bytes()? },
                 })
             }
             SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),

@@ -14,7 +14,8 @@
 //! | [`total_order`] | one order of all events, the same at all members |
 //! | [`sequencer`] | agreeing on that order |
 //! | [`access`] | which members may read and write which topics |
-//! | [`retention`] | which events are kept |
+//! | [`retention`] | removing the oldest events |
+//! | [`compaction`] | keeping the newest events of each topic or member |
 //! | [`pages`] | work that reads the store, which is done without the log's lock |
 //! | [`messages`] | what members send each other |
 //! | [`record`] | what stands at each position of a log |
@@ -27,6 +28,7 @@ pub mod access;
 pub mod batch;
 pub mod causality;
 pub mod census;
+pub mod compaction;
 pub mod fetch;
 pub mod index;
 pub mod memory;

@@ -25,6 +25,14 @@ mutants! {
     SkipsNumbers,
     /// A member that may not read an event counts as a copy of it.
     CountsPlaceholders,
-    /// A new sequencer starts the total order from its beginning.
-    ForgetsLastCut,
+    /// A new sequencer fetches from nobody.
+    ResumesAlone,
+    /// It ignores what its predecessor has proposed.
+    DropsProposal,
+    /// Cuts do not list their events, so positions depend on what a replica retains.
+    ListsNothing,
+    /// New readers get what retention has not removed from the store yet.
+    ShowsExpired,
+    /// Compaction keeps the event that arrived last.
+    CompactsByArrival,
 }

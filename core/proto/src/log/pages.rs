@@ -7,11 +7,12 @@ use core::ops::Range;
 use super::access::Recipient;
 use super::index::keep;
 use super::messages::{self, Fetch, Page};
-use super::positions::{POSITIONS, Positions};
+use super::positions::Positions;
 use super::record::{Record, write_gap};
 use super::recovery::CHECKPOINT;
 use super::scrub::{Damage, Examined, repair};
 use super::store::{Found as Place, Store, Stored};
+use super::total_order::{Draft, Drafted};
 use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::Outgoing;
 use crate::id::{NodeName, RunId};
@@ -26,15 +27,16 @@ pub(super) const EXPECTED_MAX: usize = 4096;
 pub enum Job {
     Page(Box<Wanted>),
     Find(Sought),
+    Draft(Box<Draft>),
     /// A record is damaged.
     Examine(Examined),
     /// Records that may be those which are damaged at these positions.
     Repair(Vec<Vec<u8>>, Vec<u64>),
     /// The description of the log, for the next opening.
     KeepIndex(Vec<u8>),
-    /// How far the log is committed, after the list of its positions if that has changed.
+    /// How far the log is committed, after the other values that have changed.
     Checkpoint {
-        positions: Option<Vec<u8>>,
+        values: Vec<(&'static str, Vec<u8>)>,
         checkpoint: Vec<u8>,
         /// Events that are not kept any longer. They go only after the checkpoint, or an opening would take them for lost.
         surplus: Vec<u64>,
@@ -61,6 +63,7 @@ pub struct Wanted {
     pub expected: Vec<u64>,
     /// See [`Page::doubted`].
     pub doubted: VersionVector,
+    pub order: Vec<u8>,
     pub floor: VersionVector,
     pub known: VersionVector,
     /// This member is not complete yet.
@@ -100,6 +103,7 @@ pub struct Done {
     pub damaged: Option<u64>,
     /// Those of [`Wanted::expected`] that had no record.
     pub absent: Vec<u64>,
+    pub drafted: Option<Drafted>,
     pub examined: Option<Damage>,
     pub repaired: Option<Vec<u64>>,
     pub is_checkpointed: bool,
@@ -114,11 +118,12 @@ impl Job {
         match self {
             Job::Page(wanted) => wanted.page(id, page, store, &mut done)?,
             Job::Find(sought) => done.reply = Some(sought.find(id, store)?),
+            Job::Draft(draft) => done.damaged = done.drafted.insert(draft.run(store)?).damaged,
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
             Job::Repair(records, positions) => done.repaired = Some(repair(store, &records, &positions)?),
             Job::KeepIndex(index) => done.indexed_until = keep(store, &index)?,
-            Job::Checkpoint { positions, checkpoint, surplus } => {
-                positions.iter().try_for_each(|positions| store.set(POSITIONS, positions))?;
+            Job::Checkpoint { values, checkpoint, surplus } => {
+                values.iter().try_for_each(|(name, value)| store.set(name, value))?;
                 store.set(CHECKPOINT, &checkpoint)?;
                 done.is_checkpointed = true;
                 if !surplus.is_empty() {
@@ -216,6 +221,7 @@ impl Wanted {
             is_of_newcomer: self.is_newcomer,
             is_dense,
             doubted,
+            order: if start == 0 || next == 0 { &self.order } else { &[] },
         };
         let bytes = messages::page(id, &page);
         done.reply = Some(Outgoing { to, bytes, may_be_lost: false });

@@ -14,8 +14,8 @@
 //!
 //! A reader uses the store without the log's lock. All that it needs of the log is in an [`Extent`].
 
+use alloc::collections::BTreeSet;
 use alloc::collections::VecDeque;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -24,8 +24,9 @@ use super::mutants::{Mutant, Rules};
 use super::positions::Positions;
 use super::record::{Event, Record};
 use super::replica::Log;
+use super::retention::Cutoff;
 use super::store::{Found, Store, StoreError, Stored};
-use super::total_order::{CUT_TOPIC, Cut, Known, Sorter};
+use super::total_order::{Announced, CUT_TOPIC, Item, Known, Note, Numbering};
 use crate::blob::Blob;
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, Writer};
@@ -100,8 +101,7 @@ pub struct Extent {
     caught_up_at: u64,
     /// See [`Log::joined_at`].
     joined_at: u64,
-    /// The log has all events from the first on.
-    is_whole: bool,
+    announced: Announced,
     /// A hole before this position may be a loss rather than compaction.
     doubted_until: u64,
     /// See [`Log::obstacle`].
@@ -115,9 +115,9 @@ impl Log {
             is_complete: self.is_complete(),
             caught_up_at: self.caught_up_at,
             joined_at: self.joined_at(),
-            is_whole: self.floor().is_empty(),
+            announced: self.order.announced(),
             doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
-            obstacle: self.obstacle().map(String::from),
+            obstacle: self.obstacle(),
         }
     }
 }
@@ -125,6 +125,7 @@ impl Log {
 #[derive(Debug)]
 pub struct Reader {
     me: Writer,
+    name: NodeName,
     prefix: String,
     /// All before this position is in `queue`, or was handed out.
     next: u64,
@@ -142,7 +143,12 @@ pub struct Reader {
     superseded: u64,
     /// How many events were missed for other reasons since [`Reader::take_missed`].
     missed: u64,
-    order: Option<Order>,
+    order: Option<Numbering>,
+    start: Start,
+    /// The end of the log when the reader was created.
+    created_at: u64,
+    /// Its position from before the log had a total order, until it has returned an event.
+    unordered_place: Option<u64>,
     /// Of the last event. Most events share them with the one before.
     topic: Blob,
     member: Option<NodeName>,
@@ -150,58 +156,50 @@ pub struct Reader {
 }
 
 /// What the log had when a reader without a position began.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Backlog {
     end: u64,
     /// If single events are being removed, the positions that still had an event.
     kept: Option<Vec<u64>>,
+    /// Those of the events that only wait for their removal.
+    superseded: BTreeSet<u64>,
 }
 
-/// With total order a reader always begins at the start of the log, and leaves out the events up to its number.
+/// Where retention lets a reader begin.
 #[derive(Debug)]
-struct Order {
-    sorter: Sorter<LogEvent>,
-    /// The events up to this number have been queued.
-    number: u64,
-    is_resumed: bool,
-    /// The gaps that were reported since it resumed. The numbers will count those events again.
-    reported: u64,
-    /// Vacant numbers count the compacted events. Positions cannot tell which of them came after a saved place.
-    counts_numbers: bool,
-    has_begun: bool,
+enum Start {
+    /// The log was empty, so that depends on its first catch-up.
+    Undecided,
+    Within(Cutoff),
+    At(u64),
 }
 
 impl Reader {
     /// Reads the events whose topic begins with `prefix`, from a place on; `None`: from the first that is kept.
     pub fn new(log: &Log, prefix: &str, from: Option<u64>, is_ordered: bool) -> Reader {
         let (positions, keep) = (&log.positions, &log.settings.keep);
-        let is_ours = |&place: &u64| if is_ordered { place < NUMBER_MAX } else { positions.contains(place) };
-        let resumed = from.filter(is_ours);
-        let next = resumed.filter(|_| !is_ordered).unwrap_or(positions.start());
-        let order = is_ordered.then(|| Order {
-            sorter: Sorter::new(true),
-            number: resumed.unwrap_or(0),
-            is_resumed: resumed.is_some(),
-            reported: 0,
-            counts_numbers: resumed.is_some(),
-            has_begun: false,
-        });
-        let backlog = (resumed.is_none() || is_ordered)
-            .then(|| Backlog { end: positions.end(), kept: keep.removes_single().then(|| log.last_ones.kept()) });
+        let number = from.filter(|&place| is_ordered && place < NUMBER_MAX);
+        let position = from.filter(|&place| number.is_none() && positions.contains(place));
+        let resumed = number.or(position);
+        let next = position.unwrap_or(positions.start().max(number.map_or(0, |number| log.index.seek_ordered(number))));
         let mut reader = Reader {
             me: log.writer(),
+            name: log.settings.name.clone(),
             prefix: prefix.into(),
             next,
             queue: VecDeque::new(),
-            place: order.as_ref().map_or(next, |order| order.number),
+            place: resumed.unwrap_or(if is_ordered { 0 } else { next }),
             is_ready: false,
             is_stalled: false,
             has_lost: resumed.is_none() && log.loss.is_some(),
-            backlog,
+            backlog: resumed.is_none().then(Backlog::default),
             is_by_topic: keep.of_topic < u64::MAX && keep.of_member == u64::MAX,
             superseded: 0,
             missed: 0,
-            order,
+            order: is_ordered.then(|| Numbering::new(number)),
+            start: Start::Undecided,
+            created_at: positions.end(),
+            unordered_place: position.filter(|_| is_ordered),
             topic: Blob::new(b""),
             member: None,
             rules: log.rules,
@@ -209,10 +207,62 @@ impl Reader {
         if from != resumed || reader.has_lost {
             reader.missed = reader.has_lost.into();
             reader.queue.push_back((LogNews::Gap(None), reader.place));
-        } else if next < positions.start() {
-            reader.pass_hole(positions.start(), &log.extent());
+        }
+        if positions.end() > 0 || log.is_complete() {
+            reader.begin(log, positions.end());
         }
         reader
+    }
+
+    /// What [`Reader::fill`] may read now. `None` while the reader waits for the first catch-up.
+    pub fn extent(&mut self, log: &Log) -> Option<Extent> {
+        if matches!(self.start, Start::Undecided) && log.positions.end() > 0 {
+            if log.is_catching_up() && log.settings.keep.is_tight() {
+                return None;
+            }
+            self.begin(log, log.caught_up_at.min(log.first_live));
+        }
+        Some(log.extent())
+    }
+
+    /// The records before `end` are older than the reader.
+    fn begin(&mut self, log: &Log, end: u64) {
+        let mut cutoff = log.cutoff(if self.rules.lack(Mutant::ShowsExpired) { 0 } else { end });
+        cutoff.span.start = cutoff.span.start.min(end);
+        self.start = Start::Within(cutoff);
+        if let Some(backlog) = &mut self.backlog {
+            let kept = log
+                .settings
+                .keep
+                .removes_single()
+                .then(|| log.last_ones.current(0).take_while(|&at| at < end).collect());
+            *backlog = Backlog { end, kept, superseded: log.last_ones.superseded().filter(|&at| at < end).collect() };
+            self.next = self.next.max(log.positions.start().min(end));
+        }
+        self.order.iter_mut().for_each(|order| order.floor = log.floor().clone());
+    }
+
+    /// Passes what retention does not keep. In total order those events are dropped when their turn comes.
+    fn skip_expired(&mut self, extent: &Extent, store: &dyn Store) -> Stored<()> {
+        let Start::Within(cutoff) = &self.start else { return Ok(()) };
+        // If that span has been removed since, the reader gets a gap for it.
+        let start = if cutoff.span.start < extent.positions.start() {
+            cutoff.span.start
+        } else {
+            cutoff.clone().find(store)?
+        };
+        self.start = Start::At(start);
+        if self.backlog.is_some() && self.order.is_none() {
+            self.next = self.next.max(start);
+        } else if self.backlog.is_none()
+            && (self.order.is_none() || self.unordered_place.is_some())
+            && self.next < start
+        {
+            let count = extent.positions.missed(self.next..start);
+            self.next = start;
+            self.lose(count * u64::from(!self.rules.lack(Mutant::SkipsHoles)));
+        }
+        Ok(())
     }
 
     /// What comes next, with the place after it. `None`: [`Reader::fill`] has to look for more.
@@ -252,6 +302,7 @@ impl Reader {
         let end = extent.positions.end();
         let mut damaged = None;
         self.is_stalled = false;
+        self.skip_expired(extent, store)?;
         while self.next < end && !self.is_stalled {
             let (mut bytes, mut is_full) = (0, false);
             store.read(self.next, &mut |position, found| {
@@ -278,12 +329,15 @@ impl Reader {
             }
         }
         let is_at_end = !self.is_stalled || self.rules.lack(Mutant::EndsAtDamage);
-        if let Some(failure) = extent.obstacle.as_ref().filter(|_| self.queue.is_empty() && is_at_end) {
-            return Err(StoreError(format!(
-                "{failure}; later events of other members cannot be stored or read until the log is opened again"
-            )));
+        if let Some(order) = self.order.as_mut().filter(|_| self.next >= end) {
+            let items = order.on_end(&extent.announced);
+            self.push_ordered(items, extent);
         }
-        if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready {
+        if let Some(failure) = extent.obstacle.as_ref().filter(|_| self.queue.is_empty() && is_at_end) {
+            return Err(StoreError(failure.clone()));
+        }
+        let has_own = || self.order.as_ref().is_none_or(|order| !order.is_waiting(&extent.announced));
+        if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready && has_own() {
             self.is_ready = true;
             self.queue.push_back((LogNews::Ready, self.idle_place()));
         }
@@ -317,20 +371,18 @@ impl Reader {
         let compacted = self.count(split..end, positions).max(in_tails);
         self.next = end;
         if positions.has_forgotten(hole.start) {
-            self.order.iter_mut().for_each(|order| order.sorter.skip());
+            self.order.iter_mut().for_each(|order| order.on_missing(1, true));
             self.queue.push_back((LogNews::Gap(None), self.queued_place()));
         } else {
             self.lose(cut);
         }
-        if !self.counts_numbers() {
-            self.pass_compacted(compacted, in_tails > 0 || split < extent.doubted_until);
-        }
+        self.miss(compacted, in_tails > 0 || split < extent.doubted_until);
         true
     }
 
     /// How many events of a hole in a compacted log were not yet gone when this reader began.
     fn count(&self, hole: Range<u64>, positions: &Positions) -> u64 {
-        let Some(Backlog { end, kept }) = &self.backlog else { return positions.missed(hole) };
+        let Some(Backlog { end, kept, .. }) = &self.backlog else { return positions.missed(hole) };
         let kept = kept.as_deref().unwrap_or_default();
         let before = |position: u64| kept.partition_point(|&kept| kept < position) as u64;
         (before(hole.end) - before(hole.start)).saturating_add(positions.missed(hole.start.max(*end)..hole.end))
@@ -338,30 +390,26 @@ impl Reader {
 
     fn take(&mut self, position: u64, record: &[u8], extent: &Extent) {
         self.next = position + 1;
-        if let Some(order) = &mut self.order
-            && !core::mem::replace(&mut order.has_begun, true)
-            && !extent.is_whole
-        {
-            order.sorter.skip();
-        }
+        let is_current = self.backlog.as_ref().is_none_or(|backlog| !backlog.superseded.contains(&position));
         match Record::read(record) {
-            Ok(Record::Event(event)) if event.topic == CUT_TOPIC => self.take_cut(event, extent),
-            Ok(Record::Event(event)) if is_wanted(event.topic, &self.prefix) => {
+            Ok(Record::Event(event)) if event.topic == CUT_TOPIC => self.take_note(event, extent),
+            Ok(Record::Event(event)) if is_current && is_wanted(event.topic, &self.prefix) => {
                 let Some(made) = self.make(&event) else { return self.lose(1) };
-                match &mut self.order {
-                    Some(order) => order.sorter.take(known(event), Some(made)),
-                    None => self.push_event(made, position, self.next),
+                let Some(order) = &mut self.order else { return self.push_event(made, position, self.next) };
+                if position < self.created_at && made.member == self.name {
+                    order.wait_for(made.dot);
                 }
+                order.push(known(event), Some(made), matches!(self.start, Start::At(start) if position < start));
             }
             // It has its place in the total order.
             Ok(Record::Event(event) | Record::Withheld(event)) => {
                 if let Some(order) = &mut self.order {
-                    order.sorter.take(known(event), None);
+                    order.push(known(event), None, false);
                 }
             }
             Ok(ref gap @ Record::Gap(ref ranges)) => {
                 if let Some(order) = &mut self.order {
-                    ranges.iter().for_each(|&(first, seq)| order.sorter.lose(Dot { seq, ..first }));
+                    ranges.iter().for_each(|&(first, seq)| order.on_gap(Dot { seq, ..first }));
                 }
                 self.lose(gap.events());
             }
@@ -371,8 +419,8 @@ impl Reader {
                     // This member does not compact, so it would have kept what it missed.
                     None => position >= extent.joined_at,
                 };
-                if self.backlog.as_ref().is_none_or(is_new) && !self.counts_numbers() {
-                    self.pass_compacted(note.events(), false);
+                if self.backlog.as_ref().is_none_or(is_new) {
+                    self.miss(note.events(), false);
                 }
             }
             Ok(Record::Unknown) => {}
@@ -380,55 +428,27 @@ impl Reader {
         }
     }
 
-    /// Takes one of the log's own events that establish the total order.
-    fn take_cut(&mut self, event: Event<'_>, extent: &Extent) {
+    fn take_note(&mut self, event: Event<'_>, extent: &Extent) {
         let Some(order) = &mut self.order else { return };
-        let cut = Cut::read(event.payload).ok();
-        // Within a cut, an event that is still there may have moved to a number that the reader has passed.
-        let is_within = cut.as_ref().is_some_and(|cut| cut.before < order.number);
-        let may_be_lost = is_within || self.next <= extent.doubted_until;
-        let is_new = cut.as_ref().is_some_and(|cut| cut.before.saturating_add(cut.size) > order.number);
-        let sorted = cut.map(|cut| order.sorter.cut(cut)).unwrap_or_default();
-        let mut vacant = core::mem::take(&mut order.sorter.vacant);
-        let is_counted = order.counts_numbers && !self.rules.lack(Mutant::SkipsNumbers);
-        vacant.retain(|numbers| is_counted && numbers.end - 1 > order.number);
-        order.sorter.take(known(event), None);
-        let (after, is_resumed) = (order.number, order.is_resumed);
-        let abandoned = core::mem::take(&mut order.sorter.abandoned) * u64::from(is_new);
-        if let Some(left_out) = order.sorter.left_out.take().filter(|left_out| left_out.last > after) {
-            // Only the numbers tell how much retention has removed since a saved place. They count the log's own events too.
-            let count = if is_resumed {
-                (left_out.last - after).saturating_sub(order.reported) + left_out.surplus
-            } else if order.counts_numbers && extent.positions.is_compacted {
-                // Nothing else counts the compacted events of the cuts that were left out.
-                left_out.last - after + left_out.surplus
-            } else {
-                left_out.events
-            };
-            (order.number, order.is_resumed) = (left_out.last, false);
-            self.missed = self.missed.saturating_add(count);
-            self.push_gap(count, left_out.last);
-        }
-        self.missed = self.missed.saturating_add(abandoned);
-        self.push_gap(abandoned, self.queued_place());
-        let mut vacant = vacant.into_iter().map(|numbers| numbers.start.max(after + 1)..numbers.end).peekable();
-        for (number, event) in sorted.into_iter().filter(|(number, _)| *number > after) {
-            while let Some(numbers) = vacant.next_if(|numbers| numbers.start < number) {
-                self.pass_vacant(numbers, may_be_lost);
+        let items = match Note::read(event.payload) {
+            Some(Note::Announcement(cut)) => order.on_cut(cut),
+            _ => Vec::new(),
+        };
+        order.push(known(event), None, false);
+        self.push_ordered(items, extent);
+    }
+
+    fn push_ordered(&mut self, items: Vec<(Item, u64)>, extent: &Extent) {
+        for (item, place) in items {
+            self.unordered_place = None;
+            match item {
+                Item::Event(event) => self.push_event(event, place - 1, place),
+                Item::Gap { .. } if self.rules.lack(Mutant::SkipsNumbers) => {}
+                Item::Gap { count, may_be_lost } => {
+                    self.report(count, may_be_lost || self.next <= extent.doubted_until, place)
+                }
             }
-            self.push_event(event, self.queued_place(), number);
-            self.order.iter_mut().for_each(|order| (order.number, order.is_resumed) = (number, false));
         }
-        vacant.for_each(|numbers| self.pass_vacant(numbers, may_be_lost));
-    }
-
-    fn counts_numbers(&self) -> bool {
-        self.order.as_ref().is_some_and(|order| order.counts_numbers)
-    }
-
-    fn pass_vacant(&mut self, numbers: Range<u64>, may_be_lost: bool) {
-        self.order.iter_mut().for_each(|order| order.number = numbers.end - 1);
-        self.pass_compacted(numbers.end - numbers.start, may_be_lost);
     }
 
     fn make(&mut self, event: &Event<'_>) -> Option<LogEvent> {
@@ -455,25 +475,25 @@ impl Reader {
         self.queue.push_back((LogNews::Event(event), after));
     }
 
-    /// Events are gone, so the total order around them is unknown.
     fn lose(&mut self, count: u64) {
-        if count > 0 {
-            if let Some(order) = &mut self.order {
-                order.sorter.skip();
-                order.reported = order.reported.saturating_add(count);
-            }
-            self.missed = self.missed.saturating_add(count);
-            self.push_gap(count, self.queued_place());
+        self.miss(count, true);
+    }
+
+    /// Records are missing from the store. In total order the gap comes where their events belong.
+    fn miss(&mut self, count: u64, may_be_lost: bool) {
+        match &mut self.order {
+            Some(order) => order.on_missing(count, may_be_lost),
+            None => self.report(count, may_be_lost, self.next),
         }
     }
 
     /// `may_be_lost`: no later event need replace them, so the gap cannot wait for one.
-    fn pass_compacted(&mut self, count: u64, may_be_lost: bool) {
+    fn report(&mut self, count: u64, may_be_lost: bool, place: u64) {
         if self.is_by_topic && !may_be_lost {
             self.superseded = self.superseded.saturating_add(count);
         } else {
             self.missed = self.missed.saturating_add(count);
-            self.push_gap(count, self.queued_place());
+            self.push_gap(count, place);
         }
     }
 
@@ -497,7 +517,7 @@ impl Reader {
 
     /// The place after all that is queued.
     fn queued_place(&self) -> u64 {
-        self.order.as_ref().map_or(self.next, |order| order.number)
+        self.unordered_place.or(self.order.as_ref().map(Numbering::position)).unwrap_or(self.next)
     }
 }
 

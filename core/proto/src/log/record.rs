@@ -51,9 +51,21 @@ pub struct Event<'a> {
     pub payload: &'a [u8],
     /// How many events of the same atomic batch follow it.
     pub more: u64,
+    /// How far its [stamp](Event::stamp) is ahead of `created`.
+    pub lead: u64,
+}
+
+/// The least stamp of an event that is created at that time.
+pub fn stamp_of(created: u64) -> u64 {
+    created.saturating_mul(1 << 10)
 }
 
 impl<'a> Event<'a> {
+    /// A hybrid logical timestamp: above those of the other writers' events that its writer had, and at least that of its last one.
+    pub fn stamp(&self) -> u64 {
+        stamp_of(self.created).saturating_add(self.lead)
+    }
+
     pub fn write(&self, w: &mut Bytes<'_>) {
         w.byte(EVENT);
         self.write_parts(w);
@@ -69,9 +81,12 @@ impl<'a> Event<'a> {
     }
 
     fn write_trailer(&self, w: &mut Bytes<'_>) {
-        if self.more > 0 {
+        if self.more > 0 || self.lead > 0 {
             w.byte(TRAILER);
             w.varint(self.more);
+        }
+        if self.lead > 0 {
+            w.varint(self.lead);
         }
     }
 
@@ -91,8 +106,8 @@ impl<'a> Event<'a> {
         if dot.seq == 0 || back >= dot.seq || topic.len() > TOPIC_MAX {
             return Err(Malformed);
         }
-        let more = if r.byte() == Ok(TRAILER) { r.varint()? } else { 0 };
-        Ok(Event { dot, created, author, topic, back, seen, payload, more })
+        let (more, lead) = if r.byte() == Ok(TRAILER) { (r.varint()?, r.varint().unwrap_or(0)) } else { (0, 0) };
+        Ok(Event { dot, created, author, topic, back, seen, payload, more, lead })
     }
 }
 
@@ -195,6 +210,7 @@ mod tests {
             seen: vec![dot(8, 5), dot(9, 1)],
             payload: b"data",
             more: 0,
+            lead: 0,
         };
         let gap = vec![(dot(7, 3), 9)];
         let mut all = [Vec::new(), Vec::new(), Vec::new()];

@@ -9,6 +9,7 @@
 
 use alloc::format;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,10 @@ impl Rollback {
         Ok(Rollback { positions, is_aborted: aborted.is_some() })
     }
 
+    pub fn of_aborted(positions: Range<u64>) -> Rollback {
+        Rollback { positions: positions.collect(), is_aborted: true }
+    }
+
     /// The position of the first record that was not committed.
     pub fn first(&self) -> Option<u64> {
         self.positions.first().copied()
@@ -119,7 +124,11 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
 
 /// `None` if the value is absent or unreadable. The log opens without it.
 pub(super) fn load<T: DeserializeOwned>(store: &dyn Store, name: &str) -> Option<T> {
-    match store.get(name).ok()??.split_first()? {
+    decode(&store.get(name).ok()??)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    match bytes.split_first()? {
         (&VERSION, bytes) => postcard::from_bytes(bytes).ok(),
         _ => None,
     }

@@ -20,19 +20,21 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::access::{Access, Recipient};
-use super::batch::{Batch, Unfinished, WRITE_BYTES, What};
+use super::batch::{Arrival, Batch, Unfinished, WRITE_BYTES, What};
 use super::census::{self, Census, Uncounted};
+use super::compaction::LastOnes;
 use super::fetch::Repair;
 use super::index::Index;
 use super::messages::{self, Message};
 use super::mutants::{Mutant, Rules};
 use super::pages::{Done, Job, Served};
-use super::positions::Positions;
-use super::record::{Event, Record, write_gap, write_removed, write_skipped};
+use super::positions::{POSITIONS, Positions};
+use super::record::{Event, Record, stamp_of, write_gap, write_removed, write_skipped};
 use super::recovery::{self, CHECKPOINT, Mark, Rollback};
-use super::retention::{Keep, LastOnes};
+use super::retention::{Cutoff, Keep, Times};
 use super::scrub::Scrub;
 use super::store::{Store, StoreError, Stored};
+use super::total_order::{CUT_TOPIC, ORDER, Progress};
 use crate::crdt::exchange::Ended;
 use crate::crdt::messages::{CollectionId, Message as Common};
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
@@ -63,6 +65,9 @@ const WRITERS_MAX: usize = 1 << 20;
 const SEEN_MAX: usize = 32;
 const BACK_MAX: u64 = 256;
 
+/// Readers fail once the store has refused the events of other members this often in a row.
+const REFUSALS_MAX: u32 = 3;
+
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub id: CollectionId,
@@ -81,6 +86,7 @@ pub struct Settings {
     /// How many records the index describes at once. Old ones are cut off in such spans.
     pub span: u64,
     pub keep: Keep,
+    pub is_ordered: bool,
 }
 
 /// The output of one call.
@@ -142,8 +148,15 @@ pub struct Log {
     joined_at: Option<u64>,
     /// The end at the last checkpoint.
     checkpoint: u64,
-    /// The store has not confirmed the last list of positions.
+    /// The store has not confirmed the last list of positions, or the last summary of the order.
     are_positions_unsaved: bool,
+    is_order_unsaved: bool,
+    pub(super) order: Progress,
+    pub is_order_stalled: bool,
+    /// The time of the last input, by which a new reader judges `keep_time`.
+    pub wall: Wall,
+    /// The first record of this opening that was not fetched.
+    pub(super) first_live: u64,
     /// The compacted records whose removal the store has not confirmed, in ascending order. Each checkpoint tries again.
     unremoved: Vec<u64>,
     /// The end when [`Log::has_too_many`] last looked.
@@ -161,6 +174,7 @@ pub struct Log {
     pub(super) scrub: Scrub,
     pub(super) counts: Counts,
     failure: Option<String>,
+    refused: Refused,
     /// Since the failure, events of other members could not be stored.
     is_stuck: bool,
     /// [`Outcome::written`] is wanted.
@@ -172,6 +186,15 @@ pub struct Log {
     pub(super) rules: Rules,
 }
 
+/// The batches that an intact store has refused.
+#[derive(Debug, Default)]
+struct Refused {
+    total: u64,
+    /// How many in a row had events of other members, and the last error.
+    streak: Option<(u32, String)>,
+    leftover: Range<u64>,
+}
+
 /// What the next own event has to say.
 #[derive(Debug, Default)]
 struct Own {
@@ -180,6 +203,8 @@ struct Own {
     whole: u64,
     /// What came from others since.
     seen: SortedMap<Writer, u64>,
+    /// Its least stamp.
+    stamp: u64,
 }
 
 impl Log {
@@ -221,7 +246,10 @@ impl Log {
         if settings.keep.removes_single() {
             positions.compact();
         }
-        let last_ones = LastOnes::load(store, &settings.keep, positions.is_compacted, &mut index, until)?;
+        let last_ones = LastOnes::load(store, (&settings, rules), positions.is_compacted, &mut index, until)?;
+        let order = Progress::load(store, &mut index, checkpoint.position, until, settings.is_ordered)?;
+        let stamp = stamp_of(index.unsaved_times().map_or(0, |times| times.newest.saturating_add(1)));
+        let own = Own { stamp: stamp.max(last_ones.clock.saturating_add(1)), ..Own::default() };
         Ok(Log {
             rng: Rng::new(seed),
             peers: Peers::new(settings.id, settings.writer, settings.patience),
@@ -239,11 +267,17 @@ impl Log {
             joined_at: (end > 0).then_some(census.joined_at),
             checkpoint: checkpoint.position,
             are_positions_unsaved: false,
+            is_order_unsaved: false,
+            order,
+            is_order_stalled: false,
+            wall: Wall(0),
+            first_live: u64::MAX,
+            refused: Refused::default(),
             unremoved: Vec::new(),
             looked_at: 0,
             index,
             last_ones,
-            own: Own::default(),
+            own,
             outgoing: VecDeque::new(),
             outgoing_bytes: 0,
             waiting: SortedMap::new(),
@@ -259,6 +293,13 @@ impl Log {
             rules,
             settings,
         })
+    }
+
+    /// Call it after opening, so that no writer's clock decides when the last events expire.
+    pub fn restore_times(&mut self, now: Wall, store: &dyn Store) {
+        let saved = recovery::load::<(Mark, Census, Uncounted, Option<Times>)>(store, CHECKPOINT);
+        self.index.correct_times(saved.and_then(|(.., times)| times), self.checkpoint, now);
+        self.wall = now;
     }
 
     /// Sets the rules, which have to be the same at all members. Call this before anything else.
@@ -289,6 +330,27 @@ impl Log {
     /// How many records are kept, and their bytes.
     pub fn size(&self) -> (u64, u64) {
         self.index.size()
+    }
+
+    /// How many events are within the limits. With `keep_bytes` and `keep_time` it includes the rest of their first span.
+    pub fn events(&self) -> u64 {
+        self.current_events().min(self.settings.keep.events)
+    }
+
+    fn current_events(&self) -> u64 {
+        self.index.events().saturating_sub(self.last_ones.superseded().count() as u64)
+    }
+
+    /// What retention does not keep of the records before `until`.
+    pub(super) fn cutoff(&self, until: u64) -> Cutoff {
+        let mut cutoff = self.index.cutoff(&self.settings.keep, self.current_events(), self.wall, until);
+        cutoff.span.start = cutoff.span.start.max(self.positions.start());
+        cutoff
+    }
+
+    /// The last position in total order that readers can reach.
+    pub fn ordered_until(&self) -> u64 {
+        self.order.announced().until
     }
 
     /// What readers can see: the last event of each writer.
@@ -369,7 +431,7 @@ impl Log {
     fn add_own(&mut self, batch: &mut Batch, wall: Wall, (topic, payload): (&str, &[u8]), more: u64, after: &[Dot]) {
         let dot = Dot { writer: self.settings.writer, seq: self.own.last + 1 };
         let own = &mut self.own;
-        let says_all = own.last == 0 || own.seen.len() > SEEN_MAX || dot.seq - own.whole >= BACK_MAX;
+        let says_all = own.whole == 0 || own.seen.len() > SEEN_MAX || dot.seq - own.whole >= BACK_MAX;
         let mut seen: Vec<Dot> = if says_all {
             own.whole = dot.seq;
             own.seen.clear();
@@ -382,8 +444,10 @@ impl Log {
         seen.extend(after.iter().filter(|before| before.writer != dot.writer));
         own.last = dot.seq;
         let back = dot.seq - own.whole;
-        let event = Event { dot, created: wall.0, author: &self.settings.name, topic, back, seen, payload, more };
-        self.queued_bytes += batch.push(What::Event(dot, wall.0, None), |w| event.write(w));
+        own.stamp = own.stamp.max(stamp_of(wall.0));
+        let (lead, arrival) = (own.stamp - stamp_of(wall.0), Arrival { created: None, is_note: topic == CUT_TOPIC });
+        let event = Event { dot, created: wall.0, author: &self.settings.name, topic, back, seen, payload, more, lead };
+        self.queued_bytes += batch.push(What::Event(dot, arrival, None), |w| event.write(w));
     }
 
     /// Takes the batch that the next records join out of the queue.
@@ -414,30 +478,44 @@ impl Log {
             self.queued_bytes += batch.push(What::Note(Vec::new()), |w| write_skipped(w, skipped));
             batch.extend(records);
         }
-        batch.at = self.next;
+        (batch.at, batch.leftover) = (self.next, self.refused.leftover.clone());
         Some(batch)
     }
 
     /// A batch is on disk: readers can see it, and own events can leave.
     pub fn batch_stored(&mut self, now: Now, batch: Batch, out: &mut Outcome) {
-        self.next = batch.end();
+        (self.next, self.wall, self.refused.leftover, self.refused.streak) = (batch.end(), now.wall, 0..0, None);
         self.queued_bytes -= batch.size();
         if !self.is_caught_up {
             self.is_caught_up = self.is_complete();
             self.caught_up_at = if self.is_caught_up { self.caught_up_at } else { batch.end() };
         }
-        let (me, span) = (self.settings.writer, self.settings.span);
+        let me = self.settings.writer;
         let mut last: Option<Dot> = None;
         for (position, (record, what)) in (batch.at..).zip(batch.iter()) {
             match what {
                 What::Note(gap) => {
                     self.index.cover(gap);
-                    self.index.note(position, None, 0, record.len(), span);
+                    self.index.add(position, true, Some(now.wall.0), record.len());
                     self.positions.note(position, &Record::read(record).unwrap_or(Record::Unknown));
-                    gap.iter().for_each(|&(first, last)| self.stored.raise(Dot { seq: last, ..first }));
+                    for dot in gap.iter().map(|&(first, seq)| Dot { seq, ..first }) {
+                        self.stored.raise(dot);
+                        if self.settings.is_ordered {
+                            self.order.on_event(dot);
+                        }
+                    }
                 }
-                &What::Event(dot, created, _) => {
-                    self.index.note(position, Some(dot), created, record.len(), span);
+                &What::Event(dot, Arrival { created, is_note }, _) => {
+                    self.index.has(dot);
+                    self.index.add(position, is_note, Some(created.unwrap_or(u64::MAX).min(now.wall.0)), record.len());
+                    if is_note && let Ok(Record::Event(note)) = Record::read(record) {
+                        self.order.on_note(&note, position, &mut self.index);
+                    } else if self.settings.is_ordered {
+                        self.order.on_event(dot);
+                    }
+                    if created.is_none() && !is_note {
+                        self.first_live = self.first_live.min(position);
+                    }
                     self.positions.event(position);
                     self.last_ones.note(position, record);
                     if let Some(access) = &self.access
@@ -456,8 +534,10 @@ impl Log {
                     }
                 }
             }
+            self.index.close_if_full(&self.settings);
         }
         last.into_iter().for_each(|dot| self.is_stored(dot, out));
+        self.order.on_stored(&self.stored);
         self.positions.recount(&self.stored);
         out.jobs.extend(self.index.untold().map(Job::KeepIndex));
         self.repair.expect_news(now.mono + self.settings.compare_soon);
@@ -480,10 +560,36 @@ impl Log {
     /// The store did not write a batch. What is on disk stays readable, and goes on to be sent; nothing is added any more.
     pub fn fail(&mut self, error: &StoreError) {
         self.failure = Some(error.0.clone());
-        self.is_stuck |= self.taken.iter().any(|dot| dot.writer != self.settings.writer && !self.stored.covers(dot));
+        self.is_stuck |= self.drop_queue();
+    }
+
+    /// The same for a store that [is intact](Store::is_intact), and now ends at `end`. Only the queued appends fail, and their numbers
+    /// are used again.
+    pub fn refuse(&mut self, now: Now, end: u64, error: &StoreError) {
+        if end > self.next {
+            self.refused.leftover = self.next..end;
+            self.next = self.positions.jump(end, self.rng.next_u64());
+        }
+        self.refused.total += 1;
+        if self.drop_queue() {
+            let streak = self.refused.streak.take().map_or(1, |(count, _)| count.saturating_add(1));
+            self.refused.streak = Some((streak, error.0.clone()));
+        }
+        (self.own.last, self.own.whole) = (self.stored.get(self.writer()), 0);
+        self.repair.start_over(now.mono + self.settings.compare_soon);
+    }
+
+    pub fn refusals(&self) -> u64 {
+        self.refused.total
+    }
+
+    /// Returns whether it had events of other members.
+    fn drop_queue(&mut self) -> bool {
+        let has_others = self.taken.iter().any(|dot| dot.writer != self.settings.writer && !self.stored.covers(dot));
         (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
         (self.taken, self.unfinished) = (self.stored.clone(), Unfinished::default());
         (self.waiting, self.waiting_bytes) = (SortedMap::new(), 0);
+        has_others
     }
 
     /// Whether so much waits for the store that it should be written before more is taken in.
@@ -496,8 +602,11 @@ impl Log {
     }
 
     /// The failure of the store, once it keeps events of other members from this member's readers.
-    pub(super) fn obstacle(&self) -> Option<&str> {
-        self.failure().filter(|_| self.is_stuck)
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let failed = self.failure.as_ref().filter(|_| self.is_stuck).map(|error| (error, "the log is opened again"));
+        let streak = self.refused.streak.as_ref().filter(|(count, _)| *count >= REFUSALS_MAX);
+        let (error, end) = failed.or(streak.map(|(_, error)| (error, "that is fixed")))?;
+        Some(format!("{error}; later events of other members cannot be stored or read until {end}"))
     }
 
     /// Between which positions an event is.
@@ -505,14 +614,12 @@ impl Log {
         self.index.find(dot)
     }
 
-    /// Whether the limits were passed by an eighth since the last look. Old events have to go then, however soon that is.
+    /// Whether the log has grown by a span since the last look, and is an eighth beyond its limits. Old events must go at once then.
     pub fn has_too_many(&mut self) -> bool {
-        if self.positions.end() - self.looked_at < self.settings.span {
-            return false;
-        }
-        self.looked_at = self.positions.end();
-        let (events, bytes) = self.size();
-        !self.settings.keep.allows(events / 9 * 8, bytes / 9 * 8, 0)
+        let (end, keep) = (self.index.end().unwrap_or(0), &self.settings.keep);
+        let has_grown = end > self.looked_at;
+        self.looked_at = self.looked_at.max(end);
+        has_grown && (self.index.events() / 9 * 8 > keep.events || self.size().1 / 9 * 8 > keep.bytes)
     }
 
     /// Takes a checkpoint, and looks for events that are not kept any longer.
@@ -528,7 +635,13 @@ impl Log {
         let surplus = self.last_ones.surplus();
         surplus.iter().for_each(|gone| self.index.remove(gone.position, gone.bytes));
         let recent = self.index.recent();
-        let cut = self.index.too_many(&self.settings.keep, now.wall).map(|before| {
+        self.wall = now.wall;
+        self.index.close_if_old(&self.settings.keep, now.wall);
+        // The sequencer needs the events to order them causally.
+        let is_ordering = self.order.has_unordered() && !self.is_order_stalled;
+        let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();
+        let before = self.cutoff(until.unwrap_or(u64::MAX)).span.start;
+        let cut = self.index.has_span_before(before).then(|| {
             self.positions.cut(before);
             self.last_ones.cut(before);
             self.loss.take_if(|loss| loss.position <= before);
@@ -536,7 +649,7 @@ impl Log {
         });
         // First, so that the store knows the positions of all records that it forgets.
         self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
-        out.jobs.extend(cut);
+        out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
     }
 
     /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
@@ -546,16 +659,25 @@ impl Log {
 
     fn checkpoint_and_remove(&mut self, recent: &VersionVector, surplus: Vec<u64>, out: &mut Outcome) {
         let (end, is_changed) = (self.positions.end(), core::mem::take(&mut self.positions.is_changed));
-        if core::mem::replace(&mut self.checkpoint, end) == end && !is_changed && surplus.is_empty() {
+        let is_reordered = core::mem::take(&mut self.order.is_changed);
+        if core::mem::replace(&mut self.checkpoint, end) == end && !is_changed && !is_reordered && surplus.is_empty() {
             return;
         }
         self.are_positions_unsaved |= is_changed;
-        let positions = self.are_positions_unsaved.then(|| recovery::encode(&self.positions));
+        self.is_order_unsaved |= is_reordered;
+        let positions = self.are_positions_unsaved.then(|| (POSITIONS, recovery::encode(&self.positions)));
+        let values =
+            positions.into_iter().chain(self.is_order_unsaved.then(|| (ORDER, self.order.summary()))).collect();
         let census = Census::new(&self.index, &self.positions, self.loss.clone(), self.joined_at());
         self.unremoved.extend(surplus);
         sort(&mut self.unremoved);
-        let checkpoint = recovery::encode(&(Mark::new(end, recent), census, Uncounted::new(&self.unremoved)));
-        out.jobs.push(Job::Checkpoint { positions, checkpoint, surplus: self.unremoved.clone() });
+        let checkpoint = recovery::encode(&(
+            Mark::new(end, recent),
+            census,
+            Uncounted::new(&self.unremoved),
+            self.index.unsaved_times(),
+        ));
+        out.jobs.push(Job::Checkpoint { values, checkpoint, surplus: self.unremoved.clone() });
     }
 
     /// The store had no record at these positions. That is a loss unless compaction has removed them in the meantime.
@@ -687,7 +809,7 @@ impl Log {
                 self.repair.expect_news(now.mono + self.settings.patience);
                 break;
             }
-            if !self.take(&event, record, from) {
+            if !self.take(&event, record, from, false) {
                 self.repair.expect_news(now.mono + self.settings.patience);
                 break;
             }
@@ -712,7 +834,7 @@ impl Log {
     }
 
     /// Puts an event into the queue, unless it is known. Returns false if it was dropped.
-    pub(super) fn take(&mut self, event: &Event<'_>, record: &[u8], from: &NodeName) -> bool {
+    pub(super) fn take(&mut self, event: &Event<'_>, record: &[u8], from: &NodeName, is_fetched: bool) -> bool {
         if event.dot.writer == self.settings.writer || self.taken.covers(event.dot) {
             self.counts.events_known += 1;
             return true;
@@ -733,7 +855,9 @@ impl Log {
         let is_refused = Record::has_data(record) && !self.is_for_me(event);
         self.counts.malformed += u64::from(is_refused);
         self.counts.events_in += u64::from(Record::has_data(record) && !is_refused);
-        let what = What::Event(event.dot, event.created, Some(from.clone()));
+        self.own.stamp = self.own.stamp.max(event.stamp().saturating_add(1));
+        let arrival = Arrival { created: is_fetched.then_some(event.created), is_note: event.topic == CUT_TOPIC };
+        let what = What::Event(event.dot, arrival, Some(from.clone()));
         let write =
             |w: &mut Bytes<'_>| if is_refused { event.write_withheld(w) } else { w.0.extend_from_slice(record) };
         let writer = event.dot.writer;
@@ -840,7 +964,7 @@ impl Log {
     pub fn done(&mut self, now: Now, done: Done, out: &mut Outcome) {
         out.outgoing.extend(done.reply);
         if done.is_checkpointed {
-            (self.are_positions_unsaved, self.unremoved) = (false, Vec::new());
+            (self.are_positions_unsaved, self.is_order_unsaved, self.unremoved) = (false, false, Vec::new());
         }
         self.index.saved_until = done.indexed_until.unwrap_or(self.index.saved_until);
         if let Some(Served { to, count, is_last }) = done.served {

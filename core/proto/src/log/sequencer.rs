@@ -1,29 +1,37 @@
 //! Establishes the total order of a log that is opened with `one_order`.
 //!
-//! The members that have such a log open compete for a lock. Its holder has the voters agree on one [`Cut`] after another, and
-//! announces each in the log, where readers find it ([`total_order`](super::total_order)). Without a quorum of the voters or a
-//! majority of the replica set, the order stalls and appends continue.
+//! The members that have such a log open compete for a lock. For each [`Cut`], its holder stores a proposal on a majority of the
+//! *anchors*, commits it at the voters with a compare-and-set, and announces it in the log. The anchors are the voters in the replica
+//! set, or all replicas if it has no voter.
+//!
+//! Volatile voters can forget the last cut. So, as in Paxos, a new holder first fences its predecessors off with a higher term, fetches
+//! from a majority of the anchors, and proposes again what the highest term had proposed.
 //!
 //! ```text
-//! Idle ──claim──▶ Acquiring ──granted──▶ Refreshing ──has the last cut──▶ Leading ──new events──▶ Preparing
-//!                                            ▲                              ▲                        │ the note is stored
-//!                                            │ refused, or no answer        │ announces the cut      ▼
-//!                                            └──────────────────────── Committing ◀──a majority── Replicating
+//! Idle ─▶ Acquiring ─▶ Refreshing ─▶ Fencing ─▶ Syncing ─▶ Leading ─▶ Drafting ─▶ Preparing ─▶ Replicating ─▶ Committing
+//!                                                             ▲───────────────── Announcing ◀───────────────────┘
 //! ```
-//! Every state returns to Idle when the lock is lost. Safety rests on the compare-and-set of the cut, not on the lock.
+//! A sequencer resigns when a step fails or takes too long. Safety does not rest on the lock.
 
+mod anchors;
+mod stall;
+
+use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
+use self::anchors::Anchors;
+use self::stall::Stall;
 use super::mutants::Mutant;
-use super::replica::Log;
-use super::total_order::{CUT_TOPIC, Cut};
-use crate::crdt::replica::Outgoing;
+use super::pages::Job;
+use super::replica::{Log, Outcome};
+use super::total_order::{CUT_TOPIC, Cut, Draft, Drafted, Note};
+use crate::id::{NodeName, RunId};
 use crate::replication::peers::Copies;
-use crate::replication::version_vector::{Dot, VersionVector, Writer};
-use crate::sorted::SortedSet;
+use crate::replication::version_vector::{Dot, VersionVector};
 use crate::time::{Duration, Instant, Now};
 
-/// How long the voters may take to answer. Chosen.
+/// How long a step may take. Chosen.
 const ATTEMPT: Duration = Duration::from_secs(5);
 
 /// The pause after a failure. Chosen.
@@ -35,59 +43,48 @@ const NAMED_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub struct Sequencer {
     state: State,
-    /// The events that need no further cut: those that this opening's last cut covers, and its own notes after them.
-    covered: VersionVector,
-    notes: SortedSet<u64>,
-    /// The version of the last cut that this opening has announced.
-    announced: u64,
+    /// When the state times out.
+    until: Option<Instant>,
+    term: u64,
+    /// The version of the agreed key.
+    version: u64,
+    /// Where the next draft begins, and whether it is due even without new events.
+    draft_from: u64,
+    has_backlog: bool,
+    /// [`Log::refusals`] when it claimed the lock.
+    refusals: u64,
+    stall: Stall,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum State {
-    Idle {
-        until: Instant,
-    },
+    #[default]
+    Idle,
     Acquiring,
-    /// Holds the lock, and pauses after a failure.
-    Resting {
-        until: Instant,
-    },
-    /// Waits for a copy of the cut that is at least as new as `since`.
-    Refreshing {
+    /// Waits for a copy of the agreed cut that is at least this new.
+    Refreshing(Instant),
+    Fencing(Cut),
+    Syncing {
+        agreed: Cut,
         since: Instant,
-        until: Instant,
+        asked: Vec<RunId>,
     },
-    Leading(Agreed),
-    /// An empty note follows the events of the proposal, so a replica that has the note has them all.
+    Leading,
+    Drafting(Option<Drafted>),
+    /// The note follows the events of the proposal, so a replica that has the note has them all.
     Preparing {
-        proposal: Proposal,
+        cut: Cut,
         note: u64,
     },
-    /// A cut must outlive this member, so a majority stores its events first.
     Replicating {
-        proposal: Proposal,
-        wait: u64,
+        cut: Cut,
+        note: u64,
+        wait: Option<u64>,
     },
-    Replicated(Proposal),
-    Committing {
-        proposal: Proposal,
-        until: Instant,
+    Committing(Cut),
+    Announcing {
+        note: u64,
     },
-}
-
-/// The last cut that the voters have agreed on, and the version of its key.
-#[derive(Debug)]
-struct Agreed {
-    cut: Cut,
-    version: u64,
-}
-
-#[derive(Debug)]
-struct Proposal {
-    cut: Cut,
-    /// The version that it replaces.
-    after: u64,
-    known: VersionVector,
 }
 
 /// What a sequencer asks of the voters.
@@ -107,6 +104,10 @@ pub enum Request {
 #[derive(Clone, Debug, Default)]
 pub struct Status {
     pub lock: Lock,
+    /// The lock's fencing token, which also grows when the voters lose their state.
+    pub fence: u64,
+    pub voters: Vec<NodeName>,
+    pub has_quorum: bool,
     /// `cut` contains everything that was agreed on before this time.
     pub current: Option<Instant>,
     /// The version and the value of the cut's key, while a refresh is outstanding.
@@ -144,142 +145,174 @@ pub enum Step {
     Request(Request),
 }
 
-impl Default for State {
-    fn default() -> State {
-        State::Idle { until: Instant::ZERO }
-    }
-}
-
 impl Sequencer {
-    /// Makes at most one transition. `is_wanted` is false once the log closes or the node leaves.
-    pub fn step(
-        &mut self,
-        now: Now,
-        status: &Status,
-        is_wanted: bool,
-        log: &mut Log,
-        outgoing: &mut Vec<Outgoing>,
-    ) -> Step {
-        let needs_lock = !matches!(self.state, State::Idle { .. } | State::Acquiring);
-        if !is_wanted || needs_lock && status.lock != Lock::Held {
-            let until = if is_wanted { now.mono } else { now.mono + BACKOFF };
-            if let State::Replicating { wait, .. } = core::mem::replace(&mut self.state, State::Idle { until }) {
-                log.peers.acks.stop_waiting(wait);
+    /// Makes at most one transition. `is_open` is false once the log closes or the node leaves.
+    pub fn step(&mut self, now: Now, status: &Status, is_open: bool, log: &mut Log, out: &mut Outcome) -> Step {
+        self.stall.observe(now.mono, status, is_open, log);
+        let is_due = self.until.is_some_and(|at| at <= now.mono);
+        let is_fit = is_open && log.failure().is_none();
+        let has_failed = match self.state {
+            State::Idle if !is_fit || self.until.is_some() && !is_due => {
+                self.until.take_if(|_| is_due);
+                return Step::Waiting;
             }
-            return if status.lock == Lock::None && !is_wanted {
-                Step::Waiting
-            } else {
-                Step::Request(Request::Resign)
-            };
-        }
-        let (state, step) = self.advance(now, status, log, outgoing);
+            State::Idle => false,
+            State::Acquiring => !is_fit || status.lock == Lock::None,
+            _ => !is_fit || is_due || status.lock != Lock::Held || log.refusals() != self.refusals,
+        };
+        let (state, step) = match core::mem::take(&mut self.state) {
+            State::Replicating { wait: Some(wait), .. } if has_failed => {
+                log.peers.acks.stop_waiting(wait);
+                RESIGN
+            }
+            _ if has_failed => RESIGN,
+            state => self.advance(now, state, status, log, out),
+        };
+        self.until = match state {
+            _ if step == Step::Waiting => self.until,
+            State::Idle => Some(now.mono + BACKOFF),
+            State::Acquiring | State::Leading => None,
+            _ => Some(now.mono + ATTEMPT.max(log.settings.patience * 16)),
+        };
         self.state = state;
         step
     }
 
-    fn advance(&mut self, now: Now, status: &Status, log: &mut Log, outgoing: &mut Vec<Outgoing>) -> (State, Step) {
-        let refresh =
-            (State::Refreshing { since: now.mono, until: now.mono + ATTEMPT }, Step::Request(Request::Refresh));
-        let rest = (State::Resting { until: now.mono + BACKOFF }, Step::Waiting);
-        match core::mem::take(&mut self.state) {
-            State::Idle { until } if until <= now.mono => (State::Acquiring, Step::Request(Request::Claim)),
-            State::Acquiring if status.lock == Lock::None => (State::Idle { until: now.mono + BACKOFF }, Step::Waiting),
-            State::Acquiring if status.lock == Lock::Held => refresh,
-            State::Resting { until } if until <= now.mono => refresh,
-            State::Refreshing { since, .. } if status.current >= Some(since) => {
-                let (version, bytes) = status.cut.as_ref().map_or((0, &[][..]), |(version, bytes)| (*version, bytes));
-                let cut = Cut::read(bytes).ok().filter(|_| !log.rules.lack(Mutant::ForgetsLastCut)).unwrap_or_default();
-                (State::Leading(Agreed { cut, version }), Step::Advanced)
+    fn advance(&mut self, now: Now, state: State, status: &Status, log: &mut Log, out: &mut Outcome) -> (State, Step) {
+        let (stored, is_written) = (log.known().get(log.writer()), status.commit != Commit::Pending);
+        if let Commit::Written { version } = status.commit {
+            self.version = version;
+        }
+        let next = match state {
+            State::Idle => return (State::Acquiring, Step::Request(Request::Claim)),
+            State::Acquiring if status.lock == Lock::Held => {
+                (self.refusals, self.draft_from, self.has_backlog) = (log.refusals(), 0, true);
+                return (State::Refreshing(now.mono), Step::Request(Request::Refresh));
             }
-            State::Refreshing { until, .. } if until <= now.mono => refresh,
-            State::Leading(last) => self.lead(now, last, log),
-            State::Preparing { proposal, note } if log.known().get(log.writer()) >= note => {
-                match log.peers.acks.wait(now, note, Copies::Majority, outgoing) {
-                    Some(wait) => (State::Replicating { proposal, wait }, Step::Advanced),
-                    None => (State::Replicated(proposal), Step::Advanced),
+            State::Refreshing(since) if status.current >= Some(since) => {
+                let (after, bytes) = status.cut.as_ref().map_or((0, &[][..]), |(version, bytes)| (*version, bytes));
+                let mut agreed = Cut::read(bytes).unwrap_or_default();
+                self.term = agreed.term.max(log.order.proposal().term).saturating_add(1).max(status.fence);
+                agreed.term = self.term;
+                let request = Request::Commit { cut: agreed.bytes(), after };
+                return (State::Fencing(agreed), Step::Request(request));
+            }
+            State::Fencing(_) | State::Committing(_) if status.commit == Commit::Failed => return RESIGN,
+            State::Fencing(agreed) if is_written => State::Syncing { agreed, since: now.mono, asked: Vec::new() },
+            State::Committing(cut) if is_written => announce(now, cut, log),
+            State::Syncing { agreed, since, mut asked } => {
+                let anchors = Anchors::new(log, &status.voters);
+                if anchors.may_resume(&agreed, since) {
+                    return (self.resume(now, agreed, log), Step::Advanced);
+                }
+                if let Some(source) = anchors.next_source(since, &mut asked) {
+                    log.fetch_from(now, source, out);
+                }
+                return (State::Syncing { agreed, since, asked }, Step::Waiting);
+            }
+            State::Leading if self.has_work(log) => self.lead(now, log, out),
+            State::Drafting(Some(Drafted { cut, resume_at, has_all, damaged })) => {
+                (self.draft_from, self.has_backlog) = (resume_at, !has_all);
+                match cut.runs() {
+                    [] if damaged.is_some() => return RESIGN,
+                    [] if has_all && !log.order.has_unordered() => {
+                        self.draft_from = 0;
+                        State::Leading
+                    }
+                    _ => self.propose(now, cut, log),
                 }
             }
-            State::Replicated(proposal) => {
-                let request = Request::Commit { cut: proposal.cut.bytes(), after: proposal.after };
-                (State::Committing { proposal, until: now.mono + ATTEMPT }, Step::Request(request))
+            State::Preparing { cut, note } if note <= stored => {
+                State::Replicating { cut, note, wait: log.peers.acks.wait(now, note, Copies::All, &mut out.outgoing) }
             }
-            State::Committing { proposal, until } => match status.commit {
-                Commit::Pending if now.mono < until => (State::Committing { proposal, until }, Step::Waiting),
-                Commit::Pending | Commit::Failed => rest,
-                Commit::Written { version } => {
-                    let Proposal { cut, known, .. } = proposal;
-                    self.notes.retain(|&seq| seq > known.get(log.writer()));
-                    self.covered = known;
-                    (State::Leading(Agreed { cut, version }), Step::Advanced)
-                }
-            },
-            state => (state, Step::Waiting),
-        }
-    }
-
-    /// Announces the last cut, and then proposes the next one if there are new events.
-    fn lead(&mut self, now: Now, last: Agreed, log: &mut Log) -> (State, Step) {
-        // An announcement must follow every event that its cut covers. The missing ones are on their way.
-        if log.failure().is_some() || !log.known().covers_all(&last.cut.covered) {
-            return (State::Leading(last), Step::Waiting);
-        }
-        // The previous holder may have ended before its announcement. Readers ignore a second one.
-        if last.cut.number > 0 && core::mem::replace(&mut self.announced, last.version) != last.version {
-            self.note(now, log, &last.cut.bytes(), &[]);
-            return (State::Leading(last), Step::Advanced);
-        }
-        if self.has_ordered(log.known(), log.writer()) {
-            return (State::Leading(last), Step::Waiting);
-        }
-        let mut known = log.known().clone();
-        // The cut omits writers whose events are all gone here. Readers that still have those events must report a gap, so the cut
-        // covers notes that name them.
-        let omitted: Vec<Dot> =
-            known.iter().filter(|&dot| log.floor().covers(dot) && !self.covered.covers(dot)).collect();
-        let mut note = None;
-        for dots in omitted.chunks(NAMED_MAX) {
-            let seq = *note.insert(self.note(now, log, &[], dots));
-            known.raise(Dot { writer: log.writer(), seq });
-        }
-        let note = note.unwrap_or_else(|| self.note(now, log, &[], &[]));
-        let proposal = Proposal { cut: last.cut.next(&known, log.floor()), after: last.version, known };
-        (State::Preparing { proposal, note }, Step::Advanced)
-    }
-
-    /// Appends an event that applications do not see.
-    fn note(&mut self, now: Now, log: &mut Log, payload: &[u8], after: &[Dot]) -> u64 {
-        let seq = log.append_after(now.wall, &[(CUT_TOPIC, payload)], after);
-        self.notes.insert(seq);
-        seq
-    }
-
-    fn has_ordered(&self, known: &VersionVector, me: Writer) -> bool {
-        known.iter().all(|Dot { writer, seq }| {
-            let covered = self.covered.get(writer);
-            seq <= covered || writer == me && (covered + 1..=seq).all(|seq| self.notes.contains(&seq))
-        })
-    }
-
-    /// These waits of the log have enough copies.
-    pub fn on_confirmed(&mut self, confirmed: &[u64]) {
-        self.state = match core::mem::take(&mut self.state) {
-            State::Replicating { proposal, wait } if confirmed.contains(&wait) => State::Replicated(proposal),
-            state => state,
+            State::Replicating { cut, note, wait } if Anchors::new(log, &status.voters).have_stored(note) => {
+                wait.into_iter().for_each(|wait| log.peers.acks.stop_waiting(wait));
+                let request = Request::Commit { cut: cut.bytes(), after: self.version };
+                return (State::Committing(cut), Step::Request(request));
+            }
+            State::Announcing { note } if note <= stored => State::Leading,
+            state => return (state, Step::Waiting),
         };
+        (next, Step::Advanced)
+    }
+
+    /// Announces the last cut, unless its predecessor has.
+    fn resume(&self, now: Now, agreed: Cut, log: &mut Log) -> State {
+        if log.order.proposal().term >= self.term {
+            return State::Acquiring;
+        }
+        let last = if agreed.number > log.order.last().number { agreed } else { log.order.last().clone() };
+        if last.number == log.order.last().number && log.order.announced().events.is_some() {
+            return State::Leading;
+        }
+        log.give_up_on(&last.covered);
+        announce(now, last, log)
+    }
+
+    fn has_work(&self, log: &Log) -> bool {
+        self.has_backlog || log.order.has_unordered() || log.order.last().list.is_some() && !may_list(log)
+    }
+
+    fn lead(&mut self, now: Now, log: &mut Log, out: &mut Outcome) -> State {
+        let proposal = log.order.proposal();
+        if proposal.follows(log.order.last()) && !log.rules.lack(Mutant::DropsProposal) {
+            let proposal = proposal.clone();
+            log.give_up_on(&proposal.covered);
+            return self.propose(now, proposal, log);
+        }
+        if may_list(log) {
+            out.jobs.push(Job::Draft(Box::new(Draft::new(log, self.draft_from))));
+            return State::Drafting(None);
+        }
+        self.has_backlog = false;
+        // To keep it small, the cut omits writers whose events are all gone here. Readers that still have unordered ones must report a
+        // gap, so it covers notes that name them.
+        let (omitted, kept): (Vec<Dot>, _) =
+            log.known().iter().partition(|&dot| log.floor().covers(dot) && !log.order.awaits(dot.writer));
+        let omitted: Vec<Dot> = omitted.into_iter().filter(|&dot| !log.order.ordered().covers(dot)).collect();
+        let (mut covered, writer) = (VersionVector::default(), log.writer());
+        let notes = omitted.chunks(NAMED_MAX).map(|dots| log.append_after(now.wall, &[(CUT_TOPIC, &[])], dots));
+        notes.map(|seq| Dot { writer, seq }).chain(kept).for_each(|dot| covered.raise(dot));
+        self.propose(now, log.order.last().next(covered, log.order.ordered()), log)
+    }
+
+    fn propose(&self, now: Now, mut cut: Cut, log: &mut Log) -> State {
+        cut.term = self.term;
+        State::Preparing { note: log.append(now.wall, CUT_TOPIC, &Note::Proposal(cut.clone()).bytes()), cut }
+    }
+
+    pub fn on_drafted(&mut self, drafted: Drafted) {
+        if let State::Drafting(slot) = &mut self.state {
+            *slot = Some(drafted);
+        }
     }
 
     /// Whether a local append can make it advance.
     pub fn awaits_events(&self) -> bool {
-        matches!(self.state, State::Leading(_) | State::Preparing { .. })
+        matches!(self.state, State::Leading | State::Preparing { .. } | State::Announcing { .. })
+    }
+
+    /// Why the order has stalled, once per stall.
+    pub fn take_warning(&mut self) -> Option<String> {
+        self.stall.warning.take()
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        match self.state {
-            State::Idle { until }
-            | State::Resting { until }
-            | State::Refreshing { until, .. }
-            | State::Committing { until, .. } => Some(until),
-            _ => None,
-        }
+        self.until
     }
+}
+
+const RESIGN: (State, Step) = (State::Idle, Step::Request(Request::Resign));
+
+fn announce(now: Now, cut: Cut, log: &mut Log) -> State {
+    State::Announcing { note: log.append(now.wall, CUT_TOPIC, &Note::Announcement(cut).bytes()) }
+}
+
+/// Lists begin when no member runs an earlier release, and pause while such a member has the log open.
+fn may_list(log: &Log) -> bool {
+    let replicas = &log.peers.acks.replicas;
+    let mut members = replicas.census().into_iter().flat_map(|census| &census.members);
+    replicas.peers().iter().all(|peer| replicas.is_upgraded(peer))
+        && (log.order.last().list.is_some() || members.all(|member| member.lists_replicas || !member.is_live()))
+        && !log.rules.lack(Mutant::ListsNothing)
 }

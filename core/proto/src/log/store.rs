@@ -31,6 +31,11 @@ pub trait Store: Send + Sync {
     /// prefix of them, as after a crash. The log removes the unfinished batch, so a store needs no transactions.
     fn append(&self, at: u64, records: &[&[u8]]) -> Stored<()>;
 
+    /// Whether the last failed call has changed nothing, as when no descriptor was free. The log then goes on appending.
+    fn is_intact(&self) -> bool {
+        false
+    }
+
     /// Calls `f` with each record from position `from`, in order, until `f` returns false or the records end.
     fn read(&self, from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()>;
 
@@ -51,4 +56,10 @@ pub trait Store: Send + Sync {
 
     /// Returns the value of a name, or `None` if it has none.
     fn get(&self, name: &str) -> Stored<Option<Vec<u8>>>;
+
+    /// Deletes the values that damage may have left outdated, except those whose name has this prefix. Returns whether there was damage.
+    #[doc(hidden)]
+    fn salvage_values(&self, _prefix: &str) -> Stored<bool> {
+        Ok(false)
+    }
 }

@@ -329,7 +329,7 @@ impl Acks {
         if seq == 0 { Some(0) } else { (!self.is_suspended).then(|| self.floor.max(seq)) }
     }
 
-    fn has(&self, peer: &ReplicaPeer, seq: u64) -> bool {
+    pub fn has(&self, peer: &ReplicaPeer, seq: u64) -> bool {
         self.meets(peer, Goal::of_write(seq, Copies::All))
     }
 

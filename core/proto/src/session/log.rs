@@ -2,7 +2,9 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::crdt::replica::ReplicaPeer;
 use crate::error::{Code, Error, Result};
@@ -36,7 +38,20 @@ pub struct LogSession {
     /// The store has refused the last positions or the last replica set, and a warning has said so.
     pub(crate) are_places_failing: bool,
     pub(crate) is_set_failing: bool,
+    /// The same for the last batch of the worker.
+    pub(crate) are_writes_failing: bool,
     sequencer: Option<Sequencer>,
+    /// Shared with the tickets since the store last refused a batch, and the reason for that.
+    refused_from: Arc<AtomicU64>,
+    refusal: String,
+}
+
+/// A queued append.
+#[derive(Debug)]
+pub struct Ticket {
+    last: u64,
+    /// 0, or the first event that the store has refused. Later appends reuse the numbers from there.
+    refused_from: Arc<AtomicU64>,
 }
 
 /// Where a named reader resumes.
@@ -56,7 +71,10 @@ impl LogSession {
             is_final: false,
             are_places_failing: false,
             is_set_failing: false,
+            are_writes_failing: false,
             sequencer: is_ordered.then(Sequencer::default),
+            refused_from: Arc::default(),
+            refusal: String::new(),
         }
     }
 
@@ -84,19 +102,21 @@ impl LogSession {
         self.log().outgoing_bytes() <= OUTGOING_MAX
     }
 
-    /// Queues an atomic batch, and returns the number of its last event. The errors are those of [`Log::check`], and `E_STATE`.
-    pub fn append(&mut self, now: Now, events: &[(&str, &[u8])]) -> Result<u64> {
+    /// Queues an atomic batch. The errors are those of [`Log::check`], and `E_STATE`.
+    pub fn append(&mut self, now: Now, events: &[(&str, &[u8])]) -> Result<Ticket> {
         self.session.check_open()?;
         self.log().check(events)?;
-        Ok(self.session.replica.append_all(now.wall, events))
+        Ok(Ticket { last: self.session.replica.append_all(now.wall, events), refused_from: self.refused_from.clone() })
     }
 
-    /// The result of the append that ends with this event. `None` until the store has answered.
-    pub fn appended(&self, last: u64) -> Option<Result<()>> {
-        if Replicated::last_write(self.log()) >= last {
-            return Some(Ok(()));
+    /// The result of an append: the number of its last event. `None` until the store has answered.
+    pub fn appended(&self, ticket: &Ticket) -> Option<Result<u64>> {
+        let is_refused = (1..=ticket.last).contains(&ticket.refused_from.load(Relaxed));
+        if !is_refused && Replicated::last_write(self.log()) >= ticket.last {
+            return Some(Ok(ticket.last));
         }
-        let text = format!("{}; no reader and no other member gets the events", self.log().failure()?);
+        let cause = if is_refused { &self.refusal } else { self.log().failure()? };
+        let text = format!("{cause}; no reader and no other member gets the events");
         Some(Err(Error::new(Code::Io, text)))
     }
 
@@ -107,26 +127,38 @@ impl LogSession {
         Some(batch)
     }
 
-    pub fn end_write(&mut self, now: Now, batch: Batch, result: &Stored<()>, actions: &mut Actions) {
+    /// `intact_end`: after an error, the end of a store that can go on.
+    pub fn end_write(
+        &mut self,
+        now: Now,
+        batch: Batch,
+        result: &Stored<()>,
+        intact_end: Option<u64>,
+        actions: &mut Actions,
+    ) {
         self.is_writing = false;
         self.session.apply(now, actions, |log, out| {
             (out.news.is_readable, out.news.has_progressed) = (true, true);
-            match result {
-                Ok(()) => collect(out, |out| log.batch_stored(now, batch, out)),
-                Err(error) => log.fail(error),
+            match (result, intact_end) {
+                (Ok(()), _) => collect(out, |out| log.batch_stored(now, batch, out)),
+                (Err(error), None) => log.fail(error),
+                (Err(error), Some(end)) => {
+                    core::mem::take(&mut self.refused_from).store(Replicated::last_write(log) + 1, Relaxed);
+                    self.refusal.clone_from(&error.0);
+                    log.refuse(now, end, error);
+                }
             }
         });
     }
 
     // --- results of actions ---
 
-    pub fn on_job_done(&mut self, now: Now, done: Done, actions: &mut Actions) {
+    pub fn on_job_done(&mut self, now: Now, mut done: Done, actions: &mut Actions) {
+        self.sequencer
+            .iter_mut()
+            .zip(done.drafted.take())
+            .for_each(|(sequencer, drafted)| sequencer.on_drafted(drafted));
         self.apply(now, actions, |log, out| log.done(now, done, out));
-    }
-
-    pub fn complete(&mut self, confirmed: Vec<u64>) {
-        self.sequencer.iter_mut().for_each(|sequencer| sequencer.on_confirmed(&confirmed));
-        self.session.complete(confirmed);
     }
 
     /// See [`Log::ask_ahead`].
@@ -145,7 +177,12 @@ impl LogSession {
         let acks = self.session.acks();
         let is_wanted = self.session.phase() == Phase::Open && !acks.is_handing_over() && acks.verdict().is_none();
         let Some(sequencer) = &mut self.sequencer else { return Step::Waiting };
-        sequencer.step(now, status, is_wanted, &mut self.session.replica, &mut actions.outgoing)
+        self.session
+            .apply(now, actions, |log, out| collect(out, |out| sequencer.step(now, status, is_wanted, log, out)))
+    }
+
+    pub fn take_stall_warning(&mut self) -> Option<String> {
+        self.sequencer.as_mut()?.take_warning()
     }
 
     pub fn sequencer_awaits_events(&self) -> bool {

@@ -216,14 +216,14 @@ impl World {
         self.with_host(i, |host| {
             let Some(log) = host.log(id) else { return batches.iter().map(|_| Err(not_open())).collect() };
             let queued: Vec<_> = batches.iter().map(|events| log.lock(|log| log.append(host.now(), events))).collect();
-            let finish = |last: u64| loop {
-                if let Some(result) = log.lock(|log| log.appended(last)) {
-                    return result.map(|()| logs::dispatch(host, log)).map(|()| last);
+            let finish = |ticket| loop {
+                if let Some(result) = log.lock(|log| log.appended(&ticket)) {
+                    return result.inspect(|_| logs::dispatch(host, log));
                 }
                 // The session has the result.
                 let _ = logs::write(host, log, log.lock(LogSession::begin_write).expect("its events are queued"));
             };
-            queued.into_iter().map(|last| last.and_then(finish)).collect()
+            queued.into_iter().map(|ticket| ticket.and_then(finish)).collect()
         })
     }
 

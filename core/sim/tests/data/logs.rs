@@ -251,7 +251,7 @@ fn a_member_that_was_away_for_longer_than_the_retention_gets_a_gap() {
         for round in 1..=2 {
             write_without(&mut cluster, 2, &[0, 1], 300);
             let (events, missing) = kept(&cluster.stores[2]);
-            assert!((50..100).contains(&events.len()) && missing + events.len() as u64 <= 300, "{}", events.len());
+            assert!((60..80).contains(&events.len()) && missing <= 240, "{} and {missing}", events.len());
             assert_eq!(cluster.log(2).counts().gaps, round);
         }
         cluster.grow(1);

@@ -258,9 +258,9 @@ fn after_an_error_of_the_disk_nothing_is_added_and_nothing_acknowledged_is_lost(
                                     again.0.contains("an earlier write has failed") && again.0.contains(&e.0);
                                 assert!(is_clear, "{again}");
                             }
-                            // The error was in a new file for the values, and the old one is as it was.
+                            // The error was in a new file, and the old one is as it was.
                             Ok(()) => {
-                                assert!(matches!(call, Call::Set(..)));
+                                assert!(matches!(call, Call::Set(..) | Call::Cut(_)));
                                 model.apply(call, &store);
                                 disk.fail_after(rng.below(100));
                                 continue;

@@ -12,7 +12,6 @@ const HINTS: &[(&str, u64)] = &[
     ("CountsPlaceholders", 1),
     ("CoversLostRecords", 39),
     ("EndsAtDamage", 16),
-    ("ForgetsLastCut", 14),
     ("ForgetsSkipped", 13),
     ("ForgetsStoredSet", 7),
     ("FoundsBlindly", 1),

@@ -12,7 +12,7 @@ use crate::types::Wait;
 use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::executor::logs;
+use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::log::reader::Reader;
 use bruit_proto::time::{Duration, Instant};
 
@@ -37,7 +37,10 @@ impl Cursor {
     /// `ready` is not called before [`OpenLog::add_reader`].
     pub fn new(handle: &Handle, prefix: &str, from: Option<Place>, ready: ReadyFn) -> Cursor {
         let (log, queue) = (handle.log.clone(), Arc::new(WatchQueue::new(b"", ready)));
-        let reader = log.read(|state| Reader::new(state, prefix, from.map(u64::from), log.is_ordered));
+        let reader = log.lock(|open| {
+            open.session.replica.wall = clock::wall();
+            Reader::new(open.log(), prefix, from.map(u64::from), log.is_ordered)
+        });
         Cursor { node: Arc::downgrade(&handle.node), log, queue, reader, warned_at: None }
     }
 

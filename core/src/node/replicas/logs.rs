@@ -62,7 +62,7 @@ impl Logs {
         self.open.lock().values().cloned().collect()
     }
 
-    /// `options`: the source of retention and `one_order`, if not the node's configuration. `store`: the application's own.
+    /// `options`: overrides the node's retention and `one_order`. `store`: the application's own.
     pub fn open(
         &self,
         node: &Arc<Shared>,
@@ -86,14 +86,15 @@ impl Logs {
             return Ok(log);
         }
         let config = node.config.lock().clone();
-        let opening = opening(node, name, &config, options)?;
+        let merged = config.for_log(options)?;
+        let opening = opening(node, name, &config, Some(&merged))?;
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;
         let home = match store {
             Some(store) => LogHome::Application(store),
             None if config.data_dir.is_empty() => LogHome::Memory(Arc::new(Memory::default())),
             None => {
-                let segments = ownership.open_log(&config.data_dir, name)?;
+                let segments = ownership.open_log(&config.data_dir, name, merged.keep_bytes as u64)?;
                 LogHome::Directory(segments.clone(), segments.files())
             }
         };
@@ -141,13 +142,14 @@ impl Logs {
 
     /// Adds the counters of the listed logs.
     pub(super) fn count(&self, runtime: &mut RuntimeCounters) {
-        runtime.event_logs = 0;
+        (runtime.event_logs, runtime.event_logs_stalled) = (0, 0);
         for log in self.all() {
             log.lock(|open| {
                 let (log, counts) = (open.log(), open.log().counts());
                 if open.session.phase() != Phase::Lingering {
                     let (records, bytes) = log.size();
                     runtime.event_logs += 1;
+                    runtime.event_logs_stalled += u64::from(log.is_order_stalled);
                     runtime.event_log_records += records;
                     runtime.event_logs_behind += log.behind();
                     runtime.event_log_bytes += bytes;

@@ -71,13 +71,11 @@ impl OpenLog {
             inner.log.log().check(events)?;
             self.progressed.wait(&mut inner);
         }
-        let last = inner.log.append(now, events)?;
+        let ticket = inner.log.append(now, events)?;
         loop {
-            if let Some(result) = inner.log.appended(last) {
+            if let Some(result) = inner.log.appended(&ticket) {
                 drop(inner);
-                result?;
-                logs::dispatch(&host, self);
-                return Ok(last);
+                return result.inspect(|_| logs::dispatch(&host, self));
             }
             match inner.log.begin_write() {
                 None => self.progressed.wait(&mut inner),

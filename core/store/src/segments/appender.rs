@@ -65,6 +65,12 @@ impl Tail {
         Ok(first)
     }
 
+    /// Nothing more is appended.
+    pub fn release_space(&self) -> Stored<()> {
+        let needed = (self.at + MARKS).next_multiple_of(4096);
+        if needed + self.len / 8 < self.len { self.file.truncate(needed) } else { Ok(()) }
+    }
+
     /// Notes that the last append was complete.
     pub fn close(&mut self) -> Stored<()> {
         if self.is_marked || self.at == 0 {

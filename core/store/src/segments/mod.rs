@@ -38,11 +38,12 @@ use self::segment::{Extent, Segment, Went};
 use self::values::Values;
 use crate::directory::Directory;
 use bruit_os::lock::{Mutex, MutexGuard};
+use bruit_proto::log::retention::PARTS;
 use bruit_proto::log::store::{Found, Store, StoreError, Stored};
 use bruit_proto::storage::files::{File, Files};
 
 /// The length of segments, unless the caller gives another one. Each is twice as long as the one before.
-const SIZES: RangeInclusive<u64> = 1 << 20..=16 << 20;
+const SIZES: RangeInclusive<u64> = 256 << 10..=16 << 20;
 
 pub struct Segments {
     files: Arc<dyn Files>,
@@ -120,6 +121,13 @@ impl Segments {
         Ok(store)
     }
 
+    /// The segment sizes that keep a log within twice its `keep_bytes` plus 1 MiB. 0: it has no such limit.
+    #[doc(hidden)]
+    pub fn sizes_for(keep_bytes: u64) -> RangeInclusive<u64> {
+        let most = (keep_bytes / PARTS).clamp(64 << 10, *SIZES.end());
+        if keep_bytes == 0 { SIZES } else { most.min(*SIZES.start())..=most }
+    }
+
     /// The store's directory.
     #[doc(hidden)]
     pub fn files(&self) -> Arc<dyn Files> {
@@ -169,6 +177,7 @@ impl Segments {
                 (len, self.files.create(&segment::name(number, 0), len)?)
             }
         };
+        writing.tail.iter().try_for_each(Tail::release_space).inspect_err(|e| writing.failure = Some(e.clone()))?;
         let mut content = self.content();
         let head = FileHead { salt: self.salt, first: at, before: content.end };
         if let Some(full) = content.segments.last() {
@@ -181,6 +190,17 @@ impl Segments {
         content.used = 0;
         (writing.number, writing.len) = (number, len);
         writing.tail = Some(Tail::new(file, len, head));
+        Ok(())
+    }
+
+    /// Begins an empty segment, so that the last one can be removed without waiting for it to fill up.
+    fn roll(&self, writing: &mut Writing) -> Stored<()> {
+        let end = self.content().end.position;
+        writing.len = self.content().used / 2;
+        self.turn_over(writing, end, 0)?;
+        let tail = writing.tail.as_mut().expect("it was just made");
+        tail.append(end, &[]).and_then(|_| tail.close()).inspect_err(|e| writing.failure = Some(e.clone()))?;
+        self.content().used = tail.at;
         Ok(())
     }
 
@@ -230,6 +250,13 @@ impl Segments {
     }
 }
 
+impl Writing {
+    fn check(&self) -> Stored<()> {
+        let Some(failure) = &self.failure else { return Ok(()) };
+        Err(StoreError(format!("an earlier write has failed ({failure}); appends fail until you reopen the store")))
+    }
+}
+
 impl Content {
     /// The segment where reading from a position on begins, how far it can be read, and where the next one begins.
     fn part(&self, from: u64) -> Option<(Arc<Segment>, Extent, u64)> {
@@ -262,10 +289,7 @@ impl Store for Segments {
             return Ok(());
         }
         let mut writing = self.writing.lock();
-        if let Some(StoreError(failure)) = &writing.failure {
-            let text = format!("an earlier write has failed ({failure}); appends fail until you reopen the store");
-            return Err(StoreError(text));
-        }
+        writing.check()?;
         let end = self.content().end.position;
         if at.checked_add(records.len() as u64).is_none() {
             return Err(StoreError(format!(
@@ -310,6 +334,10 @@ impl Store for Segments {
         Ok(())
     }
 
+    fn is_intact(&self) -> bool {
+        self.writing.lock().failure.is_none() && self.values.is_intact()
+    }
+
     fn read(&self, from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()> {
         let mut next = from;
         loop {
@@ -330,9 +358,21 @@ impl Store for Segments {
     }
 
     fn cut(&self, before: u64) -> Stored<()> {
-        let _writing = self.writing.lock();
+        let mut writing = self.writing.lock();
+        if self.content().used == 0 {
+            // The first write to the last segment may have failed. Then only the one before it says where the store ends.
+            writing.check()?;
+        }
         self.remove_segments(before)?;
-        self.find_first()
+        self.find_first()?;
+        let range = self.range();
+        let is_in_last = range.start < before.min(range.end) && self.content().segments.len() == 1;
+        if is_in_last && writing.failure.is_none() {
+            self.roll(&mut writing)?;
+            self.remove_segments(before)?;
+            self.find_first()?;
+        }
+        Ok(())
     }
 
     fn remove(&self, positions: &[u64]) -> Stored<()> {
@@ -359,6 +399,10 @@ impl Store for Segments {
 
     fn get(&self, name: &str) -> Stored<Option<Vec<u8>>> {
         self.values.get(name)
+    }
+
+    fn salvage_values(&self, prefix: &str) -> Stored<bool> {
+        self.values.salvage(prefix)
     }
 }
 

@@ -118,6 +118,21 @@ impl Values {
         Ok(())
     }
 
+    pub fn is_intact(&self) -> bool {
+        self.writing.lock().failure.is_none()
+    }
+
+    /// See `Store::salvage_values`.
+    pub fn salvage(&self, prefix: &str) -> Stored<bool> {
+        let (mut writing, mut known) = (self.writing.lock(), self.known.lock());
+        let Some(damage) = known.damage else { return Ok(false) };
+        let mut kept = Known { values: known.values.clone(), damage: None };
+        kept.values.retain(|name, (position, _)| *position > damage || name.starts_with(prefix));
+        writing.tail = write_all(&*self.files, self.salt, writing.tail.end, &mut kept)?;
+        *known = kept;
+        Ok(true)
+    }
+
     pub fn get(&self, name: &str) -> Stored<Option<Vec<u8>>> {
         let known = self.known.lock();
         let found = known.values.get(name);

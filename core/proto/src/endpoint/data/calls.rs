@@ -93,7 +93,8 @@ impl Endpoint {
             opening::check_name("log", name)?;
             state.prepare_opening(host, opening::log_id(name))?;
             let config = state.config.clone();
-            let opening = state.opening(name, &config, options)?;
+            let options = config.for_log(options)?;
+            let opening = state.opening(name, &config, Some(&options))?;
             opening::check_order(host, opening.options)?;
             let home = store.map_or_else(|| LogHome::Memory(Arc::new(Memory::default())), LogHome::Application);
             let (log, storage) = opening::open_log(host, &opening, Access::default(), home)?;
@@ -228,10 +229,10 @@ impl Endpoint {
                     format!("log {:?}: too many events are unsent; retry when it is writable", open.storage().name);
                 return Err(Error::new(Code::Busy, text));
             }
-            let last = open.lock(|log| log.append(now, events))?;
+            let ticket = open.lock(|log| log.append(now, events))?;
             loop {
-                if let Some(result) = open.lock(|log| log.appended(last)) {
-                    return result.map(|()| logs::dispatch(host, open)).map(|()| last);
+                if let Some(result) = open.lock(|log| log.appended(&ticket)) {
+                    return result.inspect(|_| logs::dispatch(host, open));
                 }
                 // `appended` has the result.
                 let _ = logs::write(host, open, open.lock(LogSession::begin_write).expect("its events are queued"));

@@ -35,14 +35,24 @@ struct Seat {
 
 impl Engine {
     pub fn sequencer_status(&self, now: Now, opening: Writer, log: &str) -> Status {
-        let Some(seat) = self.agreement.sequencers.0.get(&opening) else { return Status::default() };
+        let unseated = Status {
+            voters: self.roster().seats.clone(),
+            has_quorum: self.reaches_quorum(now.mono),
+            ..Status::default()
+        };
+        let Some(seat) = self.agreement.sequencers.0.get(&opening) else { return unseated };
+        let fence = seat.claim.and_then(|claim| self.fence(now, claim));
         let lock = match seat.claim {
-            Some(claim) if self.fence(now, claim).is_some() => Lock::Held,
+            Some(_) if fence.is_some() => Lock::Held,
             Some(_) if !seat.is_granted => Lock::Waiting,
             _ => Lock::None,
         };
-        let mut status =
-            Status { lock, commit: seat.commit.map_or(Commit::Failed, |(_, commit)| commit), ..Status::default() };
+        let mut status = Status {
+            lock,
+            commit: seat.commit.map_or(Commit::Failed, |(_, commit)| commit),
+            fence: fence.unwrap_or(0),
+            ..unseated
+        };
         if seat.is_watching && seat.commit.is_none() {
             let (prefix, key) = (Bytes::from(CUTS), key(CUTS, log));
             let entry = self.agreed(&prefix).find(|entry| entry.key == key);

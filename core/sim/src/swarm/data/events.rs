@@ -14,7 +14,11 @@ use bruit_proto::time::Duration;
 
 /// Only this many members, the first ones, may read the secret topic.
 pub(super) const SECRET_READERS: usize = 2;
-const SECRET: &str = "secret";
+pub(super) const SECRET: &str = "secret";
+
+pub(super) const KEEP_EVENTS: usize = 30;
+pub(super) const KEEP_BYTES: usize = 8_000;
+pub(super) const KEEP_TIME: Duration = Duration::from_secs(5);
 
 /// Three of these take more than one write to the store.
 const LARGE_EVENT: usize = 190_000;
@@ -48,9 +52,9 @@ impl Trial<'_> {
         options.one_order = self.plan.is_ordered;
         match self.plan.retention {
             Retention::All => {}
-            Retention::ByCount => options.keep_events = 30,
-            Retention::BySize => options.keep_bytes = 8_000,
-            Retention::ByAge => options.keep_time = Duration::from_secs(5),
+            Retention::ByCount => options.keep_events = KEEP_EVENTS,
+            Retention::BySize => options.keep_bytes = KEEP_BYTES,
+            Retention::ByAge => options.keep_time = KEEP_TIME,
             Retention::ByMember => options.keep_of_member = 10,
             Retention::ByTopic => options.keep_of_topic = 1,
         }
@@ -114,8 +118,10 @@ impl Trial<'_> {
         if self.plan.has_secrets && i < SECRET_READERS && self.rng.chance(1, 4) {
             return self.append_batches(i, &[Vec::from([(SECRET.into(), 8)])]).map(|dot| (dot, true));
         }
-        // Each topic has one writer, so that all members keep the same event of it.
-        let event = |len, topic: usize| (format!("{writer:x}/{topic}"), len);
+        // The ledger knows the newest event of a topic that has one writer.
+        let event = |len, topic: usize| {
+            (if len % 8 == 1 { format!("shared {topic}") } else { format!("{writer:x}/{topic}") }, len)
+        };
         let mut batches: Vec<Vec<_>> = Vec::new();
         for _ in 0..1 + self.rng.index(2) {
             let count = if self.rng.chance(1, 3) { 2 + self.rng.index(5) } else { 1 };
@@ -148,7 +154,13 @@ impl Trial<'_> {
             .map(|batch| batch.iter().map(|(topic, len)| (topic.as_str(), &zeros[..*len])).collect())
             .collect();
         let results = self.world.append(i, id, &events.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let goes_on = self.world.is_up(i) && self.world.event_log(i, id).is_some_and(|log| log.failure().is_none());
         for (batch, result) in batches.iter().zip(&results) {
+            if result.is_err() && goes_on {
+                // Its numbers are used again.
+                self.count("append refused");
+                continue;
+            }
             // After a loss of power the application never sees the result. An error says if the batch may still appear.
             if result.as_ref().is_err_and(|error| !error.text.contains("may find")) && self.world.is_up(i) {
                 self.count("append failed");

@@ -172,7 +172,7 @@ impl Trial<'_> {
         self.on_down(i);
     }
 
-    fn cut_power(&mut self, i: NodeIndex) {
+    pub(super) fn cut_power(&mut self, i: NodeIndex) {
         self.machines[i].disk.iter().for_each(Disk::lose_power);
         self.machines[i].lockers = Default::default();
         self.world.power_off(i);

@@ -12,7 +12,8 @@
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
-//! | `readers` | checks that readers get every event or a gap, and the total order |
+//! | `readers` | checks that readers get every event or a gap, and that retention is exact |
+//! | `order` | checks the total order |
 
 mod acknowledgements;
 mod churn;
@@ -21,6 +22,7 @@ mod events;
 mod faults;
 mod ledger;
 mod machines;
+mod order;
 mod plan;
 mod presence;
 mod readers;
@@ -100,7 +102,7 @@ struct Trial<'a> {
     /// Found where no error could be returned.
     violation: Option<String>,
     events: events::Ledger,
-    order: readers::Order,
+    order: order::Order,
     claims: Claims,
     trace: u64,
     counts: SortedMap<String, u64>,
@@ -141,9 +143,14 @@ impl Trial<'_> {
             self.run_round()?;
             self.repair()?;
             self.converge()?;
+            self.check_retention()?;
         }
         if self.claims.is_any_granted() {
             self.count("lock granted");
+        }
+        if self.plan.is_ordered && self.plan.is_durable {
+            self.check_forgetful_voters()?;
+            self.world.heal();
         }
         self.check_large_broadcast()?;
         if self.plan.has(Fault::ShortLives) { self.check_jobs() } else { Ok(()) }

@@ -185,11 +185,12 @@ impl Mutant {
             Mutant::Log(Log::StoresPartOfBatch) => keeps_all,
             Mutant::Log(Log::EndsAtDamage) => keeps_all && has(Fault::BadSector),
             Mutant::Log(Log::SkipsHoles) => !keeps_all,
-            Mutant::Log(Log::ForgetsSkipped) => compacts,
+            Mutant::Log(Log::ForgetsSkipped | Log::CompactsByArrival) => compacts && !plan.is_ordered,
             Mutant::Log(Log::TakesNoCensus | Log::IgnoresDoubt) => compacts && has(Fault::LostSegment),
-            Mutant::Log(Log::SkipsNumbers) => compacts && plan.is_ordered,
             Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
-            Mutant::Log(Log::ForgetsLastCut) => keeps_all && plan.is_ordered,
+            Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,
+            Mutant::Log(Log::ListsNothing | Log::SkipsNumbers) => compacts && plan.is_ordered,
+            Mutant::Log(Log::ShowsExpired) => plan.retention == Retention::ByCount,
         }
     }
 }

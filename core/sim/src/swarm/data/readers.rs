@@ -1,15 +1,15 @@
-//! Checks that readers get every event or a gap, and that all see one total order.
+//! Checks that readers get every event or a gap, and nothing that retention does not keep.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::events::Event;
+use super::events::{Event, KEEP_BYTES, KEEP_EVENTS, KEEP_TIME, SECRET};
 use super::{Checked, LOG, Retention, Trial};
 use crate::NodeIndex;
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::replication::version_vector::{Dot, VersionVector};
-use bruit_proto::sorted::{SortedMap, SortedSet};
+use bruit_proto::sorted::SortedSet;
 
 const READER: &str = "application";
 
@@ -32,13 +32,6 @@ pub(super) struct Readers {
 struct Got {
     events: SortedSet<Dot>,
     gaps: u64,
-}
-
-/// The number of each event in the total order, both ways.
-#[derive(Default)]
-pub(super) struct Order {
-    events: SortedMap<u64, Dot>,
-    numbers: SortedMap<Dot, u64>,
 }
 
 impl Readers {
@@ -135,35 +128,51 @@ impl Trial<'_> {
         Ok(())
     }
 
+    /// After convergence, new readers get no more than the limits allow, and compaction has kept the same events everywhere.
+    pub(super) fn check_retention(&mut self) -> Checked {
+        let mut common = None;
+        for i in self.running() {
+            let Some(log) = self.world.event_log(i, self.ids[LOG]) else { continue };
+            let (mut reader, mut events, len) = (Reader::new(log, "", None, false), Vec::new(), log.events());
+            while let Some((news, _)) = self.next(i, &mut reader) {
+                events.extend(if let LogNews::Event(event) = news { Some(event) } else { None });
+            }
+            // Clocks differ, a broadcast can take as long as a partition, and an event's age counts from its arrival.
+            let oldest = self.world.now().wall.0 - (KEEP_TIME + super::CONVERGENCE).as_millis() as u64;
+            let dots: SortedSet<Dot> =
+                events.iter().filter(|one| *one.topic != *SECRET.as_bytes()).map(|one| one.dot).collect();
+            let is_exact = match self.plan.retention {
+                Retention::ByCount => {
+                    events.len() <= KEEP_EVENTS && (events.len() as u64 == len || self.plan.has_secrets)
+                }
+                Retention::BySize => events.iter().map(|event| event.data.len()).sum::<usize>() <= KEEP_BYTES,
+                Retention::ByAge => events.iter().all(|event| event.created >= oldest),
+                Retention::All | Retention::ByTopic | Retention::ByMember => {
+                    *common.get_or_insert(dots.clone()) == dots
+                }
+            };
+            if !is_exact && !self.has_damage() {
+                return Err(format!(
+                    "a new reader at n{i} gets {} of {len} events, which retention does not explain",
+                    events.len()
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Why the readers of a member that has converged have not caught up.
     pub(super) fn unread(&self, i: NodeIndex) -> Option<String> {
         let (machine, readers) = (&self.machines[i], &self.machines[i].readers);
         let Some(first) = readers.owed_from.filter(|_| readers.audit.is_none()) else {
             return Some(format!("a reader at n{i} is not ready"));
         };
-        // A known failure: the count of a gap can be too low after damage, and with total order behind retention.
-        let is_inexact = machine.is_damaged || self.plan.is_ordered && self.plan.retention.truncates();
-        if is_inexact && readers.history.gaps > 0 {
+        // A known failure: the count of a gap can be too low after damage.
+        if machine.is_damaged && readers.history.gaps > 0 {
             return None;
         }
         let owed =
             self.events.all[first..].iter().filter(|event| event.is_for(i) && machine.knows[LOG].covers(event.dot));
         readers.history.silent_gap(owed).map(|text| format!("the named reader at n{i} {text}"))
-    }
-
-    fn check_order(&mut self, i: NodeIndex, dot: Dot, number: u64) -> Checked {
-        // Around a missing event, a reader cannot tell the order within a cut.
-        if self.plan.retention != Retention::All || self.has_damage() {
-            return Ok(());
-        }
-        let (other, earlier) =
-            (*self.order.events.entry(number).or_insert(dot), *self.order.numbers.entry(dot).or_insert(number));
-        if (other, earlier) != (dot, number) {
-            return Err(format!(
-                "n{i} reads {dot:?} as number {number}; others read it as {earlier}, and {other:?} there"
-            ));
-        }
-        self.count("event in total order");
-        Ok(())
     }
 }

@@ -26,6 +26,7 @@ pub fn settings(id: u64) -> Settings {
         pages: 3,
         span: 10,
         keep: Keep::ALL,
+        is_ordered: false,
     }
 }
 
@@ -204,7 +205,7 @@ fn a_damaged_record_beside_a_gap_of_any_size_is_examined_at_once() {
     let (mut gap, mut event) = (Vec::new(), Vec::new());
     write_gap(&mut Bytes(&mut gap), &[(Dot { writer: liar, seq: 1 }, 1 << 61)]);
     let dot = Dot { writer: liar, seq: (1 << 61) + 1 };
-    Event { dot, created: 1, author: "n9", topic: "", back: 0, seen: Vec::new(), payload: b"", more: 0 }
+    Event { dot, created: 1, author: "n9", topic: "", back: 0, seen: Vec::new(), payload: b"", more: 0, lead: 0 }
         .write(&mut Bytes(&mut event));
     store.append(5, &[&gap, &event, &event]).unwrap();
     store.damaged.lock().extend([5, 7]);

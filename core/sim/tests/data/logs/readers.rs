@@ -1,7 +1,7 @@
 //! A reader gets every event or a gap with a count, whatever retention, compaction, damage, partitions and restarts do to its log.
 
 use bruit_proto::log::reader::{LogNews, Reader};
-use bruit_proto::log::total_order::{CUT_TOPIC, Cut, Known, Sorter};
+use bruit_proto::log::total_order::{CUT_TOPIC, Cut};
 
 use super::*;
 
@@ -36,9 +36,9 @@ impl Cluster {
         (dots(&news).len(), gaps(&news))
     }
 
-    /// Orders the events of the first member, as a sequencer does.
+    /// Orders the events of the first member, as a sequencer of release 0d3d937 does.
     fn announce_cut(&mut self, cut: &mut Cut) {
-        *cut = cut.next(self.log(0).known(), self.log(0).floor());
+        *cut = cut.next(self.log(0).known().clone(), &cut.covered);
         self.world.use_log(0, self.id, |log, now| log.append(now.wall, CUT_TOPIC, &cut.bytes()));
     }
 }
@@ -301,7 +301,8 @@ fn a_loss_is_not_taken_for_compaction(seed: u64, rules: Rules) -> Verdict {
             cluster.join();
         }
         let news = cluster.read(i, None, false);
-        if has_gap(&news) != (harm > 0) || *first.get_or_insert_with(|| dots(&news)) != dots(&news) {
+        let kept = dots(&cluster.read(i, None, false));
+        if has_gap(&news) != (harm > 0) || *first.get_or_insert(kept.clone()) != kept || !kept.is_subset(&dots(&news)) {
             return Err(format!("harm {harm}, n{i}: gap {}, {} items", has_gap(&news), news.len()));
         }
     }
@@ -391,21 +392,17 @@ fn a_resumed_reader_in_total_order_counts_a_late_cut_once() {
 /// later events silently.
 #[test]
 fn events_that_the_sequencer_has_removed_before_their_cut_are_counted() {
-    let dot = |writer, seq| Dot { writer: Writer::new(writer).unwrap(), seq };
-    let vector = |dots: &[Dot]| {
-        let mut vector = VersionVector::default();
-        dots.iter().for_each(|&dot| vector.raise(dot));
-        vector
-    };
-    let mut sorter = Sorter::new(true);
-    (1..=5).for_each(|seq| sorter.take(Known { dot: dot(1, seq), created: 0, seen: Vec::new() }, Some(())));
-    let first = Cut::default().next(&vector(&[dot(1, 5)]), &vector(&[dot(1, 3)]));
-    assert_eq!(sorter.cut(first.clone()), []);
-    assert_eq!(sorter.left_out.map(|left_out| (left_out.last, left_out.events, left_out.surplus)), Some((2, 5, 3)));
-
-    // All events of the second writer are gone, so the cut omits it.
-    sorter.take(Known { dot: dot(2, 1), created: 0, seen: Vec::new() }, Some(()));
-    sorter.take(Known { dot: dot(1, 6), created: 0, seen: vec![dot(2, 1)] }, Some(()));
-    let second = first.next(&vector(&[dot(1, 6), dot(2, 1)]), &vector(&[dot(1, 3), dot(2, 1)]));
-    assert_eq!((sorter.cut(second), sorter.abandoned), (vec![(3, ())], 1));
+    let mut cluster = Cluster::new(1, 2, Keep::ALL);
+    cluster.append(0, &["a"; 5]);
+    let first = Cut { number: 1, size: 2, covered: cluster.log(0).known().clone(), ..Cut::default() };
+    cluster.world.use_log(0, cluster.id, |log, now| log.append(now.wall, CUT_TOPIC, &first.bytes()));
+    // All events of the second writer are gone, so the next cut omits it.
+    cluster.append(1, &["a"]);
+    cluster.run(1_000);
+    let (last, mut covered) = (cluster.append(0, &["a"]), VersionVector::default());
+    covered.raise(last);
+    let second = first.next(covered, &first.covered);
+    cluster.world.use_log(0, cluster.id, |log, now| log.append(now.wall, CUT_TOPIC, &second.bytes()));
+    let news = cluster.read(0, None, true);
+    assert_eq!((dots(&news), gaps(&news)), ([last].into(), 6));
 }

@@ -1,0 +1,249 @@
+//! Compaction keeps the newest events of each topic, or of each member, wherever they lie.
+//!
+//! All replicas agree on which are the newest: the last in total order, or else those with the highest [stamps](Event::stamp).
+//!
+//! An event that says everything its writer had stays in the store as long as a later event builds on it ([`Event::back`]), because
+//! events could not be compared without it. New readers skip it.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::index::Index;
+use super::mutants::{Mutant, Rules};
+use super::record::{Event, Record};
+use super::replica::Settings;
+use super::store::{Found, Store, Stored};
+use super::total_order::{CUT_TOPIC, Cut, Note};
+use crate::replication::version_vector::Dot;
+
+/// The position in total order or 0, the stamp, the event, and its position in the store.
+type Rank = (u64, u64, Dot, u64);
+
+/// Where the events of each topic and of each member are. Empty if neither is limited.
+#[derive(Debug, Default)]
+pub struct LastOnes {
+    is_used: bool,
+    rules: Rules,
+    /// In an ordered log, the positions of the events that wait for their cut.
+    unranked: Option<BTreeMap<Dot, u64>>,
+    /// The highest stamp.
+    pub clock: u64,
+    topics: Group,
+    members: Group,
+    events: BTreeMap<u64, Noted>,
+    /// The events that say everything their writers had.
+    whole: BTreeMap<Dot, Whole>,
+    /// The last of them of each member. The next event may build on it.
+    latest: BTreeMap<String, Dot>,
+    surplus: Vec<Surplus>,
+}
+
+/// A record that may go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Surplus {
+    pub position: u64,
+    pub bytes: u64,
+}
+
+/// The positions of events by what they have in common, if their number is limited.
+#[derive(Debug)]
+struct Group {
+    max: u64,
+    positions: BTreeMap<Arc<str>, BTreeSet<Rank>>,
+}
+
+#[derive(Debug)]
+struct Noted {
+    topic: Option<Arc<str>>,
+    member: Option<Arc<str>>,
+    rank: Rank,
+    /// The event that says everything: this one, or an earlier one.
+    whole: Dot,
+    bytes: u64,
+}
+
+#[derive(Debug)]
+struct Whole {
+    at: Surplus,
+    /// How many events need it, itself included.
+    needed: u64,
+}
+
+impl Default for Group {
+    fn default() -> Group {
+        Group { max: u64::MAX, positions: BTreeMap::new() }
+    }
+}
+
+impl Group {
+    fn new(max: u64) -> Group {
+        Group { max, ..Group::default() }
+    }
+
+    /// `None` if their number is not limited.
+    fn key(&self, key: &str) -> Option<Arc<str>> {
+        let shared = || self.positions.get_key_value(key).map_or_else(|| key.into(), |(key, _)| key.clone());
+        (self.max < u64::MAX).then(shared)
+    }
+
+    /// Returns the position that is one too many.
+    fn add(&mut self, key: Option<Arc<str>>, rank: Rank) -> Option<u64> {
+        let ranks = self.positions.entry(key?).or_default();
+        ranks.insert(rank);
+        ranks.first().filter(|_| ranks.len() as u64 > self.max).map(|&(.., position)| position)
+    }
+
+    fn remove(&mut self, key: Option<Arc<str>>, rank: Rank) {
+        if let Some(key) = key
+            && let Some(positions) = self.positions.get_mut(&key)
+        {
+            positions.remove(&rank);
+            if positions.is_empty() {
+                self.positions.remove(&key);
+            }
+        }
+    }
+}
+
+impl LastOnes {
+    /// Reads the whole log before `until`, if it is compacted. The index then counts only the records that are there.
+    pub fn load(
+        store: &dyn Store,
+        (settings, rules): (&Settings, Rules),
+        is_compacted: bool,
+        index: &mut Index,
+        until: u64,
+    ) -> Stored<LastOnes> {
+        let (keep, unranked) = (&settings.keep, settings.is_ordered.then(BTreeMap::new));
+        let (topics, members) = (Group::new(keep.of_topic), Group::new(keep.of_member));
+        let mut last =
+            LastOnes { is_used: keep.removes_single(), rules, unranked, topics, members, ..LastOnes::default() };
+        if is_compacted {
+            index.count_anew();
+            store.read(0, &mut |position, found| {
+                if position >= until {
+                    return false;
+                }
+                let record = if let Found::Record(record) = found { record } else { &[] };
+                index.count(position, record.len() as u64);
+                last.note(position, record);
+                true
+            })?;
+        }
+        Ok(last)
+    }
+
+    pub fn note(&mut self, position: u64, record: &[u8]) {
+        if !self.is_used {
+            return;
+        }
+        let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record) else { return };
+        let Event { dot, author, topic, back, .. } = event;
+        self.clock = self.clock.max(event.stamp());
+        if topic == CUT_TOPIC {
+            if let Some(Note::Announcement(cut)) = Note::read(event.payload) {
+                self.on_cut(&cut);
+            }
+            return;
+        }
+        let bytes = record.len() as u64;
+        let whole = Dot { seq: dot.seq - back, ..dot };
+        if back == 0 {
+            // It is needed by itself, and by the events that may follow.
+            self.whole.insert(dot, Whole { at: Surplus { position, bytes }, needed: 2 });
+            let before = self.latest.insert(author.into(), dot);
+            before.into_iter().for_each(|dot| self.release(dot));
+        } else if let Some(whole) = self.whole.get_mut(&whole) {
+            whole.needed += 1;
+        }
+        let (topic, member) = (self.topics.key(topic), self.members.key(author));
+        let stamp = if self.rules.lack(Mutant::CompactsByArrival) { position } else { event.stamp() };
+        self.events.insert(position, Noted { topic, member, rank: (0, stamp, dot, position), whole, bytes });
+        match &mut self.unranked {
+            Some(unranked) => _ = unranked.insert(dot, position),
+            None => self.rank(position, 0),
+        }
+    }
+
+    fn on_cut(&mut self, cut: &Cut) {
+        let mut number = cut.start();
+        for &(first, count) in cut.runs() {
+            for (dot, position) in self.take_unranked(first, first.seq + count - 1) {
+                self.rank(position, number + 1 + dot.seq - first.seq);
+            }
+            number += count;
+        }
+        // Those of a cut without a list, or of one that is lost.
+        let number = if cut.list.is_none() { cut.end() } else { cut.start() };
+        for last in cut.covered.iter() {
+            self.take_unranked(Dot { seq: 0, ..last }, last.seq).into_iter().for_each(|(_, at)| self.rank(at, number));
+        }
+    }
+
+    fn take_unranked(&mut self, first: Dot, seq: u64) -> Vec<(Dot, u64)> {
+        let Some(unranked) = &mut self.unranked else { return Vec::new() };
+        let dots: Vec<Dot> = unranked.range(first..=Dot { seq, ..first }).map(|(&dot, _)| dot).collect();
+        dots.iter().filter_map(|dot| unranked.remove_entry(dot)).collect()
+    }
+
+    /// Lets an event compete with the others. `number`: its position in total order.
+    fn rank(&mut self, position: u64, number: u64) {
+        let Some(Noted { topic, member, rank, .. }) = self.events.get_mut(&position) else { return };
+        rank.0 = number;
+        let surplus = [self.topics.add(topic.clone(), *rank), self.members.add(member.clone(), *rank)];
+        surplus.into_iter().flatten().for_each(|position| self.give_up(position));
+    }
+
+    fn give_up(&mut self, position: u64) {
+        let Some(Noted { topic, member, rank: rank @ (_, _, dot, _), whole, bytes }) = self.events.remove(&position)
+        else {
+            return;
+        };
+        self.topics.remove(topic, rank);
+        self.members.remove(member, rank);
+        self.unranked.iter_mut().for_each(|unranked| _ = unranked.remove(&dot));
+        if dot != whole {
+            self.surplus.push(Surplus { position, bytes });
+        }
+        self.release(whole);
+    }
+
+    /// One event less needs what this one says.
+    fn release(&mut self, dot: Dot) {
+        let Some(whole) = self.whole.get_mut(&dot) else { return };
+        whole.needed -= 1;
+        if whole.needed == 0 {
+            self.surplus.push(whole.at);
+            self.whole.remove(&dot);
+        }
+    }
+
+    /// The positions of the events that are beyond the limits, but still in the store.
+    pub fn superseded(&self) -> impl Iterator<Item = u64> {
+        let stored = self.whole.values().map(|whole| &whole.at).chain(&self.surplus).map(|at| at.position);
+        stored.filter(|position| !self.events.contains_key(position))
+    }
+
+    /// The positions of the events that are within the limits, from a position on.
+    pub fn current(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.events.range(from..).map(|(&position, _)| position)
+    }
+
+    /// The records that may go.
+    pub fn surplus(&mut self) -> Vec<Surplus> {
+        core::mem::take(&mut self.surplus)
+    }
+
+    /// All records before a position are gone.
+    pub fn cut(&mut self, before: u64) {
+        while let Some((&position, _)) = self.events.first_key_value().filter(|(position, _)| **position < before) {
+            self.give_up(position);
+        }
+        self.whole.retain(|_, whole| whole.at.position >= before);
+        self.surplus.retain(|surplus| surplus.position >= before);
+        let whole = &self.whole;
+        self.latest.retain(|_, dot| whole.contains_key(dot));
+    }
+}

@@ -1,0 +1,50 @@
+//! Notices that events wait for their positions, and names the cause. Every replica does this for itself.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::Status;
+use super::anchors::Anchors;
+use crate::log::replica::Log;
+use crate::time::{Duration, Instant};
+
+/// Chosen: longer than a change of the sequencer usually takes.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub struct Stall {
+    /// The last announced position, and since when events have waited behind it.
+    waiting: Option<(u64, Instant)>,
+    pub warning: Option<String>,
+}
+
+impl Stall {
+    pub fn observe(&mut self, now: Instant, status: &Status, is_open: bool, log: &mut Log) {
+        let position = log.order.announced().until;
+        let waiting = self.waiting.filter(|&(before, _)| before == position).unwrap_or((position, now));
+        self.waiting = (is_open && log.order.has_unordered()).then_some(waiting);
+        let is_stalled = self.waiting.is_some_and(|(_, since)| since + STALLED_AFTER <= now);
+        if !core::mem::replace(&mut log.is_order_stalled, is_stalled) && is_stalled {
+            self.warning =
+                Some(format!("the total order is stalled, so readers get no new events: {}", cause(status, log)));
+        }
+    }
+}
+
+fn cause(status: &Status, log: &Log) -> String {
+    let anchors = Anchors::new(log, &status.voters);
+    let missing: Vec<&str> = anchors.missing().take(5).map(|name| name.as_str()).collect();
+    match log.failure() {
+        Some(failure) => format!("{failure}; reopen the log"),
+        None if !status.has_quorum => "no quorum of the voters answers; start them, or check the network".into(),
+        None if log.peers.acks.replicas.others().is_none() => "the replica set is unknown; start the seeds".into(),
+        None if !missing.is_empty() => {
+            format!(
+                "it needs the copies of {}; bring them back, or forget those that are gone for good",
+                missing.join(", ")
+            )
+        }
+        None => "no sequencer makes progress; check the disks and the warnings of the other members".into(),
+    }
+}
