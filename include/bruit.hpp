@@ -2540,7 +2540,9 @@ public:
         const bool is_new = event.version() > applied;
         if (is_new) {
             apply_(now_.state, event);
-            const std::uint64_t skipped = event.version() - applied - 1, reported = skipped < unidentified_ ? skipped : unidentified_;
+            // In total order, where positions are small, the sequencer's internal records take numbers too.
+            const std::uint64_t skipped = event.position() >> 48 ? event.version() - applied - 1 : 0;
+            const std::uint64_t reported = skipped < unidentified_ ? skipped : unidentified_;
             now_.missing += skipped - reported;
             unidentified_ -= reported;
             applied = event.version();

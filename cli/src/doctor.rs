@@ -277,6 +277,9 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
             notes.push(format!("{name}: {what} (`{counter}` = {count} since start)"));
         }
     }
+    if let Some(count) = stats["event_logs_stalled"].as_u64().filter(|&count| count > 0) {
+        notes.push(format!("{name}: the total order of {count} logs is stalled; the member's warnings say why"));
+    }
     notes
 }
 

@@ -102,6 +102,11 @@ impl EventLog {
     }
 
     #[getter]
+    fn is_ordered(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.is_ordered())
+    }
+
+    #[getter]
     fn name(&self) -> &str {
         self.log.as_ref().expect("there until dropped").name()
     }

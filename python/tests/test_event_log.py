@@ -108,8 +108,7 @@ def test_a_log_keeps_what_the_options_say():
         news = node.log("members", keep_of_member=10)
         news.append_all([("", b"%d" % number) for number in range(50)])
         until(lambda: [event.data for event in news.read()][-10:] == [b"%d" % number for number in range(40, 50)])
-        # The first event stays, because the others are compared by it.
-        until(lambda: len(news) == 11)
+        until(lambda: len(news) == 10)
         with pytest.raises(bruit.InvalidError):
             node.log("other", keep_bytes="a lot")
 
@@ -135,7 +134,7 @@ def check_news(news):
     until(lambda: len(news) < 10_000, 20)
     late = next(news.follow(position=first.position))
     assert late.missing == late.number - 2 > 0
-    assert len(list(news.read())) >= 1000
+    assert len(list(news.read())) == 1000
 
 
 def check_state(state):

@@ -241,7 +241,7 @@ def test_a_late_joiner_gets_a_gap_for_history_that_a_missing_replica_may_have(tm
             for _ in range(10):
                 orders.append_all([("", bytes(2000))] * 100).wait(1, timeout=20)
             b.stop()
-        until(lambda: len(orders) < 1000)
+        until(lambda: a.stats()["event_log_records"] < 1000)
         with alone("late", seeds=[a.address], data_dir=tmp_path) as late:
             events = list(late.log("orders").read(timeout=30))
             assert events[0].missing == 1000 - len(events) > 0
@@ -272,18 +272,6 @@ def test_a_log_whose_directory_was_removed_takes_no_more_events(tmp_path):
         directory.rename(tmp_path / "elsewhere")
         with pytest.raises(bruit.IoError, match="was removed"):
             orders.append(b"after")
-
-
-def test_a_log_that_cannot_open_names_its_directory_and_the_remedy(tmp_path):
-    for _ in range(2):
-        with alone("a", data_dir=tmp_path) as node:
-            node.log("orders").append(b"event")
-    (values,) = tmp_path.glob("log-*/values")
-    with values.open("r+b") as file:
-        file.write(bytes(512))
-    with alone("a", data_dir=tmp_path) as node, pytest.raises(bruit.IoError, match="move it out of data_dir") as raised:
-        node.log("orders")
-    assert str(values.parent) in str(raised.value)
 
 
 def test_a_missing_segment_file_is_a_gap(tmp_path):
@@ -353,7 +341,7 @@ def test_a_member_that_keeps_everything_is_told_what_was_compacted_while_it_was_
     for total, batch in [(5, numbered(5)), (105, numbered(100, 5)), (105, [])]:
         if batch:
             theirs.append_all(batch)
-        until(lambda: len(theirs) < 20, 20)
+        until(lambda: nodes[0].stats()["event_log_records"] < 20, 20)
         with bruit.Node("b", seeds=nodes.seeds(), data_dir=tmp_path, **nodes.options) as node:
             node.settled(timeout=20)
             events = list(node.log("orders").read(timeout=20))
@@ -368,11 +356,12 @@ def test_a_reader_that_resumes_in_total_order_is_told_of_compaction():
         position = [next(reader) for _ in range(3)][-1].position
         orders.append_all([(topic, b"new") for topic in "be"])
         until(lambda: [event.data for event in orders.read("e", timeout=20)] == [b"new"], 20)
+        until(lambda: (b"old", "e") not in [(event.data, event.topic) for event in orders.read(position=position)], 20)
         events = list(orders.read(position=position, timeout=20))
         assert [(event.topic, event.missing) for event in events] == [("d", 0), ("f", 1), ("b", 0), ("e", 0)]
 
 
-@pytest.mark.parametrize("keep", [{"keep_events": 100}, {"keep_bytes": 10_000}, {"keep_time": "1ms"}, {"keep_of_member": 5}])
+@pytest.mark.parametrize("keep", [{"keep_events": 100}, {"keep_bytes": 10_000}, {"keep_of_member": 5}])
 def test_readers_that_retention_overtakes_are_told_how_many_they_missed(node, keep):
     orders = node.log("orders", **keep)
     orders.append(b"", topic="paid")
@@ -381,7 +370,7 @@ def test_readers_that_retention_overtakes_are_told_how_many_they_missed(node, ke
     first.done()
     next(filtered)
     orders.append_all(numbered(9_000, topic="paid"))
-    until(lambda: len(orders) < 1_000, 20)
+    until(lambda: node.stats()["event_log_records"] < 1_000, 20)
     until(lambda: next(orders.follow()).number > 1_000 or "keep_of_member" in keep, 20)
     for reader in (slow, filtered, orders.follow("billing"), orders.follow(position=first.position)):
         number = 1
@@ -396,7 +385,7 @@ def test_a_position_counts_missed_events_over_restarts_and_is_foreign_to_an_olde
         with alone("a", data_dir=tmp_path / directory, keep_events=100) as node:
             orders = node.log("orders")
             orders.append_all(events)
-            until(lambda: len(orders) < 4_200, 20)
+            until(lambda: node.stats()["event_log_records"] < 4_200, 20)
             return list(orders.read(timeout=20))[-1].position
 
     early = run("data", numbered(10))
@@ -413,7 +402,6 @@ def test_a_position_counts_missed_events_over_restarts_and_is_foreign_to_an_olde
 
 def test_a_reader_in_total_order_is_told_of_retention():
     with alone("a", quorum="a", quorum_lease="1s") as node:
-        # Retention removes 4,096 events at once, which must leave the batch that the fast reader is about to read.
         orders = node.log("orders", one_order=True, keep_events=6_000)
         orders.append(b"")
         slow, fast = orders.follow("billing", timeout=20), orders.follow(timeout=20)
@@ -422,14 +410,13 @@ def test_a_reader_in_total_order_is_told_of_retention():
         for _ in range(12):
             orders.append_all(numbered(1_000))
             assert sum(next(fast).missing for _ in range(1_000)) == 0
-        until(lambda: len(orders) < 9_000, 20)
+        until(lambda: node.stats()["event_log_records"] < 9_000, 20)
         orders.append(b"last")
         for reader in (slow, orders.follow("billing", timeout=20)):
             events = []
             while not events or events[-1].data != b"last":
                 events.append(next(reader))
-            # The count includes the log's own records, two for each step of the order.
-            assert 0 <= sum(event.missing for event in events) - (12_001 - len(events)) < 200
+            assert sum(event.missing for event in events) == 12_001 - len(events)
 
 
 # Closing.

@@ -122,7 +122,8 @@ impl Node {
     }
 
     /// Like [`Node::log`], with per-log options: retention (`keep_time`, `keep_bytes`, `keep_events`), compaction
-    /// (`keep_of_topic`, `keep_of_member`) and total order (`one_order`). They are ignored if the log is already open.
+    /// (`keep_of_topic`, `keep_of_member`) and total order (`one_order`). Those that `options` does not set are the
+    /// node's. All are ignored if the log is already open.
     pub fn log_with(&self, name: &str, options: Option<&Config>, store: Option<Arc<dyn Store>>) -> Result<EventLog> {
         self.log_for(name, Access::default(), options, store)
     }
@@ -171,7 +172,8 @@ impl EventLog {
     /// - `E_TOO_BIG`: the data exceeds 256 KiB.
     /// - `E_REFUSED`: this member may not write the topic (see [`Node::log_for`]).
     /// - `E_STATE`: the log is closed.
-    /// - `E_IO`: the store failed. The message says what happened to the event. Appends fail until you reopen the log.
+    /// - `E_IO`: the store failed. The message says what happened to the event. After a failed write or
+    ///   fsync, appends fail until you reopen the log.
     pub fn append(&self, topic: &str, data: &[u8]) -> Result<u64> {
         self.append_all(&[(topic, data)])
     }
@@ -266,6 +268,11 @@ impl EventLog {
     /// opened the log, or no other member has it open.
     pub fn is_complete(&self) -> bool {
         self.0.log.read(Log::is_complete)
+    }
+
+    /// Returns whether the log was opened with `one_order`.
+    pub fn is_ordered(&self) -> bool {
+        self.0.log.is_ordered
     }
 
     /// Returns the approximate number of events in this replica.

@@ -46,7 +46,7 @@ class LogEvent:
     reader may receive events again.
     """
     position: int
-    """The offset at which a reader resumes after this event. It is valid only for this member's replica."""
+    """The offset at which a reader resumes after this event. Without `one_order`, it is valid only for this member's replica."""
 
     def __init__(self, log: _native.EventLog, reader: Optional[str], raw: _native._RawLogEvent) -> None:
         self._log = log
@@ -232,8 +232,8 @@ class EventLogBase:
     ) -> LogReader:
         """Read the retained events, then stop: ``events = list(orders.read())``.
 
-        If this member has just opened the log, the reader first waits to catch up with the others. With `one_order` it stops at
-        the last ordered event, which can precede an acknowledged append. Arguments are as for `follow`.
+        If this member has just opened the log, the reader first waits to catch up with the others. With `one_order` it also waits
+        until this member's own events have their positions. Arguments are as for `follow`.
 
         The reader never stops early silently. In particular, an expired `timeout` raises `TimeoutError`; `LogReader` lists all
         the errors.

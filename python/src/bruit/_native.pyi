@@ -328,6 +328,8 @@ class Subscription:
 
 @final
 class EventLog:
+    @property
+    def is_ordered(self) -> bool: ...
     def __new__(
         cls,
         node: Node,

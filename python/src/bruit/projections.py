@@ -140,7 +140,7 @@ class Projection(Generic[S]):
     position: Optional[int]
     """The position from which to resume `EventLog.follow`."""
     missing: int
-    """The number of events never applied because no member retained them. With `one_order`, internal records count too."""
+    """The number of events never applied because no member retained them. With `one_order`, it is the sum of the gaps."""
 
     def rebuild(self) -> None:
         """Reset the state. The next `catch_up` recomputes it from the retained events."""
@@ -165,7 +165,8 @@ class Projection(Generic[S]):
         changed = self._apply(self.state, event)
         if changed is not None:
             self.state = changed
-        self._count_missing(max(event.missing, 0), event.number - applied - 1)
+        # The sequencer's internal records take numbers too.
+        self._count_missing(max(event.missing, 0), 0 if self._log._log.is_ordered else event.number - applied - 1)
         self._applied[event.writer] = event.number
         self.position = event.position
         self._unsaved += 1

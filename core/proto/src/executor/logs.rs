@@ -215,10 +215,8 @@ pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 pub fn fill(host: &impl Host, log: &(impl LogLock + ?Sized), reader: &mut Reader) -> Stored<()> {
     let Some(extent) = log.lock(|log| reader.extent(log.log())) else { return Ok(()) };
     while let Some(position) = reader.fill(&extent, &*log.storage().store)? {
-        if !step(host, log, |log, actions| log.is_lost(host.now(), position, actions)) {
-            break;
-        }
-        reader.pass_lost(&extent);
+        let Some(end) = step(host, log, |log, actions| log.on_damage(host.now(), position, actions)) else { break };
+        reader.pass_lost(end, &extent);
     }
     Ok(())
 }

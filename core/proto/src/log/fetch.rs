@@ -670,7 +670,7 @@ impl Log {
         let (floor, known) = (self.index.floor().clone(), self.stored.clone());
         let is_short = !fetch.takes_gap && lacking(&fetch.known, &floor).next().is_some();
         let (place, known) = if is_short { (None, VersionVector::default()) } else { (place, known) };
-        let (lost, recipient) = (self.scrub.lost().clone(), self.recipient(name));
+        let (lost, recipient) = (self.scrub.lost.clone(), self.recipient(name));
         let (to, fetch) = ((from, name.clone()), Fetch { pages: fetch.pages.min(self.settings.pages), ..fetch });
         let mut doubted = VersionVector::default();
         let unknown = self.loss.iter().flat_map(|loss| loss.dots()).filter(|&dot| !fetch.known.covers(dot));
@@ -691,6 +691,7 @@ impl Log {
             known,
             is_newcomer: !self.is_complete(),
             lost,
+            refills: self.refills(),
             recipient,
         })));
     }

@@ -8,6 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::positions::{JUMP_MIN, Positions};
 use super::record::{Record, read_vector, vector_bytes};
 use super::recovery::Mark;
 use super::replica::Settings;
@@ -43,8 +44,8 @@ pub struct Index {
     pub(super) saved_until: u64,
     /// Events up to these are not kept any more.
     floor: VersionVector,
-    /// The stored index described records that the store had lost.
-    was_stale: bool,
+    /// The last events of the stored spans that reach beyond the end of the store.
+    stale: Option<VersionVector>,
     /// When [`Index::close_if_old`] first saw the open span.
     open_since: Option<Wall>,
 }
@@ -94,19 +95,25 @@ impl Span {
 impl Index {
     /// The description that a store has kept. [`Index::complete`] adds the records after it.
     pub fn load(store: &dyn Store) -> Stored<Index> {
-        let told = store.get(INDEX)?.and_then(|bytes| Index::read(&bytes).ok()).unwrap_or_default();
-        // A description of more than there is belongs to another state of the store, and has to be replaced soon.
-        let is_stale = told.end().is_some_and(|end| end > store.range().end);
-        Ok(if is_stale {
-            Index { untold: usize::MAX / 2, was_stale: true, ..Index::default() }
-        } else {
-            Index { saved_until: told.end().unwrap_or(0), ..told }
-        })
+        let mut index = store.get(INDEX)?.and_then(|bytes| Index::read(&bytes).ok()).unwrap_or_default();
+        let end = store.range().end;
+        for span in index.spans.drain(index.spans.partition_point(|span| span.end <= end)..) {
+            let stale = index.stale.get_or_insert_default();
+            span.dots.into_iter().for_each(|dot| stale.raise(dot));
+        }
+        Ok(Index { saved_until: index.end().unwrap_or(0), ..index })
+    }
+
+    /// The checkpoint, with the last events that it had left to the lost spans.
+    pub(super) fn with_stale(&self, checkpoint: &Mark) -> Mark {
+        let mut dots = self.stale.clone().unwrap_or_default();
+        checkpoint.dots().for_each(|dot| dots.raise(dot));
+        Mark::new(checkpoint.position, &dots)
     }
 
     /// Nothing may be appended before this has succeeded: once the store has grown, a stale index looks valid again.
     pub(super) fn erase_stale(&self, store: &dyn Store) -> Stored<()> {
-        if self.was_stale { store.set(INDEX, &[]) } else { Ok(()) }
+        if self.stale.is_some() { store.set(INDEX, &self.bytes()) } else { Ok(()) }
     }
 
     /// Reads the further records before `until`. Returns how far each writer has come.
@@ -115,6 +122,7 @@ impl Index {
         store: &dyn Store,
         until: u64,
         checkpoint: &Mark,
+        positions: Option<&Positions>,
         settings: &Settings,
     ) -> Stored<VersionVector> {
         let (index, range) = (self, store.range());
@@ -125,10 +133,18 @@ impl Index {
         let mut is_damaged = false;
         // A store may keep some of the records that retention has cut off. They stay cut off.
         let mut is_cut_off = index.spans.is_empty() && !index.floor.is_empty();
+        let mut next = index.end().unwrap_or(0);
+        let lost = |hole: Range<u64>| match positions {
+            _ if hole.is_empty() || settings.keep.removes_single() || !store.can_refill() => Vec::new(),
+            Some(positions) if !positions.is_compacted => positions.slots(hole),
+            None if hole.start > 0 && hole.end - hole.start < JUMP_MIN => Vec::from([hole]),
+            _ => Vec::new(),
+        };
         store.read(from, &mut |position, found| {
             if position >= until {
                 return false;
             }
+            is_damaged |= index.add_lost(lost(core::mem::replace(&mut next, position + 1)..position));
             let (bytes, record) = match found {
                 Found::Record(bytes) => (bytes.len(), Record::read(bytes).unwrap_or(Record::Unknown)),
                 Found::Damaged => {
@@ -168,6 +184,7 @@ impl Index {
             }
             true
         })?;
+        is_damaged |= index.add_lost(lost(next..until.min(checkpoint.position)));
         // A writer's last records may be damaged or compacted away, and then no later event names them.
         if (is_damaged || settings.keep.removes_single()) && checkpoint.position <= range.end {
             for dot in checkpoint.dots() {
@@ -178,6 +195,12 @@ impl Index {
             }
         }
         Ok(known)
+    }
+
+    /// Keeps these positions for their repair. Returns whether there are any.
+    fn add_lost(&mut self, slots: Vec<Range<u64>>) -> bool {
+        slots.iter().cloned().flatten().for_each(|position| self.add(position, false, None, 0));
+        !slots.is_empty()
     }
 
     fn is_below_floor(&self, record: &Record<'_>) -> bool {
@@ -408,18 +431,18 @@ impl Index {
         Some(span.first..span.end)
     }
 
-    /// The span of a position: where it is, what came before it, and the last events in it.
+    /// The span of a position, from the end of the one before it: where it is, what came before it, and the last events in it.
     pub fn around(&self, position: u64) -> Option<(Range<u64>, VersionVector, Vec<Dot>)> {
-        let mut before = self.floor.clone();
+        let (mut before, mut start) = (self.floor.clone(), 0);
         for span in &self.spans {
             if position < span.end {
-                return (position >= span.first).then(|| (span.first..span.end, before, span.dots.clone()));
+                return Some((start..span.end, before, span.dots.clone()));
             }
             span.dots.iter().for_each(|&dot| before.raise(dot));
+            start = span.end;
         }
         let dots = self.writers.iter().map(|(&writer, &seq)| Dot { writer, seq }).collect();
-        let open = self.open.first..self.open.end;
-        open.contains(&position).then_some((open, before, dots))
+        (position < self.open.end).then_some((start..self.open.end, before, dots))
     }
 
     /// How many events of the application there are.

@@ -6,7 +6,7 @@
 //! | 8 | FETCH | to one member | asks for the events after a version vector |
 //! | 9 | EVENTS_PAGE | answers FETCH | those events, in the order in which the sender got them |
 //! | 10 | SEEK | to one member | asks for single events, because their records are damaged |
-//! | 11 | FOUND | answers SEEK | those of them that the sender has |
+//! | 11 | FOUND | answers SEEK | those of them that the sender has, up to a page |
 //!
 //! A record stands with its length in front. What a later version appends to a part is skipped.
 
@@ -23,8 +23,9 @@ const EVENTS_PAGE: u8 = 9;
 const SEEK: u8 = 10;
 const FOUND: u8 = 11;
 
-/// How many events a SEEK asks for at most.
-pub const SOUGHT_MAX: usize = 64;
+/// How many events a SEEK asks for at most, and how many of them release 0d3d937 looks for.
+pub const SOUGHT_MAX: usize = 1024;
+pub const SOUGHT_MAX_RELEASED: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {

@@ -35,4 +35,8 @@ mutants! {
     ShowsExpired,
     /// Compaction keeps the event that arrived last.
     CompactsByArrival,
+    /// Only records that the store recognizes are repaired.
+    LeavesHoles,
+    /// A reader resumes among events that a repair has reordered.
+    TrustsShuffledPlaces,
 }

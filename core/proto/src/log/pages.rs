@@ -10,14 +10,14 @@ use super::messages::{self, Fetch, Page};
 use super::positions::Positions;
 use super::record::{Record, write_gap};
 use super::recovery::CHECKPOINT;
-use super::scrub::{Damage, Examined, repair};
+use super::scrub::{Damage, Examination, Lost, Placed, Placement, Refill};
 use super::store::{Found as Place, Store, Stored};
 use super::total_order::{Draft, Drafted};
 use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::Outgoing;
 use crate::id::{NodeName, RunId};
 use crate::replication::version_vector::{Dot, VersionVector};
-use crate::sorted::SortedMap;
+use crate::sorted::sort;
 use crate::wire::cursor::Writer as Bytes;
 
 /// A page of a compacted log passes at most this many current events, because each is checked against the store.
@@ -28,10 +28,10 @@ pub enum Job {
     Page(Box<Wanted>),
     Find(Sought),
     Draft(Box<Draft>),
-    /// A record is damaged.
-    Examine(Examined),
-    /// Records that may be those which are damaged at these positions.
-    Repair(Vec<Vec<u8>>, Vec<u64>),
+    Examine(Box<Examination>),
+    Place(Box<Placement>),
+    /// With the end of its span.
+    Refill(u64, Refill),
     /// The description of the log, for the next opening.
     KeepIndex(Vec<u8>),
     /// How far the log is committed, after the other values that have changed.
@@ -69,7 +69,9 @@ pub struct Wanted {
     /// This member is not complete yet.
     pub is_newcomer: bool,
     /// Damaged records that nobody has.
-    pub lost: SortedMap<u64, Vec<(Dot, u64)>>,
+    pub lost: Lost,
+    /// A position without a record is repaired.
+    pub refills: bool,
     /// If not all members may read everything.
     pub recipient: Option<Recipient>,
 }
@@ -105,7 +107,7 @@ pub struct Done {
     pub absent: Vec<u64>,
     pub drafted: Option<Drafted>,
     pub examined: Option<Damage>,
-    pub repaired: Option<Vec<u64>>,
+    pub placed: Option<(u64, Placed)>,
     pub is_checkpointed: bool,
     /// The stored index now reaches this position.
     pub indexed_until: Option<u64>,
@@ -117,10 +119,11 @@ impl Job {
         let mut done = Done::default();
         match self {
             Job::Page(wanted) => wanted.page(id, page, store, &mut done)?,
-            Job::Find(sought) => done.reply = Some(sought.find(id, store)?),
+            Job::Find(sought) => done.reply = Some(sought.find(id, page, store)?),
             Job::Draft(draft) => done.damaged = done.drafted.insert(draft.run(store)?).damaged,
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
-            Job::Repair(records, positions) => done.repaired = Some(repair(store, &records, &positions)?),
+            Job::Place(placement) => done.placed = Some((placement.damage.span.end, placement.run(store)?)),
+            Job::Refill(span, refill) => done.placed = Some((span, refill.run(store)?)),
             Job::KeepIndex(index) => done.indexed_until = keep(store, &index)?,
             Job::Checkpoint { values, checkpoint, surplus } => {
                 values.iter().try_for_each(|(name, value)| store.set(name, value))?;
@@ -155,8 +158,17 @@ impl Wanted {
                 let hole = core::mem::replace(&mut passed, position.saturating_add(1))..position;
                 !hole.is_empty() && !self.positions.is_compacted && self.positions.missed(hole) > 0
             };
+            let mut after = place;
+            let mut awaited_before = |position: u64| {
+                let hole = core::mem::replace(&mut after, position.saturating_add(1))..position;
+                (self.refills && !hole.is_empty()).then(|| self.lost.first_other(self.positions.slots(hole))).flatten()
+            };
             store.read(place, &mut |position, found| {
                 if position >= self.end {
+                    return false;
+                }
+                if let Some(vacant) = awaited_before(position) {
+                    (next, damaged, has_lost) = (vacant, Some(vacant), has_lost | is_lost_before(vacant));
                     return false;
                 }
                 has_lost |= is_lost_before(position);
@@ -164,7 +176,7 @@ impl Wanted {
                     next = limit + 1;
                     return false;
                 }
-                let record = match (found, self.lost.get(&position)) {
+                let record = match (found, self.lost.end(position).map(|_| self.lost.events(position))) {
                     (Place::Record(record), _) => record,
                     (Place::Damaged, Some(gap)) => {
                         has_lost = true;
@@ -197,6 +209,10 @@ impl Wanted {
                 }
                 true
             })?;
+            if next == 0 {
+                damaged = awaited_before(self.end);
+                next = damaged.unwrap_or(0);
+            }
             has_lost |= next == 0 && is_lost_before(self.end);
         }
         done.damaged = damaged;
@@ -236,12 +252,25 @@ impl Wanted {
 }
 
 impl Sought {
-    fn find(self, id: CollectionId, store: &dyn Store) -> Stored<Outgoing> {
-        let mut bytes = messages::found(id, self.number);
-        for (dot, place) in self.places {
-            if let Some(record) = find(store, dot, place)? {
-                let seen = self.recipient.as_ref().map(|recipient| recipient.see(&record));
-                messages::add(&mut bytes, seen.as_deref().unwrap_or(&record));
+    fn find(self, id: CollectionId, bytes_max: usize, store: &dyn Store) -> Stored<Outgoing> {
+        let (mut bytes, mut is_full) = (messages::found(id, self.number), false);
+        let mut places: Vec<_> = self.places.iter().map(|(dot, span)| ((span.start, span.end), *dot)).collect();
+        sort(&mut places);
+        for wanted in places.chunk_by(|a, b| a.0 == b.0) {
+            let span @ (start, end) = wanted[0].0;
+            store.read(start, &mut |position, found| {
+                if let Place::Record(record) = found
+                    && Record::dot(record).is_some_and(|dot| wanted.binary_search(&(span, dot)).is_ok())
+                {
+                    let seen = self.recipient.as_ref().map(|recipient| recipient.see(record));
+                    messages::add(&mut bytes, seen.as_deref().unwrap_or(record));
+                    // An answer of placeholders alone would pass for a complete one.
+                    is_full = bytes.len() >= bytes_max && Record::has_data(record);
+                }
+                position + 1 < end && !is_full
+            })?;
+            if is_full {
+                break;
             }
         }
         Ok(Outgoing { to: self.to, bytes, may_be_lost: false })

@@ -25,7 +25,7 @@ const HISTORY_MAX: usize = 1024;
 const LOST_TAILS_MAX: usize = 16;
 
 /// An opening jumps at least this far, and up to that much further. A shorter hole between two records had records once.
-const JUMP_MIN: u64 = 1 << 24;
+pub(super) const JUMP_MIN: u64 = 1 << 24;
 const JUMP_RANDOM: u64 = 1 << 40;
 
 /// A clone is cheap, and stays as it is.
@@ -67,33 +67,51 @@ struct LostTail {
 }
 
 impl Positions {
-    /// Reads the list, and completes it from the records before `until`.
-    pub(super) fn load(store: &dyn Store, index: &Index, checkpoint: &Mark, until: u64) -> Stored<Positions> {
-        let saved: Option<Positions> = recovery::load(store, POSITIONS);
-        let is_saved = saved.is_some();
-        let mut positions = saved.unwrap_or_else(|| {
-            let end = store.range().end;
-            let origin = index.first().unwrap_or(end);
-            Positions { origin, start: origin, is_dense: end == 0, is_changed: true, ..Positions::default() }
-        });
-        if !index.floor().is_empty() {
-            positions.start = positions.start.max(index.first().unwrap_or(0));
-        }
-        if !is_saved {
-            for (span, is_full) in index.extents() {
-                if is_full {
-                    positions.bridge(span.start);
-                    positions.push(Run { first: span.start, end: span.end, events: span.end - span.start });
-                } else {
-                    positions.scan(store, span)?;
-                }
-            }
-            return Ok(positions);
-        }
+    /// Reads the list, and completes it from the records before `until`. `None` if the store has no list.
+    pub(super) fn load(store: &dyn Store, checkpoint: &Mark, until: u64) -> Stored<Option<Positions>> {
+        let Some(mut positions) = recovery::load::<Positions>(store, POSITIONS) else { return Ok(None) };
         // A checkpoint is saved only after the list, so it lies in the last run or before it.
         positions.fill(checkpoint.position);
         positions.scan(store, positions.end()..until)?;
+        Ok(Some(positions))
+    }
+
+    pub(super) fn rebuild(store: &dyn Store, index: &Index) -> Stored<Positions> {
+        let end = store.range().end;
+        let origin = index.first().unwrap_or(end);
+        let mut positions =
+            Positions { origin, start: origin, is_dense: end == 0, is_changed: true, ..Positions::default() };
+        for (span, is_full) in index.extents() {
+            if is_full {
+                positions.bridge(span.start);
+                positions.push(Run { first: span.start, end: span.end, events: span.end - span.start });
+            } else {
+                positions.scan(store, span)?;
+            }
+        }
         Ok(positions)
+    }
+
+    /// The index may have been stored after a cut whose checkpoint had failed.
+    pub(super) fn follow(&mut self, index: &Index) {
+        if !index.floor().is_empty() {
+            self.start = self.start.max(index.first().unwrap_or(0));
+        }
+    }
+
+    /// Those of these positions that are retained and have had one event each, unless it is fetched to a new position.
+    pub fn slots(&self, range: Range<u64>) -> Vec<Range<u64>> {
+        let (mut slots, start) = (Vec::new(), range.start.max(self.start));
+        for run in self.runs(start).take_while(|run| run.first < range.end).filter(|run| run.is_plain()) {
+            let mut rest = run.first.max(start)..run.end.min(range.end);
+            for tail in &self.lost_tails {
+                slots.push(rest.start..tail.first.min(rest.end));
+                rest.start = rest.start.max(tail.checkpoint.position);
+            }
+            slots.push(rest);
+        }
+        slots.retain(|slot| !slot.is_empty());
+        slots
     }
 
     fn scan(&mut self, store: &dyn Store, range: Range<u64>) -> Stored<()> {

@@ -2,8 +2,8 @@
 //!
 //! | the reader finds | it |
 //! |---|---|
-//! | a damaged record | waits while the record is fetched again, and reports a gap if no member has it |
-//! | no record at positions that had one | reports a gap. [`Positions`] knows the count |
+//! | a damaged or lost record | waits while the record is fetched again, and reports a gap if no member has it |
+//! | no record because of retention or compaction | reports a gap. [`Positions`] knows the count |
 //! | a note about events that this member never got | reports a gap |
 //! | a compacted log that has lost records | reports a gap of unknown size first, unless it resumes and so can count the holes |
 //! | the end, while a failed store drops the events of other members | fails |
@@ -25,6 +25,7 @@ use super::positions::Positions;
 use super::record::{Event, Record};
 use super::replica::Log;
 use super::retention::Cutoff;
+use super::scrub::Shuffles;
 use super::store::{Found, Store, StoreError, Stored};
 use super::total_order::{Announced, CUT_TOPIC, Item, Known, Note, Numbering};
 use crate::blob::Blob;
@@ -102,6 +103,9 @@ pub struct Extent {
     /// See [`Log::joined_at`].
     joined_at: u64,
     announced: Announced,
+    /// See [`Log::refills`].
+    refills: bool,
+    shuffles: Shuffles,
     /// A hole before this position may be a loss rather than compaction.
     doubted_until: u64,
     /// See [`Log::obstacle`].
@@ -116,6 +120,8 @@ impl Log {
             caught_up_at: self.caught_up_at,
             joined_at: self.joined_at(),
             announced: self.order.announced(),
+            refills: self.refills(),
+            shuffles: self.scrub.shuffles.clone(),
             doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
             obstacle: self.obstacle(),
         }
@@ -145,6 +151,9 @@ pub struct Reader {
     missed: u64,
     order: Option<Numbering>,
     start: Start,
+    /// Those of the last [`Reader::fill`], and where that began.
+    shuffles: Shuffles,
+    filled_from: u64,
     /// The end of the log when the reader was created.
     created_at: u64,
     /// Its position from before the log had a total order, until it has returned an event.
@@ -178,6 +187,7 @@ impl Reader {
     /// Reads the events whose topic begins with `prefix`, from a place on; `None`: from the first that is kept.
     pub fn new(log: &Log, prefix: &str, from: Option<u64>, is_ordered: bool) -> Reader {
         let (positions, keep) = (&log.positions, &log.settings.keep);
+        let from = from.map(|place| log.scrub.shuffles.position(place));
         let number = from.filter(|&place| is_ordered && place < NUMBER_MAX);
         let position = from.filter(|&place| number.is_none() && positions.contains(place));
         let resumed = number.or(position);
@@ -198,6 +208,8 @@ impl Reader {
             missed: 0,
             order: is_ordered.then(|| Numbering::new(number)),
             start: Start::Undecided,
+            shuffles: log.scrub.shuffles.clone(),
+            filled_from: next,
             created_at: positions.end(),
             unordered_place: position.filter(|_| is_ordered),
             topic: Blob::new(b""),
@@ -227,7 +239,15 @@ impl Reader {
 
     /// The records before `end` are older than the reader.
     fn begin(&mut self, log: &Log, end: u64) {
-        let mut cutoff = log.cutoff(if self.rules.lack(Mutant::ShowsExpired) { 0 } else { end });
+        let mut keep = log.settings.keep;
+        // Positions count the events, unless some are compacted or newer than the reader.
+        let is_counted = !keep.removes_single() && !(end..log.positions.end()).contains(&log.first_live);
+        if let Some((order, last)) =
+            self.order.as_mut().zip(log.order.last_position(log.known()).filter(|_| is_counted))
+        {
+            order.expired_until = last.saturating_sub(core::mem::replace(&mut keep.events, u64::MAX));
+        }
+        let mut cutoff = log.cutoff(&keep, if self.rules.lack(Mutant::ShowsExpired) { 0 } else { end });
         cutoff.span.start = cutoff.span.start.min(end);
         self.start = Start::Within(cutoff);
         if let Some(backlog) = &mut self.backlog {
@@ -269,7 +289,7 @@ impl Reader {
     pub fn pop(&mut self) -> Option<(LogNews, u64)> {
         let next = self.queue.pop_front();
         self.place = next.as_ref().map_or_else(|| self.idle_place(), |&(_, place)| place);
-        next
+        next.map(|(news, _)| (news, self.place()))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -278,7 +298,7 @@ impl Reader {
 
     /// The place after all that was handed out.
     pub fn place(&self) -> u64 {
-        self.place
+        self.shuffles.place(self.place)
     }
 
     /// Whether it has handed out all that it can, and waits for a repair.
@@ -297,17 +317,29 @@ impl Reader {
     }
 
     /// Reads on until there is news or nothing more. Returns the position of a damaged record at which it has stopped. The caller
-    /// reports that to [`Log::is_lost`]. If it is lost, [`Reader::pass_lost`] follows; otherwise the log wakes its readers later.
+    /// reports that to [`Log::on_damage`]. If it is lost, [`Reader::pass_lost`] follows; otherwise the log wakes its readers later.
     pub fn fill(&mut self, extent: &Extent, store: &dyn Store) -> Stored<Option<u64>> {
         let end = extent.positions.end();
         let mut damaged = None;
         self.is_stalled = false;
         self.skip_expired(extent, store)?;
+        if self.shuffles != extent.shuffles {
+            let back =
+                [self.filled_from, self.next].into_iter().find_map(|at| extent.shuffles.rewind(at, &self.shuffles));
+            (self.next, self.shuffles) = (back.unwrap_or(self.next), extent.shuffles.clone());
+        }
+        self.filled_from = self.next;
+        if let Some(order) = self.order.as_mut().filter(|_| extent.is_complete && self.backlog.is_some()) {
+            order.backlog_until.get_or_insert(extent.announced.until);
+        }
         while self.next < end && !self.is_stalled {
             let (mut bytes, mut is_full) = (0, false);
             store.read(self.next, &mut |position, found| {
                 is_full = position < end && (self.queue.len() >= READ_EVENTS || bytes >= READ_BYTES);
-                if is_full || position >= end || position > self.next && !self.pass_hole(position, extent) {
+                if is_full
+                    || position >= end
+                    || position > self.next && !self.cross_hole(position, extent, &mut damaged)
+                {
                     return false;
                 }
                 match found {
@@ -322,7 +354,7 @@ impl Reader {
                 !self.is_stalled
             })?;
             if !is_full && !self.is_stalled && self.next < end {
-                self.pass_hole(end, extent);
+                self.cross_hole(end, extent, &mut damaged);
             }
             if !self.queue.is_empty() {
                 break;
@@ -344,11 +376,22 @@ impl Reader {
         Ok(damaged)
     }
 
-    /// No member has the damaged record at which [`Reader::fill`] has stopped.
-    pub fn pass_lost(&mut self, extent: &Extent) {
-        let count = extent.positions.missed(self.next..self.next + 1);
-        (self.next, self.is_stalled) = (self.next + 1, false);
+    /// No member has the records from where [`Reader::fill`] has stopped up to `end`.
+    pub fn pass_lost(&mut self, end: u64, extent: &Extent) {
+        let end = end.min(extent.positions.end());
+        let count = extent.positions.missed(self.next..end);
+        (self.next, self.is_stalled) = (end, false);
         self.lose(count);
+    }
+
+    /// As [`Reader::pass_hole`], but stops at the first position that a repair can fill.
+    fn cross_hole(&mut self, end: u64, extent: &Extent, damaged: &mut Option<u64>) -> bool {
+        let slots = if extent.refills { extent.positions.slots(self.next..end) } else { Vec::new() };
+        let Some(vacant) = slots.first().map(|slot| slot.start) else { return self.pass_hole(end, extent) };
+        if vacant == self.next || self.pass_hole(vacant, extent) {
+            (*damaged, self.is_stalled) = (Some(vacant), true);
+        }
+        false
     }
 
     /// The store has no records up to `end`. Returns false if the reader has to wait for them.

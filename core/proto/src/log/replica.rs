@@ -223,8 +223,10 @@ impl Log {
         let rollback = Rollback::find(store, checkpoint.position.max(index.end().unwrap_or(0)), rules)?;
         let end = store.range().end;
         let until = rollback.first().unwrap_or(end);
-        let known = index.complete(store, until, &checkpoint, &settings)?;
-        let mut positions = Positions::load(store, &index, &checkpoint, until)?;
+        let saved = Positions::load(store, &checkpoint, until)?;
+        let known = index.complete(store, until, &checkpoint, saved.as_ref(), &settings)?;
+        let mut positions = saved.map_or_else(|| Positions::rebuild(store, &index), Ok)?;
+        positions.follow(&index);
         let census =
             recovery::load::<(Mark, Census)>(store, CHECKPOINT).map_or(Census::absent(end), |(_, census)| census);
         // A lost tail is fetched again, and `positions` accounts for it.
@@ -237,7 +239,7 @@ impl Log {
         let loss = if has_lost { Some(Mark::new(positions.end(), &known)) } else { census.loss };
         positions.is_changed |= has_lost;
         if end < checkpoint.position {
-            positions.lose_tail(end, &checkpoint, &known);
+            positions.lose_tail(end, &index.with_stale(&checkpoint), &known);
         }
         positions.recount(&known);
         let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
@@ -283,7 +285,7 @@ impl Log {
             waiting: SortedMap::new(),
             waiting_bytes: 0,
             repair: Repair::new(settings.writer),
-            scrub: Scrub::new(settings.writer),
+            scrub: Scrub::new(settings.writer, store),
             counts: Counts { rolled_back: rollback.records(), gaps: has_lost.into(), ..Counts::default() },
             failure,
             is_stuck: false,
@@ -342,8 +344,8 @@ impl Log {
     }
 
     /// What retention does not keep of the records before `until`.
-    pub(super) fn cutoff(&self, until: u64) -> Cutoff {
-        let mut cutoff = self.index.cutoff(&self.settings.keep, self.current_events(), self.wall, until);
+    pub(super) fn cutoff(&self, keep: &Keep, until: u64) -> Cutoff {
+        let mut cutoff = self.index.cutoff(keep, self.current_events(), self.wall, until);
         cutoff.span.start = cutoff.span.start.max(self.positions.start());
         cutoff
     }
@@ -625,7 +627,6 @@ impl Log {
     /// Takes a checkpoint, and looks for events that are not kept any longer.
     pub fn tidy(&mut self, now: Now, out: &mut Outcome) {
         self.spare = None;
-        self.retry_reports(out);
         if !self.repair.is_fetching() {
             // The writer is gone, or repair brings the whole batch.
             let limit = self.settings.compare_every * 2;
@@ -640,7 +641,7 @@ impl Log {
         // The sequencer needs the events to order them causally.
         let is_ordering = self.order.has_unordered() && !self.is_order_stalled;
         let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();
-        let before = self.cutoff(until.unwrap_or(u64::MAX)).span.start;
+        let before = self.cutoff(&self.settings.keep, until.unwrap_or(u64::MAX)).span.start;
         let cut = self.index.has_span_before(before).then(|| {
             self.positions.cut(before);
             self.last_ones.cut(before);
@@ -650,6 +651,7 @@ impl Log {
         // First, so that the store knows the positions of all records that it forgets.
         self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
         out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
+        self.verify_next(out);
     }
 
     /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
@@ -762,7 +764,7 @@ impl Log {
             Ok(Some(Message::Fetch(fetch))) => self.on_fetch((from, name), fetch, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, (from, name), &page, out),
             Ok(Some(Message::Seek(number, dots))) => self.on_seek((from, name), number, &dots, out),
-            Ok(Some(Message::Found(number, records))) => self.on_found((from, number), records, out),
+            Ok(Some(Message::Found(number, records))) => self.on_found(now, (from, number), records, out),
             Ok(Some(Message::Common(Common::Compare(compare)))) => self.on_compare(now, from, &compare, out),
             Ok(Some(Message::Common(message @ (Common::Ask(..) | Common::Have(..) | Common::Listed(_))))) => {
                 match self.peers.acks.receive(now, from, message.for_acks(), &self.stored, &mut out.outgoing) {
@@ -975,13 +977,13 @@ impl Log {
         }
         self.note_absent(&done.absent);
         if let Some(position) = done.damaged {
-            self.is_lost(position, out);
+            self.on_damage(position, out);
         }
         if let Some(damage) = done.examined {
-            self.examined(now, damage, out);
+            self.on_examined(now, damage, out);
         }
-        if let Some(repaired) = done.repaired {
-            self.on_repaired(now, &repaired, out);
+        if let Some((span, placed)) = done.placed {
+            self.on_placed(span, placed, out);
         }
     }
 

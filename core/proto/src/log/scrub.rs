@@ -1,23 +1,39 @@
-//! Repairs damaged records from the copies of other members.
+//! Repairs damaged and lost records from the copies of other members.
 //!
 //! A damaged record does not say which event it held. But the index lists the events of its span, so the missing ones follow from
-//! those that are readable. The log requests them from one member after another, and offers each record that arrives to the store,
-//! which recognizes the right one by its checksum. If all members have answered and none has it, readers and other members get a gap.
-//! An unreachable member may have it, so the log waits until that member returns or is forgotten.
+//! those that are readable (`damage`). The log requests them from one member after another, and puts them back (`placement`). If all
+//! members have answered and none has an event, readers and other members get a gap. An unreachable member may have it, so the log waits
+//! until that member returns or is forgotten.
+//!
+//! Readers and pages report the damage that they meet, and each opening slowly reads the whole store once.
+//!
+//! ```text
+//! reported ─▶ examined ─▶ seeking ─▶ placing ─▶ repaired, or given up
+//!                            ▲──────────┘ a member that has not answered may have the rest
+//! ```
 
+mod damage;
+mod placement;
+mod shuffles;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::index::Index;
+pub use self::damage::{Damage, Examination};
+pub use self::placement::{Placed, Placement, Refill};
+pub use self::shuffles::Shuffles;
 use super::messages;
+use super::mutants::Mutant;
 use super::pages::Job;
 use super::record::Record;
 use super::replica::{Log, Outcome};
-use super::store::{Found, Store, Stored};
+use super::store::Store;
 use crate::crdt::replica::Outgoing;
 use crate::id::RunId;
-use crate::replication::version_vector::{Dot, VersionVector, Writer};
-use crate::sorted::{SortedMap, SortedSet, sort};
+use crate::replication::version_vector::{Dot, Writer};
 use crate::time::{Instant, Now};
 
 /// How often all members are asked. An event that was just written may still be on its way to them.
@@ -25,259 +41,240 @@ const ROUNDS: u32 = 3;
 
 #[derive(Debug, Default)]
 pub struct Scrub {
-    /// The positions that were reported and not examined yet.
-    reported: SortedSet<u64>,
-    /// Damaged positions whose events are sought.
-    sought: SortedSet<u64>,
-    /// Their events, as ranges: a damaged note about missing events may have had any number of them.
-    missing: Vec<(Dot, u64)>,
+    /// By the end of their span.
+    repairs: BTreeMap<u64, Repair>,
+    /// The positions that are being examined.
+    reported: BTreeSet<u64>,
+    /// That of the last question.
+    number: u64,
+    /// How often in a row all members have lacked something.
+    rounds: u32,
+    /// What this opening has not verified yet.
+    unverified: Range<u64>,
+    can_refill: bool,
+    pub lost: Lost,
+    pub shuffles: Shuffles,
+}
+
+#[derive(Debug)]
+struct Repair {
+    damage: Damage,
+    found: BTreeMap<Dot, Vec<u8>>,
     asked: Vec<RunId>,
     answered: Vec<RunId>,
-    /// Of the last question. An answer to an earlier one does not say that a member lacks what is missing since.
-    number: u64,
-    /// How often all of them have said that they do not have it.
-    rounds: u32,
-    until: Option<Instant>,
-    /// Nobody has the events of these positions. Which event was at which is unknown, so the first one has them all.
-    lost: SortedMap<u64, Vec<(Dot, u64)>>,
+    question: Option<Question>,
+    until: Instant,
+    is_final: bool,
 }
 
-/// A stretch of records with a damaged one.
 #[derive(Debug)]
-pub struct Examined {
-    reported: u64,
-    place: Range<u64>,
-    before: VersionVector,
-    last: Vec<Dot>,
+struct Question {
+    to: RunId,
+    number: u64,
+    /// The part of [`Damage::missing`] that it covers.
+    part: Range<usize>,
 }
 
-/// The damaged positions of a span, and the events that it lacks.
-#[derive(Debug, Default)]
-pub struct Damage {
-    positions: Vec<u64>,
-    missing: Vec<(Dot, u64)>,
+/// The runs of positions whose events no member has, by their first. A clone is cheap.
+#[derive(Clone, Debug, Default)]
+pub struct Lost(Arc<BTreeMap<u64, LostRun>>);
+
+#[derive(Clone, Debug)]
+struct LostRun {
+    end: u64,
+    events: Vec<(Dot, u64)>,
+}
+
+impl Lost {
+    /// The end of the run that has this position.
+    pub fn end(&self, position: u64) -> Option<u64> {
+        self.0.range(..=position).next_back().map(|(_, run)| run.end).filter(|&end| position < end)
+    }
+
+    /// Which event was at which position is unknown, so the first one of a span has them all.
+    pub fn events(&self, position: u64) -> &[(Dot, u64)] {
+        self.0.get(&position).map_or(&[], |run| &run.events)
+    }
+
+    /// The first of these positions that may still be repaired.
+    pub fn first_other(&self, ranges: impl IntoIterator<Item = Range<u64>>) -> Option<u64> {
+        let first = |range: Range<u64>| {
+            core::iter::successors(Some(range.start), |&at| self.end(at)).last().filter(|&at| at < range.end)
+        };
+        ranges.into_iter().find_map(first)
+    }
+
+    fn add(&mut self, positions: &[u64], mut events: Vec<(Dot, u64)>) {
+        for run in positions.chunk_by(|a, b| a + 1 == *b) {
+            let (end, events) = (run[0] + run.len() as u64, core::mem::take(&mut events));
+            Arc::make_mut(&mut self.0).insert(run[0], LostRun { end, events });
+        }
+    }
 }
 
 impl Scrub {
-    pub fn new(writer: Writer) -> Scrub {
-        Scrub { number: writer.request_base(), ..Scrub::default() }
+    pub fn new(writer: Writer, store: &dyn Store) -> Scrub {
+        let (can_refill, shuffles) = (store.can_refill(), Shuffles::load(store));
+        let unverified = 0..if can_refill { store.range().end } else { 0 };
+        Scrub { number: writer.request_base(), unverified, can_refill, shuffles, ..Scrub::default() }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.until
+        self.repairs.values().map(|repair| repair.until).min()
     }
-
-    /// The events of damaged records that nobody has, by position.
-    pub fn lost(&self) -> &SortedMap<u64, Vec<(Dot, u64)>> {
-        &self.lost
-    }
-}
-
-impl Examined {
-    pub fn new(index: &Index, position: u64) -> Option<Examined> {
-        let (place, before, last) = index.around(position)?;
-        Some(Examined { reported: position, place, before, last })
-    }
-
-    pub fn run(self, store: &dyn Store) -> Stored<Damage> {
-        let (mut damage, mut there) = (Damage::default(), Vec::new());
-        store.read(self.place.start, &mut |position, found| {
-            if position >= self.place.end {
-                return false;
-            }
-            match found {
-                Found::Damaged => damage.positions.push(position),
-                Found::Record(bytes) => match Record::read(bytes) {
-                    Ok(Record::Event(event) | Record::Withheld(event)) => there.push((event.dot, event.dot.seq)),
-                    Ok(Record::Gap(gap) | Record::Removed(gap)) => there.extend(gap),
-                    _ => {}
-                },
-            }
-            true
-        })?;
-        if !damage.positions.contains(&self.reported) {
-            // After wide damage, the positions that a store guesses depend on where the read begins.
-            store.read(self.reported, &mut |position, found| {
-                damage.positions.extend((position == self.reported && found == Found::Damaged).then_some(position));
-                false
-            })?;
-        }
-        sort(&mut there);
-        for last in self.last {
-            let mut next = self.before.get(last.writer) + 1;
-            let of_writer = there.partition_point(|(first, _)| first.writer < last.writer);
-            let of_writer = there[of_writer..].iter().take_while(|(first, _)| first.writer == last.writer);
-            for &(first, end) in of_writer.chain([&(Dot { seq: last.seq + 1, ..last }, last.seq)]) {
-                let upto = last.seq.min(first.seq - 1);
-                if next <= upto {
-                    damage.missing.push((Dot { seq: next, ..last }, upto));
-                }
-                next = next.max(end + 1);
-            }
-        }
-        Ok(damage)
-    }
-}
-
-/// Sorts ranges, and merges adjacent and overlapping ones.
-fn unite(ranges: &mut Vec<(Dot, u64)>) {
-    sort(ranges);
-    ranges.dedup_by(|(first, last), before| {
-        let is_one = first.writer == before.0.writer && first.seq <= before.1 + 1;
-        if is_one {
-            before.1 = before.1.max(*last);
-        }
-        is_one
-    });
-}
-
-/// Takes an event out of ranges.
-fn remove(ranges: &mut Vec<(Dot, u64)>, dot: Dot) {
-    let has = |(first, last): &(Dot, u64)| first.writer == dot.writer && (first.seq..=*last).contains(&dot.seq);
-    while let Some(at) = ranges.iter().position(has) {
-        let (first, last) = ranges[at];
-        let rest = [(first, dot.seq - 1), (Dot { seq: dot.seq + 1, ..dot }, last)];
-        ranges.splice(at..=at, rest.into_iter().filter(|(first, last)| first.seq <= *last));
-    }
-}
-
-/// Offers records to the store for damaged positions. Returns the positions that are repaired.
-pub fn repair(store: &dyn Store, records: &[Vec<u8>], positions: &[u64]) -> Stored<Vec<u64>> {
-    let mut repaired = Vec::new();
-    for record in records {
-        for &position in positions {
-            if !repaired.contains(&position) && store.mend(position, record)? {
-                repaired.push(position);
-                break;
-            }
-        }
-    }
-    Ok(repaired)
 }
 
 impl Log {
-    /// Damaged records that were given up, each with the events that are lost with it.
-    pub fn lost(&self) -> &SortedMap<u64, Vec<(Dot, u64)>> {
-        &self.scrub.lost
+    /// Whether a position without a record is repaired. In a compacted log that is no sign of damage.
+    pub(super) fn refills(&self) -> bool {
+        self.scrub.can_refill && !self.positions.is_compacted && !self.rules.lack(Mutant::LeavesHoles)
     }
 
-    /// A record cannot be read. True: nobody has it, and it can be left out.
-    pub fn is_lost(&mut self, position: u64, out: &mut Outcome) -> bool {
-        if self.scrub.lost.contains_key(&position) {
-            return true;
+    /// A record is damaged or absent. If nobody has it, returns the position from which to go on.
+    pub fn on_damage(&mut self, position: u64, out: &mut Outcome) -> Option<u64> {
+        if position < self.positions.start() {
+            return Some(self.positions.start());
         }
-        if !self.scrub.sought.contains(&position) && self.scrub.reported.insert(position) {
-            match Examined::new(&self.index, position) {
-                Some(examined) => out.jobs.push(Job::Examine(examined)),
-                None => self.scrub.lost.insert(position, Vec::new()).into_iter().for_each(drop),
+        let is_known = self.scrub.lost.end(position).is_some()
+            || self.scrub.repairs.values().any(|repair| repair.damage.span.contains(&position));
+        if !is_known && self.scrub.reported.insert(position) {
+            match Examination::new(self, position) {
+                Some(examination) => out.jobs.push(Job::Examine(Box::new(examination))),
+                None => self.scrub.lost.add(&[position], Vec::new()),
             }
         }
-        self.scrub.lost.contains_key(&position)
+        self.scrub.lost.end(position)
     }
 
-    pub fn examined(&mut self, now: Now, damage: Damage, out: &mut Outcome) {
-        let scrub = &mut self.scrub;
-        scrub.reported.clear();
-        let new: Vec<u64> =
-            damage.positions.into_iter().filter(|position| !scrub.lost.contains_key(position)).collect();
-        if new.is_empty() {
-            // The record was repaired or removed in the meantime.
-            out.has_news = true;
-            return;
+    /// Verifies the next span, unless one is being repaired.
+    pub(super) fn verify_next(&mut self, out: &mut Outcome) {
+        // If the store failed during an examination, the readers report their record again.
+        out.has_news |= !core::mem::take(&mut self.scrub.reported).is_empty();
+        let from = self.scrub.unverified.start.max(self.positions.start());
+        if from < self.scrub.unverified.end && self.scrub.repairs.is_empty() {
+            let examination = Examination::new(self, from);
+            self.scrub.unverified.start = examination.as_ref().map_or(u64::MAX, Examination::end);
+            out.jobs.extend(examination.map(|examination| Job::Examine(Box::new(examination))));
         }
-        scrub.sought.extend(new);
-        scrub.missing.extend(damage.missing);
-        unite(&mut scrub.missing);
-        (scrub.asked, scrub.answered, scrub.rounds) = (Vec::new(), Vec::new(), 0);
-        self.seek(now, out);
     }
 
-    /// Asks the next member for the missing events.
-    fn seek(&mut self, now: Now, out: &mut Outcome) {
-        if self.scrub.sought.is_empty() {
-            self.scrub.until = None;
+    pub(super) fn on_examined(&mut self, now: Now, mut damage: Damage, out: &mut Outcome) {
+        let (scrub, key) = (&mut self.scrub, damage.span.end);
+        out.has_news |= !core::mem::take(&mut scrub.reported).is_empty();
+        let overlaps = |other: &Repair| other.damage.span.start < key && damage.span.start < other.damage.span.end;
+        if scrub.repairs.values().any(overlaps) || damage.positions.iter().all(|&at| scrub.lost.end(at).is_some()) {
             return;
         }
-        if self.scrub.missing.is_empty() {
-            return self.give_up(out);
+        damage.positions.retain(|&at| scrub.lost.end(at).is_none());
+        let (found, asked, answered) = Default::default();
+        let repair = Repair { damage, found, asked, answered, question: None, until: now.mono, is_final: false };
+        scrub.repairs.insert(key, repair);
+        self.ask_next_member(now, key, out);
+    }
+
+    fn ask_next_member(&mut self, now: Now, key: u64, out: &mut Outcome) {
+        let Some(repair) = self.scrub.repairs.get_mut(&key) else { return };
+        let has_all = repair.found.len() == repair.damage.missing.len();
+        if let Some(to) = self.peers.draw(&mut self.rng, &repair.asked).filter(|_| !has_all) {
+            repair.asked.push(to);
+            return self.ask_member(now, key, to, 0, out);
         }
-        let next = self.peers.draw(&mut self.rng, &self.scrub.asked);
-        let scrub = &mut self.scrub;
-        let Some(to) = next else {
-            let have_all_answered = self.peers.are_all(&scrub.answered);
-            if have_all_answered {
-                scrub.rounds += 1;
-                scrub.answered.clear();
-            }
-            if scrub.rounds == ROUNDS {
-                return self.give_up(out);
-            }
-            scrub.asked = scrub.answered.clone();
-            // Readers are waiting. If a member is unreachable, its return ends the pause.
-            let pause = if have_all_answered { self.settings.compare_soon } else { self.settings.compare_every };
-            scrub.until = Some(now.mono + pause);
-            return;
+        let have_all_answered = self.peers.are_all(&repair.answered);
+        self.scrub.rounds = if has_all { 0 } else { self.scrub.rounds + u32::from(have_all_answered) };
+        if have_all_answered {
+            repair.answered.clear();
+        }
+        repair.is_final = has_all || have_all_answered && self.scrub.rounds >= ROUNDS;
+        // Readers are waiting. If a member is unreachable, its return ends the pause.
+        let pause = if has_all || have_all_answered { self.settings.compare_soon } else { self.settings.compare_every };
+        (repair.asked, repair.question, repair.until) = (repair.answered.clone(), None, now.mono + pause);
+        if repair.is_final || !repair.found.is_empty() {
+            let (damage, found, is_final) = (repair.damage.clone(), repair.found.clone(), repair.is_final);
+            out.jobs.push(Job::Place(Box::new(Placement { damage, found, is_final })));
+        }
+    }
+
+    /// Asks for the missing events from an index on.
+    fn ask_member(&mut self, now: Now, key: u64, to: RunId, from: usize, out: &mut Outcome) {
+        let (Some(repair), replicas) = (self.scrub.repairs.get_mut(&key), &self.peers.acks.replicas) else { return };
+        let is_upgraded = replicas.live().any(|peer| peer.run == to && replicas.is_upgraded(peer));
+        let most = if is_upgraded { messages::SOUGHT_MAX } else { messages::SOUGHT_MAX_RELEASED };
+        let missing =
+            repair.damage.missing.iter().enumerate().skip(from).filter(|(_, dot)| !repair.found.contains_key(dot));
+        let (indexes, wanted): (Vec<usize>, Vec<Dot>) = missing.take(most).unzip();
+        let Some(&last) = indexes.last() else {
+            repair.answered.push(to);
+            return self.ask_next_member(now, key, out);
         };
-        scrub.asked.push(to);
-        scrub.number += 1;
-        scrub.until = Some(now.mono + self.settings.patience * 4);
-        let missing = scrub.missing.iter();
-        let missing = missing.flat_map(|&(first, last)| (first.seq..=last).map(move |seq| Dot { seq, ..first }));
-        let wanted: Vec<Dot> = missing.take(messages::SOUGHT_MAX).collect();
-        let bytes = messages::seek(self.settings.id, scrub.number, &wanted);
-        out.outgoing.push(Outgoing { to, bytes, may_be_lost: false });
+        self.scrub.number += 1;
+        repair.question = Some(Question { to, number: self.scrub.number, part: indexes[0]..last + 1 });
+        repair.until = now.mono + self.settings.patience * 4;
+        out.outgoing.push(Outgoing {
+            to,
+            bytes: messages::seek(self.settings.id, self.scrub.number, &wanted),
+            may_be_lost: false,
+        });
     }
 
-    /// Nobody has the missing events.
-    fn give_up(&mut self, out: &mut Outcome) {
-        let scrub = &mut self.scrub;
-        let mut gaps = core::mem::take(&mut scrub.missing);
-        for position in core::mem::take(&mut scrub.sought) {
-            self.counts.gaps += 1;
-            scrub.lost.insert(position, core::mem::take(&mut gaps));
+    pub(super) fn on_found(&mut self, now: Now, (from, number): (RunId, u64), records: &[u8], out: &mut Outcome) {
+        let usable = messages::records(records).flatten().filter_map(|bytes| match Record::read(bytes) {
+            Ok(Record::Event(event)) if self.is_for_me(&event) => Some((event.dot, bytes)),
+            Ok(Record::Withheld(event)) if !self.is_for_me(&event) => Some((event.dot, bytes)),
+            _ => None,
+        });
+        let (usable, mut next): (Vec<_>, _) = (usable.collect(), None);
+        // A late answer still helps.
+        for (&key, Repair { damage, found, question, .. }) in &mut self.scrub.repairs {
+            let wanted = usable.iter().filter(|(dot, _)| damage.missing.binary_search(dot).is_ok());
+            let count = wanted.map(|&(dot, bytes)| found.insert(dot, bytes.to_vec())).filter(Option::is_none).count();
+            if let Some(Question { part, .. }) = question.take_if(|asked| (asked.to, asked.number) == (from, number)) {
+                // An answer ends when it is full, so only one without news says that the rest is not there.
+                next = Some((key, if count > 0 { part.start } else { part.end }));
+            }
         }
-        scrub.until = None;
+        next.into_iter().for_each(|(key, index)| self.ask_member(now, key, from, index, out));
+    }
+
+    pub(super) fn on_placed(&mut self, key: u64, placed: Placed, out: &mut Outcome) {
+        let Some(repair) = self.scrub.repairs.get(&key) else { return };
+        match placed {
+            Placed::Planned(mut refill) => {
+                // Readers must know of it before they can see the records.
+                let shuffled = refill.shuffled.clone().filter(|_| !self.rules.lack(Mutant::TrustsShuffledPlaces));
+                refill.shuffles =
+                    shuffled.map(|range| self.scrub.shuffles.add(range, self.positions.start(), self.rng.next_u64()));
+                return out.jobs.push(Job::Refill(key, refill));
+            }
+            Placed::Written(0) if !repair.is_final => return,
+            Placed::Written(0) => {
+                let runs = repair.damage.missing.chunk_by(|a, b| (a.writer, a.seq + 1) == (b.writer, b.seq));
+                self.scrub
+                    .lost
+                    .add(&repair.damage.positions, runs.map(|run| (run[0], run[run.len() - 1].seq)).collect());
+                self.counts.gaps += repair.damage.positions.len() as u64;
+            }
+            Placed::Written(count) => {
+                self.counts.mended += count;
+                // The span may have more damage, and so may the next one.
+                let rest = [repair.damage.span.start, key].into_iter().filter_map(|at| Examination::new(self, at));
+                out.jobs.extend(rest.map(|examination| Job::Examine(Box::new(examination))));
+            }
+        }
+        self.scrub.repairs.remove(&key);
         out.has_news = true;
     }
 
     /// The members have changed, so another one may have the missing events, or there is nobody left to wait for.
     pub(super) fn seek_again(&mut self, now: Now) {
-        self.scrub.until = self.scrub.until.map(|until| until.min(now.mono + self.settings.patience));
-    }
-
-    /// If the store failed while a damaged record was examined, its readers report it again.
-    pub(super) fn retry_reports(&mut self, out: &mut Outcome) {
-        out.has_news |= !core::mem::take(&mut self.scrub.reported).is_empty();
+        let paused = self.scrub.repairs.values_mut().filter(|repair| repair.question.is_none());
+        paused.for_each(|repair| repair.until = repair.until.min(now.mono + self.settings.patience));
     }
 
     pub(super) fn scrub_tick(&mut self, now: Now, out: &mut Outcome) {
-        if self.scrub.until.is_some_and(|until| until <= now.mono) {
-            self.seek(now, out);
-        }
-    }
-
-    pub(super) fn on_found(&mut self, (from, number): (RunId, u64), records: &[u8], out: &mut Outcome) {
-        let scrub = &mut self.scrub;
-        if scrub.sought.is_empty() {
-            return;
-        }
-        if number == scrub.number {
-            scrub.answered.push(from);
-        }
-        let records: Vec<Vec<u8>> = messages::records(records).flatten().map(<[u8]>::to_vec).collect();
-        // Each is offered for all positions.
-        records.iter().filter_map(|record| Record::dot(record)).for_each(|dot| remove(&mut scrub.missing, dot));
-        out.jobs.push(Job::Repair(records, self.scrub.sought.iter().copied().collect()));
-    }
-
-    pub fn on_repaired(&mut self, now: Now, positions: &[u64], out: &mut Outcome) {
-        self.counts.mended += positions.len() as u64;
-        positions.iter().for_each(|position| _ = self.scrub.sought.remove(position));
-        out.has_news |= !positions.is_empty();
-        if self.scrub.sought.is_empty() {
-            (self.scrub.missing, self.scrub.until) = (Vec::new(), None);
-        } else {
-            self.seek(now, out);
-        }
+        let count = self.scrub.repairs.len();
+        self.scrub.repairs.retain(|&end, _| end > self.positions.start());
+        out.has_news |= self.scrub.repairs.len() < count;
+        let due = self.scrub.repairs.iter().filter(|(_, repair)| repair.until <= now.mono).map(|(&key, _)| key);
+        due.collect::<Vec<_>>().into_iter().for_each(|key| self.ask_next_member(now, key, out));
     }
 }

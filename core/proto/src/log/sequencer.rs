@@ -278,7 +278,7 @@ impl Sequencer {
 
     fn propose(&self, now: Now, mut cut: Cut, log: &mut Log) -> State {
         cut.term = self.term;
-        State::Preparing { note: log.append(now.wall, CUT_TOPIC, &Note::Proposal(cut.clone()).bytes()), cut }
+        State::Preparing { note: append(now, &Note::Proposal(cut.clone()), log), cut }
     }
 
     pub fn on_drafted(&mut self, drafted: Drafted) {
@@ -305,7 +305,14 @@ impl Sequencer {
 const RESIGN: (State, Step) = (State::Idle, Step::Request(Request::Resign));
 
 fn announce(now: Now, cut: Cut, log: &mut Log) -> State {
-    State::Announcing { note: log.append(now.wall, CUT_TOPIC, &Note::Announcement(cut).bytes()) }
+    State::Announcing { note: append(now, &Note::Announcement(cut), log) }
+}
+
+/// A note names its events, so that it also follows those which this replica does not have.
+fn append(now: Now, note: &Note, log: &mut Log) -> u64 {
+    let (Note::Proposal(cut) | Note::Announcement(cut)) = note;
+    let new: Vec<Dot> = cut.covered.iter().filter(|&dot| !log.order.ordered().covers(dot)).collect();
+    log.append_after(now.wall, &[(CUT_TOPIC, &note.bytes())], &new)
 }
 
 /// Lists begin when no member runs an earlier release, and pause while such a member has the log open.

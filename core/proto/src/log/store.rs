@@ -45,6 +45,18 @@ pub trait Store: Send + Sync {
         Ok(false)
     }
 
+    /// Whether [`Store::refill`] works. Otherwise records that [`Store::mend`] does not recognize become a gap.
+    #[doc(hidden)]
+    fn can_refill(&self) -> bool {
+        false
+    }
+
+    /// Writes records to ascending positions whose own are damaged or lost.
+    #[doc(hidden)]
+    fn refill(&self, _records: Vec<(u64, Vec<u8>)>) -> Stored<()> {
+        Err(StoreError("this store cannot replace lost records".into()))
+    }
+
     /// Drops the records before a position. A store may keep some of the most recent of them.
     fn cut(&self, before: u64) -> Stored<()>;
 

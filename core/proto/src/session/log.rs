@@ -166,9 +166,9 @@ impl LogSession {
         self.apply(now, actions, |log, out| log.ask_ahead(delivery.run, delivery.body.data(), out));
     }
 
-    /// A reader has found a damaged record. True: no member has it, so the reader continues behind it.
-    pub fn is_lost(&mut self, now: Now, position: u64, actions: &mut Actions) -> bool {
-        self.apply(now, actions, |log, out| log.is_lost(position, out))
+    /// See [`Log::on_damage`].
+    pub fn on_damage(&mut self, now: Now, position: u64, actions: &mut Actions) -> Option<u64> {
+        self.apply(now, actions, |log, out| log.on_damage(position, out))
     }
 
     // --- total order ---

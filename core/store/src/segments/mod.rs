@@ -12,6 +12,7 @@
 //! | `appender` | appends records and repairs the tail after a crash |
 //! | `index` | a sparse index of a file's records |
 //! | `segment` | reads a file and rewrites individual records |
+//! | `patches` | records that replace lost ones |
 //! | `values` | small values by name |
 //!
 //! Opening reads every segment's header and the whole last segment. Older segments are read on demand.
@@ -21,6 +22,7 @@ mod blocks;
 mod format;
 mod index;
 mod open;
+mod patches;
 mod segment;
 mod values;
 mod walk;
@@ -34,6 +36,7 @@ use crossbeam_channel::Receiver;
 
 use self::appender::Tail;
 use self::format::{FILE_HEAD, FileHead, Link};
+use self::patches::Patches;
 use self::segment::{Extent, Segment, Went};
 use self::values::Values;
 use crate::directory::Directory;
@@ -54,6 +57,7 @@ pub struct Segments {
     /// Held only briefly, so that a read never waits for an append's disk I/O.
     content: Mutex<Content>,
     values: Values,
+    patches: Patches,
 }
 
 struct Writing {
@@ -116,7 +120,11 @@ impl Segments {
             writing: Mutex::new(writing),
             content: Mutex::new(content),
             values: found.values,
+            patches: found.patches,
         };
+        // If the end of the store is lost, its events are appended again.
+        let end = store.range().end;
+        store.patches.rewrite(end..u64::MAX, |records| _ = records.split_off(&end))?;
         store.find_first()?;
         Ok(store)
     }
@@ -151,6 +159,24 @@ impl Segments {
 
     fn content(&self) -> MutexGuard<'_, Content> {
         self.content.lock()
+    }
+
+    /// Reads without the patches. Returns false if `f` has.
+    fn read_segments(&self, mut range: Range<u64>, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<bool> {
+        let mut goes_on = true;
+        while !range.is_empty() {
+            let Some((segment, extent, then)) = self.content().part(range.start) else { break };
+            let went = segment.read(&*self.files, extent, range.start, &mut |position, found| {
+                goes_on = position >= range.end || f(position, found);
+                goes_on && position < range.end
+            })?;
+            match went {
+                Went::ToTheEnd => range.start = then,
+                Went::Stopped => break,
+                Went::Nowhere => {}
+            }
+        }
+        Ok(goes_on)
     }
 
     /// Looks for the first record, after it may have been removed.
@@ -236,7 +262,7 @@ impl Segments {
             segment.leave();
             self.files.remove(&segment.name())?;
         }
-        Ok(())
+        self.patches.cut(before)
     }
 
     /// Frees the space of a segment's removed records.
@@ -338,16 +364,42 @@ impl Store for Segments {
         self.writing.lock().failure.is_none() && self.values.is_intact()
     }
 
-    fn read(&self, from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()> {
-        let mut next = from;
-        loop {
-            let Some((segment, extent, then)) = self.content().part(next) else { return Ok(()) };
-            match segment.read(&*self.files, extent, next, f)? {
-                Went::ToTheEnd => next = then,
-                Went::Stopped => return Ok(()),
-                Went::Nowhere => {}
+    fn read(&self, mut from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()> {
+        while let Some(patch) = self.patches.next(from) {
+            if !self.read_segments(from..patch.start, f)? {
+                return Ok(());
             }
+            let (records, range) = (self.patches.load(&patch)?, from.max(patch.start)..patch.end);
+            let mut records = records.range(range.clone()).peekable();
+            let goes_on = self.read_segments(range, &mut |position, found| {
+                let mut due = std::iter::from_fn(|| records.next_if(|(at, _)| **at < position));
+                due.all(|(&at, record)| f(at, Found::Record(record)))
+                    && f(
+                        position,
+                        records.next_if(|(at, _)| **at == position).map_or(found, |(_, record)| Found::Record(record)),
+                    )
+            })?;
+            if !goes_on || !records.all(|(&at, record)| f(at, Found::Record(record))) {
+                return Ok(());
+            }
+            from = patch.end;
         }
+        self.read_segments(from..u64::MAX, f).map(drop)
+    }
+
+    fn can_refill(&self) -> bool {
+        true
+    }
+
+    fn refill(&self, records: Vec<(u64, Vec<u8>)>) -> Stored<()> {
+        let (_writing, Some(&(first, _)), Some(&(last, _))) = (self.writing.lock(), records.first(), records.last())
+        else {
+            return Ok(());
+        };
+        self.patches.rewrite(first..last + 1, |patch| patch.extend(records))?;
+        let mut content = self.content();
+        content.first = Some(content.first.map_or(first, |known| known.min(first)));
+        Ok(())
     }
 
     fn mend(&self, position: u64, record: &[u8]) -> Stored<bool> {
@@ -378,6 +430,11 @@ impl Store for Segments {
     fn remove(&self, positions: &[u64]) -> Stored<()> {
         let mut writing = self.writing.lock();
         let mut positions: BTreeSet<u64> = positions.iter().copied().collect();
+        for patch in std::iter::successors(self.patches.next(0), |patch| self.patches.next(patch.end)) {
+            if positions.range(patch.clone()).next().is_some() {
+                self.patches.rewrite(patch, |records| records.retain(|position, _| !positions.contains(position)))?;
+            }
+        }
         while let Some(&first) = positions.first() {
             let part = self.content().part(first);
             let Some((segment, extent, then)) = part else { break };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::appender::Tail;
 use super::blocks;
 use super::format::{self, FILE_HEAD, FileHead, Link, Opened};
+use super::patches::{self, Patches};
 use super::segment::{self, Segment};
 use super::values::{self, Values};
 use super::walk;
@@ -15,6 +16,7 @@ use bruit_proto::storage::files::Files;
 pub(super) struct Found {
     pub salt: u32,
     pub values: Values,
+    pub patches: Patches,
     pub segments: Vec<Arc<Segment>>,
     /// The end of the last segment, and how long that is.
     pub tail: Option<(Tail, u64)>,
@@ -79,13 +81,13 @@ pub(super) fn open(files: &Arc<dyn Files>) -> Stored<Found> {
         }
     }
     segments.reverse();
-    Ok(Found { salt, values, segments, tail })
+    Ok(Found { salt, values, patches: Patches::open(files.clone(), salt, &names), segments, tail })
 }
 
 /// Whether a crash has left this file before it got its name.
 fn is_half_made(name: &str) -> bool {
     let made = name.strip_suffix(".new");
-    made.is_some_and(|made| made == values::NAME || segment::parse_name(made).is_some())
+    name == patches::HALF_MADE || made.is_some_and(|made| made == values::NAME || segment::parse_name(made).is_some())
 }
 
 /// All files have the same salt, so one intact head is enough.

@@ -10,6 +10,7 @@ use super::cut::List;
 use super::{CUT_TOPIC, Cut, Known, Sorter};
 use crate::log::record::Record;
 use crate::log::replica::Log;
+use crate::log::scrub::Lost;
 use crate::log::store::{Found, Store, Stored};
 use crate::replication::version_vector::{Dot, VersionVector};
 
@@ -29,8 +30,7 @@ pub struct Draft {
     notes: BTreeSet<Dot>,
     known: VersionVector,
     floor: VersionVector,
-    /// The damaged records that no member has.
-    lost: Vec<u64>,
+    lost: Lost,
 }
 
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Draft {
             notes: order.notes().clone(),
             known: log.known().clone(),
             floor: log.floor().clone(),
-            lost: log.lost().keys().copied().collect(),
+            lost: log.scrub.lost.clone(),
         }
     }
 
@@ -69,7 +69,7 @@ impl Draft {
         store.read(self.range.start, &mut |position, found| {
             match found {
                 _ if position >= self.range.end => return false,
-                Found::Damaged => damaged = Some(position).filter(|at| self.lost.binary_search(at).is_err()),
+                Found::Damaged => damaged = Some(position).filter(|&at| self.lost.end(at).is_none()),
                 Found::Record(bytes) if Record::dot(bytes).is_none_or(|dot| self.ordered.covers(dot)) => {}
                 Found::Record(bytes) => {
                     let Ok(Record::Event(mut event) | Record::Withheld(mut event)) = Record::read(bytes) else {

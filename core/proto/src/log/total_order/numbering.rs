@@ -1,7 +1,7 @@
 //! What a reader in total order gets of each cut: its events with their positions, and gaps for the vacant ones.
 //!
-//! A reader that resumes counts every vacant position behind its own. A new reader is owed only what this replica had or has got since,
-//! so its gaps count no more than the holes that it has passed in the store.
+//! A reader that resumes counts every vacant position behind its own. Of the earlier positions, a new reader is owed only what this replica
+//! had, so there its gaps count no more than the holes that it has passed in the store.
 
 use alloc::vec::Vec;
 
@@ -17,6 +17,10 @@ pub struct Numbering {
     position: u64,
     /// How many missing records a new reader has passed, and not reported yet. `None` if it has resumed.
     unreported: Option<u64>,
+    /// The positions behind this one were assigned after the reader had begun.
+    pub backlog_until: Option<u64>,
+    /// `keep_events` ended here when it began.
+    pub expired_until: u64,
     /// It has returned an event.
     has_begun: bool,
     /// What retention had removed when it began.
@@ -49,6 +53,8 @@ impl Numbering {
             last: Cut::default(),
             position: resumed.unwrap_or(0),
             unreported: resumed.is_none().then_some(0),
+            backlog_until: None,
+            expired_until: 0,
             has_begun: false,
             floor: VersionVector::default(),
             has_hole: false,
@@ -105,11 +111,17 @@ impl Numbering {
                 _ if position <= self.position => {}
                 Slot::Vacant(_, first) => {
                     let is_removed = first.is_some_and(|dot| self.floor.covers(dot));
+                    if !is_removed && first.is_some() && self.backlog_until.is_some_and(|end| end <= self.position) {
+                        self.unreported = self.unreported.map(|sum| sum.max(position - self.position));
+                    }
                     self.pass(position, self.has_hole || is_within || is_removed, &mut items);
                 }
                 Slot::Filled(None) => self.position = position,
                 Slot::Filled(Some(held))
-                    if !self.has_begun && (held.is_expired || at < removed && self.unreported == Some(0)) =>
+                    if !self.has_begun
+                        && (held.is_expired
+                            || position <= self.expired_until
+                            || at < removed && self.unreported == Some(0)) =>
                 {
                     self.pass(position, true, &mut items);
                 }

@@ -111,6 +111,12 @@ impl Progress {
         self.unordered.contains_key(&writer)
     }
 
+    /// The last position once these events are ordered. `None` while notes take positions too.
+    pub fn last_position(&self, stored: &VersionVector) -> Option<u64> {
+        let unordered = self.ordered.lacks(stored).saturating_sub(self.notes.len() as u64);
+        self.last.list.as_ref().map(|_| self.last.end().saturating_add(unordered))
+    }
+
     pub fn announced(&self) -> Announced {
         Announced { until: self.passed, events: (self.passed >= self.last.end()).then(|| self.ordered.clone()) }
     }

@@ -47,7 +47,11 @@ impl<T> Default for Sorter<T> {
 impl<T> Sorter<T> {
     /// The next event of the log.
     pub fn push(&mut self, known: Known, item: T) {
-        self.waiting.entry(known.dot.writer).or_default().push_back((known, item));
+        let events = self.waiting.entry(known.dot.writer).or_default();
+        // After a repair, a reader may pass some events again.
+        if events.back().is_none_or(|(last, _)| last.dot < known.dot) {
+            events.push_back((known, item));
+        }
     }
 
     pub fn items(&self) -> impl Iterator<Item = &T> {

@@ -13,6 +13,7 @@
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
 //! | `readers` | checks that readers get every event or a gap, and that retention is exact |
+//! | `repairs` | checks that damage to one copy of the log costs nothing |
 //! | `order` | checks the total order |
 
 mod acknowledgements;
@@ -26,6 +27,7 @@ mod order;
 mod plan;
 mod presence;
 mod readers;
+mod repairs;
 
 use alloc::format;
 use alloc::string::String;
@@ -151,6 +153,9 @@ impl Trial<'_> {
         if self.plan.is_ordered && self.plan.is_durable {
             self.check_forgetful_voters()?;
             self.world.heal();
+        }
+        if self.plan.retention == Retention::All && self.plan.is_durable && !self.has_damage() {
+            self.check_repair()?;
         }
         self.check_large_broadcast()?;
         if self.plan.has(Fault::ShortLives) { self.check_jobs() } else { Ok(()) }

@@ -97,7 +97,7 @@ impl Trial<'_> {
     }
 
     /// A reader fails when its store does, until the log is opened again.
-    fn next(&mut self, i: NodeIndex, reader: &mut Reader) -> Option<(LogNews, u64)> {
+    pub(super) fn next(&mut self, i: NodeIndex, reader: &mut Reader) -> Option<(LogNews, u64)> {
         if reader.is_empty() && self.world.is_up(i) {
             self.world.fill(i, self.ids[LOG], reader).ok()?;
         }

@@ -210,11 +210,10 @@ fn a_damaged_record_beside_a_gap_of_any_size_is_examined_at_once() {
     store.append(5, &[&gap, &event, &event]).unwrap();
     store.damaged.lock().extend([5, 7]);
     let (mut damaged, mut other) = (Replica::open(1, Rules::default(), store), Replica::new(2));
-    damaged.call(START, |log, out| [5, 7].into_iter().for_each(|position| _ = log.is_lost(position, out)));
+    damaged.call(START, |log, out| [5, 7].into_iter().for_each(|position| _ = log.on_damage(position, out)));
     settle(0, &mut damaged, &mut other);
     // Nobody else has had these events.
-    let lost: Vec<(Dot, u64)> = damaged.log.lost().values().flatten().copied().collect();
-    assert_eq!(lost, [(Dot { writer: liar, seq: 1 }, 1 << 61)]);
+    damaged.call(START, |log, out| assert_eq!([5, 7].map(|position| log.on_damage(position, out)), [Some(6), Some(8)]));
 }
 
 #[test]

@@ -1,0 +1,106 @@
+//! Finds the positions of a span that lack their records, and the events that were there.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::log::record::Record;
+use crate::log::replica::Log;
+use crate::log::store::{Found, Store, Stored};
+use crate::replication::version_vector::{Dot, VersionVector};
+use crate::sorted::sort;
+
+/// How many more events are sought than there are positions. A damaged gap, or compaction, can account for any number.
+const SURPLUS_MAX: usize = 1 << 16;
+
+#[derive(Debug)]
+pub struct Examination {
+    reported: u64,
+    span: Range<u64>,
+    /// The positions that must have a record.
+    expected: Vec<Range<u64>>,
+    /// The last event of each writer before the span, and in it.
+    before: VersionVector,
+    last: Vec<Dot>,
+}
+
+/// All lists are sorted.
+#[derive(Clone, Debug, Default)]
+pub struct Damage {
+    pub span: Range<u64>,
+    pub positions: Vec<u64>,
+    /// Those that the store reports as damaged, and so may recognize.
+    pub damaged: Vec<u64>,
+    /// Those that can take any event.
+    pub vacant: Vec<u64>,
+    pub missing: Vec<Dot>,
+}
+
+impl Examination {
+    /// Of the span that has this position, or else follows it.
+    pub fn new(log: &Log, reported: u64) -> Option<Examination> {
+        let (mut span, before, last) = log.index.around(reported)?;
+        span.start = span.start.max(log.positions.start());
+        let expected = if log.refills() { log.positions.slots(span.clone()) } else { Vec::new() };
+        Some(Examination { reported, span, expected, before, last })
+    }
+
+    pub fn end(&self) -> u64 {
+        self.span.end
+    }
+
+    pub fn run(self, store: &dyn Store) -> Stored<Damage> {
+        let (mut damage, mut there) = (Damage { span: self.span.clone(), ..Damage::default() }, Vec::new());
+        let mut expected = self.expected.iter().cloned().flatten().peekable();
+        store.read(self.span.start, &mut |position, found| {
+            match found {
+                _ if position >= self.span.end => return false,
+                Found::Damaged => damage.damaged.push(position),
+                Found::Record(bytes) => {
+                    damage.vacant.extend(core::iter::from_fn(|| expected.next_if(|&at| at < position)));
+                    expected.next_if_eq(&position);
+                    match Record::dot(bytes).ok_or_else(|| Record::read(bytes)) {
+                        Ok(dot) => there.push((dot, dot.seq)),
+                        Err(Ok(Record::Gap(gap) | Record::Removed(gap))) => there.extend(gap),
+                        Err(_) => {}
+                    }
+                }
+            }
+            true
+        })?;
+        damage.vacant.extend(expected);
+        if let Err(at) = damage.damaged.binary_search(&self.reported) {
+            // After wide damage, the positions that a store guesses depend on where the read begins.
+            store.read(self.reported, &mut |position, found| {
+                if (position, found) == (self.reported, Found::Damaged) {
+                    damage.damaged.insert(at, position);
+                }
+                false
+            })?;
+        }
+        damage.positions = [&damage.damaged[..], &damage.vacant].concat();
+        sort(&mut damage.positions);
+        damage.positions.dedup();
+        if !damage.positions.is_empty() {
+            sort(&mut there);
+            damage.missing = self.missing(&there).take(damage.positions.len() + SURPLUS_MAX).collect();
+            sort(&mut damage.missing);
+        }
+        Ok(damage)
+    }
+
+    /// The events of the span besides these sorted ranges.
+    fn missing(&self, there: &[(Dot, u64)]) -> impl Iterator<Item = Dot> {
+        self.last.iter().flat_map(move |&last| {
+            let own = there[there.partition_point(|(first, _)| first.writer < last.writer)..].iter();
+            let own =
+                own.take_while(move |(first, _)| first.writer == last.writer).map(|&(first, end)| (first.seq, end));
+            let mut next = self.before.get(last.writer) + 1;
+            let holes = own.chain([(last.seq + 1, 0)]).flat_map(move |(first, end)| {
+                let hole = next..first.min(last.seq + 1);
+                next = next.max(end + 1);
+                hole
+            });
+            holes.map(move |seq| Dot { seq, ..last })
+        })
+    }
+}

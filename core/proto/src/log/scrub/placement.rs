@@ -1,0 +1,151 @@
+//! Puts fetched events back into a span.
+//!
+//! After slight damage the store recognizes each record by its checksum. Otherwise their order is lost, and they are scheduled into the
+//! vacant positions: each after its predecessors, and first the one that an intact record needs soonest (earliest deadline first).
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::Damage;
+use super::shuffles::SHUFFLES;
+use crate::log::record::{Event, Record};
+use crate::log::store::{Found, Store, Stored};
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::sort_by_key;
+
+/// Up to this many records are offered to a store that could also be refilled. Each offer costs a read.
+const MENDED_MAX: usize = 32;
+
+/// How many offers in a row a store may reject.
+const REJECTIONS_MAX: usize = 4096;
+
+#[derive(Debug)]
+pub struct Placement {
+    pub damage: Damage,
+    pub found: BTreeMap<Dot, Vec<u8>>,
+    /// No further event will be found.
+    pub is_final: bool,
+}
+
+#[derive(Debug)]
+pub enum Placed {
+    Written(u64),
+    Planned(Refill),
+}
+
+#[derive(Debug)]
+pub struct Refill {
+    records: Vec<(u64, Vec<u8>)>,
+    /// The positions within which the order may have changed.
+    pub shuffled: Option<Range<u64>>,
+    /// The value that records that.
+    pub shuffles: Option<Vec<u8>>,
+}
+
+/// A fetched event. It belongs after its release, and before its deadline.
+struct Waiting<'a> {
+    event: Event<'a>,
+    release: u64,
+    deadline: u64,
+}
+
+type Queues<'a> = BTreeMap<Writer, VecDeque<Waiting<'a>>>;
+
+impl Placement {
+    pub fn run(&self, store: &dyn Store) -> Stored<Placed> {
+        let Damage { positions, vacant, .. } = &self.damage;
+        let mended = if positions.len() <= MENDED_MAX || vacant.is_empty() { self.mend(store)? } else { 0 };
+        if mended > 0 || !self.is_final {
+            return Ok(Placed::Written(mended));
+        }
+        let refill = self.schedule(self.constrain(store)?);
+        Ok(if refill.records.is_empty() { Placed::Written(0) } else { Placed::Planned(refill) })
+    }
+
+    /// Offers the last records first, because a store recognizes a record by those behind it.
+    fn mend(&self, store: &dyn Store) -> Stored<u64> {
+        let mut records: Vec<_> = self.found.values().filter_map(|bytes| Some((event(bytes)?, bytes))).collect();
+        sort_by_key(&mut records, |(event, _)| (event.stamp(), event.dot));
+        let (mut mended, mut rejections) = (0, 0);
+        for &position in self.damage.damaged.iter().rev() {
+            for at in (0..records.len()).rev().take(REJECTIONS_MAX - rejections) {
+                rejections += 1;
+                if store.mend(position, records[at].1)? {
+                    records.remove(at);
+                    (mended, rejections) = (mended + 1, 0);
+                    break;
+                }
+            }
+        }
+        Ok(mended)
+    }
+
+    /// Derives the releases and deadlines from the intact records.
+    fn constrain(&self, store: &dyn Store) -> Stored<Queues<'_>> {
+        let (mut queues, mut intact, mut needed) = (Queues::new(), BTreeMap::new(), VersionVector::default());
+        for event in self.found.values().filter_map(|bytes| event(bytes)) {
+            queues.entry(event.dot.writer).or_default().push_back(Waiting { event, release: 0, deadline: u64::MAX });
+        }
+        store.read(self.damage.span.start, &mut |position, found| {
+            if let (Found::Record(bytes), true) = (found, position < self.damage.span.end)
+                && let Some(Event { dot, seen: mut stack, .. }) = event(bytes)
+            {
+                intact.insert(dot, position);
+                stack.push(dot);
+                while let Some(dot) = stack.pop() {
+                    let Some(queue) = queues.get_mut(&dot.writer).filter(|_| !needed.covers(dot)) else { continue };
+                    let new = queue.range_mut(queue.partition_point(|one| needed.covers(one.event.dot))..);
+                    for one in new.take_while(|one| one.event.dot <= dot) {
+                        one.deadline = position;
+                        stack.extend(&one.event.seen);
+                    }
+                    needed.raise(dot);
+                }
+            }
+            position < self.damage.span.end
+        })?;
+        for one in queues.values_mut().flatten() {
+            let position = |&dot: &Dot| intact.range(Dot { seq: 0, ..dot }..=dot).next_back().map(|(_, &at)| at);
+            one.release = one.event.seen.iter().chain([&one.event.dot]).filter_map(position).max().unwrap_or(0);
+        }
+        Ok(queues)
+    }
+
+    fn schedule(&self, mut queues: Queues<'_>) -> Refill {
+        let (mut records, mut is_forced) = (Vec::new(), self.found.len() == self.damage.vacant.len());
+        for &position in &self.damage.vacant {
+            queues.retain(|_, queue| {
+                queue.drain(..queue.partition_point(|one| one.deadline < position));
+                !queue.is_empty()
+            });
+            let is_placed = |dot: &Dot| queues.get(&dot.writer).is_none_or(|queue| queue[0].event.dot > *dot);
+            let ready = queues
+                .values()
+                .map(|queue| &queue[0])
+                .filter(|one| one.release < position && one.event.seen.iter().all(is_placed));
+            is_forced &= ready.clone().count() == 1;
+            if let Some(dot) = ready.min_by_key(|one| (one.deadline, one.event.stamp())).map(|one| one.event.dot) {
+                queues.get_mut(&dot.writer).and_then(VecDeque::pop_front);
+                records.push((position, self.found[&dot].clone()));
+            }
+        }
+        let ends = self.damage.vacant.first().zip(self.damage.vacant.last()).filter(|_| !is_forced);
+        Refill { records, shuffled: ends.map(|(&first, &last)| first..last + 1), shuffles: None }
+    }
+}
+
+impl Refill {
+    pub fn run(self, store: &dyn Store) -> Stored<Placed> {
+        self.shuffles.iter().try_for_each(|value| store.set(SHUFFLES, value))?;
+        let count = self.records.len() as u64;
+        store.refill(self.records).map(|()| Placed::Written(count))
+    }
+}
+
+fn event(record: &[u8]) -> Option<Event<'_>> {
+    match Record::read(record) {
+        Ok(Record::Event(event) | Record::Withheld(event)) => Some(event),
+        _ => None,
+    }
+}

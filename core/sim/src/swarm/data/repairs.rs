@@ -1,0 +1,85 @@
+//! Damages one copy of a log that all members have, and checks that nothing is lost.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Checked, LOG, Trial};
+use crate::NodeIndex;
+use bruit_proto::log::reader::{LogNews, Reader};
+use bruit_proto::replication::version_vector::{Dot, VersionVector};
+use bruit_proto::sorted::SortedSet;
+use bruit_proto::time::Duration;
+
+impl Trial<'_> {
+    /// All events come back in their writers' order, without a gap, and no reader's place skips one.
+    pub(super) fn check_repair(&mut self) -> Checked {
+        // Each member gets these in another order.
+        for writer in (0..3).cycle().take(60) {
+            self.append(writer);
+            self.observe(writer)?;
+        }
+        self.converge()?;
+        let i = self.rng.index(3);
+        let (Some(disk), Some(before)) = (self.machines[i].disk.clone(), self.read_whole(i, None)?) else {
+            return Ok(());
+        };
+        self.stop(i);
+        for round in 0..1 + self.rng.index(3) {
+            // Without its metadata, a copy cannot tell what else it has lost.
+            let kind = if round == 0 && self.rng.chance(1, 6) { "/values" } else { "/segment-" };
+            let files: Vec<_> = disk.list().into_iter().filter(|(name, len)| name.contains(kind) && *len > 0).collect();
+            let Some((name, len)) = files.get(self.rng.index(files.len().max(1))) else { break };
+            let (at, how) = (self.rng.index(*len as usize) / 512 * 512, self.rng.index(4));
+            match how {
+                0 => _ = disk.directory().remove(name),
+                1 => disk.damage(name, |bytes| bytes[at..].fill(0)),
+                _ => disk.damage(name, |bytes| {
+                    bytes.iter_mut().skip(at).take(512 << (3 * (how - 2))).for_each(|byte| *byte = 0)
+                }),
+            }
+            self.note(i, &format!("{name} has damage of kind {how} at {at}"));
+            if kind == "/values" {
+                break;
+            }
+        }
+        self.machines[i].is_damaged = true;
+        self.restart(i);
+        self.open_all(i)?;
+        self.converge()?;
+        for read in (0..before.len()).step_by(1 + before.len() / 12) {
+            let Some(after) = self.read_whole(i, read.checked_sub(1).map(|last| before[last].1))? else {
+                return Err(format!("n{i} reports a gap for events that other members have"));
+            };
+            let after: SortedSet<Dot> = after.into_iter().map(|(dot, _)| dot).collect();
+            if let Some((dot, _)) = before[read..].iter().find(|(dot, _)| !after.contains(dot)) {
+                return Err(format!("after a repair, a reader at n{i} that had read {read} events skips {dot:?}"));
+            }
+        }
+        self.count("damage repaired");
+        Ok(())
+    }
+
+    /// The events with their places, or `None` at a gap.
+    fn read_whole(&mut self, i: NodeIndex, from: Option<u64>) -> Checked<Option<Vec<(Dot, u64)>>> {
+        let Some(log) = self.world.event_log(i, self.ids[LOG]) else { return Ok(None) };
+        let (mut reader, mut events, mut read) =
+            (Reader::new(log, "", from, false), Vec::new(), VersionVector::default());
+        for _ in 0..120 {
+            while let Some((news, place)) = self.next(i, &mut reader) {
+                match news {
+                    LogNews::Event(event) if read.covers(event.dot) => {
+                        return Err(format!("n{i} has {:?} out of order", event.dot));
+                    }
+                    LogNews::Event(event) => {
+                        read.raise(event.dot);
+                        events.push((event.dot, place));
+                    }
+                    LogNews::Ready => return Ok(Some(events)),
+                    _ => return Ok(None),
+                }
+            }
+            self.pass(Duration::from_millis(500))?;
+        }
+        Err(format!("a reader at n{i} waits for a repair for ever"))
+    }
+}

@@ -1,0 +1,83 @@
+"""Damage to one copy of a log costs nothing, and a transient error fails one call."""
+
+from __future__ import annotations
+
+import os
+
+import bruit
+import pytest
+from conftest import alone, until
+
+EVENTS = 1_200
+
+
+def erase(path, at, size):
+    with path.open("r+b") as file:
+        file.seek(at)
+        file.write(bytes(size))
+
+
+HARMS = {
+    "first sector": lambda log: erase(log / "segment-00000001", 0, 4096),
+    "64 KiB": lambda log: erase(log / "segment-00000002", 1000, 64 << 10),
+    "first segment": lambda log: (log / "segment-00000001").unlink(),
+    "truncation": lambda log: os.truncate(log / "segment-00000002", 50_000),
+}
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_lost_records_come_back_without_a_reader_and_stay(bruit_cluster, tmp_path, harm):
+    nodes = bruit_cluster(1)
+    options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}
+    nodes[0].log("orders")
+    with bruit.Node("b", **options) as node:
+        for _ in range(EVENTS // 100):
+            node.log("orders").append_all([("", bytes(1000))] * 100).wait(1, timeout=30)
+        before = [(event.number, event.position, 0) for event in node.log("orders").read(timeout=30)]
+    HARMS[harm](*tmp_path.glob("log-*"))
+    for is_first in True, False:
+        with bruit.Node("b", **options) as node:
+            orders = node.log("orders")
+            if is_first:
+                until(lambda: node.stats()["event_log_mended"] > 0, 30)  # noqa: B023
+            assert [(event.number, event.position, event.missing) for event in orders.read(timeout=30)] == before
+            assert (node.stats()["event_log_mended"] > 0) == is_first
+
+
+def test_damaged_metadata_is_rebuilt(tmp_path, caplog):
+    for _ in range(2):
+        with alone("a", data_dir=tmp_path) as node:
+            node.log("orders").append(b"event")
+    erase(*tmp_path.glob("log-*/values"), 0, 512)
+    with alone("a", data_dir=tmp_path) as node:
+        reader = node.log("orders").follow("billing")
+        assert [reader.next(20).missing for _ in range(2)] == [0, 0]
+        until(lambda: "metadata was damaged" in caplog.text)
+
+
+@pytest.mark.parametrize("written", [0, 4], ids=["nothing written", "a part written"])
+def test_an_append_without_a_free_descriptor_fails_alone(script, tmp_path, written):
+    program = """
+        import resource, signal, sys
+        import bruit
+
+        orders = bruit.Node("a", bind="127.0.0.1:0", data_dir=sys.argv[1]).start().log("orders")
+        for _ in range(1 + int(sys.argv[2])):
+            orders.append(bytes(200_000), topic="kept")
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+        try:
+            orders.append_all([("failed", bytes(100_000))] * 60)
+        except bruit.IoError:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+            orders.append(b"", topic="kept")
+            print("goes on")
+        signal.pause()
+    """
+    writer = script(program, str(tmp_path), str(written))
+    writer.expect("goes on", 60)
+    writer.process.kill()
+    writer.process.wait()
+    with alone("a", data_dir=tmp_path) as node:
+        events = [(event.topic, event.number, event.missing) for event in node.log("orders").read(timeout=20)]
+    assert events == [("kept", number, 0) for number in range(1, written + 3)]

@@ -1,0 +1,64 @@
+"""Retention is exact for readers, and bounds the disk."""
+
+from __future__ import annotations
+
+import contextlib
+
+import bruit
+import bruit.testing
+import pytest
+from conftest import alone, until
+
+
+def stored(directory):
+    """The contents of a log's files, which may be removed meanwhile."""
+    contents = b""
+    for path in directory.glob("log-*/*"):
+        with contextlib.suppress(FileNotFoundError):
+            contents += path.read_bytes()
+    return contents
+
+
+def test_a_quiet_log_expires_and_leaves_the_disk(tmp_path):
+    with alone("a", data_dir=tmp_path) as node:
+        node.log("visits").append_all([("", b"personal")] * 5)
+        next(node.log("visits").follow("slow")).done()
+    with alone("a", data_dir=tmp_path, keep_time="100ms") as node:
+        visits = node.log("visits")
+        until(lambda: len(visits) == 0 and b"personal" not in stored(tmp_path), 20)
+        assert list(visits.read(timeout=20)) == []
+    with alone("a", data_dir=tmp_path) as node:
+        node.log("visits").append(b"new")
+        assert node.log("visits").follow("slow").next(20).missing == 4
+
+
+@pytest.mark.parametrize(("size", "batch"), [(0, 5_000), (1_000, 1_000), (40_000, 1)])
+def test_files_take_at_most_twice_keep_bytes_and_a_mebibyte(tmp_path, size, batch):
+    with alone("a", data_dir=tmp_path) as node:
+        log = node.log("readings", keep_bytes=200_000)
+        for _ in range(3_000_000 // (batch * (size + 64)) + 1):
+            log.append_all([("", bytes(size))] * batch)
+        assert 150_000 <= len(list(log.read(timeout=20))) * max(size, 64) <= 200_000
+        until(lambda: len(stored(tmp_path)) <= 400_000 + 2**20, 20)
+
+
+def test_an_option_at_opening_overrides_only_itself():
+    with alone("a", keep_events=2) as node:
+        logs = [node.log("inherits", keep_time=3600), node.log("own", keep_events=3), node.log("all", keep_events=0)]
+        for log in logs:
+            log.append_all([("", b"")] * 5)
+        assert [len(list(log.read(timeout=20))) for log in logs] == [2, 3, 5]
+
+
+def test_compaction_keeps_the_same_of_two_concurrent_events(bruit_cluster):
+    nodes = bruit_cluster(2, keep_of_topic=1)
+    logs = [node.log("prices") for node in nodes]
+    bruit.testing.cut(*nodes)
+    try:
+        writes = [log.append(node.name, topic="apple") for node, log in zip(nodes, logs)]
+    finally:
+        bruit.testing.heal()
+    for write in writes:
+        write.wait(1, timeout=60)
+    ours, theirs = ([event.data for event in log.read(timeout=20)] for log in logs)
+    assert ours == theirs and len(ours) == 1
