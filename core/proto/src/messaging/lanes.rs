@@ -259,7 +259,12 @@ impl Lanes {
         };
         pair.take_held(which, limits.1, arrived);
         if which == SMALL {
+            let next = pair.inbound[BULK].next;
             pair.take_held(BULK, limits.1, arrived);
+            if pair.inbound[BULK].next > next {
+                // Their last acknowledgement could not cover them.
+                pair.inbound[BULK].ack.get_or_insert(cx.now.mono + cx.config.gossip_flush);
+            }
         }
         for message in &arrived[earlier..] {
             pair.both_ways.received += traffic(message.kind, &message.body);

@@ -566,6 +566,7 @@ impl<N: Driven> Driver<N> {
             !stranger
         });
         io.node.tally().sessions.store(io.sessions.len() as u64, Relaxed);
+        let has_lost_records = io.sessions.take_record_loss();
         if let Some(link) = self.links.get(id) {
             (link.reader, link.has_gap) = (reader, has_gap);
             if proves {
@@ -591,6 +592,8 @@ impl<N: Driven> Driver<N> {
             self.broken(id, &"a record of another run");
         } else if after_gap {
             self.broken(id, &"the nodes were cut off from each other, and records are lost");
+        } else if has_lost_records {
+            self.broken(id, &"its first records could have been replays");
         }
         self.evict_after(slot, has_changed);
         self.send_streams(slot);

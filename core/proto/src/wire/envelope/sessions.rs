@@ -221,6 +221,12 @@ impl Sessions {
         self.held.ready.pop_front()
     }
 
+    /// Whether a member's held records were just dropped, because they could be replays. After many evictions that happens to most
+    /// new runs. Close the link then, so that the member retransmits without waiting for a timeout.
+    pub fn take_record_loss(&mut self) -> bool {
+        self.held.refused.take().is_some_and(|run| self.is_member(run))
+    }
+
     pub fn len(&self) -> usize {
         self.index.len()
     }

@@ -582,6 +582,18 @@ fn recorded_packets_of_a_run_whose_session_was_dropped_stay_worthless() {
 }
 
 #[test]
+fn records_that_are_dropped_after_an_eviction_are_reported_once() {
+    let (a, mut b) = (Node::new(1), Node::of("test", &[KEY], 99, Limits { max_sessions: 1, ..LIMITS }));
+    [&a, &Node::new(2)].into_iter().for_each(|other| b.meet(T0, other));
+    b.sessions.set_member(T0, run(1), true);
+    assert_eq!(b.open_record(&a.seal_record(99, b"first")).unwrap().2, b"");
+    let mut answer = room(b"");
+    a.envelope.seal_record_with(Handshake::new(0, b.sessions.challenge(T0, run(1))), Some(run(99)), &mut answer);
+    b.open_record(&answer).unwrap();
+    assert_eq!((b.next_held(), b.sessions.take_record_loss(), b.sessions.take_record_loss()), (None, true, false));
+}
+
+#[test]
 fn eviction_takes_the_least_recently_used_and_never_a_member() {
     let mut b = Node::of("test", &[KEY], 99, Limits { max_sessions: 3, ..LIMITS });
     b.sessions.set_member(T0, run(1), true);

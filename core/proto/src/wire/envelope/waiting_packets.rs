@@ -28,6 +28,8 @@ pub(super) struct WaitingPackets {
     waiting: VecDeque<WaitingPacket>,
     bytes: usize,
     pub ready: VecDeque<WaitingPacket>,
+    /// The last run whose records were dropped as possible replays.
+    pub refused: Option<RunId>,
 }
 
 impl WaitingPackets {
@@ -73,6 +75,8 @@ impl WaitingPackets {
             self.bytes -= held.frames.len();
             if held.counter >= since && !seen(held.counter) {
                 self.ready.push_back(held);
+            } else if lane == Lane::Record {
+                self.refused = Some(run);
             }
         }
     }
