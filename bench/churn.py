@@ -23,11 +23,11 @@ TIMEOUT = 30
 
 
 def node(name: str, bind: str = "127.0.0.1:0", **options: Any) -> bruit.Node:
-    return bruit.Node(name, bind=bind, open="counter:hits,map:last,rate:1s:api", **options)
+    return bruit.Node(name, bind=bind, open="counter:hits,map:last,rate:1h:api", **options)
 
 
 def write(writer: bruit.Node) -> list[bruit.Write]:
-    writer.rate("api", window=1).add()
+    writer.rate("api", window=3600).add()
     added = [writer.counter("hits").add(key=str(key)) for key in range(50)]
     return [added[-1], writer.map("last").put("run", bytes(100))]
 

@@ -108,12 +108,26 @@ def test_a_killed_writer_continues_its_part_even_from_a_restored_backup(node, me
 
 
 @linux
-def test_an_heir_replays_a_write_that_reached_neither_a_replica_nor_the_disk(member, tmp_path):
-    kill(member("node.counter('hits').add().wait(0, 30, durable=True)", name="w", data_dir=str(tmp_path)))
-    kill(member("hits = node.counter('hits').settled(30); hits.add(10).wait(0, 30, durable=True); hits.add(100)",
-                name="w", data_dir=str(tmp_path)))
-    with alone("w", data_dir=str(tmp_path)) as heir:
-        assert heir.counter("hits").settled(20).value == 111
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_an_heir_replays_a_write_that_reached_neither_a_replica_nor_the_disk(member, tmp_path, is_restored):
+    disk, backup = tmp_path / "disk", tmp_path / "backup"
+    kill(member("node.counter('hits').add().wait(0, 30, durable=True)", name="w", data_dir=str(disk)))
+    shutil.copytree(disk, backup)
+    kill(member("hits = node.counter('hits').settled(30); hits.add(10)\nwhile node.stats()['broadcasts'] == 0: pass",
+                name="w", data_dir=str(disk)))
+    if is_restored:
+        shutil.copytree(backup, disk, dirs_exist_ok=True)
+    with alone("w", data_dir=str(disk)) as heir:
+        assert heir.counter("hits").settled(20).value == (1 if is_restored else 11)
+
+
+def test_restarts_add_no_parts_to_a_rate(node, member):
+    rate, sizes = node.rate("api", window=36_000).settled(20), set()
+    for _ in range(6):
+        member("node.rate('api', window=36_000).add(); node.leave(30)", seeds=[node.address], **PATIENT)
+        sizes.add(size(node) // 64)
+    # A slice may end in between.
+    assert rate.value == 6 and max(sizes) - min(sizes) <= 3
 
 
 def test_a_writer_that_restarts_alone_does_not_revive_a_cleared_key(node, tmp_path):

@@ -28,6 +28,12 @@ pub enum LockError {
 }
 
 impl FileLock {
+    /// The change time of a directory's lock file, which nothing but a copy or a restore rewrites. 0 if it has none.
+    pub fn created(directory: &Path) -> u64 {
+        use std::os::unix::fs::MetadataExt;
+        std::fs::metadata(directory.join("lock")).map_or(0, |file| (file.ctime() << 30 | file.ctime_nsec()) as u64)
+    }
+
     /// Locks an existing directory. Never waits.
     pub fn acquire(directory: &Path) -> Result<FileLock, LockError> {
         let born = Born::default();

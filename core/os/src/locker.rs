@@ -6,12 +6,13 @@
 
 use bruit_proto::crdt::succession::Locker;
 
-/// Claims the slot of `key`, or else an empty one. `None` if the system has no such table.
-pub fn claim(key: u64) -> Option<Box<dyn Locker>> {
+/// Claims the slot of `key`, or else an empty one. `None` if the system has no such table. `copy` must change when the data is restored
+/// from a backup, so that no later write returns from the buffers.
+pub fn claim(key: u64, copy: u64) -> Option<Box<dyn Locker>> {
     #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
-    return Some(Box::new(sys::Claim::new(key)?));
+    return Some(Box::new(sys::Claim::new(key, copy)?));
     #[cfg(not(all(target_os = "linux", target_pointer_width = "64")))]
-    return None.filter(|_| key != 0);
+    return None.filter(|_| key != copy);
 }
 
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
@@ -62,14 +63,17 @@ mod sys {
     pub struct Claim {
         address: usize,
         index: usize,
+        buffers_key: u64,
         /// A forked child has neither the mapping nor the lock.
         process: u32,
     }
 
     impl Claim {
-        pub fn new(key: u64) -> Option<Claim> {
+        pub fn new(key: u64, copy: u64) -> Option<Claim> {
             let first = key as usize % BUCKETS * WAYS;
-            Claim::among(first..first + WAYS, key)
+            let mut claim = Claim::among(first..first + WAYS, key)?;
+            claim.buffers_key = key ^ copy;
+            Some(claim)
         }
 
         fn among(slots: Range<usize>, key: u64) -> Option<Claim> {
@@ -81,7 +85,8 @@ mod sys {
             if address == libc::MAP_FAILED {
                 return None;
             }
-            let mut claim = Claim { address: address.expose_provenance(), index: 0, process: std::process::id() };
+            let mut claim =
+                Claim { address: address.expose_provenance(), index: 0, buffers_key: 0, process: std::process::id() };
             // SAFETY: that mapping. After a failure a child merely keeps the slot locked.
             unsafe { libc::madvise(address, size, libc::MADV_DONTFORK) };
             let rank = |index| {
@@ -174,7 +179,7 @@ mod sys {
         }
 
         fn buffers(&self) -> Option<Box<dyn Buffers>> {
-            Some(Box::new(Claim::among(BUFFERED, self.slot(self.index).key.load(SeqCst))?))
+            Some(Box::new(Claim::among(BUFFERED, self.buffers_key)?))
         }
     }
 
@@ -228,7 +233,7 @@ mod sys {
         #[test]
         fn a_list_keeps_whole_deltas_until_it_is_full() {
             let key = u64::from_le_bytes(crate::random::random().unwrap());
-            let mut buffers = Claim::new(key).unwrap().buffers().unwrap();
+            let mut buffers = Claim::new(key, 0).unwrap().buffers().unwrap();
             let deltas = [1, 8, 9, 40_000].map(|len| (0..len).map(|byte| byte as u8).collect::<Vec<_>>());
             assert!(deltas.iter().all(|delta| buffers.push(1, delta)) && !buffers.push(1, &deltas[3]));
             assert_eq!([buffers.read(0), buffers.read(1)], [Vec::new(), deltas.to_vec()]);
@@ -238,14 +243,14 @@ mod sys {
         fn a_slot_has_one_holder_and_passes_to_the_next_claim_of_its_key() {
             let key = u64::from_le_bytes(crate::random::random().unwrap());
             let last = Some(Dot { writer: Writer::new(7).unwrap(), seq: 9 });
-            let mut first = Claim::new(key).unwrap();
+            let mut first = Claim::new(key, 0).unwrap();
             first.store(last);
-            let second = Claim::new(key).unwrap();
+            let second = Claim::new(key, 0).unwrap();
             assert_eq!(second.load(), None);
             drop(first);
             // A process that another test is spawning shares the mapping until its exec.
             let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-            while Claim::new(key).unwrap().load() != last {
+            while Claim::new(key, 0).unwrap().load() != last {
                 assert!(std::time::Instant::now() < deadline);
             }
         }

@@ -1,7 +1,8 @@
 //! Counters: each writer has one *part* of a key's sum, which its next addition replaces.
 //!
 //! An [heir](super::succession) *folds* its predecessors' parts into its own. It starts to only after its first sync, or it might
-//! revive a part that was cleared in the meantime. Until then it keeps parts of its own.
+//! revive a part that was cleared in the meantime. Until then it keeps parts of its own. With a window, it folds only the parts
+//! whose slice has not ended.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -26,10 +27,10 @@ impl Replica {
         Ok(self.set_own_part(now, key, own, plus(before, number)?))
     }
 
-    /// The dot of this opening's part, and the sum that the next one continues. With a window: in the present slice.
+    /// The dot of the part that the next addition replaces, and the sum that it continues.
     pub(super) fn own_part(&self, now: Instant, key: &[u8]) -> (Option<Dot>, i64) {
-        let until = self.counts_until(now);
-        match self.parts(key).find(|part| self.tenure.has(part.dot) && part.until == until) {
+        let own = self.open_parts(now, key).find(|part| self.tenure.has(part.dot));
+        match own.or_else(|| self.open_parts(now, key).find(|_| !self.has_lasting_parts() && self.may_fold())) {
             Some(own) => (Some(own.dot), own.value.number()),
             None => (None, if self.is_folding() { self.sum_of_parts(key) } else { 0 }),
         }
@@ -46,10 +47,14 @@ impl Replica {
             earlier.extend(
                 self.parts(key).filter(|part| self.is_folding() || part.until <= now.mono).map(|part| part.dot),
             );
-            self.fold_later(key);
+            if self.has_lasting_parts() || !self.may_fold() {
+                self.fold_later(key);
+            }
         }
         let replaced = Replaced::These(if own.is_some() { own.as_slice() } else { &earlier });
-        let until = self.counts_until(now.mono);
+        let continued =
+            own.filter(|_| !self.has_lasting_parts()).and_then(|own| self.parts(key).find(|part| part.dot == own));
+        let until = continued.map_or(self.counts_until(now.mono), |part| part.until);
         let seq = self.write(now, key, replaced, Some((until, Value::Number(sum))));
         self.expires(until, self.tenure.dot(seq), key);
         seq
@@ -60,13 +65,17 @@ impl Replica {
         self.next > FOLDING
     }
 
-    /// Whether an heir has parts to fold. Those of a window expire by themselves.
-    pub(super) fn has_lasting_parts(&self) -> bool {
+    /// Whether this is a counter without a window.
+    fn has_lasting_parts(&self) -> bool {
         self.settings.kind == Kind::Counter && self.settings.window.is_zero()
     }
 
     fn must_begin_folding(&self) -> bool {
-        self.tenure.is_inherited() && !self.is_folding() && self.has_lasting_parts() && !self.is_retired()
+        self.tenure.is_inherited() && !self.is_folding() && self.settings.kind == Kind::Counter && !self.is_retired()
+    }
+
+    fn may_fold(&self) -> bool {
+        self.has_synced() || self.early.is_alone() && self.peers.acks.replicas.names().next().is_none()
     }
 
     pub(super) fn fold_later(&mut self, key: &[u8]) {
@@ -77,18 +86,29 @@ impl Replica {
 
     /// Runs after every step.
     pub(super) fn begin_folding_if_synced(&mut self, now: Now) {
-        let is_alone = || self.early.is_alone() && self.peers.acks.replicas.names().next().is_none();
-        if !self.must_begin_folding() || !self.has_synced() && !is_alone() {
+        if !self.must_begin_folding() || !self.may_fold() || !self.has_lasting_parts() && self.unfolded.is_empty() {
             return;
         }
-        self.next = FOLDING + 1;
+        if self.has_lasting_parts() {
+            self.next = FOLDING + 1;
+        }
         for key in core::mem::take(&mut self.unfolded) {
-            let parts: Vec<Dot> = self.parts(&key).map(|part| part.dot).collect();
-            if parts.len() > 1 {
-                self.write(now, &key, Replaced::These(&parts), Some((FOREVER, Value::Number(self.sum_of_parts(&key)))));
+            let (mut dots, mut sum, mut until) = (Vec::new(), 0i64, FOREVER);
+            for part in self.open_parts(now.mono, &key) {
+                dots.push(part.dot);
+                (sum, until) = (sum.wrapping_add(part.value.number()), until.min(part.until));
+            }
+            if dots.len() > 1 {
+                let seq = self.write(now, &key, Replaced::These(&dots), Some((until, Value::Number(sum))));
+                self.expires(until, self.tenure.dot(seq), &key);
             }
         }
         self.on_consequence();
+    }
+
+    /// Those of [`Replica::parts`] that last long enough for a new addition.
+    fn open_parts(&self, now: Instant, key: &[u8]) -> impl Iterator<Item = &Sibling> {
+        self.parts(key).filter(move |part| part.until > now + self.settings.window)
     }
 
     /// The parts under this opening's writer id.

@@ -172,7 +172,8 @@ impl Replica {
         // The spans of a text are named after their writer, so a text needs its id before its first edit.
         let will_edit = self.settings.kind == Kind::Text && self.is_undecided() && !self.acks().is_leaving();
         if (self.is_holding() || will_edit) && self.should_claim() {
-            let (replicas, until) = (&self.peers.acks.replicas, now.mono + self.settings.patience);
+            let (replicas, patience) = (&self.peers.acks.replicas, self.settings.patience);
+            let until = (now.mono + patience, now.mono + patience * HOLD);
             self.succession.spares.claim(&replicas.by_seniority(), until, &mut out.outgoing);
         }
         self.succession.spares.deadline().is_some() && !self.has_spare_ids()
@@ -196,7 +197,8 @@ impl Replica {
             || self.has_spare_ids()
             || !self.is_complete() && self.succession.candidates().next().is_some();
         // Early writes then leave together with the deletion of what they replace, and parts leave folded.
-        let has_consequences = self.early.is_active() || self.has_lasting_parts() && self.fitting_id().is_some();
+        let has_consequences =
+            self.early.is_active() || self.settings.kind == Kind::Counter && self.fitting_id().is_some();
         let expects_values = has_consequences && !self.is_complete() && !self.repair.has_deferred_pulls();
         expects_id && self.may_inherit() && self.fitting_id().is_none() || expects_values
     }

@@ -14,6 +14,7 @@ use super::{Member, OpenCollection, check_opening, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
+use bruit_os::file_lock::FileLock;
 use bruit_os::lock::Mutex;
 use bruit_os::{clock, locker};
 use bruit_proto::config::Config;
@@ -97,7 +98,7 @@ impl Collections {
         if journal.is_some() {
             let key =
                 BuildHasherDefault::<DefaultHasher>::new().hash_one((id, std::fs::canonicalize(&config.data_dir).ok()));
-            session.replica.set_locker(locker::claim(key));
+            session.replica.set_locker(locker::claim(key, FileLock::created(config.data_dir.as_ref())));
         }
         Ok(self.list(
             node,

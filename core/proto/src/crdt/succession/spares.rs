@@ -50,6 +50,8 @@ pub(super) struct Spares {
     received: BTreeMap<Writer, Spare>,
     /// The replicas that have not answered this opening's claim, and until when they may.
     claim: Option<(Vec<RunId>, Instant)>,
+    /// The same once one of them has answered. If none does, the delay is more likely on this side.
+    soon: Instant,
 }
 
 impl Notice {
@@ -60,7 +62,7 @@ impl Notice {
 
 impl Spares {
     pub fn new(id: CollectionId, opening: Writer) -> Spares {
-        Spares { id, opening, kept: Vec::new(), received: BTreeMap::new(), claim: None }
+        Spares { id, opening, kept: Vec::new(), received: BTreeMap::new(), claim: None, soon: Instant::ZERO }
     }
 
     /// The last dot of each id.
@@ -93,7 +95,8 @@ impl Spares {
     }
 
     /// `seniors`: the live replicas, oldest first.
-    pub fn claim(&mut self, seniors: &[&ReplicaPeer], until: Instant, outgoing: &mut Vec<Outgoing>) {
+    pub fn claim(&mut self, seniors: &[&ReplicaPeer], (soon, until): (Instant, Instant), outgoing: &mut Vec<Outgoing>) {
+        self.soon = soon;
         let keepers = &seniors[..seniors.len().min(KEEPERS)];
         outgoing.extend(keepers.iter().map(|keeper| self.message(keeper.run, keeper.writer, Subject::Claim)));
         self.claim = (!keepers.is_empty()).then(|| (keepers.iter().map(|keeper| keeper.run).collect(), until));
@@ -127,7 +130,10 @@ impl Spares {
             }
             _ if to != self.opening => {}
             Subject::Grant(spare) => {
-                self.claim.iter_mut().for_each(|(silent, _)| silent.retain(|&asked| asked != run));
+                if let Some((silent, until)) = &mut self.claim {
+                    silent.retain(|&asked| asked != run);
+                    *until = self.soon;
+                }
                 match spare.and_then(|spare| self.accept(spare)) {
                     Some(spare) if !wants_one => outgoing.push(self.message(run, from, Subject::Deposit(spare))),
                     spare => self.kept.extend(spare),
