@@ -55,7 +55,7 @@ def test_compaction_keeps_the_same_of_two_concurrent_events(bruit_cluster):
     logs = [node.log("prices") for node in nodes]
     bruit.testing.cut(*nodes)
     try:
-        writes = [log.append(node.name, topic="apple") for node, log in zip(nodes, logs)]
+        writes = [log.append(node.name.encode(), topic="apple") for node, log in zip(nodes, logs)]
     finally:
         bruit.testing.heal()
     for write in writes:

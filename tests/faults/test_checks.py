@@ -344,3 +344,13 @@ def test_schedules_follow_from_their_seeds_and_reach_every_quick_fault() -> None
     first, second = ([schedule(Random(seed), list(FAULTS)) for seed in range(30)] for _ in range(2))
     assert first == second
     assert {step[-1] for steps in first for step in steps} == {name for name, fault in FAULTS.items() if not fault.is_slow}
+
+
+@pytest.mark.parametrize(
+    ("event", "position", "missing", "expected"),
+    [("y", 2, 0, []), ("y", 3, 1, []), ("y", 3, 0, ["unreported gap"]), ("x", 2, 0, ["log order"])],
+)
+def test_total_order(event: str, position: int, missing: int, expected: list[str]) -> None:
+    first = at(1, "ordered_read", "a.1", id="x", position=1, missing=0)
+    second = at(2, "ordered_read", "a.1", id=event, position=position, missing=missing)
+    assert kinds(logs.check_order(history(first, second))) == expected

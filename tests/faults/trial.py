@@ -123,6 +123,7 @@ def check(cluster: Cluster) -> list[Finding]:
         *transactions.check(history, now),
         *maps.check_reloads(history),
         *logs.check_gaps(history),
+        *logs.check_order(history),
     ]
 
 

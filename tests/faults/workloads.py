@@ -1,4 +1,4 @@
-"""What a member does with locks, agreed keys, a map and two logs. Each workload is a paced loop that records what it observes."""
+"""What a member does with locks, agreed keys, a map and three logs. Each workload is a paced loop that records what it observes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ROW_PAUSE, BURST_PAUSE, GUARDED_PAUSE, WATCH_PAUSE = 1.5, 2.5, 0.3, 0.2
 COLUMNS, BURST = "abc", 3
 
 # The feed keeps far fewer events than a flood appends.
-FEED_KEEPS = 200
+FEED_KEEPS, ORDERED_KEEPS = 200, "64KiB"
 FLOOD_BATCHES, FLOOD_BATCH, FLOOD_EVENT_BYTES = 30, 100, 1000
 
 # A batch of 2 MB takes several writes to the disk.
@@ -60,6 +60,9 @@ class Workloads:
         loops = [self.write_map, self.append_log, self.read_feed, self.use_keys, self.hold_briefly, self.hold_for_leases]
         if self._has_transactions:
             loops += [self.write_rows, self.read_rows, self.write_bursts, self.write_guarded, self.watch_changes]
+        # A lone voter would continue the order by itself.
+        if self._has_transactions and len(self._node.voters) > 1:
+            loops.append(self.use_ordered_log)
         return [*loops, self.count]
 
     def entries(self) -> dict[str, int]:
@@ -287,6 +290,16 @@ class Workloads:
                     spans.append([event.writer, event.number, event.number, event.missing])
             if spans:
                 self._record("feed_read", spans=spans)
+
+    def use_ordered_log(self) -> None:
+        """Appends to a log with total order and retention, and follows it as a named reader."""
+        log = self._node.log("ordered", one_order=True, keep_bytes=ORDERED_KEEPS)
+        reader = log.follow("audit")
+        for _ in self._paced(2 * LOG_PAUSE):
+            log.append(bytes(FLOOD_EVENT_BYTES), topic=self._unique())
+            while self.reader_may_run.is_set() and (event := reader.next(0)) is not None:
+                self._record("ordered_read", id=event.topic, position=event.position, missing=event.missing)
+                event.done()
 
     # Short-lived processes
 

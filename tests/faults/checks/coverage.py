@@ -10,7 +10,9 @@ from . import locks
 # For each step. A healthy run has several times as many. Chosen: one for each member.
 MINIMUM = 5
 REQUIRED = ("grants", "key reads", "key writes", "map acknowledgements", "log acknowledgements", "events followed")
-REQUIRED_WITH_TRANSACTIONS = ("consistent reads", "transactions read", "bursts", "guarded writes", "changes watched")
+REQUIRED_WITH_TRANSACTIONS = (
+    "consistent reads", "transactions read", "bursts", "guarded writes", "changes watched", "ordered events read"
+)
 
 
 def count(history: History) -> dict[str, int]:
@@ -34,6 +36,7 @@ def count(history: History) -> dict[str, int]:
         "counted additions": len(history["count_acked"]),
         "graceful exits": len(history["left"]),
         "events followed": sum(last - first + 1 for _, first, last, _ in spans),
+        "ordered events read": len(history["ordered_read"]),
         "reported gaps": sum(missing != 0 for *_, missing in spans),
     }
 

@@ -67,3 +67,17 @@ def check_gaps(history: History) -> Iterator[Finding]:
             if unexplained[reader] > 0:
                 yield Finding("unreported gap", f"{where}, and was not told of {unexplained[reader]} missing events")
                 unexplained[reader] = 0
+
+
+def check_order(history: History) -> Iterator[Finding]:
+    """An event has one position in total order, and a reader that passes over positions gets a gap."""
+    events: dict[int, str] = {}
+    positions: dict[str, int] = {}
+    latest: dict[str, int] = {}
+    for record in history["ordered_read"]:
+        reader, event, position = record["run"], record["id"], record["position"]
+        if (events.setdefault(position, event), positions.setdefault(event, position)) != (event, position):
+            yield Finding("log order", f"{reader} read {event} at position {position}, unlike an earlier reader")
+        if position != latest.get(reader, position - 1) + 1 and not record["missing"]:
+            yield Finding("unreported gap", f"{reader} went from position {latest[reader]} to {position}")
+        latest[reader] = position

@@ -374,15 +374,15 @@ group "Shared collections" {
 }
 
 group "Event logs" {
-    /// Retention by age; 0 means unlimited. Event log options can also be set per log, and members may have different limits. The tightest limit applies, but a log may keep much more: see docs/guides/event-log.md.
+    /// Retention by age; 0 means unlimited. Event log options can also be set per log, and members may have different limits. The tightest limit applies: see docs/guides/event-log.md.
     keep_time: Duration as Time = "0", in "0" to "87840h", from "opt-in";
     /// Retention by size. 0 means 256 MiB in memory, or unlimited with `data_dir`.
     keep_bytes: usize as Size = "0", in "0" to "1024GiB", from "heuristic";
     /// Retention by count; 0 means unlimited.
     keep_events: usize as Count = 0, in 0 to 1000000000000, unit "events", from "opt-in";
-    /// Deliver events in a total order shared by all members that set this. It adds latency and needs a majority of `quorum`. Otherwise, members may order concurrent events differently. See docs/guides/event-log.md for its limits.
+    /// Deliver events in a total order shared by all members that set this. It adds latency and needs a majority of `quorum`. Otherwise, members may order concurrent events differently. See docs/guides/event-log.md.
     one_order: bool as Bool = false, from "keeps the log available in any partition";
-    /// The events retained per topic; 0 means unlimited. 1 compacts the log to each topic's last event. Members may retain different concurrent events: see docs/guides/event-log.md.
+    /// The events retained per topic; 0 means unlimited. 1 compacts the log to each topic's last event.
     keep_of_topic: usize as Count = 0, in 0 to 1000000000, unit "events", from "opt-in";
     /// The events retained per member, across its restarts, so that a busy writer cannot evict the others' events. 0 means unlimited.
     keep_of_member: usize as Count = 0, in 0 to 1000000000, unit "events", from "opt-in";

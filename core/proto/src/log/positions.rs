@@ -198,12 +198,23 @@ impl Positions {
         }
         let first = first.max(self.lost_tails.last().map_or(0, |tail| tail.checkpoint.position));
         let (events, lacking) = (self.count(first..checkpoint.position), checkpoint.lacking(known));
-        if self.lost_tails.len() == LOST_TAILS_MAX {
+        if self.lost_tails.len() >= LOST_TAILS_MAX {
             self.lost_tails.remove(0);
         }
         let unnamed = events.saturating_sub(lacking);
         self.lost_tails.push(LostTail { first, checkpoint: checkpoint.clone(), unnamed, lacking });
         self.is_changed = true;
+    }
+
+    /// These positions have lost events that no later record names. If a lost tail follows, they are fetched with it, and this
+    /// returns true.
+    pub(super) fn lose_with_tail(&mut self, lost: Range<u64>) -> bool {
+        let Some(at) = self.lost_tails.iter().position(|tail| lost.end <= tail.first) else { return false };
+        let mut tail = LostTail { first: lost.start, ..self.lost_tails[at].clone() };
+        tail.checkpoint.position = lost.end;
+        self.lost_tails.insert(at, tail);
+        self.is_changed = true;
+        true
     }
 
     pub(super) fn has_lost_tail(&self) -> bool {

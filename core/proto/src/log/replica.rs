@@ -249,7 +249,8 @@ impl Log {
             positions.compact();
         }
         let last_ones = LastOnes::load(store, (&settings, rules), positions.is_compacted, &mut index, until)?;
-        let order = Progress::load(store, &mut index, checkpoint.position, until, settings.is_ordered)?;
+        let mut order = Progress::load(store, &mut index, checkpoint.position, until, settings.is_ordered)?;
+        order.check_against(&known);
         let stamp = stamp_of(index.unsaved_times().map_or(0, |times| times.newest.saturating_add(1)));
         let own = Own { stamp: stamp.max(last_ones.clock.saturating_add(1)), ..Own::default() };
         Ok(Log {
@@ -299,9 +300,10 @@ impl Log {
 
     /// Call it after opening, so that no writer's clock decides when the last events expire.
     pub fn restore_times(&mut self, now: Wall, store: &dyn Store) {
-        let saved = recovery::load::<(Mark, Census, Uncounted, Option<Times>)>(store, CHECKPOINT);
-        self.index.correct_times(saved.and_then(|(.., times)| times), self.checkpoint, now);
-        self.wall = now;
+        let saved = recovery::load::<(Mark, Census, Uncounted, (Option<Times>, u64))>(store, CHECKPOINT);
+        let (times, stamp) = saved.map(|(.., clocks)| clocks).unwrap_or_default();
+        self.index.correct_times(times, self.checkpoint, now);
+        (self.wall, self.own.stamp) = (now, self.own.stamp.max(stamp.saturating_add(1)));
     }
 
     /// Sets the rules, which have to be the same at all members. Call this before anything else.
@@ -677,7 +679,7 @@ impl Log {
             Mark::new(end, recent),
             census,
             Uncounted::new(&self.unremoved),
-            self.index.unsaved_times(),
+            (self.index.unsaved_times(), self.own.stamp),
         ));
         out.jobs.push(Job::Checkpoint { values, checkpoint, surplus: self.unremoved.clone() });
     }

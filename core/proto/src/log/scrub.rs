@@ -162,7 +162,11 @@ impl Log {
         let (scrub, key) = (&mut self.scrub, damage.span.end);
         out.has_news |= !core::mem::take(&mut scrub.reported).is_empty();
         let overlaps = |other: &Repair| other.damage.span.start < key && damage.span.start < other.damage.span.end;
-        if scrub.repairs.values().any(overlaps) || damage.positions.iter().all(|&at| scrub.lost.end(at).is_some()) {
+        let is_cut_off = key <= self.positions.start();
+        if is_cut_off
+            || scrub.repairs.values().any(overlaps)
+            || damage.positions.iter().all(|&at| scrub.lost.end(at).is_some())
+        {
             return;
         }
         damage.positions.retain(|&at| scrub.lost.end(at).is_none());
@@ -246,6 +250,8 @@ impl Log {
                 return out.jobs.push(Job::Refill(key, refill));
             }
             Placed::Written(0) if !repair.is_final => return,
+            Placed::Written(0) if repair.damage.unexplained().is_some_and(|run| self.positions.lose_with_tail(run)) => {
+            }
             Placed::Written(0) => {
                 let runs = repair.damage.missing.chunk_by(|a, b| (a.writer, a.seq + 1) == (b.writer, b.seq));
                 self.scrub

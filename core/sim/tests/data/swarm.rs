@@ -129,6 +129,18 @@ fn parking_does_not_hide_a_stored_copy() {
     [9_002_853, 9_009_570].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
+/// An announcement overtook the gap for its event. In the others, a copy had lost announcements, and a newcomer's reader skipped them.
+#[test]
+fn a_new_reader_in_total_order_skips_nothing() {
+    [119, 2238, 3447].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
+/// The lost end of a log reached into its stored index. In the second, it had the only records that named the events of a hole.
+#[test]
+fn events_that_return_with_a_lost_tail_are_no_gap() {
+    [157, 347].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
 #[test]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));

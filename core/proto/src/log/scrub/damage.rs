@@ -35,6 +35,14 @@ pub struct Damage {
     pub missing: Vec<Dot>,
 }
 
+impl Damage {
+    /// The first run of vacant positions, if the index knows of no event that is missing.
+    pub fn unexplained(&self) -> Option<Range<u64>> {
+        let run = self.vacant.chunk_by(|a, b| a + 1 == *b).next().filter(|_| self.missing.is_empty())?;
+        Some(run[0]..run[0] + run.len() as u64)
+    }
+}
+
 impl Examination {
     /// Of the span that has this position, or else follows it.
     pub fn new(log: &Log, reported: u64) -> Option<Examination> {

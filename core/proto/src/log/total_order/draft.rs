@@ -49,10 +49,7 @@ impl Draft {
     pub fn new(log: &Log, from: u64) -> Draft {
         let (end, order) = (log.range().end, &log.order);
         let mut ordered = order.ordered().clone();
-        if order.last().number > 0 && order.last().list.is_none() {
-            // Such cuts omit the writers that retention has removed.
-            log.floor().iter().filter(|dot| order.ordered().get(dot.writer) == 0).for_each(|dot| ordered.raise(dot));
-        }
+        ordered.join(&order.omitted(log.floor()));
         Draft {
             range: log.index.first_unknown(&ordered, from).unwrap_or(end)..end,
             last: order.last().clone(),

@@ -92,7 +92,12 @@ impl Numbering {
 
     pub fn on_cut(&mut self, cut: Cut) -> Vec<(Item, u64)> {
         let mut items = Vec::new();
-        if cut.number <= self.last.number {
+        if cut.list.is_some() && (cut.number <= self.last.number || cut.start() < self.last.end()) {
+            // Either a repetition, or two groups of voters have each continued the order.
+            let count = self.discard(cut.covered.iter());
+            let is_news = count > 0 && self.position <= self.last.end();
+            return is_news.then_some((Item::Gap { count, may_be_lost: true }, self.position)).into_iter().collect();
+        } else if cut.number <= self.last.number {
             return items;
         }
         if !cut.follows(&self.last) {
@@ -147,7 +152,8 @@ impl Numbering {
         if end > self.position {
             // Their events may be here.
             let held = self.sorter.items().flatten().filter(|held| self.has_hole && !held.is_expired).count();
-            self.on_missing(held as u64, false);
+            let is_new = self.backlog_until.is_some_and(|until| until <= self.position);
+            self.on_missing(if is_new { end - self.position } else { held as u64 }, false);
             self.pass(end, true, items);
         }
     }

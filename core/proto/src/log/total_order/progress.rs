@@ -86,12 +86,30 @@ impl Progress {
         Ok(progress)
     }
 
+    /// Call it after loading. The disk may have lost announcements, which are fetched again.
+    pub fn check_against(&mut self, stored: &VersionVector) {
+        let mut needed = VersionVector::clone(&self.ordered);
+        self.notes.iter().for_each(|&note| needed.raise(note));
+        if !stored.covers_all(&needed) {
+            self.fetched = Some((core::mem::take(&mut self.passed), needed));
+        }
+    }
+
     pub fn last(&self) -> &Cut {
         &self.last
     }
 
     pub fn ordered(&self) -> &VersionVector {
         &self.ordered
+    }
+
+    /// Cuts without a list omit the writers that retention has removed. Their events must not get positions again.
+    pub fn omitted(&self, floor: &VersionVector) -> VersionVector {
+        let mut omitted = VersionVector::default();
+        if self.last.number > 0 && self.last.list.is_none() {
+            floor.iter().filter(|dot| self.last.covered.get(dot.writer) == 0).for_each(|dot| omitted.raise(dot));
+        }
+        omitted
     }
 
     pub fn notes(&self) -> &BTreeSet<Dot> {
@@ -135,6 +153,9 @@ impl Progress {
             Some(Note::Announcement(cut)) => {
                 if cut.number > self.last.number {
                     self.replayed = VersionVector::default();
+                    if cut.list.is_some() {
+                        self.cover(&self.omitted(index.floor()));
+                    }
                     self.cover(&cut.covered);
                     self.last = cut.clone();
                 }

@@ -147,6 +147,8 @@ impl Trial<'_> {
                 }
                 Retention::BySize => events.iter().map(|event| event.data.len()).sum::<usize>() <= KEEP_BYTES,
                 Retention::ByAge => events.iter().all(|event| event.created >= oldest),
+                // The placeholder of a lost secret counts, and its gap does not.
+                Retention::ByMember if self.plan.has_secrets => true,
                 Retention::All | Retention::ByTopic | Retention::ByMember => {
                     *common.get_or_insert(dots.clone()) == dots
                 }

@@ -19,6 +19,10 @@ impl Trial<'_> {
             self.observe(writer)?;
         }
         self.converge()?;
+        // A secret may be lost already.
+        if self.read_whole(0, None)?.is_none() {
+            return Ok(());
+        }
         let i = self.rng.index(3);
         let (Some(disk), Some(before)) = (self.machines[i].disk.clone(), self.read_whole(i, None)?) else {
             return Ok(());
@@ -46,7 +50,10 @@ impl Trial<'_> {
         self.restart(i);
         self.open_all(i)?;
         self.converge()?;
-        for read in (0..before.len()).step_by(1 + before.len() / 12) {
+        let repaired = self.read_whole(i, None)?.unwrap_or_default();
+        let moved =
+            (1..before.len()).filter(|&read| repaired.get(read - 1).is_some_and(|(dot, _)| *dot != before[read - 1].0));
+        for read in (0..before.len()).step_by(1 + before.len() / 4).chain(moved.take(8)) {
             let Some(after) = self.read_whole(i, read.checked_sub(1).map(|last| before[last].1))? else {
                 return Err(format!("n{i} reports a gap for events that other members have"));
             };
