@@ -247,7 +247,7 @@ fn records(bytes: &[u8]) {
 fn cuts(bytes: &[u8]) {
     if let Ok(cut) = Cut::read(bytes) {
         again(&cut, |cut, w| w.extend(cut.bytes()), Cut::read);
-        cut.next(&cut.covered, &Default::default());
+        cut.next(cut.covered.clone(), &Default::default());
     }
 }
 

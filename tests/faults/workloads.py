@@ -1,4 +1,4 @@
-"""What a member does with locks, agreed keys, a map and three logs. Each workload is a paced loop that records what it observes."""
+"""What a member does with locks, agreed keys, a map and three logs. Each workload is a loop that records what it observes."""
 
 from __future__ import annotations
 

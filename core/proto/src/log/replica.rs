@@ -12,6 +12,10 @@
 //! So whatever is read or sent is on this member's disk. The queue belongs to the lock around this struct; the store is called
 //! without it. Nothing here sends, waits, reads a clock or touches a disk.
 
+mod checkpoint;
+mod incoming;
+mod opening;
+
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
@@ -21,44 +25,34 @@ use core::ops::Range;
 
 use super::access::{Access, Recipient};
 use super::batch::{Arrival, Batch, Unfinished, WRITE_BYTES, What};
-use super::census::{self, Census, Uncounted};
 use super::compaction::LastOnes;
 use super::fetch::Repair;
 use super::index::Index;
 use super::messages::{self, Message};
 use super::mutants::{Mutant, Rules};
 use super::pages::{Done, Job, Served};
-use super::positions::{POSITIONS, Positions};
-use super::record::{Event, Record, stamp_of, write_gap, write_removed, write_skipped};
-use super::recovery::{self, CHECKPOINT, Mark, Rollback};
-use super::retention::{Cutoff, Keep, Times};
+use super::positions::Positions;
+use super::record::{Event, Record, stamp_of, write_skipped};
+use super::recovery::Mark;
+use super::retention::{Cutoff, Keep};
 use super::scrub::Scrub;
-use super::store::{Store, StoreError, Stored};
-use super::total_order::{CUT_TOPIC, ORDER, Progress};
+use super::store::StoreError;
+use super::total_order::{CUT_TOPIC, Progress};
 use crate::crdt::exchange::Ended;
-use crate::crdt::messages::{CollectionId, Message as Common};
+use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::error::{Code, Error, Result};
-use crate::id::{NodeName, RunId};
+use crate::id::NodeName;
 use crate::message::{TOPIC_MAX, is_topic};
 use crate::replication::peers::Peers;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::Rng;
-use crate::sorted::{SortedMap, sort};
+use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now, Wall};
 use crate::wire::cursor::Writer as Bytes;
 
 /// The largest payload, in bytes. All members have the same limit.
 pub const EVENT_MAX: usize = 256 << 10;
-
-/// Events of others may wait for the disk up to this many bytes. Further ones are dropped, and fetched later.
-const QUEUE_MAX: usize = 8 << 20;
-
-/// The same for events that wait for others.
-const WAITING_MAX: usize = 4 << 20;
-
-/// How many writers a log remembers. Events of further ones are dropped.
-const WRITERS_MAX: usize = 1 << 20;
 
 /// An event says everything that its writer had, if it would have to name more writers than this, or if the last one that did
 /// was this many events ago.
@@ -208,104 +202,6 @@ struct Own {
 }
 
 impl Log {
-    /// Opens a store, and rolls back what was not committed. If the store refuses that, the log can only be read ([`Log::failure`]).
-    ///
-    /// `at` is random: the first position of an empty store, and the source of the jump in any other. So a reader's place from
-    /// another store, or from one that was restored from a backup, is recognized.
-    pub fn open(settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
-        Log::open_under(Rules::default(), settings, store, at, seed)
-    }
-
-    /// The same for tests that break a rule.
-    pub fn open_under(rules: Rules, settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
-        let mut index = Index::load(store)?;
-        let checkpoint: Mark = recovery::load(store, CHECKPOINT).unwrap_or_default();
-        let rollback = Rollback::find(store, checkpoint.position.max(index.end().unwrap_or(0)), rules)?;
-        let end = store.range().end;
-        let until = rollback.first().unwrap_or(end);
-        let saved = Positions::load(store, &checkpoint, until)?;
-        let known = index.complete(store, until, &checkpoint, saved.as_ref(), &settings)?;
-        let mut positions = saved.map_or_else(|| Positions::rebuild(store, &index), Ok)?;
-        positions.follow(&index);
-        let census =
-            recovery::load::<(Mark, Census)>(store, CHECKPOINT).map_or(Census::absent(end), |(_, census)| census);
-        // A lost tail is fetched again, and `positions` accounts for it.
-        let is_short = census.shortfall(store, &index, checkpoint.position)?
-            > positions.count_beside_lost_tails(end..checkpoint.position);
-        let shows_lost_head = !settings.keep.removes_single() && positions.start() < store.range().start;
-        let lacks_head =
-            checkpoint.position == 0 && !shows_lost_head && census::lacks_head(store, index.floor(), until)?;
-        let has_lost = (is_short || lacks_head) && !rules.lack(Mutant::TakesNoCensus);
-        let loss = if has_lost { Some(Mark::new(positions.end(), &known)) } else { census.loss };
-        positions.is_changed |= has_lost;
-        if end < checkpoint.position {
-            positions.lose_tail(end, &index.with_stale(&checkpoint), &known);
-        }
-        positions.recount(&known);
-        let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
-        let failure = failure
-            .or_else(|| index.erase_stale(store).err().map(|error| format!("cannot discard a stale index: {error}")));
-        if settings.keep.removes_single() {
-            positions.compact();
-        }
-        let last_ones = LastOnes::load(store, (&settings, rules), positions.is_compacted, &mut index, until)?;
-        let mut order = Progress::load(store, &mut index, checkpoint.position, until, settings.is_ordered)?;
-        order.check_against(&known);
-        let stamp = stamp_of(index.unsaved_times().map_or(0, |times| times.newest.saturating_add(1)));
-        let own = Own { stamp: stamp.max(last_ones.clock.saturating_add(1)), ..Own::default() };
-        Ok(Log {
-            rng: Rng::new(seed),
-            peers: Peers::new(settings.id, settings.writer, settings.patience),
-            taken: known.clone(),
-            stored: known,
-            queue: VecDeque::new(),
-            spare: None,
-            queued_bytes: 0,
-            unfinished: Unfinished::default(),
-            next: positions.jump(end, at),
-            positions,
-            loss,
-            caught_up_at: 0,
-            is_caught_up: false,
-            joined_at: (end > 0).then_some(census.joined_at),
-            checkpoint: checkpoint.position,
-            are_positions_unsaved: false,
-            is_order_unsaved: false,
-            order,
-            is_order_stalled: false,
-            wall: Wall(0),
-            first_live: u64::MAX,
-            refused: Refused::default(),
-            unremoved: Vec::new(),
-            looked_at: 0,
-            index,
-            last_ones,
-            own,
-            outgoing: VecDeque::new(),
-            outgoing_bytes: 0,
-            waiting: SortedMap::new(),
-            waiting_bytes: 0,
-            repair: Repair::new(settings.writer),
-            scrub: Scrub::new(settings.writer, store),
-            counts: Counts { rolled_back: rollback.records(), gaps: has_lost.into(), ..Counts::default() },
-            failure,
-            is_stuck: false,
-            is_observed: false,
-            access: None,
-            is_limited: false,
-            rules,
-            settings,
-        })
-    }
-
-    /// Call it after opening, so that no writer's clock decides when the last events expire.
-    pub fn restore_times(&mut self, now: Wall, store: &dyn Store) {
-        let saved = recovery::load::<(Mark, Census, Uncounted, (Option<Times>, u64))>(store, CHECKPOINT);
-        let (times, stamp) = saved.map(|(.., clocks)| clocks).unwrap_or_default();
-        self.index.correct_times(times, self.checkpoint, now);
-        (self.wall, self.own.stamp) = (now, self.own.stamp.max(stamp.saturating_add(1)));
-    }
-
     /// Sets the rules, which have to be the same at all members. Call this before anything else.
     pub fn limit_access(&mut self, access: Access) {
         self.access = Some(Arc::new(access)).filter(|access| !access.is_empty());
@@ -618,72 +514,6 @@ impl Log {
         self.index.find(dot)
     }
 
-    /// Whether the log has grown by a span since the last look, and is an eighth beyond its limits. Old events must go at once then.
-    pub fn has_too_many(&mut self) -> bool {
-        let (end, keep) = (self.index.end().unwrap_or(0), &self.settings.keep);
-        let has_grown = end > self.looked_at;
-        self.looked_at = self.looked_at.max(end);
-        has_grown && (self.index.events() / 9 * 8 > keep.events || self.size().1 / 9 * 8 > keep.bytes)
-    }
-
-    /// Takes a checkpoint, and looks for events that are not kept any longer.
-    pub fn tidy(&mut self, now: Now, out: &mut Outcome) {
-        self.spare = None;
-        if !self.repair.is_fetching() {
-            // The writer is gone, or repair brings the whole batch.
-            let limit = self.settings.compare_every * 2;
-            let expired = self.unfinished.expire(now.mono, |since| since + limit <= now.mono);
-            expired.into_iter().for_each(|before| self.taken.set(before));
-        }
-        let surplus = self.last_ones.surplus();
-        surplus.iter().for_each(|gone| self.index.remove(gone.position, gone.bytes));
-        let recent = self.index.recent();
-        self.wall = now.wall;
-        self.index.close_if_old(&self.settings.keep, now.wall);
-        // The sequencer needs the events to order them causally.
-        let is_ordering = self.order.has_unordered() && !self.is_order_stalled;
-        let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();
-        let before = self.cutoff(&self.settings.keep, until.unwrap_or(u64::MAX)).span.start;
-        let cut = self.index.has_span_before(before).then(|| {
-            self.positions.cut(before);
-            self.last_ones.cut(before);
-            self.loss.take_if(|loss| loss.position <= before);
-            Job::Cut { before, index: self.index.cut(before) }
-        });
-        // First, so that the store knows the positions of all records that it forgets.
-        self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
-        out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
-        self.verify_next(out);
-    }
-
-    /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
-    pub fn checkpoint(&mut self, out: &mut Outcome) {
-        self.checkpoint_and_remove(&self.index.recent(), Vec::new(), out);
-    }
-
-    fn checkpoint_and_remove(&mut self, recent: &VersionVector, surplus: Vec<u64>, out: &mut Outcome) {
-        let (end, is_changed) = (self.positions.end(), core::mem::take(&mut self.positions.is_changed));
-        let is_reordered = core::mem::take(&mut self.order.is_changed);
-        if core::mem::replace(&mut self.checkpoint, end) == end && !is_changed && !is_reordered && surplus.is_empty() {
-            return;
-        }
-        self.are_positions_unsaved |= is_changed;
-        self.is_order_unsaved |= is_reordered;
-        let positions = self.are_positions_unsaved.then(|| (POSITIONS, recovery::encode(&self.positions)));
-        let values =
-            positions.into_iter().chain(self.is_order_unsaved.then(|| (ORDER, self.order.summary()))).collect();
-        let census = Census::new(&self.index, &self.positions, self.loss.clone(), self.joined_at());
-        self.unremoved.extend(surplus);
-        sort(&mut self.unremoved);
-        let checkpoint = recovery::encode(&(
-            Mark::new(end, recent),
-            census,
-            Uncounted::new(&self.unremoved),
-            (self.index.unsaved_times(), self.own.stamp),
-        ));
-        out.jobs.push(Job::Checkpoint { values, checkpoint, surplus: self.unremoved.clone() });
-    }
-
     /// The store had no record at these positions. That is a loss unless compaction has removed them in the meantime.
     fn note_absent(&mut self, absent: &[u64]) {
         if absent.iter().any(|&position| self.last_ones.current(position).next() == Some(position)) {
@@ -753,215 +583,6 @@ impl Log {
 
     pub fn has_outgoing(&self) -> bool {
         !self.outgoing.is_empty()
-    }
-
-    // --- incoming messages ---
-
-    /// A message from another member, by broadcast or directly.
-    pub fn receive(&mut self, now: Now, (from, name): (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
-        self.peers.acks.replicas.on_message();
-        match Message::read(bytes) {
-            Err(_) => self.counts.malformed += 1,
-            Ok(Some(Message::Events(records))) => self.on_events(now, name, records),
-            Ok(Some(Message::Fetch(fetch))) => self.on_fetch((from, name), fetch, out),
-            Ok(Some(Message::Page(page))) => self.on_page(now, (from, name), &page, out),
-            Ok(Some(Message::Seek(number, dots))) => self.on_seek((from, name), number, &dots, out),
-            Ok(Some(Message::Found(number, records))) => self.on_found(now, (from, number), records, out),
-            Ok(Some(Message::Common(Common::Compare(compare)))) => self.on_compare(now, from, &compare, out),
-            Ok(Some(Message::Common(message @ (Common::Ask(..) | Common::Have(..) | Common::Listed(_))))) => {
-                match self.peers.acks.receive(now, from, message.for_acks(), &self.stored, &mut out.outgoing) {
-                    Ok(heard) => self.follow_acks(now, Some(from), heard, out),
-                    Err(_) => self.counts.malformed += 1,
-                }
-            }
-            Ok(Some(Message::Common(_)) | None) => {}
-        }
-        out.has_news |= self.is_stuck;
-    }
-
-    fn on_events(&mut self, now: Now, from: &NodeName, records: &[u8]) {
-        if let Some(writer) = self.take_events(now, from, records) {
-            self.take_waiting(now, writer);
-        }
-    }
-
-    /// Takes in events of a broadcast. Returns the writer of the last one that was new.
-    fn take_events(&mut self, now: Now, from: &NodeName, mut records: &[u8]) -> Option<Writer> {
-        let mut new = None;
-        let all = records;
-        for record in messages::records(all) {
-            let Ok(record) = record else {
-                self.counts.malformed += 1;
-                break;
-            };
-            let event = match Record::read(record) {
-                Ok(Record::Event(event)) => event,
-                Ok(Record::Withheld(event)) if !self.is_for_me(&event) => event,
-                // A member without the same rules has withheld it. Another one may have it.
-                Ok(Record::Withheld(_)) => {
-                    self.repair.expect_news(now.mono + self.settings.patience);
-                    break;
-                }
-                Ok(Record::Unknown) => continue,
-                _ => {
-                    self.counts.malformed += 1;
-                    continue;
-                }
-            };
-            if let Some(needed) = self.needed(&event) {
-                self.keep_waiting(needed, from, records);
-                self.repair.expect_news(now.mono + self.settings.patience);
-                break;
-            }
-            if !self.take(&event, record, from, false) {
-                self.repair.expect_news(now.mono + self.settings.patience);
-                break;
-            }
-            new = Some(event.dot.writer);
-            // `record` lies in `all`, so what follows it begins where it ends.
-            records = &all[record.as_ptr() as usize + record.len() - all.as_ptr() as usize..];
-        }
-        new
-    }
-
-    /// What has to come before an event.
-    pub(super) fn needed(&self, event: &Event<'_>) -> Option<Dot> {
-        let Dot { writer, seq } = event.dot;
-        let known = self.taken.get(writer);
-        if seq <= known {
-            return None;
-        }
-        if seq > known + 1 {
-            return Some(Dot { writer, seq: seq - 1 });
-        }
-        event.seen.iter().copied().find(|&dot| dot.writer != writer && !self.taken.covers(dot))
-    }
-
-    /// Puts an event into the queue, unless it is known. Returns false if it was dropped.
-    pub(super) fn take(&mut self, event: &Event<'_>, record: &[u8], from: &NodeName, is_fetched: bool) -> bool {
-        if event.dot.writer == self.settings.writer || self.taken.covers(event.dot) {
-            self.counts.events_known += 1;
-            return true;
-        }
-        let is_one_too_many = self.taken.get(event.dot.writer) == 0 && self.taken.len() >= WRITERS_MAX;
-        if self.queued_bytes > QUEUE_MAX || self.failure.is_some() || is_one_too_many {
-            self.counts.events_dropped += 1;
-            self.is_stuck = self.failure.is_some();
-            return false;
-        }
-        for &seen in &event.seen {
-            // Its writer has shown a part of that batch.
-            if seen.writer != event.dot.writer && self.unfinished.precedes(seen) {
-                self.commit_part(seen.writer);
-            }
-        }
-        // Its writer may not write this, or a member without the same rules has sent it.
-        let is_refused = Record::has_data(record) && !self.is_for_me(event);
-        self.counts.malformed += u64::from(is_refused);
-        self.counts.events_in += u64::from(Record::has_data(record) && !is_refused);
-        self.own.stamp = self.own.stamp.max(event.stamp().saturating_add(1));
-        let arrival = Arrival { created: is_fetched.then_some(event.created), is_note: event.topic == CUT_TOPIC };
-        let what = What::Event(event.dot, arrival, Some(from.clone()));
-        let write =
-            |w: &mut Bytes<'_>| if is_refused { event.write_withheld(w) } else { w.0.extend_from_slice(record) };
-        let writer = event.dot.writer;
-        let is_last = event.more == 0 || self.rules.lack(Mutant::StoresPartOfBatch);
-        if is_last && !self.unfinished.has(writer) {
-            self.queue(what, write);
-        } else {
-            self.unfinished.push(Dot { writer, seq: self.taken.get(writer) }, what, write);
-            if is_last {
-                let events = self.unfinished.take(writer).expect("an event was just added");
-                self.queue_all(events);
-            } else if self.unfinished.is_full() {
-                self.commit_part(writer);
-            }
-        }
-        self.taken.raise(event.dot);
-        true
-    }
-
-    fn queue_all(&mut self, events: Batch) {
-        self.queued_bytes += events.size();
-        let mut batch = self.open_batch();
-        batch.extend(events);
-        self.queue.push_back(batch);
-    }
-
-    /// Stops waiting for the rest of a writer's batch.
-    fn commit_part(&mut self, writer: Writer) {
-        if let Some(mut events) = self.unfinished.take(writer) {
-            // Without this note, recovery would take the events for a torn batch.
-            events.push(What::Note(Vec::new()), |w| write_skipped(w, 0));
-            self.queue_all(events);
-        }
-    }
-
-    /// Commits the unfinished batches of which another member shows a part and no more. It is of an earlier version, or the batch was
-    /// too large to hold, and the two members could never agree otherwise.
-    pub(super) fn commit_parts_within(&mut self, theirs: &VersionVector) {
-        let is_shown = |start: &Dot| (start.seq + 1..=self.taken.get(start.writer)).contains(&theirs.get(start.writer));
-        let shown: Vec<Dot> = self.unfinished.starts().filter(is_shown).collect();
-        shown.into_iter().for_each(|start| self.commit_part(start.writer));
-    }
-
-    /// What came in, without unfinished batches.
-    pub(super) fn taken_whole(&self) -> VersionVector {
-        let mut whole = self.taken.clone();
-        self.unfinished.starts().for_each(|start| whole.set(start));
-        whole
-    }
-
-    /// Whether this member should have the data of an event.
-    pub(super) fn is_for_me(&self, event: &Event<'_>) -> bool {
-        self.access.as_ref().is_none_or(|access| access.is_for(&self.settings.name, event))
-    }
-
-    /// Notes that events are nowhere any more, and goes on behind them.
-    pub(super) fn take_gap(&mut self, gap: Vec<(Dot, u64)>) {
-        self.counts.gaps += 1;
-        self.leave_out(gap, write_gap);
-    }
-
-    /// The same for events that gave way to later ones. Only readers that began before are told.
-    pub(super) fn take_removed(&mut self, removed: Vec<(Dot, u64)>) {
-        self.leave_out(removed, write_removed);
-    }
-
-    fn leave_out(&mut self, events: Vec<(Dot, u64)>, write: impl FnOnce(&mut Bytes<'_>, &[(Dot, u64)])) {
-        events.iter().for_each(|(first, _)| self.commit_part(first.writer));
-        events.iter().for_each(|&(first, last)| self.taken.raise(Dot { seq: last, ..first }));
-        self.queue(What::Note(events.clone()), |w| write(w, &events));
-    }
-
-    fn keep_waiting(&mut self, needed: Dot, from: &NodeName, records: &[u8]) {
-        if self.waiting_bytes + records.len() > WAITING_MAX {
-            self.counts.events_dropped += 1;
-            return;
-        }
-        self.counts.events_waited += 1;
-        self.waiting_bytes += records.len();
-        self.waiting.insert((needed, self.counts.events_waited), (from.clone(), records.to_vec()));
-    }
-
-    /// Events whose time has come now that more of that writer is known, and those that waited for them.
-    fn take_waiting(&mut self, now: Now, writer: Writer) {
-        let mut writers = Vec::from([writer]);
-        while let Some(writer) = writers.pop() {
-            loop {
-                let known = Dot { writer, seq: self.taken.get(writer) };
-                let next = self.waiting.range((Dot { writer, seq: 0 }, 0)..=(known, u64::MAX)).next();
-                let Some(key) = next.map(|(&key, _)| key) else { break };
-                let (from, records) = self.waiting.remove(&key).expect("it was found above");
-                self.waiting_bytes -= records.len();
-                writers.extend(self.take_events(now, &from, &records).filter(|&of| of != writer));
-            }
-        }
-    }
-
-    pub(super) fn take_all_waiting(&mut self, now: Now) {
-        let writers: Vec<Writer> = self.waiting.keys().map(|(dot, _)| dot.writer).collect();
-        writers.into_iter().for_each(|writer| self.take_waiting(now, writer));
     }
 
     /// Takes the result of a job.

@@ -1,0 +1,81 @@
+//! Checkpoints, and the removal of what retention and compaction do not keep.
+
+use alloc::vec::Vec;
+
+use super::{Log, Outcome};
+use crate::log::census::{Census, Uncounted};
+use crate::log::pages::Job;
+use crate::log::positions::POSITIONS;
+use crate::log::recovery::{self, Mark};
+use crate::log::total_order::ORDER;
+use crate::replication::version_vector::VersionVector;
+use crate::sorted::sort;
+use crate::time::Now;
+
+impl Log {
+    /// Whether the log has grown by a span since the last look, and is an eighth beyond its limits. Old events must go at once then.
+    pub fn has_too_many(&mut self) -> bool {
+        let (end, keep) = (self.index.end().unwrap_or(0), &self.settings.keep);
+        let has_grown = end > self.looked_at;
+        self.looked_at = self.looked_at.max(end);
+        has_grown && (self.index.events() / 9 * 8 > keep.events || self.size().1 / 9 * 8 > keep.bytes)
+    }
+
+    /// Takes a checkpoint, and looks for events that are not kept any longer.
+    pub fn tidy(&mut self, now: Now, out: &mut Outcome) {
+        self.spare = None;
+        if !self.repair.is_fetching() {
+            // The writer is gone, or repair brings the whole batch.
+            let limit = self.settings.compare_every * 2;
+            let expired = self.unfinished.expire(now.mono, |since| since + limit <= now.mono);
+            expired.into_iter().for_each(|before| self.taken.set(before));
+        }
+        let surplus = self.last_ones.surplus();
+        surplus.iter().for_each(|gone| self.index.remove(gone.position, gone.bytes));
+        let recent = self.index.recent();
+        self.wall = now.wall;
+        self.index.close_if_old(&self.settings.keep, now.wall);
+        // The sequencer needs the events to order them causally.
+        let is_ordering = self.order.has_unordered() && !self.is_order_stalled;
+        let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();
+        let before = self.cutoff(&self.settings.keep, until.unwrap_or(u64::MAX)).span.start;
+        let cut = self.index.has_span_before(before).then(|| {
+            self.positions.cut(before);
+            self.last_ones.cut(before);
+            self.loss.take_if(|loss| loss.position <= before);
+            Job::Cut { before, index: self.index.cut(before) }
+        });
+        // First, so that the store knows the positions of all records that it forgets.
+        self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
+        out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
+        self.verify_next(out);
+    }
+
+    /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
+    pub fn checkpoint(&mut self, out: &mut Outcome) {
+        self.checkpoint_and_remove(&self.index.recent(), Vec::new(), out);
+    }
+
+    fn checkpoint_and_remove(&mut self, recent: &VersionVector, surplus: Vec<u64>, out: &mut Outcome) {
+        let (end, is_changed) = (self.positions.end(), core::mem::take(&mut self.positions.is_changed));
+        let is_reordered = core::mem::take(&mut self.order.is_changed);
+        if core::mem::replace(&mut self.checkpoint, end) == end && !is_changed && !is_reordered && surplus.is_empty() {
+            return;
+        }
+        self.are_positions_unsaved |= is_changed;
+        self.is_order_unsaved |= is_reordered;
+        let positions = self.are_positions_unsaved.then(|| (POSITIONS, recovery::encode(&self.positions)));
+        let values =
+            positions.into_iter().chain(self.is_order_unsaved.then(|| (ORDER, self.order.summary()))).collect();
+        let census = Census::new(&self.index, &self.positions, self.loss.clone(), self.joined_at());
+        self.unremoved.extend(surplus);
+        sort(&mut self.unremoved);
+        let checkpoint = recovery::encode(&(
+            Mark::new(end, recent),
+            census,
+            Uncounted::new(&self.unremoved),
+            (self.index.unsaved_times(), self.own.stamp),
+        ));
+        out.jobs.push(Job::Checkpoint { values, checkpoint, surplus: self.unremoved.clone() });
+    }
+}

@@ -1,0 +1,124 @@
+//! Rebuilds a log's state from its store.
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Counts, Log, Own, Refused, Settings};
+use crate::log::batch::Unfinished;
+use crate::log::census::{self, Census, Uncounted};
+use crate::log::compaction::LastOnes;
+use crate::log::fetch::Repair;
+use crate::log::index::Index;
+use crate::log::mutants::{Mutant, Rules};
+use crate::log::positions::Positions;
+use crate::log::record::stamp_of;
+use crate::log::recovery::{self, CHECKPOINT, Mark, Rollback};
+use crate::log::retention::Times;
+use crate::log::scrub::Scrub;
+use crate::log::store::{Store, Stored};
+use crate::log::total_order::Progress;
+use crate::replication::peers::Peers;
+use crate::rng::Rng;
+use crate::sorted::SortedMap;
+use crate::time::Wall;
+
+impl Log {
+    /// Opens a store, and rolls back what was not committed. If the store refuses that, the log can only be read ([`Log::failure`]).
+    ///
+    /// `at` is random: the first position of an empty store, and the source of the jump in any other. So a reader's place from
+    /// another store, or from one that was restored from a backup, is recognized.
+    pub fn open(settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
+        Log::open_under(Rules::default(), settings, store, at, seed)
+    }
+
+    /// The same for tests that break a rule.
+    pub fn open_under(rules: Rules, settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
+        let mut index = Index::load(store)?;
+        let checkpoint: Mark = recovery::load(store, CHECKPOINT).unwrap_or_default();
+        let rollback = Rollback::find(store, checkpoint.position.max(index.end().unwrap_or(0)), rules)?;
+        let end = store.range().end;
+        let until = rollback.first().unwrap_or(end);
+        let saved = Positions::load(store, &checkpoint, until)?;
+        let known = index.complete(store, until, &checkpoint, saved.as_ref(), &settings)?;
+        let mut positions = saved.map_or_else(|| Positions::rebuild(store, &index), Ok)?;
+        positions.follow(&index);
+        let census =
+            recovery::load::<(Mark, Census)>(store, CHECKPOINT).map_or(Census::absent(end), |(_, census)| census);
+        // A lost tail is fetched again, and `positions` accounts for it.
+        let is_short = census.shortfall(store, &index, checkpoint.position)?
+            > positions.count_beside_lost_tails(end..checkpoint.position);
+        let shows_lost_head = !settings.keep.removes_single() && positions.start() < store.range().start;
+        let lacks_head =
+            checkpoint.position == 0 && !shows_lost_head && census::lacks_head(store, index.floor(), until)?;
+        let has_lost = (is_short || lacks_head) && !rules.lack(Mutant::TakesNoCensus);
+        let loss = if has_lost { Some(Mark::new(positions.end(), &known)) } else { census.loss };
+        positions.is_changed |= has_lost;
+        if end < checkpoint.position {
+            positions.lose_tail(end, &index.with_stale(&checkpoint), &known);
+        }
+        positions.recount(&known);
+        let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
+        let failure = failure
+            .or_else(|| index.erase_stale(store).err().map(|error| format!("cannot discard a stale index: {error}")));
+        if settings.keep.removes_single() {
+            positions.compact();
+        }
+        let last_ones = LastOnes::load(store, (&settings, rules), positions.is_compacted, &mut index, until)?;
+        let mut order = Progress::load(store, &mut index, checkpoint.position, until, settings.is_ordered)?;
+        order.check_against(&known);
+        let stamp = stamp_of(index.unsaved_times().map_or(0, |times| times.newest.saturating_add(1)));
+        let own = Own { stamp: stamp.max(last_ones.clock.saturating_add(1)), ..Own::default() };
+        Ok(Log {
+            rng: Rng::new(seed),
+            peers: Peers::new(settings.id, settings.writer, settings.patience),
+            taken: known.clone(),
+            stored: known,
+            queue: VecDeque::new(),
+            spare: None,
+            queued_bytes: 0,
+            unfinished: Unfinished::default(),
+            next: positions.jump(end, at),
+            positions,
+            loss,
+            caught_up_at: 0,
+            is_caught_up: false,
+            joined_at: (end > 0).then_some(census.joined_at),
+            checkpoint: checkpoint.position,
+            are_positions_unsaved: false,
+            is_order_unsaved: false,
+            order,
+            is_order_stalled: false,
+            wall: Wall(0),
+            first_live: u64::MAX,
+            refused: Refused::default(),
+            unremoved: Vec::new(),
+            looked_at: 0,
+            index,
+            last_ones,
+            own,
+            outgoing: VecDeque::new(),
+            outgoing_bytes: 0,
+            waiting: SortedMap::new(),
+            waiting_bytes: 0,
+            repair: Repair::new(settings.writer),
+            scrub: Scrub::new(settings.writer, store),
+            counts: Counts { rolled_back: rollback.records(), gaps: has_lost.into(), ..Counts::default() },
+            failure,
+            is_stuck: false,
+            is_observed: false,
+            access: None,
+            is_limited: false,
+            rules,
+            settings,
+        })
+    }
+
+    /// Call it after opening, so that no writer's clock decides when the last events expire.
+    pub fn restore_times(&mut self, now: Wall, store: &dyn Store) {
+        let saved = recovery::load::<(Mark, Census, Uncounted, (Option<Times>, u64))>(store, CHECKPOINT);
+        let (times, stamp) = saved.map(|(.., clocks)| clocks).unwrap_or_default();
+        self.index.correct_times(times, self.checkpoint, now);
+        (self.wall, self.own.stamp) = (now, self.own.stamp.max(stamp.saturating_add(1)));
+    }
+}
