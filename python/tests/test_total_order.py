@@ -88,13 +88,16 @@ def test_read_includes_own_events_and_a_projection_misses_none():
         assert (total.state, total.missing, len(orders)) == (5, 0, 5)
 
 
-def test_a_named_reader_keeps_its_place_when_the_order_is_turned_on(tmp_path):
+@pytest.mark.parametrize(("keep", "missing"), [(0, 0), (1, 2)])
+def test_a_named_reader_keeps_its_place_when_the_order_is_turned_on(tmp_path, keep, missing):
     with alone("a", data_dir=tmp_path, **VOTER) as node:
         with node.log("orders") as orders:
-            orders.append_all([("", b"read"), ("", b"unread")])
+            orders.append_all([("", b"")] * 4)
             next(orders.follow("billing")).done()
-        event = node.log("orders", one_order=True).follow("billing").next(30)
-        assert (event.position, event.data, event.missing) == (2, b"unread", 0)
+        orders = node.log("orders", one_order=True, keep_events=keep)
+        assert orders.follow().next(30)
+        event = orders.follow("billing").next(30)
+        assert (event.position, event.missing) == (2 + missing, missing)
 
 
 def test_a_late_joiner_gets_the_same_positions_behind_retention(bruit_cluster):

@@ -18,7 +18,7 @@ use super::total_order::CUT_TOPIC;
 use crate::crdt::messages::{list, read_dot, write_dot};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::SortedMap;
-use crate::time::Wall;
+use crate::time::{Instant, Wall};
 use crate::wire::cursor::{Read, Reader, Writer as Bytes};
 
 /// A span ends with that many bytes, if not before.
@@ -48,6 +48,8 @@ pub struct Index {
     stale: Option<VersionVector>,
     /// When [`Index::close_if_old`] first saw the open span.
     open_since: Option<Wall>,
+    /// The closed spans reached this position at that time.
+    sighting: Option<(Instant, u64)>,
 }
 
 /// A stretch of records.
@@ -349,6 +351,14 @@ impl Index {
         }
     }
 
+    /// Expires the spans that this opening has had for `keep_time`, even if its wall clock was ahead when they arrived.
+    pub fn expire_by_uptime(&mut self, keep: &Keep, now: Instant) {
+        if let Some((_, end)) = self.sighting.take_if(|(since, _)| now.since(*since) > keep.time) {
+            self.spans.iter_mut().take_while(|span| span.end <= end).for_each(|span| span.times = Times::default());
+        }
+        self.sighting = self.sighting.or(self.end().map(|end| (now, end)));
+    }
+
     fn close(&mut self) {
         let dots = core::mem::take(&mut self.writers).into_iter().map(|(writer, seq)| Dot { writer, seq }).collect();
         self.spans.push_back(Span { dots, ..core::mem::take(&mut self.open) });
@@ -510,6 +520,18 @@ pub fn keep(store: &dyn Store, index: &[u8]) -> Stored<Option<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_span_from_a_clock_that_was_ahead_expires_by_uptime() {
+        let (mut index, keep) = (Index::default(), Keep { time: crate::time::Duration::from_secs(1), ..Keep::ALL });
+        index.add(7, false, Some(1 << 50), 100);
+        index.close();
+        let starts = [0, 1, 2].map(|seconds| {
+            index.expire_by_uptime(&keep, Instant::ZERO + keep.time * seconds);
+            index.cutoff(&keep, 1, Wall(1 << 40), u64::MAX).span.start
+        });
+        assert_eq!(starts, [0, 0, 8]);
+    }
 
     #[test]
     fn a_description_is_read_as_it_was_written() {

@@ -241,7 +241,9 @@ impl Reader {
     fn begin(&mut self, log: &Log, end: u64) {
         let mut keep = log.settings.keep;
         // Positions count the events, unless some are compacted or newer than the reader.
-        let is_counted = !keep.removes_single() && !(end..log.positions.end()).contains(&log.first_live);
+        let is_counted = self.unordered_place.is_none()
+            && !keep.removes_single()
+            && !(end..log.positions.end()).contains(&log.first_live);
         if let Some((order, last)) =
             self.order.as_mut().zip(log.order.last_position(log.known()).filter(|_| is_counted))
         {

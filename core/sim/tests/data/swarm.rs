@@ -25,6 +25,7 @@ const HINTS: &[(&str, u64)] = &[
     ("SkipsNumbers", 26),
     ("StoresPartOfBatch", 4),
     ("TakesNoCensus", 70),
+    ("TrustsShuffledPlaces", 99),
     ("TrustsSnapshot", 3),
 ];
 

@@ -35,6 +35,7 @@ impl Log {
         let recent = self.index.recent();
         self.wall = now.wall;
         self.index.close_if_old(&self.settings.keep, now.wall);
+        self.index.expire_by_uptime(&self.settings.keep, now.mono);
         // The sequencer needs the events to order them causally.
         let is_ordering = self.order.has_unordered() && !self.is_order_stalled;
         let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();

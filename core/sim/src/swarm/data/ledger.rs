@@ -101,9 +101,13 @@ impl Ledger {
             if self.values.contains_key(&folded.dot) {
                 continue;
             }
-            let (mut sum, mut is_exact) = (0, !has_damage);
-            let parts =
-                self.values.range_mut(Dot { seq: 0, ..folded.dot }..folded.dot).filter(|(_, part)| part.key == *key);
+            // A rate folds only the parts of one slice.
+            let has_ttl = folded.until < FOREVER;
+            let (mut sum, mut is_exact) = (0, !has_damage && !has_ttl);
+            let parts = self
+                .values
+                .range_mut(Dot { seq: 0, ..folded.dot }..folded.dot)
+                .filter(|(_, part)| part.key == *key && !has_ttl);
             for (&dot, part) in parts.filter(|(_, part)| !part.replaced_by.iter().any(|&(_, last)| knows(last))) {
                 let Value::Number(number) = part.value else { continue };
                 sum += number;
@@ -116,10 +120,8 @@ impl Ledger {
                 return Err(format!("has folded parts of {sum} into {folded:?}"));
             }
             let (key, value) = (key.clone(), folded.value.clone());
-            self.values.insert(
-                folded.dot,
-                Written { key, value, stamp: folded.stamp, has_ttl: false, replaced_by: Vec::new() },
-            );
+            self.values
+                .insert(folded.dot, Written { key, value, stamp: folded.stamp, has_ttl, replaced_by: Vec::new() });
         }
         Ok(())
     }
