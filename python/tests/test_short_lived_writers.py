@@ -127,7 +127,7 @@ def test_restarts_add_no_parts_to_a_rate(node, member):
         member("node.rate('api', window=36_000).add(); node.leave(30)", seeds=[node.address], **PATIENT)
         sizes.add(size(node) // 64)
     # A slice may end in between.
-    assert rate.value == 6 and max(sizes) - min(sizes) <= 3
+    assert rate.add(0) == 6 and max(sizes) - min(sizes) <= 3
 
 
 def test_a_writer_that_restarts_alone_does_not_revive_a_cleared_key(node, tmp_path):
