@@ -31,7 +31,7 @@ pub trait Store: Send + Sync {
     /// prefix of them, as after a crash. The log removes the unfinished batch, so a store needs no transactions.
     fn append(&self, at: u64, records: &[&[u8]]) -> Stored<()>;
 
-    /// Whether the last failed call has changed nothing, as when no descriptor was free. The log then goes on appending.
+    /// Whether the last failed call has changed nothing, as when no descriptor was free. The log then remains writable.
     fn is_intact(&self) -> bool {
         false
     }

@@ -184,7 +184,7 @@ impl Log {
         self.access.as_ref().is_none_or(|access| access.is_for(&self.settings.name, event))
     }
 
-    /// Notes that events are nowhere any more, and goes on behind them.
+    /// Records that no member has these events, and continues after them.
     pub(in crate::log) fn take_gap(&mut self, gap: Vec<(Dot, u64)>) {
         self.counts.gaps += 1;
         self.leave_out(gap, write_gap);
