@@ -61,6 +61,7 @@
 mod aes;
 mod cookie;
 mod counters;
+mod evictions;
 #[cfg(feature = "testing")]
 mod fuzzing;
 mod handshake;
@@ -197,6 +198,7 @@ pub struct Envelope {
     /// The counters at the start of the previous and the current period.
     past: [[AtomicU64; 2]; 2],
     period: AtomicU32,
+    first_period: AtomicU32,
     /// The number of link challenges issued.
     links: AtomicU64,
     challenges: Challenges,
@@ -225,6 +227,7 @@ impl Envelope {
             counters: Counters::new(),
             past: [[one(), one()], [one(), one()]],
             period: AtomicU32::new(0),
+            first_period: AtomicU32::new(u32::MAX),
             links: one(),
             challenges: Challenges { key: [le64(&hash[..8]), le64(&hash[8..16])] },
             aes_below: [0; 2],
@@ -336,7 +339,9 @@ impl Envelope {
         if handshake.is_empty() {
             return self.seal_in(lane, to, None, buf);
         }
-        let since = self.past[0][lane as usize].load(Ordering::Relaxed);
+        let age = self.period.load(Ordering::Relaxed).checked_sub(self.first_period.load(Ordering::Relaxed));
+        let is_young = handshake.answer != 0 && age.is_some_and(|periods| periods <= 1);
+        let since = if is_young { handshake::YOUNG } else { self.past[0][lane as usize].load(Ordering::Relaxed) };
         let Keyring { keys, changed, .. } = &self.ring.from;
         let offers_aes = handshake.offers_aes || lane == Lane::Record && self.suits_aes(lane, AES_MIN);
         handshake.write(since, *changed, keys, offers_aes, to.is_none(), buf);
@@ -638,6 +643,7 @@ impl Envelope {
             return;
         }
         self.period.store(now, Ordering::Relaxed);
+        self.first_period.fetch_min(now, Ordering::Relaxed);
         for lane in [Lane::Datagram as usize, Lane::Record as usize] {
             self.past[0][lane].store(self.past[1][lane].load(Ordering::Relaxed), Ordering::Relaxed);
             self.past[1][lane].store(self.counters.next(lane), Ordering::Relaxed);

@@ -4,7 +4,8 @@
 //! size  field      content (integers are little-endian), after the frames and sealed with them
 //!    8  challenge  a number that the receiver must repeat, or 0
 //!    8  answer     the number that the receiver asked for, or 0
-//!    6  since      with an answer: packets of this lane with a lower counter were sealed more than a short while ago
+//!    6  since      with an answer: packets of this lane with a lower counter were sealed more than a short while ago;
+//!                  0 if the sender has just started
 //!    8  changed    when the sender's keys were last changed for the whole cluster, in ms since 1970; or 0
 //!    1  keys       how many keys follow, 0 to 6
 //! 32 each          the sender's keys, for a receiver with older ones. Never in clear
@@ -47,6 +48,9 @@ pub(super) struct HandshakeFields<'a> {
     pub keys: &'a [[u8; 32]],
     pub offers_aes: bool,
 }
+
+/// The `since` of a run that got its first packet in this period or the previous one. No counter is 0.
+pub(super) const YOUNG: u64 = 0;
 
 /// The size of the fields without keys and abilities.
 const FULL: usize = 31;

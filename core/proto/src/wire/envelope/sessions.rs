@@ -1,8 +1,8 @@
 //! Per-sender sessions: each run's derived key and replay windows.
 //!
 //! A run's packets are accepted once it has answered a fresh challenge ([`Challenges`]). A member is exempt if none of
-//! its sessions can have been evicted: none of its packets was ever accepted, so none can be a replay. A hash-indexed
-//! table records which runs had a session evicted. A collision costs an extra handshake.
+//! its sessions can have been evicted: none of its packets was ever accepted, so none can be a replay. See
+//! [`Evictions`].
 
 use alloc::vec::Vec;
 use core::hash::Hasher;
@@ -13,7 +13,8 @@ use siphasher::sip::{SipHasher13, SipHasher24};
 use zeroize::Zeroize;
 
 use super::Limits;
-use super::handshake::HandshakeFields;
+use super::evictions::{Dropped, Evictions};
+use super::handshake::{HandshakeFields, YOUNG};
 use super::header::{Header, Lane};
 use super::keyring::is_of_pair;
 use super::pairs::Met;
@@ -45,8 +46,7 @@ pub struct Sessions {
     evictable: usize,
     /// The head of the free list, linked through `older`.
     vacant: u32,
-    /// Evictions, indexed by a hash of the run. Empty until the first one.
-    dropped: Vec<Dropped>,
+    evictions: Evictions,
     /// Rate limits for key derivation, by a hash of the source network. Full buckets are omitted.
     derivations: Vec<(usize, Bucket)>,
     /// When [`Sessions::settle`] last ran.
@@ -78,13 +78,6 @@ struct Session {
     is_active: bool,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Dropped {
-    /// The period of the last eviction, or 0.
-    period: u32,
-    count: u32,
-}
-
 /// The key with which a run seals, derived from one key of the ring.
 #[derive(Clone, Copy)]
 pub(super) struct SessionKey {
@@ -100,9 +93,6 @@ const _: () = assert!(
 
 /// No slot.
 const NONE: u32 = u32::MAX;
-
-/// The size of the eviction table: 32 KiB.
-const DROPPED: usize = 4096;
 
 /// The number of buckets that networks are hashed into. Networks in the same bucket share its rate.
 const SOURCES: usize = 256;
@@ -170,7 +160,7 @@ impl Sessions {
             oldest: NONE,
             evictable: 0,
             vacant: NONE,
-            dropped: Vec::new(),
+            evictions: Evictions::default(),
             derivations: Vec::new(),
             settled: Instant::ZERO,
             derived: KeyVec::new_in(KeyMemory),
@@ -221,8 +211,8 @@ impl Sessions {
         self.held.ready.pop_front()
     }
 
-    /// Whether a member's held records were just dropped, because they could be replays. After many evictions that happens to most
-    /// new runs. Close the link then, so that the member retransmits without waiting for a timeout.
+    /// Whether a member's held records were just dropped, because they could be replays. Close the link then,
+    /// so that the member retransmits without waiting for a timeout.
     pub fn take_record_loss(&mut self) -> bool {
         self.held.refused.take().is_some_and(|run| self.is_member(run))
     }
@@ -379,6 +369,8 @@ impl Sessions {
         if !(answers || is_new && self.is_member(head.run)) {
             return false;
         }
+        let is_new =
+            is_new || since == YOUNG && known.is_none() && !self.evictions.may_be_recent(period(now), head.run);
         let slot = known.unwrap_or_else(|| self.insert(now, head.run, key));
         let session = self.at_mut(slot);
         if is_new {
@@ -417,7 +409,7 @@ impl Sessions {
     }
 
     fn dropped_of(&self, run: RunId) -> Dropped {
-        self.dropped.get(self.hash(run) as usize % DROPPED).copied().unwrap_or_default()
+        self.evictions.of(self.hash(run))
     }
 
     fn insert(&mut self, now: Instant, run: RunId, key: SessionKey) -> u32 {
@@ -464,9 +456,7 @@ impl Sessions {
             if let Ok(entry) = self.index.find_entry(hash, |&s| s == slot) {
                 entry.remove();
             }
-            self.dropped.resize(DROPPED, Dropped::default());
-            let dropped = &mut self.dropped[hash as usize % DROPPED];
-            *dropped = Dropped { period: period(now), count: dropped.count.wrapping_add(1) };
+            self.evictions.add(period(now), self.at(slot).run, hash);
             self.at_mut(slot).older = self.vacant;
             self.vacant = slot;
         }

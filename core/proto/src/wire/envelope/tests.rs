@@ -582,6 +582,23 @@ fn recorded_packets_of_a_run_whose_session_was_dropped_stay_worthless() {
 }
 
 #[test]
+fn only_a_young_run_that_was_not_evicted_is_new_after_many_evictions() {
+    let mut b = Node::of("test", &[KEY], 99, Limits { max_sessions: 1, derive_rate: 100_000 });
+    let mut is_taken_as_new = |a: &mut Node, id, now| {
+        a.open_at(now, &b.seal(id, b"")).unwrap();
+        let answer = Handshake::new(0, b.sessions.challenge(now, run(id)));
+        b.open_at(now, &a.seal_with(answer, 99, b"")).unwrap();
+        b.open_record(&a.seal_record(99, b"first")).unwrap().2 == b"first"
+    };
+    let (mut first, mut second) = (Node::new(1), Node::new(2));
+    assert!(is_taken_as_new(&mut first, 1, T0) && is_taken_as_new(&mut second, 2, T0));
+    assert!(!is_taken_as_new(&mut first, 1, T0), "it was just evicted");
+    let later = T0 + Duration::from_secs(600);
+    assert!((100..1100).all(|id| is_taken_as_new(&mut Node::new(id), id, later)));
+    assert!(!is_taken_as_new(&mut second, 2, later), "it is old");
+}
+
+#[test]
 fn records_that_are_dropped_after_an_eviction_are_reported_once() {
     let (a, mut b) = (Node::new(1), Node::of("test", &[KEY], 99, Limits { max_sessions: 1, ..LIMITS }));
     [&a, &Node::new(2)].into_iter().for_each(|other| b.meet(T0, other));
