@@ -132,7 +132,7 @@ def test_a_first_node_that_restarts_alone_is_no_majority_until_the_others_are_fo
     with alone("first", data_dir=tmp_path, **OPTIONS) as node:
         other = replica("other", node.address)
         write(node).wait(1, timeout=20)
-        other.process.kill()
+        freeze(other)  # Proof of its exit would remove it from the set.
     with alone("first", data_dir=tmp_path, **OPTIONS) as node:
         node.settled(20)
         written = write(node)

@@ -271,7 +271,10 @@ fn after_an_error_of_the_disk_nothing_is_added_and_nothing_acknowledged_is_lost(
                 }
             }
             let found = read_all(&store);
-            assert!(found.keys().eq(model.records.keys()), "what was acknowledged is read, and nothing else");
+            // A cut can fail after it has removed some segments.
+            let cut = if let Some(Call::Cut(before)) = model.interrupted { before } else { 0 };
+            let kept = model.records.keys().filter(|&&at| at >= cut.min(store.range().start));
+            assert!(found.keys().eq(kept), "what was acknowledged is read, and nothing else");
             drop(store);
             if rng.chance(1, 2) {
                 disk.lose_power();

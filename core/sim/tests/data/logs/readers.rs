@@ -302,7 +302,10 @@ fn a_loss_is_not_taken_for_compaction(seed: u64, rules: Rules) -> Verdict {
         }
         let news = cluster.read(i, None, false);
         let kept = dots(&cluster.read(i, None, false));
-        if has_gap(&news) != (harm > 0) || *first.get_or_insert(kept.clone()) != kept || !kept.is_subset(&dots(&news)) {
+        // A superseded event that is still stored can take the place of the lost one.
+        let first = first.get_or_insert(kept.clone());
+        let is_same = first.is_subset(&kept) && kept.len() - first.len() <= usize::from(harm > 0);
+        if has_gap(&news) != (harm > 0) || !is_same || !kept.is_subset(&dots(&news)) {
             return Err(format!("harm {harm}, n{i}: gap {}, {} items", has_gap(&news), news.len()));
         }
     }
