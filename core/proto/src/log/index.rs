@@ -359,7 +359,7 @@ impl Index {
         self.sighting = self.sighting.or(self.end().map(|end| (now, end)));
     }
 
-    fn close(&mut self) {
+    pub fn close(&mut self) {
         let dots = core::mem::take(&mut self.writers).into_iter().map(|(writer, seq)| Dot { writer, seq }).collect();
         self.spans.push_back(Span { dots, ..core::mem::take(&mut self.open) });
         (self.untold, self.open_since) = (self.untold + 1, None);
@@ -471,7 +471,7 @@ impl Index {
         };
         for (span, is_closed) in self.spans.iter().map(|span| (span, true)).chain([(&self.open, false)]) {
             (cutoff.span.end, cutoff.times) = (span.end.min(until), span.times);
-            let is_surplus = cutoff.events >= span.events().max(1)
+            let is_surplus = events >= keep.events && cutoff.events >= span.events()
                 || cutoff.bytes >= span.bytes.max(1) && cutoff.others >= span.events();
             if !is_closed || span.end > until || !is_surplus && cutoff.older_than <= span.times.newest {
                 break;

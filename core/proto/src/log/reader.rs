@@ -206,7 +206,7 @@ impl Reader {
             is_by_topic: keep.of_topic < u64::MAX && keep.of_member == u64::MAX,
             superseded: 0,
             missed: 0,
-            order: is_ordered.then(|| Numbering::new(number)),
+            order: is_ordered.then(|| Numbering::new(number, keep.removes_single())),
             start: Start::Undecided,
             shuffles: log.scrub.shuffles.clone(),
             filled_from: next,
@@ -554,10 +554,14 @@ impl Reader {
         }
     }
 
-    /// The place once the queue is empty. In total order an event can be compacted before its successor is ordered. The place then
-    /// stays before it, so that a reader that resumes there still gets the gap.
+    /// The place once the queue is empty. An event can be compacted with no wanted event behind it. The place then stays before
+    /// it, so that a reader that resumes there still gets the gap.
     fn idle_place(&self) -> u64 {
-        if self.order.is_some() && self.superseded > 0 { self.place } else { self.queued_place() }
+        if self.superseded > 0 && (self.order.is_some() || self.prefix.is_empty()) {
+            self.place
+        } else {
+            self.queued_place()
+        }
     }
 
     /// The place after all that is queued.

@@ -397,7 +397,12 @@ impl Log {
                 What::Note(gap) => {
                     self.index.cover(gap);
                     self.index.add(position, true, Some(now.wall.0), record.len());
-                    self.positions.note(position, &Record::read(record).unwrap_or(Record::Unknown));
+                    let note = Record::read(record).unwrap_or(Record::Unknown);
+                    self.positions.note(position, &note);
+                    if matches!(note, Record::Gap(_)) && self.settings.keep.events < u64::MAX {
+                        // It expires with the events before it, so newcomers do not inherit it.
+                        self.index.close();
+                    }
                     for dot in gap.iter().map(|&(first, seq)| Dot { seq, ..first }) {
                         self.stored.raise(dot);
                         if self.settings.is_ordered {

@@ -184,3 +184,9 @@ fn one_seed_replays_a_locked_ordered_durable_log_through_a_power_cut() {
     }
     assert_eq!(run(&plan), outcome);
 }
+
+/// An event lost to an earlier one of its topic, and the reader saved its place behind it before any event had reported the gap.
+#[test]
+fn a_resumed_reader_counts_an_event_that_was_superseded_on_arrival() {
+    assert_passes(&Plan::draw(11_005_671));
+}

@@ -1,7 +1,7 @@
 //! What a reader in total order gets of each cut: its events with their positions, and gaps for the vacant ones.
 //!
-//! A reader that resumes counts every vacant position behind its own. Of the earlier positions, a new reader is owed only what this replica
-//! had, so there its gaps count no more than the holes that it has passed in the store.
+//! A reader counts every vacant position behind its own. Before its first event, and in the backlog of a compacted log, a new reader is
+//! owed only what this replica had. There its gaps count no more than the holes that it has passed in the store.
 
 use alloc::vec::Vec;
 
@@ -15,7 +15,7 @@ pub struct Numbering {
     last: Cut,
     /// All up to this position is done.
     position: u64,
-    /// How many missing records a new reader has passed, and not reported yet. `None` if it has resumed.
+    /// How many missing records a new reader has passed, and not reported yet. `None` once every vacant position counts.
     unreported: Option<u64>,
     /// The positions behind this one were assigned after the reader had begun.
     pub backlog_until: Option<u64>,
@@ -23,6 +23,7 @@ pub struct Numbering {
     pub expired_until: u64,
     /// It has returned an event.
     has_begun: bool,
+    is_compacted: bool,
     /// What retention had removed when it began.
     pub floor: VersionVector,
     /// Records are missing that compaction does not explain.
@@ -47,7 +48,7 @@ pub enum Item {
 }
 
 impl Numbering {
-    pub fn new(resumed: Option<u64>) -> Numbering {
+    pub fn new(resumed: Option<u64>, is_compacted: bool) -> Numbering {
         Numbering {
             sorter: Sorter::default(),
             last: Cut::default(),
@@ -56,6 +57,7 @@ impl Numbering {
             backlog_until: None,
             expired_until: 0,
             has_begun: false,
+            is_compacted,
             floor: VersionVector::default(),
             has_hole: false,
             lost: VersionVector::default(),
@@ -132,6 +134,7 @@ impl Numbering {
                 }
                 Slot::Filled(Some(held)) => {
                     (self.position, self.has_begun) = (position, true);
+                    self.unreported.take_if(|_| !self.is_compacted);
                     items.push((Item::Event(held.event), position));
                 }
             }

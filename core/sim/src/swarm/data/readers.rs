@@ -22,6 +22,8 @@ pub(super) struct Readers {
     history: Got,
     /// It must get the events from this index of the ledger on. `None` until it has caught up.
     owed_from: Option<usize>,
+    /// In total order, the position of its last event in this opening, unless a gap has followed.
+    last_place: Option<u64>,
     /// It reads only after the round, so that retention overtakes it.
     pub is_paused: bool,
     /// It begins without a position at each opening, and ends when it has caught up. With what the log had at that opening.
@@ -66,6 +68,7 @@ impl Trial<'_> {
             (readers.history, readers.owed_from) =
                 (Got::default(), (self.plan.retention == Retention::All).then_some(0));
         }
+        readers.last_place = None;
         readers.named = Some(Reader::new(log, "", place, self.plan.is_ordered));
         readers.audit = Some((Reader::new(log, "", None, false), Got::default(), known));
         if place.is_some() {
@@ -81,9 +84,20 @@ impl Trial<'_> {
     pub(super) fn read_all(&mut self, i: NodeIndex) -> Checked {
         self.audit(i)?;
         let Some(mut reader) = self.machines[i].readers.named.take() else { return Ok(()) };
+        let is_compacted = matches!(self.plan.retention, Retention::ByTopic | Retention::ByMember);
+        let is_dense = self.plan.is_ordered && !self.plan.has_secrets && !is_compacted;
         while let Some((news, place)) = self.next(i, &mut reader) {
             let readers = &mut self.machines[i].readers;
             readers.history.take(&news);
+            match news {
+                LogNews::Event(_) if is_dense => {
+                    if let Some(last) = readers.last_place.replace(place).filter(|last| last + 1 != place) {
+                        return Err(format!("the reader at n{i} went from position {last} to {place} without a gap"));
+                    }
+                }
+                LogNews::Gap(_) => readers.last_place = None,
+                _ => {}
+            }
             match news {
                 LogNews::Ready => _ = readers.owed_from.get_or_insert(self.events.all.len()),
                 LogNews::Event(event) if self.plan.is_ordered => self.check_order(i, event.dot, place)?,
