@@ -15,7 +15,7 @@ pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, Share
 pub use crate::api::completion::{Completion, DoneFn};
 pub use crate::api::gossip::GossipWatch;
 pub use crate::api::keys::{KeyId, KeyReport, KeyScope, MemberKeys};
-pub use crate::api::log::{ActivityReader, EventLog, LogEvent, LogNews, LogReader, Place};
+pub use crate::api::log::{ActivityReader, Consumer, EventLog, JobHandler, LogEvent, LogNews, LogReader, Place};
 pub use crate::api::messages::{Each, Parcel, Sent, To};
 pub use crate::api::metadata::{MetaChange, MetaWatch};
 pub use crate::api::queries::Query;
@@ -55,6 +55,9 @@ pub use bruit_proto::crdt::text::order::Edit;
 pub use bruit_proto::crdt::text::span::Anchor;
 pub use bruit_proto::engine::Claim;
 pub use bruit_proto::log::access::Access as LogAccess;
+pub use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, JobId, Verdict};
+pub use bruit_proto::log::selection::Selection;
+pub use bruit_proto::log::stats::{LogStats, ReaderStats};
 pub use bruit_proto::replication::partners::Choice;
 pub use bruit_proto::replication::peers::Copies;
 pub use bruit_proto::view::about::GossipEvent;

@@ -132,7 +132,8 @@ pub use bruit_core::runtime::{
 // Event logs, and logical clocks.
 pub use bruit_core::replication::version_vector::Dot;
 pub use bruit_core::runtime::{
-    Activity, ActivityFilter, ActivityReader, EventLog, HybridClock, LogAccess, LogEvent, LogNews, LogReader, Place,
+    Activity, ActivityFilter, ActivityReader, Consumer, ConsumerId, ConsumerOptions, EventLog, HybridClock, Job,
+    JobHandler, JobId, LogAccess, LogEvent, LogNews, LogReader, LogStats, Place, ReaderStats, Selection, Verdict,
 };
 pub use bruit_core::vector_clock::{Causality, VectorClock};
 

@@ -1,8 +1,10 @@
 //! The public handle of an event log.
 //!
-//! `reader` drives readers, and `activity` reports to observers.
+//! `reader` drives readers, `consumer` serves consumer groups, `inspection` has statistics, and `activity` reports to observers.
 
 mod activity;
+mod consumer;
+mod inspection;
 mod reader;
 
 use std::cmp::Ordering;
@@ -13,26 +15,33 @@ use self::reader::Cursor;
 use super::completion::{Completion, DoneFn};
 use super::handlers::WatchHandler;
 use crate::delivery::task::block_on;
-use crate::node::replicas::{Caller, HandleId, OpenHandle, OpenLog, check_running};
+use crate::delivery::watch::WatchQueue;
+use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::Host;
 use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
 use bruit_proto::log::causality::compare;
+use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::replica::Log;
+use bruit_proto::log::selection::Selection;
 use bruit_proto::log::store::{Store, StoreError};
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::Copies;
 use bruit_proto::replication::version_vector::Dot;
 
 pub use activity::ActivityReader;
+pub use consumer::{Consumer, JobHandler};
 pub use reader::LogReader;
 
 pub use bruit_proto::log::reader::{LogEvent, LogNews, Place};
+
+const CATCH_UP: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// A replicated, append-only event log that members share by name. It closes when its last handle is closed or dropped.
 ///
@@ -83,6 +92,15 @@ impl OpenHandle for Handle {
 impl Handle {
     fn caller(&self) -> Caller<'_> {
         Caller::of_log(&self.node, &self.log, self)
+    }
+
+    fn catch_up(&self) -> Result<()> {
+        self.check()?;
+        if Member(&self.node).wait(CATCH_UP, || self.check().is_err() || self.log.read(Log::is_current)) {
+            return self.check();
+        }
+        let text = "this member has not caught up; nothing changed. Check that it reaches its seeds, and try again";
+        Err(Error::new(Code::Timeout, format!("log {:?}: {text}", self.log.name())))
     }
 
     fn close(&self) -> Result<()> {
@@ -185,7 +203,24 @@ impl EventLog {
     /// once they have all of it, within the limits given in `docs/guides/event-log.md`.
     pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
         self.0.check()?;
-        self.0.log.append(&self.0.node, events)
+        self.0.log.append(&self.0.node, events, None).map(|(last, _)| last)
+    }
+
+    /// Like [`EventLog::append_all`], but adds nothing if this replica has a recent batch with the same idempotency key, of 1 to
+    /// 1,024 bytes. Returns a number for [`EventLog::wait`], and whether the call was such a duplicate.
+    ///
+    /// It first waits until this member has caught up, and fails with `E_TIMEOUT` after 30 seconds.
+    pub fn append_once(&self, key: &[u8], events: &[(&str, &[u8])]) -> Result<(u64, bool)> {
+        let key = Key::new(key)?;
+        self.0.catch_up()?;
+        logs::read_keys(&*self.0.log).map_err(|e| io(&e))?;
+        self.0.log.append(&self.0.node, events, Some(key))
+    }
+
+    /// Removes the events that this member has from all replicas. Concurrent appends stay. It waits like [`EventLog::append_once`].
+    pub fn purge(&self) -> Result<()> {
+        self.0.catch_up()?;
+        logs::purge(&Member(&self.0.node), &*self.0.log)
     }
 
     /// Waits until `copies` members have stored `event` and all earlier events of this node. Pass 0 for all of its
@@ -259,9 +294,9 @@ impl EventLog {
         self.0.node.check()?;
         let log = &self.0.log;
         let place = |dot| log.read(|log| log.place_of(dot));
-        compare(&*log.storage.store, &place, (a, b)).map_err(|e| io(&e))?.map_err(|missing| {
-            Error::new(Code::NotFound, format!("the log has no event {missing:?}, or no longer retains it"))
-        })
+        compare(&*log.storage.store, &place, (a, b), log.read(Log::has_many_writers)).map_err(|e| io(&e))?.map_err(
+            |missing| Error::new(Code::NotFound, format!("the log has no event {missing:?}, or no longer retains it")),
+        )
     }
 
     /// Returns whether the initial sync is complete: this member has every event that the others retained when it
@@ -287,8 +322,13 @@ impl EventLog {
     /// Creates a reader of the events whose topic starts with `prefix`. It starts at `from`, or at the oldest retained
     /// event.
     pub fn read(&self, prefix: &str, from: Option<Place>) -> Result<LogReader> {
+        self.select(Selection::of_topic(prefix), from)
+    }
+
+    /// Like [`EventLog::read`], for events selected by time, writer or distance from the end.
+    pub fn select(&self, selection: Selection, from: Option<Place>) -> Result<LogReader> {
         self.0.check()?;
-        Ok(LogReader::new(&self.0, prefix, from))
+        Ok(LogReader::new(&self.0, selection, from))
     }
 
     /// Like [`EventLog::read`], but resumes a named reader at the offset last committed with [`EventLog::done`].
@@ -316,13 +356,18 @@ impl EventLog {
 
     /// Like [`EventLog::read`], but calls a handler with each event and the offset after it. [`Node::unsubscribe`] and
     /// [`EventLog::close`] remove the handler.
-    pub fn on_event(&self, prefix: &str, from: Option<Place>, mut f: NewsFn) -> Result<u64> {
+    pub fn on_event(&self, prefix: &str, from: Option<Place>, f: NewsFn) -> Result<u64> {
+        self.on_selected(Selection::of_topic(prefix), from, f)
+    }
+
+    /// Like [`EventLog::on_event`], for the events of [`EventLog::select`].
+    pub fn on_selected(&self, selection: Selection, from: Option<Place>, mut f: NewsFn) -> Result<u64> {
         let node = &self.0.node;
         self.0.check()?;
         node.start_dispatcher()?;
         let (handler, ready) = WatchHandler::new(node);
-        let mut cursor = Cursor::new(&self.0, prefix, from, ready);
-        let (queue, log, weak) = (cursor.queue.clone(), self.0.log.clone(), Arc::downgrade(node));
+        let mut cursor = Cursor::new(&self.0, selection, from, ready);
+        let (queue, weak) = (cursor.queue.clone(), Arc::downgrade(node));
         let (own, mut last_error) = (queue.clone(), None);
         let next = move || {
             own.pop();
@@ -340,11 +385,20 @@ impl EventLog {
                 }
             }
         };
-        let id = handler.register(self.0.id().0, &queue, Box::new(next))?;
-        log.add_reader(&queue);
+        self.register(handler, &queue, next)
+    }
+
+    fn register(
+        &self,
+        handler: WatchHandler<'_>,
+        queue: &Arc<WatchQueue>,
+        next: impl FnMut() + Send + 'static,
+    ) -> Result<u64> {
+        let id = handler.register(self.0.id().0, queue, Box::new(next))?;
+        self.0.log.add_reader(queue);
         if let Err(e) = self.0.check() {
             // A thread that closed the handle in the meantime may have looked for handlers before this one was registered.
-            node.delivery.callbacks.remove(id);
+            self.0.node.delivery.callbacks.remove(id);
             return Err(e);
         }
         Ok(id)

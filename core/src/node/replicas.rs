@@ -17,6 +17,7 @@ mod collections;
 mod edits;
 mod flusher;
 mod gate;
+mod log_worker;
 mod logs;
 mod open_collection;
 mod open_log;
@@ -89,7 +90,10 @@ impl Replicas {
         let is_volatile = |open: &Replicated| {
             open.session(|session| session.home() == Home::Memory && session.has_written() || session.is_parked())
         };
-        executor::all(&Member(node)).iter().any(is_volatile)
+        let has_progress = |log: &Arc<OpenLog>| {
+            log.read(|log| log.groups.has_contributed) && log.session(|session| session.home() == Home::Memory)
+        };
+        executor::all(&Member(node)).iter().any(is_volatile) || self.logs.all().iter().any(has_progress)
     }
 
     /// Opens what the option `open` names. Nothing closes these handles.
@@ -310,6 +314,7 @@ impl Host for Member<'_> {
         let counter = match counter {
             Counter::DamagedJournals => &tally.collection_files_damaged,
             Counter::JournalErrors => &tally.collection_disk_errors,
+            Counter::MissedEvents => &tally.event_log_missed,
             Counter::RolledBackRecords => &tally.event_log_rolled_back,
         };
         counter.fetch_add(by, Relaxed);

@@ -263,7 +263,7 @@ fn stop(state: &mut State, host: &Turn<'_>) {
     host.hand_overs().end(host);
     collections::stop(host);
     flush(host, true);
-    logs::stop(host);
+    logs::stop(host, &host.logs());
     state.waits.cancel(None, "the node has left during the wait");
 }
 

@@ -246,7 +246,7 @@ fn seek_replicas(host: &impl Host, all: &[impl SessionLock]) {
 }
 
 fn is_pending(open: &impl SessionLock) -> bool {
-    open.session(|session| session.acks().is_handing_over())
+    open.session(|session| session.acks().is_handing_over() || session.replica.is_flushing())
 }
 
 fn is_lingering(open: &impl SessionLock) -> bool {

@@ -3,18 +3,20 @@
 //! The worker stores what other members send, answers them, and runs the sequencers. It may wait for the disk. An appender writes its
 //! own batch if no other is being written. Otherwise the next writer takes all queued events, so one fsync serves many appends.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Host, SessionLock, Wake, member_updates, send, send_writes};
+use super::{Counter, Host, SessionLock, Wake, member_updates, send, send_writes};
 use crate::crdt::messages;
 use crate::error::{Code, Error, Result};
 use crate::log::batch::Batch;
+use crate::log::groups::{GROUPS, GroupKey};
+use crate::log::idempotency;
 use crate::log::reader::Reader;
-use crate::log::sequencer::Step;
+use crate::log::sequencer::{Lock, Step};
 use crate::log::store::{Store, StoreError, Stored};
 use crate::message::Delivery;
 use crate::session::batching::Dispatch;
@@ -29,6 +31,9 @@ pub(super) const REPLICA_SET: &str = "replicas";
 
 /// The prefix of the values that hold the positions of named readers.
 pub(super) const PLACES: &str = "reader/";
+
+/// The value that lists their names, one per line.
+const READERS: &str = "reader/\u{1}names";
 
 /// How many transitions a sequencer makes before the worker serves the other logs: about two cuts.
 const SEQUENCER_STEPS: usize = 12;
@@ -61,8 +66,12 @@ pub struct Storage {
 
 /// Passes member changes, messages and the time to all logs. Only one caller may run it at a time. Returns when to run it next.
 pub fn work(host: &impl Host, arrived: Vec<Delivery>) -> Option<Instant> {
-    let open = host.logs();
-    for (log, members) in member_updates(host, &open) {
+    work_for(host, &host.logs(), arrived)
+}
+
+/// The same for some logs. Each log must have one worker.
+pub fn work_for<H: Host>(host: &H, open: &[H::Log], arrived: Vec<Delivery>) -> Option<Instant> {
+    for (log, members) in member_updates(host, open) {
         handle(host, &**log, members);
     }
     let log_of = |delivery: &Delivery| {
@@ -94,6 +103,7 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
     store_replica_set(host, log);
     send_writes(host, log);
     let is_sequencer_busy = is_ordered && (0..SEQUENCER_STEPS).all(|_| step_sequencer(host, log));
+    step_groups(host, log);
     if log.lock(|log| log.take_tidy_turn(now)) {
         tidy(host, log);
         if let Some(text) = log.lock(LogSession::take_stall_warning) {
@@ -168,7 +178,53 @@ fn step_sequencer(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
     true
 }
 
+fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    let (opening, active, is_idle) = log.lock(|open| {
+        let groups = &open.log().groups;
+        let is_idle = groups.deadline().is_none() || open.session.phase() == Phase::Ended;
+        (open.log().writer(), Vec::from_iter(groups.active().cloned()), is_idle)
+    });
+    if is_idle {
+        return;
+    }
+    let name = &log.storage().name;
+    let lock_name = |key: &GroupKey| format!("{name}\n{}\n{}", key.name, key.prefix);
+    let with_lock = |key: GroupKey| {
+        let status = host.peek(|engine| engine.sequencer_status(host.now(), opening, &lock_name(&key)));
+        (key, status.map_or(Some(Lock::None), |status| (!status.voters.is_empty()).then_some(status.lock)))
+    };
+    let locks = active.into_iter().map(with_lock).collect();
+    let errands = step(host, log, |log, actions| {
+        log.apply(host.now(), actions, |log, out| log.step_groups(host.now(), &locks, out))
+    });
+    if errands.must_store {
+        // The next checkpoint reports an error.
+        let _ = log.serialize(Section::Checkpoint, || store_groups(log));
+    }
+    step(host, log, |log, actions| log.apply(host.now(), actions, |log, out| out.has_news = log.groups.publish()));
+    for (key, request) in errands.requests {
+        let _ = host.call(|engine, now, out| engine.sequencer_request(now, opening, &lock_name(&key), request, out));
+        host.wake(Wake::Logs);
+    }
+    errands.warnings.into_iter().for_each(|text| host.warn(format!("log {name:?}, {text}")));
+    host.count(Counter::MissedEvents, errands.missed);
+}
+
 // --- appending ---
+
+/// Reads the idempotency keys of the events that were stored since the last call.
+pub fn read_keys(log: &(impl LogLock + ?Sized)) -> Stored<()> {
+    let mut unread = log.lock(|log| log.keys.unread(log.log()));
+    while !unread.is_empty() {
+        let (keys, end) = idempotency::read(&*log.storage().store, unread.clone())?;
+        log.lock(|log| {
+            log.keys.extend(&keys, end);
+            keys.iter().for_each(|(key, _)| drop(log.keyed.remove(key)));
+        });
+        unread.start = end;
+    }
+    Ok(())
+}
 
 /// Writes a batch from [`LogSession::begin_write`]. [`LogSession::appended`] has the result for its appenders.
 pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> Stored<()> {
@@ -199,8 +255,7 @@ pub(super) fn write_queued(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 
 /// Sends the events of an append that the store has accepted, or leaves them to the worker.
 pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
-    let (wrote, is_leading) =
-        log.lock(|log| (log.session.on_write(host.now().mono, false), log.sequencer_awaits_events()));
+    let (wrote, is_leading) = log.lock(|log| (log.session.on_write(host.now().mono, false), log.awaits_events()));
     if wrote.dispatch == Dispatch::Now {
         send_writes(host, log);
     }
@@ -236,11 +291,26 @@ pub fn place(log: &(impl LogLock + ?Sized), reader: &str) -> Stored<Option<u64>>
     Ok(place.filter(|&place| place > 0))
 }
 
+/// The readers that have committed a position.
+pub fn readers(log: &(impl LogLock + ?Sized)) -> Stored<BTreeSet<String>> {
+    let stored = log.storage().store.get(READERS)?.unwrap_or_default();
+    let mut names: BTreeSet<String> = String::from_utf8_lossy(&stored).lines().map(String::from).collect();
+    log.lock(|log| names.extend(log.readers().cloned()));
+    Ok(names)
+}
+
 fn place_name(reader: &str) -> String {
     format!("{PLACES}{reader}")
 }
 
 // --- checkpoints ---
+
+/// See [`Log::purge`](crate::log::replica::Log::purge). After `E_IO` the purge stands, but a crash may undo it.
+pub fn purge(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
+    log.lock(|log| log.session.check_open().map(|()| log.session.replica.purge()))?;
+    host.wake(Wake::Logs);
+    log.serialize(Section::Checkpoint, || store_groups(log)).map(|()| tidy(host, log))
+}
 
 /// Stores the positions of readers and a checkpoint, and applies retention.
 fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
@@ -263,21 +333,35 @@ pub fn finalize(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     })
 }
 
-/// The next call retries a position that fails.
+/// Also stores the progress of groups. The next call retries what fails.
 fn store_places(log: &(impl LogLock + ?Sized)) -> Result<()> {
-    let (Storage { name, store, .. }, mut result) = (log.storage(), Ok(()));
-    for (reader, position) in log.lock(|log| log.unstored_places()) {
-        match store.set(&place_name(&reader), &position.to_le_bytes()) {
-            Ok(()) => log.lock(|log| log.on_place_stored(&reader, position)),
-            Err(error) => {
-                let text = format!(
-                    "log {name:?}: the position of reader {reader:?} is not saved ({error}); after a restart it gets events again"
-                );
-                result = result.and(Err(Error::new(Code::Io, text)));
-            }
-        }
+    let (Storage { name, store, .. }, of_groups) = (log.storage(), store_groups(log));
+    let (places, has_new_reader) = log.lock(|log| (log.unstored_places(), core::mem::take(&mut log.has_new_reader)));
+    let Some((first, _)) = places.first() else { return of_groups };
+    let mut values = Vec::from_iter(places.iter().map(|(reader, at)| (place_name(reader), at.to_le_bytes().to_vec())));
+    let stored = has_new_reader.then(|| readers(log)).transpose().and_then(|names| {
+        values.extend(names.map(|names| (READERS.into(), Vec::from_iter(names).join("\n").into_bytes())));
+        store.set_all(&Vec::from_iter(values.iter().map(|(name, value)| (&**name, &**value))))
+    });
+    if let Err(error) = stored {
+        log.lock(|log| log.has_new_reader |= has_new_reader);
+        let text =
+            format!("the position of reader {first:?} is not saved ({error}); after a restart it gets events again");
+        return Err(Error::new(Code::Io, format!("log {name:?}: {text}")));
     }
-    result
+    log.lock(|log| places.iter().for_each(|(reader, position)| log.on_place_stored(reader, *position)));
+    of_groups
+}
+
+fn store_groups(log: &(impl LogLock + ?Sized)) -> Result<()> {
+    let Some(value) = log.lock(|log| log.session.replica.groups.take_unsaved()) else { return Ok(()) };
+    let Storage { name, store, .. } = log.storage();
+    store.set(GROUPS, &value).map_err(|error| {
+        log.lock(|log| log.session.replica.groups.on_save_failed());
+        let text =
+            format!("its acknowledgements and purges are not saved ({error}); after a restart those events can return");
+        Error::new(Code::Io, format!("log {name:?}: {text}"))
+    })
 }
 
 pub(super) fn store_replica_set(host: &impl Host, log: &(impl LogLock + ?Sized)) {
@@ -306,10 +390,10 @@ fn back_up(files: &dyn Files, record: &[u8]) -> Stored<()> {
 }
 
 /// The node stops, after the last [`work`]. Returns the errors of [`finalize`].
-pub fn stop(host: &impl Host) -> Vec<Error> {
+pub fn stop<H: Host>(host: &H, open: &[H::Log]) -> Vec<Error> {
     let stop = |log: &_| {
         LogLock::lock(log, |log| log.session.stop());
         finalize(host, log).err().inspect(|error| host.warn(error.text.clone()))
     };
-    host.logs().iter().filter_map(|log| stop(&**log)).collect()
+    open.iter().filter_map(|log| stop(&**log)).collect()
 }

@@ -89,6 +89,7 @@ pub enum Counter {
     DamagedJournals,
     JournalErrors,
     RolledBackRecords,
+    MissedEvents,
 }
 
 /// A session behind its lock.

@@ -100,6 +100,12 @@ impl Access {
         self.rule(topic).is_none_or(|rule| rule.readers.has(member))
     }
 
+    /// A topic prefix within `prefix` that the member may not read.
+    pub(super) fn first_unreadable<'a>(&'a self, member: &str, prefix: &'a str) -> Option<&'a str> {
+        let within = self.rules.iter().map(|rule| &*rule.topic).filter(|topic| topic.starts_with(prefix));
+        within.chain([prefix]).find(|topic| !self.may_read(member, topic))
+    }
+
     pub fn may_write(&self, member: &str, topic: &str) -> bool {
         self.rule(topic).is_none_or(|rule| rule.writers.has(member))
     }

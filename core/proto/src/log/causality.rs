@@ -2,14 +2,15 @@
 //!
 //! An event says what its writer had when it wrote, together with an earlier event of the same writer that says everything
 //! ([`Event::back`](super::record::Event)). That one may be cut off already. But whatever only it says was in the log before it,
-//! and is cut off as well.
+//! and is cut off as well. Among many writers it may name its predecessors only through others, so the log between the two is read.
 
+use alloc::collections::BTreeMap;
 use core::cmp::Ordering;
 use core::ops::Range;
 
 use super::pages::find;
 use super::record::Record;
-use super::store::{Store, Stored};
+use super::store::{Found, Store, Stored};
 use crate::replication::version_vector::Dot;
 
 /// `Less`: the first event came before the second, whose writer had it. `None`: neither writer had the other's event. The error is an
@@ -18,6 +19,7 @@ pub fn compare(
     store: &dyn Store,
     place: &dyn Fn(Dot) -> Option<Range<u64>>,
     (a, b): (Dot, Dot),
+    has_many_writers: bool,
 ) -> Stored<Result<Option<Ordering>, Dot>> {
     let is_kept = |dot| Ok(place(dot).map(|place| find(store, dot, place)).transpose()?.flatten().is_some());
     if let Some(missing) =
@@ -32,9 +34,30 @@ pub fn compare(
         Some(Ordering::Less)
     } else if has_seen(store, place, a, b)? {
         Some(Ordering::Greater)
+    } else if has_many_writers && leads_to(store, place, a, b)? {
+        Some(Ordering::Less)
+    } else if has_many_writers && leads_to(store, place, b, a)? {
+        Some(Ordering::Greater)
     } else {
         None
     }))
+}
+
+/// Whether a chain of events, each of which names the one before, leads from `first` to `last`.
+fn leads_to(store: &dyn Store, place: &dyn Fn(Dot) -> Option<Range<u64>>, first: Dot, last: Dot) -> Stored<bool> {
+    let (Some(from), Some(to)) = (place(first), place(last)) else { return Ok(false) };
+    // Each writer's first event on such a chain.
+    let mut reached = BTreeMap::from([(first.writer, first.seq)]);
+    store.read(from.start, &mut |position, found| {
+        if let Found::Record(bytes) = found
+            && let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(bytes)
+            && event.seen.iter().any(|seen| reached.get(&seen.writer).is_some_and(|&seq| seq <= seen.seq))
+        {
+            reached.entry(event.dot.writer).or_insert(event.dot.seq);
+        }
+        position < to.end && !reached.contains_key(&last.writer)
+    })?;
+    Ok(reached.get(&last.writer).is_some_and(|&seq| seq <= last.seq))
 }
 
 /// Whether the writer of one event had the other when it wrote.

@@ -16,7 +16,7 @@ use super::record::{Event, Record};
 use super::replica::Settings;
 use super::store::{Found, Store, Stored};
 use super::total_order::{CUT_TOPIC, Cut, Note};
-use crate::replication::version_vector::Dot;
+use crate::replication::version_vector::{Dot, Writer};
 
 /// The position in total order or 0, the stamp, the event, and its position in the store.
 type Rank = (u64, u64, Dot, u64);
@@ -229,6 +229,11 @@ impl LastOnes {
     /// The positions of the events that are within the limits, from a position on.
     pub fn current(&self, from: u64) -> impl Iterator<Item = u64> {
         self.events.range(from..).map(|(&position, _)| position)
+    }
+
+    /// Whether the log is compacted, and has events of this writer.
+    pub fn has_writer(&self, writer: Writer) -> bool {
+        self.whole.range(Dot { writer, seq: 0 }..).next().is_some_and(|(dot, _)| dot.writer == writer)
     }
 
     /// The records that may go.

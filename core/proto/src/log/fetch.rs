@@ -165,6 +165,13 @@ impl Log {
         self.repair.is_complete && self.stored.covers_all(&self.repair.fetched)
     }
 
+    /// The same, without the grace period of a node that is alone by intent.
+    pub fn is_current(&self) -> bool {
+        let census = self.peers.acks.replicas.census();
+        let is_alone = census.is_some_and(|census| census.members.is_empty() && !census.seeds.has_any);
+        self.is_complete() || is_alone && self.peers.are_all(&[])
+    }
+
     /// Nobody else was known to have the log open until now, or nobody has it open any more.
     pub(super) fn meet_others(&mut self, now: Now, out: &mut Outcome) {
         match self.peers.draw(&mut self.rng, &[]) {

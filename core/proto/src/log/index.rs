@@ -44,6 +44,8 @@ pub struct Index {
     pub(super) saved_until: u64,
     /// Events up to these are not kept any more.
     floor: VersionVector,
+    /// Events that a stored event is known to name as its predecessors.
+    pub(super) implied: VersionVector,
     /// The last events of the stored spans that reach beyond the end of the store.
     stale: Option<VersionVector>,
     /// When [`Index::close_if_old`] first saw the open span.
@@ -163,6 +165,7 @@ impl Index {
                     let is_named = position < checkpoint.position && checkpoint.position <= range.end;
                     let is_inferred = checkpoint.position == 0 || is_damaged && !is_named;
                     let before = Dot { seq: event.dot.seq - 1, ..event.dot };
+                    event.seen.iter().for_each(|&dot| index.implied.raise(dot));
                     for dot in event.seen.into_iter().chain([before]) {
                         if is_inferred && !known.covers(dot) {
                             known.raise(dot);
@@ -360,6 +363,9 @@ impl Index {
     }
 
     pub fn close(&mut self) {
+        if self.open.end == 0 {
+            return;
+        }
         let dots = core::mem::take(&mut self.writers).into_iter().map(|(writer, seq)| Dot { writer, seq }).collect();
         self.spans.push_back(Span { dots, ..core::mem::take(&mut self.open) });
         (self.untold, self.open_since) = (self.untold + 1, None);
@@ -482,6 +488,27 @@ impl Index {
             cutoff.bytes = cutoff.bytes.saturating_sub(span.bytes);
         }
         cutoff
+    }
+
+    /// The end of the last closed span that does not reach beyond a position, or 0.
+    pub fn closed_before(&self, position: u64) -> u64 {
+        self.spans.partition_point(|span| span.end <= position).checked_sub(1).map_or(0, |last| self.spans[last].end)
+    }
+
+    /// A position before which all events are older than this time.
+    pub fn seek_time(&self, time: u64) -> u64 {
+        self.spans.iter().take_while(|span| span.times.newest < time).last().map_or(0, |span| span.end)
+    }
+
+    /// A position behind which there are at least this many events, or else all.
+    pub fn seek_last(&self, count: u64) -> u64 {
+        let mut found = 0;
+        let mut spans = self.spans.iter().chain([&self.open]).rev().filter(|span| span.end > 0);
+        let first = spans.find(|span| {
+            found += span.events();
+            found >= count
+        });
+        first.map_or(0, |span| span.first)
     }
 
     pub fn has_span_before(&self, position: u64) -> bool {

@@ -7,6 +7,7 @@
 //! | 9 | EVENTS_PAGE | answers FETCH | those events, in the order in which the sender got them |
 //! | 10 | SEEK | to one member | asks for single events, because their records are damaged |
 //! | 11 | FOUND | answers SEEK | those of them that the sender has, up to a page |
+//! | 37 | GROUP | to one member | the progress and the jobs of a [consumer group](super::groups) |
 //!
 //! A record stands with its length in front. What a later version appends to a part is skipped.
 
@@ -22,6 +23,7 @@ const FETCH: u8 = 8;
 const EVENTS_PAGE: u8 = 9;
 const SEEK: u8 = 10;
 const FOUND: u8 = 11;
+pub(super) const GROUP: u8 = 37;
 
 /// How many events a SEEK asks for at most, and how many of them release 0d3d937 looks for.
 pub const SOUGHT_MAX: usize = 1024;
@@ -37,6 +39,7 @@ pub enum Message<'a> {
     Seek(u64, Vec<Dot>),
     /// The same number, and records.
     Found(u64, &'a [u8]),
+    Group(&'a [u8]),
     Common(Common<'a>),
 }
 
@@ -186,6 +189,7 @@ impl<'a> Message<'a> {
                     order: if r.is_empty() { &[] } else { r.bytes()? },
                 })
             }
+            GROUP => Message::Group(rest),
             SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),
             FOUND => Message::Found(r.varint()?, r.rest()),
             _ => return Ok(Common::read(bytes)?.map(Message::Common)),

@@ -6,6 +6,10 @@
 //! | [`batch`] | records that are committed together |
 //! | [`recovery`] | rolling back what a crash left uncommitted |
 //! | [`reader`] | what an application gets next: an event or a gap |
+//! | [`selection`] | which events a reader wants, and where it starts |
+//! | [`groups`] | consumer groups, and purges |
+//! | [`idempotency`] | recognizing an append that is repeated |
+//! | [`stats`] | what a log holds, and how far its readers lag |
 //! | [`positions`] | which positions a copy has used, to count what a reader missed |
 //! | [`census`] | telling lost records from compacted ones |
 //! | [`fetch`] | finding out which events are missing, and fetching them |
@@ -30,6 +34,8 @@ pub mod causality;
 pub mod census;
 pub mod compaction;
 pub mod fetch;
+pub mod groups;
+pub mod idempotency;
 pub mod index;
 pub mod memory;
 pub mod messages;
@@ -42,7 +48,9 @@ pub mod recovery;
 pub mod replica;
 pub mod retention;
 pub mod scrub;
+pub mod selection;
 pub mod sequencer;
+pub mod stats;
 pub mod store;
 pub mod total_order;
 

@@ -39,4 +39,18 @@ mutants! {
     LeavesHoles,
     /// A reader resumes among events that a repair has reordered.
     TrustsShuffledPlaces,
+    /// A group's new coordinator does not ask which jobs are running.
+    SkipsSurvey,
+    /// It coordinates without the voters' lock.
+    CoordinatesWithoutLock,
+    /// It never takes back the jobs of a member that has died.
+    KeepsLeasesOfDead,
+    /// It skips the events that its own replica lacks.
+    SeeksNoJobs,
+    /// It leases several events of one topic in an ordered group.
+    IgnoresTopicOrder,
+    /// A failed job is finished without a dead letter.
+    DropsDeadLetters,
+    /// An opening does not load the progress of its groups.
+    ForgetsGroups,
 }

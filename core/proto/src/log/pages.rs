@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::access::Recipient;
+use super::groups::{GroupKey, Scan, Scanned};
 use super::index::keep;
 use super::messages::{self, Fetch, Page};
 use super::positions::Positions;
@@ -27,6 +28,7 @@ pub(super) const EXPECTED_MAX: usize = 4096;
 pub enum Job {
     Page(Box<Wanted>),
     Find(Sought),
+    Scan(Box<Scan>),
     Draft(Box<Draft>),
     Examine(Box<Examination>),
     Place(Box<Placement>),
@@ -105,6 +107,7 @@ pub struct Done {
     pub damaged: Option<u64>,
     /// Those of [`Wanted::expected`] that had no record.
     pub absent: Vec<u64>,
+    pub scanned: Option<(GroupKey, Scanned)>,
     pub drafted: Option<Drafted>,
     pub examined: Option<Damage>,
     pub placed: Option<(u64, Placed)>,
@@ -119,6 +122,7 @@ impl Job {
         let mut done = Done::default();
         match self {
             Job::Page(wanted) => wanted.page(id, page, store, &mut done)?,
+            Job::Scan(scan) => scan.run(page, store, &mut done)?,
             Job::Find(sought) => done.reply = Some(sought.find(id, page, store)?),
             Job::Draft(draft) => done.damaged = done.drafted.insert(draft.run(store)?).damaged,
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),

@@ -17,6 +17,7 @@
 use alloc::collections::BTreeSet;
 use alloc::collections::VecDeque;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -26,18 +27,19 @@ use super::record::{Event, Record};
 use super::replica::Log;
 use super::retention::Cutoff;
 use super::scrub::Shuffles;
+use super::selection::Selection;
 use super::store::{Found, Store, StoreError, Stored};
 use super::total_order::{Announced, CUT_TOPIC, Item, Known, Note, Numbering};
 use crate::blob::Blob;
 use crate::id::NodeName;
-use crate::replication::version_vector::{Dot, Writer};
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
 
 /// How many events a reader takes from the store at once, and how many bytes.
 const READ_EVENTS: usize = 512;
 const READ_BYTES: usize = 256 << 10;
 
 /// No log has this many events. A higher number is a position from a time without total order.
-const NUMBER_MAX: u64 = 1 << 48;
+pub(super) const NUMBER_MAX: u64 = 1 << 48;
 
 /// One event of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,6 +108,7 @@ pub struct Extent {
     /// See [`Log::refills`].
     refills: bool,
     shuffles: Shuffles,
+    purged: Arc<VersionVector>,
     /// A hole before this position may be a loss rather than compaction.
     doubted_until: u64,
     /// See [`Log::obstacle`].
@@ -121,6 +124,7 @@ impl Log {
             joined_at: self.joined_at(),
             announced: self.order.announced(),
             refills: self.refills(),
+            purged: self.groups.purged.clone(),
             shuffles: self.scrub.shuffles.clone(),
             doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
             obstacle: self.obstacle(),
@@ -132,7 +136,9 @@ impl Log {
 pub struct Reader {
     me: Writer,
     name: NodeName,
-    prefix: String,
+    selection: Selection,
+    /// When it was created, if it wants only later events.
+    new_since: Option<u64>,
     /// All before this position is in `queue`, or was handed out.
     next: u64,
     /// Each with the place after it: a position, or with total order a number.
@@ -186,6 +192,12 @@ enum Start {
 impl Reader {
     /// Reads the events whose topic begins with `prefix`, from a place on; `None`: from the first that is kept.
     pub fn new(log: &Log, prefix: &str, from: Option<u64>, is_ordered: bool) -> Reader {
+        Reader::select(log, Selection::of_topic(prefix), from, is_ordered)
+    }
+
+    pub fn select(log: &Log, mut selection: Selection, from: Option<u64>, is_ordered: bool) -> Reader {
+        selection.last.take_if(|_| from.is_some());
+        let is_tail = selection.last.is_some_and(|last| last > 0);
         let (positions, keep) = (&log.positions, &log.settings.keep);
         let from = from.map(|place| log.scrub.shuffles.position(place));
         let number = from.filter(|&place| is_ordered && place < NUMBER_MAX);
@@ -195,7 +207,8 @@ impl Reader {
         let mut reader = Reader {
             me: log.writer(),
             name: log.settings.name.clone(),
-            prefix: prefix.into(),
+            new_since: (selection.last == Some(0)).then_some(log.wall.0),
+            selection,
             next,
             queue: VecDeque::new(),
             place: resumed.unwrap_or(if is_ordered { 0 } else { next }),
@@ -220,7 +233,7 @@ impl Reader {
             reader.missed = reader.has_lost.into();
             reader.queue.push_back((LogNews::Gap(None), reader.place));
         }
-        if positions.end() > 0 || log.is_complete() {
+        if positions.end() > 0 && !is_tail || log.is_complete() {
             reader.begin(log, positions.end());
         }
         reader
@@ -228,6 +241,9 @@ impl Reader {
 
     /// What [`Reader::fill`] may read now. `None` while the reader waits for the first catch-up.
     pub fn extent(&mut self, log: &Log) -> Option<Extent> {
+        if matches!(self.start, Start::Undecided) && self.selection.last.is_some_and(|last| last > 0) {
+            log.is_complete().then(|| self.begin(log, log.positions.end()))?;
+        }
         if matches!(self.start, Start::Undecided) && log.positions.end() > 0 {
             if log.is_catching_up() && log.settings.keep.is_tight() {
                 return None;
@@ -240,6 +256,7 @@ impl Reader {
     /// The records before `end` are older than the reader.
     fn begin(&mut self, log: &Log, end: u64) {
         let mut keep = log.settings.keep;
+        keep.events = keep.events.min(self.selection.last.filter(|&last| last > 0).unwrap_or(u64::MAX));
         // Positions count the events, unless some are compacted or newer than the reader.
         let is_counted = self.unordered_place.is_none()
             && !keep.removes_single()
@@ -260,6 +277,11 @@ impl Reader {
                 .then(|| log.last_ones.current(0).take_while(|&at| at < end).collect());
             *backlog = Backlog { end, kept, superseded: log.last_ones.superseded().filter(|&at| at < end).collect() };
             self.next = self.next.max(log.positions.start().min(end));
+            let sought = self.selection.seek(log).min(if self.new_since.is_some() { self.created_at } else { end });
+            if sought > self.next {
+                self.next = sought;
+                self.order.iter_mut().for_each(|order| order.is_sparse = true);
+            }
         }
         self.order.iter_mut().for_each(|order| order.floor = log.floor().clone());
     }
@@ -438,13 +460,23 @@ impl Reader {
         let is_current = self.backlog.as_ref().is_none_or(|backlog| !backlog.superseded.contains(&position));
         match Record::read(record) {
             Ok(Record::Event(event)) if event.topic == CUT_TOPIC => self.take_note(event, extent),
-            Ok(Record::Event(event)) if is_current && is_wanted(event.topic, &self.prefix) => {
+            Ok(Record::Event(event)) if is_current && self.wants(position, &event, extent) => {
+                let is_purged = extent.purged.covers(event.dot);
+                if is_purged && self.order.is_none() {
+                    let is_owed =
+                        self.backlog.as_ref().is_none_or(|backlog| position >= backlog.end.max(extent.caught_up_at));
+                    return self.lose(is_owed.into());
+                }
                 let Some(made) = self.make(&event) else { return self.lose(1) };
                 let Some(order) = &mut self.order else { return self.push_event(made, position, self.next) };
                 if position < self.created_at && made.member == self.name {
                     order.wait_for(made.dot);
                 }
-                order.push(known(event), Some(made), matches!(self.start, Start::At(start) if position < start));
+                order.push(
+                    known(event),
+                    Some(made),
+                    is_purged || matches!(self.start, Start::At(start) if position < start),
+                );
             }
             // It has its place in the total order.
             Ok(Record::Event(event) | Record::Withheld(event)) => {
@@ -471,6 +503,11 @@ impl Reader {
             Ok(Record::Unknown) => {}
             Err(_) => self.lose(1),
         }
+    }
+
+    fn wants(&self, position: u64, event: &Event<'_>, extent: &Extent) -> bool {
+        let is_old = |since| position < self.created_at || position < extent.caught_up_at && event.created < since;
+        self.selection.matches(event) && !self.new_since.is_some_and(is_old)
     }
 
     fn take_note(&mut self, event: Event<'_>, extent: &Extent) {
@@ -557,7 +594,7 @@ impl Reader {
     /// The place once the queue is empty. An event can be compacted with no wanted event behind it. The place then stays before
     /// it, so that a reader that resumes there still gets the gap.
     fn idle_place(&self) -> u64 {
-        if self.superseded > 0 && (self.order.is_some() || self.prefix.is_empty()) {
+        if self.superseded > 0 && (self.order.is_some() || self.selection == Selection::default()) {
             self.place
         } else {
             self.queued_place()
@@ -572,10 +609,4 @@ impl Reader {
 
 fn known(event: Event<'_>) -> Known {
     Known { dot: event.dot, created: event.created, seen: event.seen }
-}
-
-/// An empty prefix is not compared: `memcmp` then gets the address of no text, and reads there with a mask. On processors with AVX-512 that
-/// takes longer than all else that a reader does with an event.
-fn is_wanted(topic: &str, prefix: &str) -> bool {
-    prefix.is_empty() || topic.starts_with(prefix)
 }

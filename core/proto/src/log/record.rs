@@ -53,6 +53,17 @@ pub struct Event<'a> {
     pub more: u64,
     /// How far its [stamp](Event::stamp) is ahead of `created`.
     pub lead: u64,
+    pub tag: Tag<'a>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Tag<'a> {
+    #[default]
+    None,
+    /// The hash of its batch's idempotency key.
+    Key(&'a [u8]),
+    /// It is a copy of an event at which this group has failed.
+    DeadLetter(&'a str),
 }
 
 /// The least stamp of an event that is created at that time.
@@ -81,12 +92,16 @@ impl<'a> Event<'a> {
     }
 
     fn write_trailer(&self, w: &mut Bytes<'_>) {
-        if self.more > 0 || self.lead > 0 {
+        let has_tag = !matches!(self.tag, Tag::None);
+        if self.more > 0 || self.lead > 0 || has_tag {
             w.byte(TRAILER);
             w.varint(self.more);
         }
-        if self.lead > 0 {
+        if self.lead > 0 || has_tag {
             w.varint(self.lead);
+        }
+        if has_tag {
+            w.value(&self.tag);
         }
     }
 
@@ -106,8 +121,11 @@ impl<'a> Event<'a> {
         if dot.seq == 0 || back >= dot.seq || topic.len() > TOPIC_MAX {
             return Err(Malformed);
         }
-        let (more, lead) = if r.byte() == Ok(TRAILER) { (r.varint()?, r.varint().unwrap_or(0)) } else { (0, 0) };
-        Ok(Event { dot, created, author, topic, back, seen, payload, more, lead })
+        let has_trailer = r.byte() == Ok(TRAILER);
+        let (more, lead) = if has_trailer { (r.varint()?, r.varint().unwrap_or(0)) } else { (0, 0) };
+        let tag =
+            if has_trailer && !r.is_empty() { postcard::from_bytes(r.rest()).unwrap_or_default() } else { Tag::None };
+        Ok(Event { dot, created, author, topic, back, seen, payload, more, lead, tag })
     }
 }
 
@@ -211,6 +229,7 @@ mod tests {
             payload: b"data",
             more: 0,
             lead: 0,
+            tag: Tag::None,
         };
         let gap = vec![(dot(7, 3), 9)];
         let mut all = [Vec::new(), Vec::new(), Vec::new()];

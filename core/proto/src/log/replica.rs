@@ -12,6 +12,7 @@
 //! So whatever is read or sent is on this member's disk. The queue belongs to the lock around this struct; the store is called
 //! without it. Nothing here sends, waits, reads a clock or touches a disk.
 
+mod appending;
 mod checkpoint;
 mod incoming;
 mod opening;
@@ -27,23 +28,22 @@ use super::access::{Access, Recipient};
 use super::batch::{Arrival, Batch, Unfinished, WRITE_BYTES, What};
 use super::compaction::LastOnes;
 use super::fetch::Repair;
+use super::groups::Groups;
 use super::index::Index;
 use super::messages::{self, Message};
 use super::mutants::{Mutant, Rules};
 use super::pages::{Done, Job, Served};
 use super::positions::Positions;
-use super::record::{Event, Record, stamp_of, write_skipped};
+use super::record::{Record, write_skipped};
 use super::recovery::Mark;
 use super::retention::{Cutoff, Keep};
 use super::scrub::Scrub;
 use super::store::StoreError;
-use super::total_order::{CUT_TOPIC, Progress};
+use super::total_order::Progress;
 use crate::crdt::exchange::Ended;
 use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
-use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
-use crate::message::{TOPIC_MAX, is_topic};
 use crate::replication::peers::Peers;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::Rng;
@@ -53,11 +53,6 @@ use crate::wire::cursor::Writer as Bytes;
 
 /// The largest payload, in bytes. All members have the same limit.
 pub const EVENT_MAX: usize = 256 << 10;
-
-/// An event says everything that its writer had, if it would have to name more writers than this, or if the last one that did
-/// was this many events ago.
-const SEEN_MAX: usize = 32;
-const BACK_MAX: u64 = 256;
 
 /// Readers fail once the store has refused the events of other members this often in a row.
 const REFUSALS_MAX: u32 = 3;
@@ -147,6 +142,7 @@ pub struct Log {
     is_order_unsaved: bool,
     pub(super) order: Progress,
     pub is_order_stalled: bool,
+    pub groups: Groups,
     /// The time of the last input, by which a new reader judges `keep_time`.
     pub wall: Wall,
     /// The first record of this opening that was not fetched.
@@ -234,16 +230,27 @@ impl Log {
 
     /// How many events are within the limits. With `keep_bytes` and `keep_time` it includes the rest of their first span.
     pub fn events(&self) -> u64 {
-        self.current_events().min(self.settings.keep.events)
+        self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
     }
 
     fn current_events(&self) -> u64 {
-        self.index.events().saturating_sub(self.last_ones.superseded().count() as u64)
+        self.index.events().saturating_sub(self.superseded())
+    }
+
+    pub(super) fn superseded(&self) -> u64 {
+        self.last_ones.superseded().count() as u64
     }
 
     /// What retention does not keep of the records before `until`.
     pub(super) fn cutoff(&self, keep: &Keep, until: u64) -> Cutoff {
         let mut cutoff = self.index.cutoff(keep, self.current_events(), self.wall, until);
+        if !self.floor().covers_all(&self.groups.purged) {
+            let kept = self.index.first_unknown(&self.groups.purged, 0).unwrap_or(u64::MAX);
+            let purged = self.index.closed_before(kept.min(until));
+            if purged > cutoff.span.start {
+                cutoff = Cutoff { span: purged..purged, ..Cutoff::default() };
+            }
+        }
         cutoff.span.start = cutoff.span.start.max(self.positions.start());
         cutoff
     }
@@ -272,82 +279,6 @@ impl Log {
     /// The notes before this position stand for events that were gone before this member first had the log.
     pub(super) fn joined_at(&self) -> u64 {
         self.joined_at.unwrap_or(self.caught_up_at)
-    }
-
-    // --- own events ---
-
-    /// Whether events can be added. `E_INVALID` for a topic that is too long or has control characters; `E_TOO_BIG` for a
-    /// payload above [`EVENT_MAX`]; `E_REFUSED` if this member may not write the topic; `E_IO` if the store has failed.
-    pub fn check(&self, events: &[(&str, &[u8])]) -> Result<()> {
-        if let Some(failure) = &self.failure {
-            let text = format!("{failure}; nothing is added until the log is opened again");
-            return Err(Error::new(Code::Io, text));
-        }
-        for (n, (topic, payload)) in events.iter().enumerate() {
-            let which = if events.len() == 1 { String::new() } else { format!("events[{n}]: ") };
-            if !is_topic(topic) {
-                let text = format!(
-                    "{which}topic {topic:?}: expected at most {TOPIC_MAX} bytes without control characters; nothing was added"
-                );
-                return Err(Error::new(Code::Invalid, text));
-            }
-            if self.access.as_ref().is_some_and(|access| !access.may_write(&self.settings.name, topic)) {
-                let text =
-                    format!("{which}the log's access rules do not let this member write {topic:?}; nothing was added");
-                return Err(Error::new(Code::Refused, text));
-            }
-            if payload.len() > EVENT_MAX {
-                let text = format!("{which}{} bytes: expected at most {EVENT_MAX}; nothing was added", payload.len());
-                return Err(Error::new(Code::TooBig, text));
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds an event to the queue, and returns its number among those of this writer. Call [`Log::check`] before.
-    pub fn append(&mut self, wall: Wall, topic: &str, payload: &[u8]) -> u64 {
-        self.append_all(wall, &[(topic, payload)])
-    }
-
-    /// The same for an atomic batch. Returns the number of its last event, or 0 if it is empty.
-    pub fn append_all(&mut self, wall: Wall, events: &[(&str, &[u8])]) -> u64 {
-        self.append_after(wall, events, &[])
-    }
-
-    /// The same for events that also name these predecessors, even if retention has removed them.
-    pub(super) fn append_after(&mut self, wall: Wall, events: &[(&str, &[u8])], after: &[Dot]) -> u64 {
-        if events.is_empty() {
-            return 0;
-        }
-        let mut batch = self.open_batch();
-        for (more, (topic, payload)) in (0..events.len() as u64).rev().zip(events) {
-            self.add_own(&mut batch, wall, (topic, payload), more, after);
-        }
-        self.queue.push_back(batch);
-        self.taken.raise(Dot { writer: self.settings.writer, seq: self.own.last });
-        self.own.last
-    }
-
-    fn add_own(&mut self, batch: &mut Batch, wall: Wall, (topic, payload): (&str, &[u8]), more: u64, after: &[Dot]) {
-        let dot = Dot { writer: self.settings.writer, seq: self.own.last + 1 };
-        let own = &mut self.own;
-        let says_all = own.whole == 0 || own.seen.len() > SEEN_MAX || dot.seq - own.whole >= BACK_MAX;
-        let mut seen: Vec<Dot> = if says_all {
-            own.whole = dot.seq;
-            own.seen.clear();
-            let floor = self.index.floor();
-            let others = self.stored.iter().filter(|seen| seen.writer != dot.writer && !floor.covers(*seen));
-            others.collect()
-        } else {
-            own.seen.iter().map(|(&writer, &seq)| Dot { writer, seq }).collect()
-        };
-        seen.extend(after.iter().filter(|before| before.writer != dot.writer));
-        own.last = dot.seq;
-        let back = dot.seq - own.whole;
-        own.stamp = own.stamp.max(stamp_of(wall.0));
-        let (lead, arrival) = (own.stamp - stamp_of(wall.0), Arrival { created: None, is_note: topic == CUT_TOPIC });
-        let event = Event { dot, created: wall.0, author: &self.settings.name, topic, back, seen, payload, more, lead };
-        self.queued_bytes += batch.push(What::Event(dot, arrival, None), |w| event.write(w));
     }
 
     /// Takes the batch that the next records join out of the queue.
@@ -417,6 +348,11 @@ impl Log {
                         self.order.on_note(&note, position, &mut self.index);
                     } else if self.settings.is_ordered {
                         self.order.on_event(dot);
+                    }
+                    if (dot.seq == 1 || dot == Dot { writer: me, seq: self.own.whole })
+                        && let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record)
+                    {
+                        event.seen.into_iter().for_each(|seen| self.index.implied.raise(seen));
                     }
                     if created.is_none() && !is_note {
                         self.first_live = self.first_live.min(position);
@@ -604,6 +540,7 @@ impl Log {
             self.on_fetch((run, &name), fetch, out);
         }
         self.note_absent(&done.absent);
+        done.scanned.into_iter().for_each(|(key, scanned)| self.groups.on_scanned(&key, scanned));
         if let Some(position) = done.damaged {
             self.on_damage(position, out);
         }
@@ -624,13 +561,17 @@ impl Log {
         // A question that has overtaken its sender's metadata is still pending.
         self.peers.acks.answer_all(|writer| self.stored.get(writer), &mut out.outgoing);
         self.seek_again(now);
+        self.groups.wake_all();
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
         }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        [self.repair.deadline(), self.peers.deadline(), self.scrub.deadline()].into_iter().flatten().min()
+        [self.repair.deadline(), self.peers.deadline(), self.scrub.deadline(), self.groups.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub fn tick(&mut self, now: Now, out: &mut Outcome) {
@@ -656,6 +597,7 @@ impl Log {
 
     /// See [`Acks::hand_over`](crate::replication::acks::Acks::hand_over).
     pub fn hand_over(&mut self, now: Now, until: Instant) {
+        self.groups.leave(now.mono, until);
         self.peers.acks.hand_over(now, until, self.stored.get(self.settings.writer), &self.stored);
     }
 }

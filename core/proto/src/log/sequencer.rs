@@ -24,6 +24,7 @@ use self::anchors::Anchors;
 use self::stall::Stall;
 use super::mutants::Mutant;
 use super::pages::Job;
+use super::record::Tag;
 use super::replica::{Log, Outcome};
 use super::total_order::{CUT_TOPIC, Cut, Draft, Drafted, Note};
 use crate::id::{NodeName, RunId};
@@ -271,7 +272,8 @@ impl Sequencer {
             log.known().iter().partition(|&dot| log.floor().covers(dot) && !log.order.awaits(dot.writer));
         let omitted: Vec<Dot> = omitted.into_iter().filter(|&dot| !log.order.ordered().covers(dot)).collect();
         let (mut covered, writer) = (VersionVector::default(), log.writer());
-        let notes = omitted.chunks(NAMED_MAX).map(|dots| log.append_after(now.wall, &[(CUT_TOPIC, &[])], dots));
+        let notes =
+            omitted.chunks(NAMED_MAX).map(|dots| log.append_after(now.wall, &[(CUT_TOPIC, &[])], dots, Tag::None));
         notes.map(|seq| Dot { writer, seq }).chain(kept).for_each(|dot| covered.raise(dot));
         self.propose(now, log.order.last().next(covered, log.order.ordered()), log)
     }
@@ -312,7 +314,7 @@ fn announce(now: Now, cut: Cut, log: &mut Log) -> State {
 fn append(now: Now, note: &Note, log: &mut Log) -> u64 {
     let (Note::Proposal(cut) | Note::Announcement(cut)) = note;
     let new: Vec<Dot> = cut.covered.iter().filter(|&dot| !log.order.ordered().covers(dot)).collect();
-    log.append_after(now.wall, &[(CUT_TOPIC, &note.bytes())], &new)
+    log.append_after(now.wall, &[(CUT_TOPIC, &note.bytes())], &new, Tag::None)
 }
 
 /// Lists begin when no member runs an earlier release, and pause while such a member has the log open.

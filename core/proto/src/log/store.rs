@@ -66,6 +66,12 @@ pub trait Store: Send + Sync {
     /// Replaces the value of a name. It must be durable when the call returns. An empty value deletes the name.
     fn set(&self, name: &str, value: &[u8]) -> Stored<()>;
 
+    /// Like [`Store::set`] for each. A store can override it to share one sync among them.
+    #[doc(hidden)]
+    fn set_all(&self, values: &[(&str, &[u8])]) -> Stored<()> {
+        values.iter().try_for_each(|(name, value)| self.set(name, value))
+    }
+
     /// Returns the value of a name, or `None` if it has none.
     fn get(&self, name: &str) -> Stored<Option<Vec<u8>>>;
 

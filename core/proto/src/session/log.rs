@@ -1,5 +1,6 @@
 //! The [`Session`] of a log, with what only logs have: group commit, the positions of named readers, retention and total order.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -10,10 +11,13 @@ use crate::crdt::replica::ReplicaPeer;
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::log::batch::Batch;
+use crate::log::idempotency::{Key, Keys};
 use crate::log::pages::Done;
+use crate::log::record::Tag;
 use crate::log::replica::{Log, Outcome};
 use crate::log::sequencer::{Sequencer, Status, Step};
 use crate::log::store::Stored;
+use crate::log::total_order::CUT_TOPIC;
 use crate::message::Delivery;
 use crate::replication::peers::Peers;
 use crate::session::{Actions, Broadcast, Output, Phase, Replicated, Session, append};
@@ -44,12 +48,19 @@ pub struct LogSession {
     /// Shared with the tickets since the store last refused a batch, and the reason for that.
     refused_from: Arc<AtomicU64>,
     refusal: String,
+    pub(crate) keys: Keys,
+    /// The appends whose keys were not read back yet.
+    pub(crate) keyed: BTreeMap<Key, Ticket>,
+    /// A reader has committed its first position of this opening.
+    pub(crate) has_new_reader: bool,
 }
 
 /// A queued append.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Ticket {
     last: u64,
+    /// An earlier append had its idempotency key.
+    pub is_duplicate: bool,
     /// 0, or the first event that the store has refused. Later appends reuse the numbers from there.
     refused_from: Arc<AtomicU64>,
 }
@@ -75,6 +86,9 @@ impl LogSession {
             sequencer: is_ordered.then(Sequencer::default),
             refused_from: Arc::default(),
             refusal: String::new(),
+            keys: Keys::default(),
+            keyed: BTreeMap::new(),
+            has_new_reader: false,
         }
     }
 
@@ -91,7 +105,12 @@ impl LogSession {
         earliest([self.session.deadline(), Some(self.tidy_at), sequencer])
     }
 
-    fn apply<T>(&mut self, now: Now, actions: &mut Actions, step: impl FnOnce(&mut Log, &mut Outcome) -> T) -> T {
+    pub(crate) fn apply<T>(
+        &mut self,
+        now: Now,
+        actions: &mut Actions,
+        step: impl FnOnce(&mut Log, &mut Outcome) -> T,
+    ) -> T {
         self.session.apply(now, actions, |log, out| collect(out, |out| step(log, out)))
     }
 
@@ -104,9 +123,28 @@ impl LogSession {
 
     /// Queues an atomic batch. The errors are those of [`Log::check`], and `E_STATE`.
     pub fn append(&mut self, now: Now, events: &[(&str, &[u8])]) -> Result<Ticket> {
+        self.append_keyed(now, events, None)
+    }
+
+    /// The same unless an event has this key. Call [`read_keys`](crate::executor::logs::read_keys) first.
+    pub fn append_keyed(&mut self, now: Now, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Ticket> {
         self.session.check_open()?;
         self.log().check(events)?;
-        Ok(Ticket { last: self.session.replica.append_all(now.wall, events), refused_from: self.refused_from.clone() })
+        let queued =
+            key.and_then(|key| self.keyed.get(&key)).filter(|&ticket| !matches!(self.appended(ticket), Some(Err(_))));
+        if let Some(ticket) = queued {
+            return Ok(Ticket { is_duplicate: true, ..ticket.clone() });
+        }
+        let (log, original) = (&mut self.session.replica, key.and_then(|key| self.keys.get(key)));
+        let last = match original {
+            Some(dot) if dot.writer == log.writer() => dot.seq,
+            // A replica that has this note has the original, so the caller can wait for it.
+            Some(_) => log.append(now.wall, CUT_TOPIC, &[]),
+            None => log.append_tagged(now.wall, events, key.as_ref().map_or(Tag::None, |key| Tag::Key(&key.0))),
+        };
+        let ticket = Ticket { last, is_duplicate: original.is_some(), refused_from: self.refused_from.clone() };
+        self.keyed.extend(key.filter(|_| original.is_none() && last > 0).map(|key| (key, ticket.clone())));
+        Ok(ticket)
     }
 
     /// The result of an append: the number of its last event. `None` until the store has answered.
@@ -185,8 +223,9 @@ impl LogSession {
         self.sequencer.as_mut()?.take_warning()
     }
 
-    pub fn sequencer_awaits_events(&self) -> bool {
-        self.sequencer.as_ref().is_some_and(Sequencer::awaits_events)
+    /// Whether the worker must run after a local append.
+    pub fn awaits_events(&self) -> bool {
+        self.log().groups.is_coordinating() || self.sequencer.as_ref().is_some_and(Sequencer::awaits_events)
     }
 
     // --- named readers, checkpoints and retention ---
@@ -200,8 +239,12 @@ impl LogSession {
         if self.is_final {
             return Err(Error::new(Code::State, "the log is closed; nothing changed"));
         }
-        self.places.insert(reader.into(), Place { position, is_stored: false });
+        self.has_new_reader |= self.places.insert(reader.into(), Place { position, is_stored: false }).is_none();
         Ok(())
+    }
+
+    pub fn readers(&self) -> impl Iterator<Item = &String> {
+        self.places.keys()
     }
 
     pub fn unstored_places(&self) -> Vec<(String, u64)> {
@@ -234,6 +277,7 @@ impl LogSession {
     pub fn finalize(&mut self, now: Now, actions: &mut Actions) -> bool {
         let is_first = !core::mem::replace(&mut self.is_final, true);
         if is_first {
+            self.session.replica.groups.close_all();
             self.apply(now, actions, |log, out| log.checkpoint(out));
         }
         is_first
@@ -295,6 +339,10 @@ impl Replicated for Log {
 
     fn hand_over(&mut self, now: Now, until: Instant, _: Output<'_>) {
         Log::hand_over(self, now, until);
+    }
+
+    fn is_flushing(&self) -> bool {
+        self.groups.is_flushing()
     }
 
     fn next_broadcast(&mut self, _: Now) -> Option<Broadcast> {

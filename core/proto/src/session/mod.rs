@@ -86,6 +86,10 @@ pub trait Replicated {
         false
     }
     fn retire(&mut self) {}
+    /// Whether its hand-over waits for more than its writes.
+    fn is_flushing(&self) -> bool {
+        false
+    }
     /// Whether its data would be missed.
     fn has_data(&self) -> bool {
         true

@@ -307,7 +307,7 @@ impl World {
             let mut errors: Vec<_> =
                 host.collections().iter().filter_map(|open| host.flush(open, true).err()).collect();
             logs::work(host, Vec::new());
-            errors.extend(logs::stop(host));
+            errors.extend(logs::stop(host, &host.logs()));
             errors.pop().map_or(Ok(()), Err)
         });
         self.kill(i);

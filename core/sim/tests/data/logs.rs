@@ -432,10 +432,10 @@ fn events_tell_which_of_them_came_first() {
             (false, true) => Some(Ordering::Greater),
             (false, false) => None,
         };
-        assert_eq!(compare(store, &place, (a, b)).unwrap(), Ok(expected), "{a:?} and {b:?}");
+        assert_eq!(compare(store, &place, (a, b), true).unwrap(), Ok(expected), "{a:?} and {b:?}");
         outcomes.insert(expected);
     }
     assert!(outcomes.is_superset(&[None, Some(Ordering::Less), Some(Ordering::Greater)].into()), "{outcomes:?}");
     let unknown = Dot { seq: 10_000, ..dots[0] };
-    assert_eq!(compare(store, &place, (dots[0], unknown)).unwrap(), Err(unknown));
+    assert_eq!(compare(store, &place, (dots[0], unknown), true).unwrap(), Err(unknown));
 }

@@ -44,107 +44,112 @@ fn the_first_seeds_keep_all_invariants() {
     crate::seeds(20).for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
+/// A group changes the timing that these seeds depend on.
+fn without_group(seed: u64) -> Plan {
+    Plan { has_group: false, ..Plan::draw(seed) }
+}
+
 /// A newcomer began its log behind the events that retention had removed, and its disk failed before it had recorded that.
 #[test]
 fn events_that_were_never_stored_do_not_count_as_lost() {
-    [611, 704].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [611, 704].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// In the first, a newcomer's only seed dies before it answers. In the second, a member acknowledges in the turn in which it loses power.
 #[test]
 fn seeds_that_once_confirmed_a_false_majority_pass() {
-    [2286, 2740].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [2286, 2740].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// Two newcomers took each other's word before their seed, which had a stored copy, had answered. In the last, the seed had opened
 /// that copy a moment ago, and the member table did not show it yet.
 #[test]
 fn newcomers_wait_for_their_seed() {
-    [1_001_423, 1_002_065, 1_001_672].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [1_001_423, 1_002_065, 1_001_672].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// A copy that had lost all its segments began again like a new one, behind retention.
 #[test]
 fn a_reader_gets_a_gap_after_the_loss_of_all_segments() {
-    [1_000_062, 1_000_305, 1_003_510].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [1_000_062, 1_000_305, 1_003_510].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// The count of records hid the loss: first behind records that a full disk could not remove, then behind a tail lost earlier.
 #[test]
 fn a_compacted_log_notices_a_lost_segment() {
-    [1_002_245, 1_002_455].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [1_002_245, 1_002_455].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// A journal was continued after a commit whose fsync had failed. A checkpoint relied on an index that the disk had refused.
 #[test]
 fn nothing_builds_on_a_failed_write() {
-    [1_001_056, 1_002_373].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [1_001_056, 1_002_373].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// A reader saved its place behind compacted events that it had not reported yet. In the last, damage elsewhere cost it several cuts.
 #[test]
 fn gaps_in_total_order_count_compacted_events() {
-    [2_001_033, 2_001_861, 2_002_232].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [2_001_033, 2_001_861, 2_002_232].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// The first members to return made a majority, which at once expired the seat of one that returned a moment later.
 #[test]
 fn a_healing_partition_expires_no_seat() {
-    assert_passes(&Plan::draw(2_000_415));
+    assert_passes(&without_group(2_000_415));
 }
 
 /// A member deleted a value from a damaged file, and lost the tombstone to a full disk. The others had dropped its delta.
 #[test]
 fn a_deleted_orphan_does_not_return() {
-    assert_passes(&Plan::draw(2_007_248));
+    assert_passes(&without_group(2_007_248));
 }
 
 /// The reader left out the cut that followed a gap, but the missing event belonged to a later one, which it numbered differently.
 #[test]
 fn a_gap_does_not_renumber_the_total_order() {
-    assert_passes(&Plan::draw(2_008_427));
+    assert_passes(&without_group(2_008_427));
 }
 
 /// A new sequencer caught up behind retention. Its cut omitted a writer whose events another member had not read yet.
 #[test]
 fn events_that_the_sequencer_never_had_leave_a_gap() {
-    assert_passes(&Plan::draw(3_000_632));
+    assert_passes(&without_group(3_000_632));
 }
 
 /// A newcomer stored an event whose predecessors its source had lost, and crashed before its first checkpoint. It never fetched them.
 #[test]
 fn a_newcomer_takes_no_event_whose_predecessors_are_in_doubt() {
-    assert_passes(&Plan::draw(4_002_983));
+    assert_passes(&without_group(4_002_983));
 }
 
 /// A log lost its last segment, appended one event and crashed. Its old index then fitted again, and claimed the lost events.
 #[test]
 fn an_index_of_lost_records_is_never_trusted_again() {
-    assert_passes(&Plan { is_ordered: false, rounds: 2, ..Plan::draw(6_006_554) });
+    assert_passes(&Plan { is_ordered: false, rounds: 2, ..without_group(6_006_554) });
 }
 
 /// A put from before a restart had a stamp from a fast clock, passed for an early put, and deleted a concurrent value.
 #[test]
 fn only_early_puts_replace_what_arrives_later() {
-    assert_passes(&Plan::draw(309));
+    assert_passes(&without_group(309));
 }
 
 /// A member parked a collection of which it had an unopened stored copy, and founded a new replica set with the leaver.
 #[test]
 fn parking_does_not_hide_a_stored_copy() {
-    [9_002_853, 9_009_570].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [9_002_853, 9_009_570].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// An announcement overtook the gap for its event. In the others, a copy had lost announcements, and a newcomer's reader skipped them.
 #[test]
 fn a_new_reader_in_total_order_skips_nothing() {
-    [119, 2238, 3447].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [119, 2238, 3447].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// The lost end of a log reached into its stored index. In the second, it had the only records that named the events of a hole.
 #[test]
 fn events_that_return_with_a_lost_tail_are_no_gap() {
-    [157, 347].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+    [157, 347].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 #[test]
@@ -175,7 +180,7 @@ fn one_seed_replays_a_locked_ordered_durable_log_through_a_power_cut() {
         is_ordered: true,
         retention: Retention::All,
         faults: vec![Fault::PowerCut],
-        ..Plan::draw(1)
+        ..without_group(1)
     };
     let outcome = run(&plan);
     assert_eq!(outcome.failure, None);
@@ -188,5 +193,5 @@ fn one_seed_replays_a_locked_ordered_durable_log_through_a_power_cut() {
 /// An event lost to an earlier one of its topic, and the reader saved its place behind it before any event had reported the gap.
 #[test]
 fn a_resumed_reader_counts_an_event_that_was_superseded_on_arrival() {
-    assert_passes(&Plan::draw(11_005_671));
+    assert_passes(&without_group(11_005_671));
 }

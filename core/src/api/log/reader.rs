@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use super::{Handle, LogNews, Place, io};
+use super::{Handle, LogNews, Place, Selection, io};
 use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::node::Shared;
@@ -35,11 +35,11 @@ impl Drop for Cursor {
 
 impl Cursor {
     /// `ready` is not called before [`OpenLog::add_reader`].
-    pub fn new(handle: &Handle, prefix: &str, from: Option<Place>, ready: ReadyFn) -> Cursor {
+    pub fn new(handle: &Handle, selection: Selection, from: Option<Place>, ready: ReadyFn) -> Cursor {
         let (log, queue) = (handle.log.clone(), Arc::new(WatchQueue::new(b"", ready)));
         let reader = log.lock(|open| {
             open.session.replica.wall = clock::wall();
-            Reader::new(open.log(), prefix, from.map(u64::from), log.is_ordered)
+            Reader::select(open.log(), selection, from.map(u64::from), log.is_ordered)
         });
         Cursor { node: Arc::downgrade(&handle.node), log, queue, reader, warned_at: None }
     }
@@ -115,9 +115,9 @@ impl Source for Events {
 pub struct LogReader(Subscription<Events>);
 
 impl LogReader {
-    pub(super) fn new(handle: &Arc<Handle>, prefix: &str, from: Option<Place>) -> LogReader {
+    pub(super) fn new(handle: &Arc<Handle>, selection: Selection, from: Option<Place>) -> LogReader {
         LogReader(Subscription::new(handle.node.clone(), |ready| {
-            let cursor = Cursor::new(handle, prefix, from, ready);
+            let cursor = Cursor::new(handle, selection, from, ready);
             cursor.log.add_reader(&cursor.queue);
             Events { handle: handle.clone(), queue: cursor.queue.clone(), cursor: Mutex::new(cursor) }
         }))

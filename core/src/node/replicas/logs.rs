@@ -1,19 +1,16 @@
-//! The list of open logs, and the thread that runs their worker.
-//!
-//! That thread may wait for the disk, which the I/O driver and the dispatcher never do.
+//! The list of open logs, and their workers: one for all built-in stores, and one for each store of the application, which may be slow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
-use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
 use super::collections::has_new_members;
-use super::{Member, OpenLog, check_opening, opening};
-use crate::files::data_dir::{Ownership, warn_if_ignored};
+use super::log_worker::LogWorker;
+use super::{Member, OpenLog, check_opening, check_running, opening};
+use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
-use bruit_os::lock::{Condvar, Mutex};
-use bruit_os::{clock, spawn};
+use bruit_os::lock::Mutex;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::{self, CollectionId};
 use bruit_proto::engine::Engine;
@@ -28,11 +25,7 @@ use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::Phase;
 use bruit_proto::sorted::SortedMap;
-use bruit_proto::time::Instant;
 use bruit_store::memory::Memory;
-
-/// How many bytes of messages may wait for the thread. Further ones are dropped, and the log fetches their events later.
-const ARRIVED_MAX: usize = 32 << 20;
 
 #[derive(Default)]
 pub(crate) struct Logs {
@@ -40,21 +33,10 @@ pub(crate) struct Logs {
     /// Held while a log is opened or closed, because the engine is called in between.
     pub(super) opening: Mutex<()>,
     is_any: AtomicBool,
-    work: Mutex<Work>,
-    changed: Condvar,
-    /// The last [`Engine::replicas_version`] for which the thread was woken.
+    /// Each with whether logs share it.
+    workers: Mutex<Vec<(Arc<LogWorker>, bool)>>,
+    /// The last [`Engine::replicas_version`] for which the workers were woken.
     version: AtomicU64,
-    thread: Mutex<Option<JoinHandle<()>>>,
-}
-
-#[derive(Default)]
-struct Work {
-    arrived: Vec<Delivery>,
-    arrived_bytes: usize,
-    is_wanted: bool,
-    /// The node is stopping: the thread does the rest, and ends.
-    is_last: bool,
-    has_ended: bool,
 }
 
 impl Logs {
@@ -90,6 +72,7 @@ impl Logs {
         let opening = opening(node, name, &config, Some(&merged))?;
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;
+        let is_shared = store.is_none();
         let home = match store {
             Some(store) => LogHome::Application(store),
             None if config.data_dir.is_empty() => LogHome::Memory(Arc::new(Memory::default())),
@@ -100,23 +83,34 @@ impl Logs {
         };
         warn_if_ignored(node, name, options);
         let (session, storage) = open_log(&host, &opening, access, home)?;
-        let log = Arc::new(OpenLog::new(session, storage));
+        let log = Arc::new(OpenLog::new(session, storage, self.worker(node, is_shared)?));
         self.open.lock().insert(log.id(), log.clone());
         self.is_any.store(true, Release);
-        self.start_thread(node)?;
         self.wake();
         Ok(log)
     }
 
-    fn start_thread(&self, node: &Arc<Shared>) -> Result<()> {
-        let mut thread = self.thread.lock();
-        if thread.is_none() {
-            // A node stops when its last handle is dropped, and then the thread ends.
-            let (node, ownership) = (node.clone(), node.services.data_dir.share()?);
-            let started = spawn::spawn("bruit-log", move || node.services.replicas.logs.run(&node, ownership));
-            *thread = Some(started.map_err(|e| Error::io("cannot start a thread", &e))?);
+    fn worker(&self, node: &Arc<Shared>, is_shared: bool) -> Result<Arc<LogWorker>> {
+        if let Some((worker, _)) = self.workers.lock().iter().find(|(_, shared)| is_shared && *shared) {
+            return Ok(worker.clone());
         }
-        Ok(())
+        // A node stops when its last handle is dropped, and then the thread ends.
+        let (own, mut ownership) = (node.clone(), Some(node.services.data_dir.share()?));
+        let worker = LogWorker::start(move |worker, arrived, is_last| {
+            let (host, mut open) = (Member(&own), own.services.replicas.logs.all());
+            open.retain(|log| Arc::ptr_eq(&log.worker, worker));
+            let next = logs::work_for(&host, &open, arrived);
+            if is_last {
+                // A program may end without closing its logs.
+                logs::stop(&host, &open).into_iter().for_each(|error| own.services.data_dir.report_at_stop(error));
+                ownership.take();
+            }
+            next
+        })?;
+        self.workers.lock().push((worker.clone(), is_shared));
+        // A concurrent stop may have missed it.
+        check_running(node).inspect_err(|_| worker.stop())?;
+        Ok(worker)
     }
 
     /// Closes one handle. The last one closes the log: `E_IO` if the positions of its readers are not stored.
@@ -130,6 +124,12 @@ impl Logs {
 
     pub(super) fn unlist(&self, node: &Shared, log: &OpenLog) {
         self.open.lock().remove(&log.id());
+        self.workers.lock().retain(|(worker, is_shared)| {
+            if !is_shared && Arc::ptr_eq(worker, &log.worker) {
+                worker.stop();
+            }
+            *is_shared || !worker.has_ended()
+        });
         let (tally, counts) = (&node.tally, log.read(Log::counts));
         tally.event_log_in.fetch_add(counts.events_in, Relaxed);
         tally.event_log_dropped.fetch_add(counts.events_dropped, Relaxed);
@@ -164,33 +164,17 @@ impl Logs {
         }
     }
 
-    /// The thread writes what is left.
+    /// The workers write what is left.
     pub(super) fn stop(&self) {
         self.all().iter().for_each(|log| log.disconnect());
-        let mut work = self.work.lock();
-        if !work.has_ended && self.thread.lock().is_some() {
-            work.is_last = true;
-            self.changed.notify_all();
-        }
+        self.workers.lock().iter().for_each(|(worker, _)| worker.stop());
     }
 
-    /// Waits for the thread. Returns whether it has ended before the deadline.
+    /// Waits for the workers. Returns whether they have ended before the deadline.
     pub(super) fn join(&self, deadline: Option<Clock>) -> bool {
-        let has_thread = self.thread.lock().is_some();
-        let mut work = self.work.lock();
-        while has_thread && !work.has_ended {
-            match deadline {
-                None => self.changed.wait(&mut work),
-                Some(at) if self.changed.wait_until(&mut work, at).timed_out() => return work.has_ended,
-                Some(_) => {}
-            }
-        }
-        drop(work);
-        let thread = self.thread.lock().take();
-        thread.is_none_or(|thread| thread.join().is_ok())
+        let workers = self.workers.lock().clone();
+        workers.iter().all(|(worker, _)| worker.join(deadline))
     }
-
-    // --- the thread ---
 
     /// Runs under the engine's lock, and takes the messages for logs.
     #[inline]
@@ -198,60 +182,22 @@ impl Logs {
         if !self.is_any.load(Acquire) {
             return;
         }
-        let mut work = self.work.lock();
-        if !out.data.is_empty() {
+        let (has_data, has_news) = (!out.data.is_empty(), has_new_members(engine, &self.version) || out.wake);
+        if has_data {
             let open = self.open.lock();
-            let is_ours = |delivery: &mut Delivery| {
-                messages::collection(delivery.body.data()).is_some_and(|id| open.contains_key(&id))
-            };
-            for delivery in out.data.extract_if(.., is_ours) {
-                if work.arrived_bytes < ARRIVED_MAX {
-                    work.arrived_bytes += delivery.body.len();
-                    work.arrived.push(delivery);
-                } else {
+            let log_of = |delivery: &Delivery| open.get(&messages::collection(delivery.body.data())?);
+            for delivery in out.data.extract_if(.., |delivery| log_of(delivery).is_some()) {
+                if !log_of(&delivery).is_some_and(|log| log.worker.push(delivery)) {
                     node.tally.event_log_dropped.fetch_add(1, Relaxed);
                 }
             }
         }
-        if !work.is_wanted && (has_new_members(engine, &self.version) || !work.arrived.is_empty() || out.wake) {
-            work.is_wanted = true;
-            self.changed.notify_all();
+        if has_data || has_news {
+            self.workers.lock().iter().for_each(|(worker, _)| worker.wake(has_news));
         }
     }
 
     pub(super) fn wake(&self) {
-        let mut work = self.work.lock();
-        if !std::mem::replace(&mut work.is_wanted, true) {
-            self.changed.notify_all();
-        }
-    }
-
-    fn run(&self, node: &Arc<Shared>, ownership: Arc<Ownership>) {
-        let (host, mut next, mut is_last) = (Member(node), None, false);
-        while !is_last {
-            let arrived;
-            (arrived, is_last) = self.await_work(next);
-            next = logs::work(&host, arrived);
-        }
-        // A program may end without closing its logs.
-        logs::stop(&host).into_iter().for_each(|error| node.services.data_dir.report_at_stop(error));
-        drop(ownership);
-        self.work.lock().has_ended = true;
-        self.changed.notify_all();
-    }
-
-    fn await_work(&self, until: Option<Instant>) -> (Vec<Delivery>, bool) {
-        let mut work = self.work.lock();
-        while !work.is_wanted && !work.is_last {
-            match until.map(|at| at.since(clock::mono())) {
-                None => self.changed.wait(&mut work),
-                Some(left) if left.is_zero() || self.changed.wait_until(&mut work, Clock::now() + left).timed_out() => {
-                    break;
-                }
-                Some(_) => {}
-            }
-        }
-        (work.is_wanted, work.arrived_bytes) = (false, 0);
-        (std::mem::take(&mut work.arrived), work.is_last)
+        self.workers.lock().iter().for_each(|(worker, _)| worker.wake(true));
     }
 }

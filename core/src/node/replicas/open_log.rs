@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use super::log_worker::LogWorker;
 use super::waiters::Waiters;
 use super::{Member, check_running};
 use crate::delivery::log_activity::{Observer, report_events, report_exchanges};
@@ -14,6 +15,7 @@ use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::error::Result;
 use bruit_proto::executor::SessionLock;
 use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
+use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::replica::Log;
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Replicated, Session};
@@ -23,6 +25,7 @@ pub(crate) struct OpenLog {
     id: CollectionId,
     pub storage: Storage,
     pub is_ordered: bool,
+    pub(super) worker: Arc<LogWorker>,
     pub(super) handles: AtomicUsize,
     inner: Mutex<Inner>,
     /// A batch is stored, events have left, or the log is closed.
@@ -39,10 +42,11 @@ struct Inner {
 }
 
 impl OpenLog {
-    pub(super) fn new(log: LogSession, storage: Storage) -> OpenLog {
+    pub(super) fn new(log: LogSession, storage: Storage, worker: Arc<LogWorker>) -> OpenLog {
         OpenLog {
             id: log.log().id(),
             storage,
+            worker,
             is_ordered: log.is_ordered(),
             handles: AtomicUsize::new(1),
             inner: Mutex::new(Inner { log, readers: Vec::new(), observers: Vec::new() }),
@@ -61,8 +65,8 @@ impl OpenLog {
         f(self.inner.lock().log.log())
     }
 
-    /// Appends a batch, and returns the number of its last event once the store has all of it.
-    pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])]) -> Result<u64> {
+    /// Appends a batch, and returns the number of its last event once the store has all of it, and whether it was a duplicate.
+    pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<(u64, bool)> {
         let (host, now) = (Member(node), clock::now());
         let mut inner = self.inner.lock();
         while !inner.log.has_credit() {
@@ -71,11 +75,11 @@ impl OpenLog {
             inner.log.log().check(events)?;
             self.progressed.wait(&mut inner);
         }
-        let ticket = inner.log.append(now, events)?;
+        let ticket = inner.log.append_keyed(now, events, key)?;
         loop {
             if let Some(result) = inner.log.appended(&ticket) {
                 drop(inner);
-                return result.inspect(|_| logs::dispatch(&host, self));
+                return result.inspect(|_| logs::dispatch(&host, self)).map(|last| (last, ticket.is_duplicate));
             }
             match inner.log.begin_write() {
                 None => self.progressed.wait(&mut inner),
@@ -87,6 +91,10 @@ impl OpenLog {
                 }
             }
         }
+    }
+
+    pub fn wake_worker(&self) {
+        self.worker.wake(true);
     }
 
     pub fn add_reader(&self, queue: &Arc<WatchQueue>) {

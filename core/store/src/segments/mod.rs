@@ -451,7 +451,11 @@ impl Store for Segments {
     }
 
     fn set(&self, name: &str, value: &[u8]) -> Stored<()> {
-        self.values.set(name, value)
+        self.values.set(&[(name, value)])
+    }
+
+    fn set_all(&self, values: &[(&str, &[u8])]) -> Stored<()> {
+        self.values.set(values)
     }
 
     fn get(&self, name: &str) -> Stored<Option<Vec<u8>>> {

@@ -95,24 +95,32 @@ impl Values {
         Ok(Values { files, salt, writing: Mutex::new(Writing { tail, failure: None }), known: Mutex::new(known) })
     }
 
-    pub fn set(&self, name: &str, value: &[u8]) -> Stored<()> {
+    pub fn set(&self, values: &[(&str, &[u8])]) -> Stored<()> {
+        let Some((name, _)) = values.first() else { return Ok(()) };
         let mut writing = self.writing.lock();
         let Writing { tail, failure } = &mut *writing;
         if let Some(StoreError(failure)) = failure {
             return Err(StoreError(format!("an earlier write has failed ({failure}); {name:?} is unchanged")));
         }
-        let record = encode(name, value)?;
-        let position = tail.end.position;
-        if tail.fits(2 * format::footprint(record.len())) {
-            if let Err(e) = tail.append(position, &[&record, &record]) {
+        let records = values.iter().map(|(name, value)| encode(name, value)).collect::<Stored<Vec<_>>>()?;
+        let (records, position) =
+            (Vec::from_iter(records.iter().flat_map(|record| [&record[..]; 2])), tail.end.position);
+        let apply = |known: &mut Known| {
+            (position..)
+                .step_by(2)
+                .zip(values)
+                .for_each(|(at, (name, value))| known.take(at, Record::Value(name, value)));
+        };
+        if tail.fits(records.iter().map(|record| format::footprint(record.len())).sum()) {
+            if let Err(e) = tail.append(position, &records) {
                 *failure = Some(e.clone());
                 return Err(e);
             }
-            self.known.lock().take(position, Record::Value(name, value));
+            apply(&mut self.known.lock());
             return Ok(());
         }
         let mut known = self.known.lock().clone();
-        known.take(position, Record::Value(name, value));
+        apply(&mut known);
         *tail = write_all(&*self.files, self.salt, tail.end, &mut known)?;
         *self.known.lock() = known;
         Ok(())

@@ -3,6 +3,7 @@
 //! The answers stay here, and set [`Outbox::wake`]. So a sequencer polls a [`Status`] outside the engine's lock, and no driver has
 //! to route completions to it. All releases use the same agreed keys: `lock/NAME` and `cut/NAME` under the name `bruit/log`.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Claim;
@@ -17,9 +18,12 @@ use crate::wire::agreement::{Answer, Bytes, Write};
 const LOCKS: &[u8] = b"\x09bruit/loglock/";
 const CUTS: &[u8] = b"\x09bruit/logcut/";
 
-/// The sequencers that have a claim, by the opening of their log.
+/// The opening of a log, and the name of the lock: that of the log, or of one of its consumer groups.
+type SeatId = (Writer, String);
+
+/// The sequencers and the coordinators of groups that have a claim.
 #[derive(Default)]
-pub(super) struct Sequencers(SortedMap<Writer, Seat>);
+pub(super) struct Sequencers(SortedMap<SeatId, Seat>);
 
 struct Seat {
     /// `None` once the claim has ended.
@@ -40,7 +44,7 @@ impl Engine {
             has_quorum: self.reaches_quorum(now.mono),
             ..Status::default()
         };
-        let Some(seat) = self.agreement.sequencers.0.get(&opening) else { return unseated };
+        let Some(seat) = self.agreement.sequencers.0.get(&(opening, log.into())) else { return unseated };
         let fence = seat.claim.and_then(|claim| self.fence(now, claim));
         let lock = match seat.claim {
             Some(_) if fence.is_some() => Lock::Held,
@@ -65,10 +69,10 @@ impl Engine {
 
     /// A request that fails shows in the next [`Engine::sequencer_status`]. One of a log that is no longer open is ignored.
     pub fn sequencer_request(&mut self, now: Now, opening: Writer, log: &str, request: Request, out: &mut Outbox) {
-        let completions = out.completions.len();
+        let (completions, id) = (out.completions.len(), &(opening, String::from(log)));
         match request {
             Request::Claim if self.is_log_open(opening) => {
-                self.resign(now, opening, out);
+                self.resign(now, id, out);
                 if let Ok(claim) = self.claim(now, &key(LOCKS, log), Claim::default(), out) {
                     let seat = Seat {
                         claim: Some(claim),
@@ -77,21 +81,21 @@ impl Engine {
                         refreshing: None,
                         commit: None,
                     };
-                    self.agreement.sequencers.0.insert(opening, seat);
+                    self.agreement.sequencers.0.insert(id.clone(), seat);
                 }
             }
             Request::Claim => {}
-            Request::Refresh => self.refresh_cuts(now, opening, out),
-            Request::Commit { cut, after } if self.agreement.sequencers.0.contains_key(&opening) => {
+            Request::Refresh => self.refresh_cuts(now, id, out),
+            Request::Commit { cut, after } if self.agreement.sequencers.0.contains_key(id) => {
                 let write = Write { key: key(CUTS, log), expected: Some(after), value: Some(cut.into()), expiry: None };
                 let commit =
                     self.write_agreed(now, [write].into(), out).map_or((0, Commit::Failed), |n| (n, Commit::Pending));
-                if let Some(seat) = self.agreement.sequencers.0.get_mut(&opening) {
+                if let Some(seat) = self.agreement.sequencers.0.get_mut(id) {
                     seat.commit = Some(commit);
                 }
             }
             Request::Commit { .. } => {}
-            Request::Resign => self.resign(now, opening, out),
+            Request::Resign => self.resign(now, id, out),
         }
         // A lone voter answers within the call, before the seat has the number of its request.
         for completion in &out.completions[completions..] {
@@ -101,12 +105,12 @@ impl Engine {
         }
     }
 
-    fn refresh_cuts(&mut self, now: Now, opening: Writer, out: &mut Outbox) {
-        if !self.agreement.sequencers.0.contains_key(&opening) {
+    fn refresh_cuts(&mut self, now: Now, id: &SeatId, out: &mut Outbox) {
+        if !self.agreement.sequencers.0.contains_key(id) {
             return;
         }
         let is_watching = self.agreement.sequencers.is_watching() || self.watch_agreed(now, &CUTS.into(), out).is_ok();
-        let seat = self.agreement.sequencers.0.get_mut(&opening).expect("it was found above");
+        let seat = self.agreement.sequencers.0.get_mut(id).expect("it was found above");
         (seat.is_watching, seat.refreshing) = (is_watching, Some(now.mono));
         if let Some((number, _)) = seat.commit.take() {
             self.forget_act(number);
@@ -114,8 +118,8 @@ impl Engine {
         self.refresh_agreed(now, out);
     }
 
-    fn resign(&mut self, now: Now, opening: Writer, out: &mut Outbox) {
-        let Some(seat) = self.agreement.sequencers.0.remove(&opening) else { return };
+    fn resign(&mut self, now: Now, id: &SeatId, out: &mut Outbox) {
+        let Some(seat) = self.agreement.sequencers.0.remove(id) else { return };
         seat.commit.into_iter().for_each(|(number, _)| self.forget_act(number));
         if seat.is_watching && !self.agreement.sequencers.is_watching() {
             self.unwatch_agreed(&CUTS.into());
@@ -125,9 +129,8 @@ impl Engine {
 
     /// Releases the locks of the logs that are no longer open.
     pub(in crate::engine) fn resign_closed_logs(&mut self, now: Now, out: &mut Outbox) {
-        let openings = self.agreement.sequencers.0.keys().copied();
-        let closed: Vec<Writer> = openings.filter(|&opening| !self.is_log_open(opening)).collect();
-        closed.into_iter().for_each(|opening| self.resign(now, opening, out));
+        let closed = self.agreement.sequencers.0.keys().filter(|(opening, _)| !self.is_log_open(*opening));
+        Vec::from_iter(closed.cloned()).iter().for_each(|id| self.resign(now, id, out));
     }
 }
 

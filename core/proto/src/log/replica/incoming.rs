@@ -32,6 +32,7 @@ impl Log {
             Ok(Some(Message::Events(records))) => self.on_events(now, name, records),
             Ok(Some(Message::Fetch(fetch))) => self.on_fetch((from, name), fetch, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, (from, name), &page, out),
+            Ok(Some(Message::Group(body))) => self.on_group_message(now, (from, name), body, out),
             Ok(Some(Message::Seek(number, dots))) => self.on_seek((from, name), number, &dots, out),
             Ok(Some(Message::Found(number, records))) => self.on_found(now, (from, number), records, out),
             Ok(Some(Message::Common(Common::Compare(compare)))) => self.on_compare(now, from, &compare, out),

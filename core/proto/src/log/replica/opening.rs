@@ -9,6 +9,7 @@ use crate::log::batch::Unfinished;
 use crate::log::census::{self, Census, Uncounted};
 use crate::log::compaction::LastOnes;
 use crate::log::fetch::Repair;
+use crate::log::groups::Groups;
 use crate::log::index::Index;
 use crate::log::mutants::{Mutant, Rules};
 use crate::log::positions::Positions;
@@ -89,6 +90,7 @@ impl Log {
             is_order_unsaved: false,
             order,
             is_order_stalled: false,
+            groups: if rules.lack(Mutant::ForgetsGroups) { Groups::default() } else { Groups::load(store)? },
             wall: Wall(0),
             first_live: u64::MAX,
             refused: Refused::default(),

@@ -23,7 +23,8 @@ pub struct Numbering {
     pub expired_until: u64,
     /// It has returned an event.
     has_begun: bool,
-    is_compacted: bool,
+    /// The log is compacted, or the reader has skipped a part of the store.
+    pub is_sparse: bool,
     /// What retention had removed when it began.
     pub floor: VersionVector,
     /// Records are missing that compaction does not explain.
@@ -48,7 +49,7 @@ pub enum Item {
 }
 
 impl Numbering {
-    pub fn new(resumed: Option<u64>, is_compacted: bool) -> Numbering {
+    pub fn new(resumed: Option<u64>, is_sparse: bool) -> Numbering {
         Numbering {
             sorter: Sorter::default(),
             last: Cut::default(),
@@ -57,7 +58,7 @@ impl Numbering {
             backlog_until: None,
             expired_until: 0,
             has_begun: false,
-            is_compacted,
+            is_sparse,
             floor: VersionVector::default(),
             has_hole: false,
             lost: VersionVector::default(),
@@ -134,7 +135,7 @@ impl Numbering {
                 }
                 Slot::Filled(Some(held)) => {
                     (self.position, self.has_begun) = (position, true);
-                    self.unreported.take_if(|_| !self.is_compacted);
+                    self.unreported.take_if(|_| !self.is_sparse);
                     items.push((Item::Event(held.event), position));
                 }
             }

@@ -15,10 +15,12 @@
 //! | `readers` | checks that readers get every event or a gap, and that retention is exact |
 //! | `repairs` | checks that damage to one copy of the log costs nothing |
 //! | `order` | checks the total order |
+//! | `consumers`, `queue` | check consumer groups: no job is lost, and none is delivered twice without a cause |
 
 mod acknowledgements;
 mod churn;
 mod collections;
+mod consumers;
 mod events;
 mod faults;
 mod ledger;
@@ -26,6 +28,7 @@ mod machines;
 mod order;
 mod plan;
 mod presence;
+mod queue;
 mod readers;
 mod repairs;
 
@@ -105,6 +108,7 @@ struct Trial<'a> {
     violation: Option<String>,
     events: events::Ledger,
     order: order::Order,
+    consumers: consumers::Consumers,
     claims: Claims,
     trace: u64,
     counts: SortedMap<String, u64>,
@@ -129,6 +133,7 @@ impl Trial<'_> {
             entries: Default::default(),
             events: Default::default(),
             order: Default::default(),
+            consumers: Default::default(),
             claims: Claims::new(false),
             trace: 0,
             counts: SortedMap::new(),
@@ -137,6 +142,10 @@ impl Trial<'_> {
     }
 
     fn run(&mut self) -> Checked {
+        if self.plan.has_group {
+            queue::check(self.plan)?;
+            self.count("work queue");
+        }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;
         }
@@ -180,6 +189,7 @@ impl Trial<'_> {
                 self.write(i, object)?;
             }
         }
+        self.consume(i, true);
         self.observe(i)
     }
 
@@ -272,6 +282,13 @@ impl Trial<'_> {
         let mut has_marker = false;
         loop {
             self.pass(Duration::from_millis(500))?;
+            for _ in 0..50 {
+                if self.unconsumed(0).is_none() {
+                    break;
+                }
+                self.running().into_iter().for_each(|i| self.consume(i, false));
+                self.pass(Duration::from_millis(4))?;
+            }
             self.forget_departed();
             self.replace_failed_disks()?;
             let mut obstacle = self.disagreement();
@@ -282,7 +299,7 @@ impl Trial<'_> {
             }
             for i in self.running() {
                 self.read_all(i)?;
-                obstacle = obstacle.or_else(|| self.unread(i));
+                obstacle = obstacle.or_else(|| self.unread(i)).or_else(|| self.unconsumed(i));
             }
             match obstacle {
                 None => return self.running().into_iter().try_for_each(|i| self.check_converged(i)),

@@ -37,6 +37,8 @@ pub struct Plan {
     /// The wall clocks differ by seconds.
     pub has_clock_skew: bool,
     pub faults: Vec<Fault>,
+    /// The members consume the log as a group.
+    pub has_group: bool,
     /// Each round has faults, and then a time without any, in which the members must converge.
     pub rounds: usize,
     pub mutant: Option<Mutant>,
@@ -142,7 +144,9 @@ impl Mutant {
 
     /// The first of these seeds that fails with this mutant and passes without it, and its failure.
     pub fn find(self, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
-        let mut plans = seeds.into_iter().map(Plan::draw).filter(|plan| self.can_show_in(plan));
+        // A run has a group only if the mutant needs one.
+        let draw = |seed| [false, true].map(|has_group| Plan { has_group, ..Plan::draw(seed) }).into_iter();
+        let mut plans = seeds.into_iter().filter_map(|seed| draw(seed).find(|plan| self.can_show_in(plan)));
         plans.find_map(|plan| {
             let failure = run(&Plan { mutant: Some(self), ..plan.clone() }).failure?;
             run(&plan).failure.is_none().then_some((plan.seed, failure))
@@ -191,6 +195,15 @@ impl Mutant {
             Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,
             Mutant::Log(Log::ListsNothing | Log::SkipsNumbers) => compacts && plan.is_ordered,
             Mutant::Log(Log::LeavesHoles | Log::TrustsShuffledPlaces) => keeps_all && plan.is_durable,
+            Mutant::Log(Log::CoordinatesWithoutLock) => plan.has_group && plan.has_voters(),
+            Mutant::Log(
+                Log::SkipsSurvey
+                | Log::KeepsLeasesOfDead
+                | Log::SeeksNoJobs
+                | Log::IgnoresTopicOrder
+                | Log::DropsDeadLetters
+                | Log::ForgetsGroups,
+            ) => plan.has_group,
             Mutant::Log(Log::ShowsExpired) => plan.retention == Retention::ByCount,
         }
     }
@@ -217,6 +230,7 @@ impl Plan {
             has_ttls: rng.chance(1, 3),
             has_clock_skew: rng.chance(1, 4),
             faults: Fault::ALL.into_iter().filter(|&fault| rng.chance(1 + u64::from(is_likely(fault)), 3)).collect(),
+            has_group: rng.chance(1, 3),
             rounds: 3,
             mutant: None,
         }

@@ -205,8 +205,19 @@ fn a_damaged_record_beside_a_gap_of_any_size_is_examined_at_once() {
     let (mut gap, mut event) = (Vec::new(), Vec::new());
     write_gap(&mut Bytes(&mut gap), &[(Dot { writer: liar, seq: 1 }, 1 << 61)]);
     let dot = Dot { writer: liar, seq: (1 << 61) + 1 };
-    Event { dot, created: 1, author: "n9", topic: "", back: 0, seen: Vec::new(), payload: b"", more: 0, lead: 0 }
-        .write(&mut Bytes(&mut event));
+    Event {
+        dot,
+        created: 1,
+        author: "n9",
+        topic: "",
+        back: 0,
+        seen: Vec::new(),
+        payload: b"",
+        more: 0,
+        lead: 0,
+        tag: Default::default(),
+    }
+    .write(&mut Bytes(&mut event));
     store.append(5, &[&gap, &event, &event]).unwrap();
     store.damaged.lock().extend([5, 7]);
     let (mut damaged, mut other) = (Replica::open(1, Rules::default(), store), Replica::new(2));
