@@ -152,16 +152,7 @@ impl File for OpenFile {
     }
 
     fn read_at(&self, at: u64, buf: &mut [u8]) -> Stored<usize> {
-        let mut read = 0;
-        while read < buf.len() {
-            match self.file.read_at(&mut buf[read..], at + read as u64) {
-                Ok(0) => break,
-                Ok(more) => read += more,
-                Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                Err(e) => return Err(failed("read", &self.path, &e)),
-            }
-        }
-        Ok(read)
+        read_fully(&self.file, at, buf).map_err(|e| failed("read", &self.path, &e))
     }
 
     fn write_at(&self, at: u64, bytes: &[u8]) -> Stored<()> {
@@ -185,6 +176,20 @@ impl File for OpenFile {
     }
 }
 
-fn failed(what: &str, path: &Path, e: &io::Error) -> StoreError {
+/// Reads fewer bytes only at the end of the file.
+pub(crate) fn read_fully(file: &fs::File, at: u64, buf: &mut [u8]) -> io::Result<usize> {
+    let mut read = 0;
+    while read < buf.len() {
+        match file.read_at(&mut buf[read..], at + read as u64) {
+            Ok(0) => break,
+            Ok(more) => read += more,
+            Err(e) if e.kind() == ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(read)
+}
+
+pub(crate) fn failed(what: &str, path: &Path, e: &io::Error) -> StoreError {
     StoreError(format!("cannot {what} {}: {e}", path.display()))
 }

@@ -19,9 +19,11 @@
 //! | `compaction` | when a file is rewritten |
 //! | `record` | the bytes of a record |
 //! | `load` | rebuilds a replica, also from a damaged journal |
+//! | `audit` | checks a file without loading it |
 //! | `format1` | reads the files of format 1 |
 //! | `mutants` | mutants, which show that the tests notice a broken journal |
 
+mod audit;
 mod compaction;
 mod file;
 mod format1;
@@ -31,6 +33,7 @@ mod record;
 
 use alloc::vec::Vec;
 
+pub use audit::Audit;
 pub use file::{Failure, JournalFile, Source};
 pub use load::{Loaded, Loader};
 pub use mutants::{Mutant, Rules};

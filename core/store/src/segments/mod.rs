@@ -14,13 +14,24 @@
 //! | `segment` | reads a file and rewrites individual records |
 //! | `patches` | records that replace lost ones |
 //! | `values` | small values by name |
+//! | `frozen`, `listing` | read-only access to a store that is in use |
+//! | `audit` | verifies such a store |
+//! | `copy` | copies it |
 //!
 //! Opening reads every segment's header and the whole last segment. Older segments are read on demand.
 
 mod appender;
+#[doc(hidden)]
+pub mod audit;
 mod blocks;
+#[doc(hidden)]
+pub mod copy;
 mod format;
+#[doc(hidden)]
+pub mod frozen;
 mod index;
+#[doc(hidden)]
+pub mod listing;
 mod open;
 mod patches;
 mod segment;

@@ -85,7 +85,7 @@ pub(super) fn open(files: &Arc<dyn Files>) -> Stored<Found> {
 }
 
 /// Whether a crash has left this file before it got its name.
-fn is_half_made(name: &str) -> bool {
+pub(super) fn is_half_made(name: &str) -> bool {
     let made = name.strip_suffix(".new");
     name == patches::HALF_MADE || made.is_some_and(|made| made == values::NAME || segment::parse_name(made).is_some())
 }

@@ -34,10 +34,7 @@ struct State {
 
 impl Patches {
     pub fn open(files: Arc<dyn Files>, salt: u32, names: &[String]) -> Patches {
-        let ranges = names.iter().filter_map(|text| {
-            let (start, end) = text.strip_prefix("patch-")?.split_once('-')?;
-            Some((start.parse().ok()?, end.parse().ok()?)).filter(|&range| name(range) == *text)
-        });
+        let ranges = names.iter().filter_map(|text| parse_name(text));
         Patches { files, salt, state: Mutex::new(State { ranges: ranges.collect(), cached: None }) }
     }
 
@@ -104,6 +101,11 @@ impl Patches {
         )?;
         Ok(records)
     }
+}
+
+pub(super) fn parse_name(text: &str) -> Option<(u64, u64)> {
+    let (start, end) = text.strip_prefix("patch-")?.split_once('-')?;
+    Some((start.parse().ok()?, end.parse().ok()?)).filter(|&range| name(range) == text)
 }
 
 fn name((start, end): (u64, u64)) -> String {

@@ -22,7 +22,7 @@ use crate::storage::{StoreError, Stored};
 use crate::time::{Duration, Instant, Now};
 
 /// The first byte of the header. The format, the kind of the collection and its name follow.
-const HEAD: u8 = 1;
+pub(super) const HEAD: u8 = 1;
 
 /// The backoff after a disk error. It doubles with each further error, up to the maximum.
 const RETRY: Duration = Duration::from_millis(500);
