@@ -4,7 +4,7 @@ use crate::args::{Args, COMMON, Command, Opt, opt, place_of_command};
 use crate::consensus::{agreed, claims, snapshot, voters};
 use crate::output::{columns, line};
 use crate::{Failure, Result, WELL, WRONG};
-use crate::{agent, completion, doctor, keys, lock, manual, members, messages, report, shared, sim, top, why};
+use crate::{agent, completion, doctor, keys, lock, manual, members, messages, report, shared, sim, store, top, why};
 
 const TIMEOUT: Opt = opt("timeout", "TIME", "Fail after this time, such as 500ms or 1m (default: 10s)");
 const QUORUM_TIMEOUT: Opt = opt("timeout", "TIME", "Wait at most this time for a quorum (default: 10s)");
@@ -215,6 +215,19 @@ pub const COMMANDS: &[Command] = &[
         ],
         example: "bruit snapshot save shop.snapshot",
         run: snapshot::snapshot,
+    },
+    Command {
+        name: "store",
+        also: "",
+        words: "inspect|verify|backup|restore DIR [DEST]",
+        about: "Inspect, verify, back up or restore a node's data_dir",
+        options: &[opt(
+            "with-raft",
+            "",
+            "With restore: also restore the Raft store, which is unsafe while another voter has one",
+        )],
+        example: "bruit store backup data shop.backup",
+        run: store::store,
     },
     Command {
         name: "keys",

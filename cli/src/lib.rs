@@ -10,6 +10,7 @@
 //! | `output` | columns, JSON, times |
 //! | `members`, `messages`, `shared`, `keys` | commands that one node answers |
 //! | `consensus` | commands that go to the voters: `agreed`, `locks`, `voters`, `snapshot` |
+//! | `store` | inspects, verifies, backs up and restores a `data_dir` |
 //! | `lock` | runs a command under a lock |
 //! | `why`, `doctor`, `report`, `top` | diagnostics that combine responses from several members |
 //! | `agent` | a standalone node with Serf-style event handlers |
@@ -32,6 +33,7 @@ mod report;
 mod settings;
 mod shared;
 mod sim;
+mod store;
 mod terminal;
 mod top;
 mod why;

@@ -48,6 +48,10 @@ fn the_examples_work() {
         match name {
             // These run until stopped, and have their own tests.
             "monitor" | "agent" => continue,
+            "store" => {
+                let data_dir = cluster.folder.0.join("data");
+                support::start("d", &[], &[("data_dir", data_dir.to_str().unwrap())]).stop(PATIENCE).unwrap();
+            }
             "forget" => {
                 cluster.nodes[2].leave(PATIENCE).unwrap();
                 let has_left = |view: &bruit_core::View| view.find("c").is_some_and(|c| c.state == MemberState::Left);

@@ -2,14 +2,20 @@
 //!
 //! | file | |
 //! |---|---|
+//! | `backup` | backs up and restores a data directory |
 //! | `data_dir` | exclusive ownership of the data directory |
 //! | `identity` | the identity file and its certificate |
+//! | `inventory` | lists and verifies a data directory |
 //! | `set_aside` | the keys of a Raft group that lost a merge |
 //! | `snapshot` | snapshot files, which the CLI saves and restores |
+//! | `staging` | the temporary copy that a backup or restore makes |
 //! | `voter_store` | the thread that writes a durable voter's Raft state |
 
+pub mod backup;
 pub(crate) mod data_dir;
 pub(crate) mod identity;
+pub mod inventory;
 pub(crate) mod set_aside;
 pub(crate) mod snapshot;
+mod staging;
 pub(crate) mod voter_store;

@@ -36,6 +36,7 @@ use bruit_proto::wire::tools::{Item, Tool};
 
 pub use self::request::{ConsensusCall, KeyChange, Request};
 pub use crate::files::snapshot::{Snapshot, SnapshotWriter};
+pub use crate::files::{backup, inventory};
 
 /// The maximum number of concurrent requests. Further ones are refused.
 const JOBS_MAX: usize = 32;
