@@ -25,6 +25,7 @@ mod consensus;
 mod doctor;
 mod keys;
 mod lock;
+mod log;
 mod manual;
 mod members;
 mod messages;

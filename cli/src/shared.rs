@@ -1,4 +1,4 @@
-//! `kv`, `log`, `leader`: replicated maps, event logs and elections.
+//! `kv`, `leader`: replicated maps and elections.
 
 use bruit_core::runtime::tools::Request;
 use serde_json::{Value, json};
@@ -58,43 +58,6 @@ pub fn kv(args: &Args) -> Result<u8> {
             })?;
         }
         _ => return Err(Failure::new(WRONG, "expected get, put, delete, list or watch")),
-    }
-    Ok(WELL)
-}
-
-pub fn log(args: &Args) -> Result<u8> {
-    let act = args.words.first().map_or("", |act| &**act);
-    let own = |word: Option<&str>| word.unwrap_or_default().to_owned();
-    let line = |piece: &Piece| {
-        if let Some(gap) = piece.value.get("gap") {
-            let count = gap.as_u64().map_or(String::new(), |count| format!("{count} "));
-            return format!("gap: {count}events are no longer available from any member");
-        }
-        let at = output::date(piece.value["created"].as_u64().unwrap_or_default());
-        let (member, topic) = (output::text(&piece.value, "member"), output::text(&piece.value, "topic"));
-        format!("{at}  {member}  {}  {}", if topic.is_empty() { "-" } else { &topic }, shown(piece))
-    };
-    match act {
-        "append" => {
-            let [_, log, data] = args.expect(["append", "LOG", "DATA"])?;
-            let topic = args.get("topic").unwrap_or_default().to_owned();
-            let request = Request::LogAppend { log: own(log), topic };
-            let number = Program::reach(&Settings::new(args)?)?.ask_with(&request, &payload(data)?)?;
-            if args.is_json()? {
-                output::json(&number.into_iter().next().map(|piece| piece.value).unwrap_or_default())?;
-            }
-        }
-        "list" => {
-            let [_, log] = args.expect(["list", "LOG"])?;
-            let prefix = args.get("topic").unwrap_or_default().to_owned();
-            follow(args, &Request::LogRead { log: own(log), prefix, follow: false, new: false }, line)?;
-        }
-        "follow" => {
-            let [_, log] = args.expect(["follow", "LOG"])?;
-            let prefix = args.get("topic").unwrap_or_default().to_owned();
-            follow(args, &Request::LogRead { log: own(log), prefix, follow: true, new: args.has("new") }, line)?;
-        }
-        _ => return Err(Failure::new(WRONG, "expected append, list or follow")),
     }
     Ok(WELL)
 }

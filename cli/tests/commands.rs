@@ -162,6 +162,28 @@ fn events_are_shown_as_they_happen() {
 }
 
 #[test]
+fn a_log_is_searched_described_and_purged() {
+    let cluster = Cluster::new(1, &[]);
+    let log = cluster.nodes[0].log("orders").unwrap();
+    let _consumer = log.consume("billing", Default::default()).unwrap();
+    let json = |line: &str| serde_json::from_str::<Value>(&cluster.run(&format!("log {line} --format json"))).unwrap();
+    let appended = ["1", "2", "2"].map(|order| json(&format!("append orders {order} --idempotency-key {order}")));
+    assert_eq!(appended.map(|one| one["duplicate"] == true), [false, false, true]);
+
+    let last = json("list orders --last 1");
+    assert_eq!(json(&format!("get orders {}", last["id"].as_str().unwrap()))["value"], "2");
+    assert_eq!(json("list orders --member a --after 1 --since 1h --until 2999-01-01"), last);
+    assert_eq!(cluster.run("log list orders --until 2001-01-01T12:00+02:00"), "");
+    assert!(cluster.fails("log list orders --since 1700000000").1.contains("expected an age"));
+    assert_eq!(cluster.run("log readers orders").lines().nth(1), Some("group  billing  2    0        1"));
+
+    assert!(cluster.fails("log purge orders --topic paid").1.contains("does not apply"));
+    assert_eq!(json("stats orders")["events"], 2);
+    cluster.run("log purge orders");
+    assert!(cluster.run("log stats orders").starts_with("events   0"));
+}
+
+#[test]
 fn maps_and_logs_are_used_where_a_program_has_them_open() {
     let cluster = Cluster::new(2, &[]);
     // Only b has them open, and a is asked.

@@ -133,7 +133,7 @@ pub use bruit_core::runtime::{
 pub use bruit_core::replication::version_vector::Dot;
 pub use bruit_core::runtime::{
     Activity, ActivityFilter, ActivityReader, Consumer, ConsumerId, ConsumerOptions, EventLog, HybridClock, Job,
-    JobHandler, JobId, LogAccess, LogEvent, LogNews, LogReader, LogStats, Place, ReaderStats, Selection, Verdict,
+    JobHandler, JobId, JobVerdict, LogAccess, LogEvent, LogNews, LogReader, LogStats, Place, ReaderStats, Selection,
 };
 pub use bruit_core::vector_clock::{Causality, VectorClock};
 

@@ -80,6 +80,12 @@ impl Census {
     }
 }
 
+/// For tools that check a store: the position of its checkpoint, and whether the log is compacted.
+pub fn committed(store: &dyn Store) -> Stored<Option<(u64, bool)>> {
+    let checkpoint = store.get(CHECKPOINT)?.and_then(|bytes| recovery::decode::<(Mark, Census)>(&bytes));
+    Ok(checkpoint.map(|(mark, census)| (mark.position, census.count.is_some())))
+}
+
 fn cut_off(index: &Index) -> u64 {
     index.floor().iter().map(|dot| dot.seq).fold(0, u64::saturating_add)
 }

@@ -40,7 +40,7 @@ use alloc::vec::Vec;
 pub use self::dot_set::DotSet;
 use self::group::Group;
 use self::messages::{Notice, Subject};
-pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, Verdict};
+pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
 use self::progress::Progress;
 use self::scan::Purpose;
 pub use self::scan::{Scan, Scanned};
@@ -185,7 +185,7 @@ impl Groups {
     }
 
     /// Returns whether to wake the worker.
-    pub fn settle(&mut self, now: Now, consumer: ConsumerId, job: JobId, verdict: Verdict) -> Result<bool> {
+    pub fn settle(&mut self, now: Now, consumer: ConsumerId, job: JobId, verdict: JobVerdict) -> Result<bool> {
         let group = if self.is_leaving { None } else { self.group_of(consumer) };
         let group = group.ok_or_else(|| {
             Error::new(Code::State, "the job is from a log that is closed, or from another log; nothing changed")

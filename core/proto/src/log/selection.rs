@@ -10,7 +10,7 @@ use crate::replication::version_vector::{Dot, Writer};
 const SKEW_MAX: u64 = 60_000;
 
 /// Selects events of a log. An event must meet all conditions, and the default selects all events.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Selection {
     /// The topic starts with this.

@@ -16,7 +16,7 @@ use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, VersionVector};
 
 /// What this member's replica of a log retains.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct LogStats {
     pub events: u64,
@@ -30,7 +30,7 @@ pub struct LogStats {
 }
 
 /// A named reader of this member, or a consumer group.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct ReaderStats {
     pub name: String,

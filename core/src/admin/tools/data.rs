@@ -6,11 +6,11 @@
 use serde_json::{Value, json};
 
 use super::job::Job;
+use super::logs;
 use super::relay::Relays;
 use super::request::Request;
 use crate::api::agreed::delegation::Delegation;
 use crate::api::collection::{Change, Collection, DataEntry};
-use crate::api::log::LogNews;
 use crate::node::Node;
 use crate::types::Wait;
 use bruit_os::clock;
@@ -18,6 +18,7 @@ use bruit_proto::crdt::replica::Kind;
 use bruit_proto::engine::Claim;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::opening::{collection_id, log_id};
+use bruit_proto::log::selection::Selection;
 use bruit_proto::time::Duration;
 
 /// How long the voters may take before this node's copy of agreed keys is read as it is.
@@ -33,7 +34,9 @@ pub(super) fn answer(node: &Node, relays: &Relays, job: &mut Job, request: Reque
     let (what, name, id) = match &request {
         Request::Agreed { name } => return agreed(node, job, name),
         Request::Lock { name, wait_ms } => return lock(node, job, name, *wait_ms),
-        Request::LogRead { log, .. } | Request::LogAppend { log, .. } => ("log", log, log_id(log)),
+        Request::LogRead { log, .. } | Request::LogAppend { log, .. } | Request::Log { log, .. } => {
+            ("log", log, log_id(log))
+        }
         Request::MapGet { map, .. }
         | Request::MapList { map, .. }
         | Request::MapPut { map, .. }
@@ -63,7 +66,10 @@ pub(super) fn answer(node: &Node, relays: &Relays, job: &mut Job, request: Reque
             Some(_) => Ok(()),
             None => Err(Error::new(Code::NotFound, format!("the map {name:?} has no key {key:?}"))),
         },
-        Request::LogRead { log, prefix, follow, new } => read_log(node, job, (&log, &prefix), follow, new),
+        Request::LogRead { log, prefix, follow, new } => {
+            logs::read(&node.log(&log)?, job, Selection::of_topic(&prefix), follow, new)
+        }
+        Request::Log { log, call } => logs::answer(&node.log(&log)?, job, call, data),
         Request::LogAppend { log, topic } => {
             let number = node.log(&log)?.append(&topic, data)?;
             job.item(&json!({ "number": number }))
@@ -98,44 +104,6 @@ fn list(job: &mut Job, map: &Collection, prefix: &str, follow: bool) -> Result<(
         job.wait(None)?;
     }
     Ok(())
-}
-
-fn read_log(node: &Node, job: &mut Job, (name, prefix): (&str, &str), follow: bool, new: bool) -> Result<()> {
-    let log = node.log(name)?;
-    let reader = log.read(prefix, None)?;
-    reader.on_ready(job.waker());
-    job.begin()?;
-    let mut is_new = false;
-    while !reader.is_closed() {
-        while let Some(news) = reader.try_next()? {
-            match news {
-                LogNews::Event(event) if is_new || !new => {
-                    let item = json!({
-                        "topic": String::from_utf8_lossy(&event.topic),
-                        "member": &*event.member,
-                        "created": event.created,
-                    });
-                    job.item_with(&item, &event.data)?;
-                }
-                LogNews::Gap(count) if is_new || !new => job.item(&json!({ "gap": count }))?,
-                LogNews::Ready if !follow => return Ok(()),
-                LogNews::Ready => {
-                    is_new = true;
-                    job.item(&json!({ "ready": true }))?;
-                }
-                _ => {}
-            }
-        }
-        job.flush()?;
-        job.wait(None)?;
-    }
-    if is_new {
-        return Ok(());
-    }
-    let text = format!(
-        "the log {name:?} was closed, or its member stopped, before all events were read; read it again at a member that has it open"
-    );
-    Err(Error::new(Code::State, text))
 }
 
 fn agreed(node: &Node, job: &mut Job, name: &str) -> Result<()> {

@@ -11,6 +11,7 @@ mod changes;
 mod consensus;
 mod data;
 mod job;
+mod logs;
 mod relay;
 mod request;
 
@@ -34,7 +35,7 @@ use bruit_proto::outbox::{Destination, ToolNews};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::wire::tools::{Item, Tool};
 
-pub use self::request::{ConsensusCall, KeyChange, Request};
+pub use self::request::{ConsensusCall, KeyChange, LogCall, Request};
 pub use crate::files::snapshot::{Snapshot, SnapshotWriter};
 pub use crate::files::{backup, inventory};
 

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use bruit_proto::log::selection::Selection;
+use bruit_proto::replication::version_vector::Dot;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -78,6 +80,10 @@ pub enum Request {
         #[serde(default)]
         topic: String,
     },
+    Log {
+        log: String,
+        call: LogCall,
+    },
     /// An item for each agreed key under a name. Its holders are those of the lock, or the leader of the election.
     Agreed {
         name: String,
@@ -149,6 +155,30 @@ pub enum Request {
     },
 }
 
+/// A request about a log that release 0d3d937 does not know.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LogCall {
+    /// As `LogRead`.
+    Select {
+        selection: Selection,
+        follow: bool,
+    },
+    Get {
+        id: Dot,
+    },
+    /// As `LogAppend`.
+    AppendOnce {
+        topic: String,
+        key: String,
+    },
+    Stats {},
+    /// An item for each named reader and each group.
+    Readers {},
+    Purge {},
+}
+
 /// A request that goes to the voters. `name` is a namespace of agreed keys. All reads are linearizable.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -216,6 +246,7 @@ impl Request {
             MapPut { .. } | MapDelete { .. } | LogAppend { .. } | Lock { .. } => true,
             Send { .. } | Ask { .. } | Broadcast { .. } | Query { .. } | Tags { .. } => true,
             ChangeKeys { .. } | Forget { .. } => true,
+            Log { call, .. } => matches!(call, LogCall::AppendOnce { .. } | LogCall::Purge {}),
             Consensus { call, .. } => call.changes(),
             Relay { request, .. } => request.changes(),
         }
@@ -231,6 +262,7 @@ impl Request {
                 | MapDelete { .. }
                 | LogRead { .. }
                 | LogAppend { .. }
+                | Log { .. }
                 | Agreed { .. }
                 | Lock { .. }
         )

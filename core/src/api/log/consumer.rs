@@ -12,7 +12,7 @@ use crate::types::Wait;
 use bruit_os::clock;
 use bruit_proto::error::Result;
 use bruit_proto::executor::logs::LogLock;
-use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, JobId, Verdict};
+use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, JobId, JobVerdict};
 
 /// One consumer of a group. Created by [`EventLog::consume`]. Closing or dropping it releases its unsettled jobs.
 pub struct Consumer(Subscription<Jobs>, EventLog);
@@ -98,9 +98,9 @@ impl EventLog {
         })
     }
 
-    /// Acknowledges, retries, extends or rejects a job, from any thread. Except for [`Verdict::Ack`], it fails with `E_LOST` if the job
+    /// Acknowledges, retries, extends or rejects a job, from any thread. Except for [`JobVerdict::Ack`], it fails with `E_LOST` if the job
     /// has timed out or is already settled.
-    pub fn settle(&self, consumer: ConsumerId, job: JobId, verdict: Verdict) -> Result<()> {
+    pub fn settle(&self, consumer: ConsumerId, job: JobId, verdict: JobVerdict) -> Result<()> {
         // The handle may be closing, and wait for the handler that calls this.
         check_running(&self.0.node)?;
         if self.0.log.lock(|log| log.session.replica.groups.settle(clock::now(), consumer, job, verdict))? {
@@ -144,7 +144,7 @@ impl Consumer {
     }
 
     /// See [`EventLog::settle`].
-    pub fn settle(&self, job: &Job, verdict: Verdict) -> Result<()> {
+    pub fn settle(&self, job: &Job, verdict: JobVerdict) -> Result<()> {
         self.1.settle(self.id(), job.id(), verdict)
     }
 

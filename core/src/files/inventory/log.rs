@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Entry;
+use bruit_proto::log::census;
 use bruit_proto::log::index::Index;
 use bruit_proto::log::record::{Event, Record};
 use bruit_proto::log::store::{Store, Stored};
 use bruit_proto::log::total_order::CUT_TOPIC;
 use bruit_proto::replication::store_names::LOG_PREFIX;
-use bruit_proto::wire::cursor::Reader;
 use bruit_store::segments::audit::{Audit, Defect};
 
 /// Further writers are not listed. Not derived.
@@ -34,9 +34,6 @@ struct Promises {
     /// The log is not compacted, so only retention removes its first segments.
     is_dense: bool,
 }
-
-/// The start of the value `checkpoint`: its position, its dots, and the census of a compacted log.
-type Checkpoint = (u64, Vec<(u64, u64)>, Option<u64>);
 
 pub(super) fn read(path: &Path, entry: &mut Entry) -> Stored<()> {
     entry.kind = "log";
@@ -73,12 +70,11 @@ pub(super) fn read(path: &Path, entry: &mut Entry) -> Stored<()> {
 impl Promises {
     fn read(audit: &Audit<'_>) -> Stored<Promises> {
         let store = audit.recovered_tail()?;
-        let decode = |bytes: Vec<u8>| Reader::new(bytes.strip_prefix(&[1])?).value::<Checkpoint>().ok();
-        let checkpoint = store.get("checkpoint")?.and_then(decode);
+        let checkpoint = census::committed(&store)?;
         Ok(Promises {
             index: Index::load(&store)?,
             has_lost_tail: matches!(checkpoint, Some((position, ..)) if position > store.range().end),
-            is_dense: matches!(checkpoint, Some((.., None))),
+            is_dense: matches!(checkpoint, Some((_, false))),
         })
     }
 }

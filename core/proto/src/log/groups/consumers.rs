@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use super::dot_set::DotSet;
 use super::messages::Demand;
-use super::options::{ConsumerOptions, Job, JobId, Verdict};
+use super::options::{ConsumerOptions, Job, JobId, JobVerdict};
 use super::progress::Ledger;
 use crate::error::{Code, Error, Result};
 use crate::log::reader::LogEvent;
@@ -195,13 +195,13 @@ impl Consumers {
         &mut self,
         now: Now,
         JobId { dot, attempt }: JobId,
-        verdict: Verdict,
+        verdict: JobVerdict,
         ledger: &mut Ledger,
     ) -> Result<bool> {
         let job = self.running.get_mut(&dot).filter(|job| job.attempt == attempt);
         self.has_ended = true;
         match (verdict, job) {
-            (Verdict::Ack, job) => {
+            (JobVerdict::Ack, job) => {
                 if job.is_some() {
                     self.held.remove(dot);
                     self.running.remove(&dot);
@@ -210,15 +210,15 @@ impl Consumers {
                 // With more jobs at hand, the end of the period reports it.
                 return Ok(self.visible == 0 || self.is_saturated);
             }
-            (Verdict::Extend(time), Some(job)) if now.mono < job.until => {
+            (JobVerdict::Extend(time), Some(job)) if now.mono < job.until => {
                 job.until = now.mono + time.min(TIMEOUT_MAX);
                 (self.expiry, self.horizon) = (earliest([self.expiry, Some(job.until)]), self.horizon.max(time));
             }
-            (Verdict::Retry(delay), Some(_)) if !self.options.is_exhausted(attempt) => {
+            (JobVerdict::Retry(delay), Some(_)) if !self.options.is_exhausted(attempt) => {
                 self.running.remove(&dot);
                 self.release(now, dot, delay, ledger);
             }
-            (Verdict::Retry(_) | Verdict::Reject, Some(_)) => {
+            (JobVerdict::Retry(_) | JobVerdict::Reject, Some(_)) => {
                 self.dead.extend(self.running.remove(&dot).map(|job| job.event))
             }
             _ => {

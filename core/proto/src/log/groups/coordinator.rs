@@ -39,6 +39,10 @@ impl Coordinator {
         let (mut held, mut credits) = (own.held.clone(), Vec::from([(None, own.credit())]));
         let (mut limit, mut is_ordered) = (own.options.max_unacked, own.options.ordered);
         for (&opening, link) in &*links {
+            if link.is_live() && link.theirs.demand.is_none() {
+                // It may have a new consumer when these arrive.
+                link.in_transit().for_each(|dots| held.join(dots));
+            }
             let kept = link.theirs.demand.as_ref().filter(|_| cx.log.rules.lack(Mutant::KeepsLeasesOfDead));
             let Some(demand) = link.demand(cx.now.mono).or(kept) else { continue };
             (limit, is_ordered) = (limit.min(demand.max_unacked), is_ordered | demand.ordered);

@@ -57,7 +57,7 @@ pub struct JobId {
 /// What a consumer says about a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Verdict {
+pub enum JobVerdict {
     /// It is finished. This also counts after the timeout.
     Ack,
     /// Deliver it again after this delay.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::{LOG, Retention, Trial};
 use crate::NodeIndex;
-use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, DotSet, JobId, Verdict};
+use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, DotSet, JobId, JobVerdict};
 use bruit_proto::replication::version_vector::Writer;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
@@ -37,7 +37,7 @@ impl Trial<'_> {
             for job in jobs.split_off(if is_sloppy { rng.index(jobs.len() + 1) } else { 0 }) {
                 let is_failure = is_sloppy && rng.chance(1, 5);
                 let verdict =
-                    if is_failure { Verdict::Retry(Duration::from_millis(rng.below(900))) } else { Verdict::Ack };
+                    if is_failure { JobVerdict::Retry(Duration::from_millis(rng.below(900))) } else { JobVerdict::Ack };
                 if log.groups.settle(now, *consumer, job, verdict).is_ok() && !is_failure {
                     acknowledged.insert(job.dot);
                 }

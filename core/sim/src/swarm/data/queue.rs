@@ -15,7 +15,7 @@ use crate::{Network, NodeIndex, World};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::executor::opening::log_id;
-use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, Verdict};
+use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, JobVerdict};
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::{Duration, Instant};
@@ -125,16 +125,18 @@ impl Queue<'_> {
     fn release_jobs_of(&mut self, i: NodeIndex) {
         let held =
             Vec::from_iter(self.running.iter().filter(|(_, (holder, _))| *holder == i).map(|(&number, _)| number));
-        held.into_iter().for_each(|number| self.on_settled(number, Verdict::Retry(Duration::ZERO)));
+        held.into_iter().for_each(|number| self.on_settled(number, JobVerdict::Retry(Duration::ZERO)));
     }
 
-    fn on_settled(&mut self, number: u32, verdict: Verdict) {
+    fn on_settled(&mut self, number: u32, verdict: JobVerdict) {
         let (_, job) = self.running.remove(&number).expect("it was running");
         match verdict {
-            Verdict::Retry(delay) if job.attempt < self.options.max_attempts => {
+            JobVerdict::Retry(delay) if job.attempt < self.options.max_attempts => {
                 self.pending.entry(number).or_default().1 = self.world.now().mono + delay;
             }
-            _ => self.failed.extend(self.pending.remove(&number).filter(|_| verdict != Verdict::Ack).map(|_| number)),
+            _ => {
+                self.failed.extend(self.pending.remove(&number).filter(|_| verdict != JobVerdict::Ack).map(|_| number))
+            }
         }
     }
 
@@ -142,9 +144,9 @@ impl Queue<'_> {
         (0..MEMBERS).try_for_each(|i| self.take(i))?;
         for (number, (i, job)) in self.running.clone() {
             let verdict = match self.rng.index(if is_sloppy { 60 } else { 1 }) {
-                0..5 => Verdict::Ack,
-                5..8 => Verdict::Retry(Duration::from_millis(self.rng.below(300))),
-                8 => Verdict::Reject,
+                0..5 => JobVerdict::Ack,
+                5..8 => JobVerdict::Retry(Duration::from_millis(self.rng.below(300))),
+                8 => JobVerdict::Reject,
                 _ => continue,
             };
             let consumer = self.consumers[i].expect("it holds a job");
