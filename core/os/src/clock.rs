@@ -11,6 +11,11 @@ pub fn now() -> Now {
     Now { mono: mono(), wall: millis(wall) }
 }
 
+/// For wall times that applications compare with their own.
+pub fn precise() -> Now {
+    Now { mono: mono(), wall: wall() }
+}
+
 /// `CLOCK_BOOTTIME` continues while the machine sleeps, so a suspend counts as lost time. Other systems, and kernels
 /// that refuse it, use the plain monotonic clock.
 pub fn mono() -> Instant {

@@ -103,7 +103,7 @@ impl EventLog {
     pub fn settle(&self, consumer: ConsumerId, job: JobId, verdict: JobVerdict) -> Result<()> {
         // The handle may be closing, and wait for the handler that calls this.
         check_running(&self.0.node)?;
-        if self.0.log.lock(|log| log.session.replica.groups.settle(clock::now(), consumer, job, verdict))? {
+        if self.0.log.lock(|log| log.session.replica.groups.settle(clock::precise(), consumer, job, verdict))? {
             self.0.log.wake_worker();
         }
         Ok(())

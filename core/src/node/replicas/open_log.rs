@@ -67,7 +67,7 @@ impl OpenLog {
 
     /// Appends a batch, and returns the number of its last event once the store has all of it, and whether it was a duplicate.
     pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<(u64, bool)> {
-        let (host, now) = (Member(node), clock::now());
+        let (host, now) = (Member(node), clock::precise());
         let mut inner = self.inner.lock();
         while !inner.log.has_credit() {
             check_running(node)?;

@@ -16,7 +16,7 @@ use crate::log::mutants::Mutant;
 use crate::replication::version_vector::Writer;
 use crate::time::{Duration, Instant, Now, earliest};
 
-/// Progress goes to one other replica at once, and to the rest after this time. Chosen.
+/// Progress goes to one other replica at once, and to the rest after this time, or sooner if they are few. Chosen.
 const SPREAD: Duration = Duration::from_millis(100);
 
 /// Messages of further openings that the member table does not list are ignored.
@@ -151,6 +151,7 @@ impl Group {
             consumers: others.map(|(&opening, _)| opening).collect(),
         };
         let role = |stance: &Stance| (stance.term.filter(|_| stance.is_coordinator), stance.demand.is_some());
+        let spread = SPREAD.min(Duration::from_millis(2 * self.links.len() as u64));
         let has_new_role = role(&stance) != role(&self.stance);
         if let Some(link) = self.election.coordinator(&mut self.links) {
             if stance != self.stance || !delta.is_empty() {
@@ -163,7 +164,7 @@ impl Group {
         }
         for (&opening, link) in self.links.iter_mut().filter(|(_, link)| link.is_live()) {
             if !delta.is_empty() {
-                link.push(&delta, now + SPREAD);
+                link.push(&delta, now + spread);
             }
             if has_new_role {
                 link.tell_by(now);
