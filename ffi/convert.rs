@@ -31,6 +31,13 @@ pub unsafe fn text<'a>(what: impl Display, text: *const c_char) -> Result<&'a st
     })
 }
 
+/// # Safety
+/// As for [`text`].
+pub unsafe fn optional_text(what: &str, place: *const c_char) -> Result<Option<String>> {
+    // SAFETY: as promised.
+    (!place.is_null()).then(|| unsafe { text(what, place) }.map(String::from)).transpose()
+}
+
 /// An array of `count` strings. NULL is allowed if `count` is 0.
 ///
 /// # Safety

@@ -35,6 +35,8 @@ pub const BRUIT_IS_HELD: u32 = 2;
 pub const BRUIT_IS_OLD: u32 = 4;
 /// bruit_data_watch_since(): this is the last change that the watch reports of its transaction.
 pub const BRUIT_IS_LAST: u32 = 8;
+/// bruit_data_readers(): this is a consumer group.
+pub const BRUIT_IS_GROUP: u32 = 16;
 
 /// An entry of a collection or an event of a log. It is immutable and may outlive its collection and node.
 #[repr(C)]

@@ -119,7 +119,7 @@ pub unsafe extern "C" fn bruit_data_compare(
 
 /// # Safety
 /// `entry` is NULL or an entry of the library.
-unsafe fn dot_of(what: &str, entry: *const bruit_entry) -> Result<Dot> {
+pub(crate) unsafe fn dot_of(what: &str, entry: *const bruit_entry) -> Result<Dot> {
     // SAFETY: as promised.
     let entry = unsafe { entry.as_ref() }.ok_or_else(|| invalid(format!("{what} is NULL: expected an event")))?;
     let writer = Writer::new(entry.writer).ok_or_else(|| {

@@ -27,7 +27,11 @@ pub fn on_event(log: &EventLog, topic: &[u8], from: Option<Place>, report: Box<d
 
 /// An event and the position after it.
 pub fn event_entry(event: &LogEvent, position: u64) -> Entry {
-    Entry::new(&Parts {
+    Entry::new(&event_parts(event, position))
+}
+
+pub fn event_parts(event: &LogEvent, position: u64) -> Parts<'_> {
+    Parts {
         kind: BRUIT_ENTRY_PUT,
         flags: if event.is_own { BRUIT_IS_OWN } else { 0 },
         status: 0,
@@ -39,10 +43,10 @@ pub fn event_entry(event: &LogEvent, position: u64) -> Entry {
         position,
         writer: event.dot.writer.get(),
         created_ms: event.created,
-    })
+    }
 }
 
-fn entry_of(news: &LogNews, place: Place) -> Entry {
+pub fn entry_of(news: &LogNews, place: Place) -> Entry {
     let position = place.into();
     match news {
         LogNews::Event(event) => event_entry(event, position),

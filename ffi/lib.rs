@@ -111,7 +111,14 @@ mod text;
 // bruit_data_write(). See docs/guides/event-log.md.
 mod event_log;
 
+mod log_inspection;
+
 mod store;
+
+// # Work queues
+//
+// A consumer group shares the events of a BRUIT_DATA_LOG among its consumers. See docs/guides/work-queues.md.
+mod work_queue;
 
 // # Anti-entropy and log activity
 //
@@ -163,7 +170,7 @@ mod testing;
 
 pub use {
     callback::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*, event_log::*, exchange::*,
-    finding::*, group::*, insight::*, keys::*, members::*, membership::*, message::*, metadata::*, node::*,
-    ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*,
-    transaction::*, transport::*, vector_clock::*, version::*,
+    finding::*, group::*, insight::*, keys::*, log_inspection::*, members::*, membership::*, message::*, metadata::*,
+    node::*, ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*,
+    transaction::*, transport::*, vector_clock::*, version::*, work_queue::*,
 };

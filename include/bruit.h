@@ -80,13 +80,14 @@
  * 12. Collections and CRDTs
  * 13. Collaborative text
  * 14. Event logs and custom stores
- * 15. Anti-entropy and log activity
- * 16. Locks and leader election
- * 17. Transactions and revisions
- * 18. Completion callbacks
- * 19. Logical clocks
- * 20. Metrics and diagnostics
- * 21. Fault injection
+ * 15. Work queues
+ * 16. Anti-entropy and log activity
+ * 17. Locks and leader election
+ * 18. Transactions and revisions
+ * 19. Completion callbacks
+ * 20. Logical clocks
+ * 21. Metrics and diagnostics
+ * 22. Fault injection
  */
 
 #ifndef BRUIT_H
@@ -2550,6 +2551,9 @@ int bruit_identity_certify(const char *authority_file,
 /** bruit_data_watch_since(): this is the last change that the watch reports of its transaction. */
 #define BRUIT_IS_LAST 8
 
+/** bruit_data_readers(): this is a consumer group. */
+#define BRUIT_IS_GROUP 16
+
 /** Pass as a length, where a function documents it, to mean that the data is a NUL-terminated string. */
 #define BRUIT_TEXT ((size_t)-1)
 
@@ -3201,8 +3205,53 @@ int bruit_text_on_edit(bruit_data *data,
 /** The two are concurrent. */
 #define BRUIT_CONCURRENT 3
 
+/** bruit_selection.flags: start at the end, or `last` events before it. */
+#define BRUIT_SELECT_FROM_END 1
+
 /** bruit_record.len: the record exists but is unreadable. */
 #define BRUIT_DAMAGED ((size_t)-1)
+
+/** Selects events of a log. Zero-initialize it and set `size`. An event must match every field that is not 0 or NULL. */
+typedef struct bruit_selection {
+    /** sizeof(bruit_selection). */
+    uint32_t size;
+    /** BRUIT_SELECT_* flags. */
+    uint32_t flags;
+    /** Resume at this named reader's offset, if it has one. See bruit_data_follow(). */
+    const char *reader;
+    /** A topic prefix. */
+    const char *topic;
+    /** The member that wrote it. */
+    const char *member;
+    /** Its writer ID. */
+    uint64_t writer;
+    /** Its `version` is higher than this. */
+    uint64_t after;
+    /** Its `created_ms` is at least this. */
+    uint64_t since_ms;
+    /** Its `created_ms` is below this. */
+    uint64_t until_ms;
+    /** Start this many events before the end, counting all topics. */
+    uint64_t last;
+} bruit_selection;
+
+/** What this member's replica of a log retains. Zero-initialize it and set `size` before bruit_data_log_stats(). */
+typedef struct bruit_log_stats {
+    /** sizeof(bruit_log_stats). */
+    uint32_t size;
+    /** Reserved; always 0. */
+    uint32_t reserved;
+    /** The number of events. */
+    uint64_t events;
+    /** The number of writer IDs with stored records. */
+    uint64_t writers;
+    /** The size of the stored records, as it counts towards "keep_bytes". */
+    uint64_t bytes;
+    /** The `created_ms` of the first event, or 0. */
+    uint64_t oldest_ms;
+    /** The `created_ms` of the last event, or 0. */
+    uint64_t newest_ms;
+} bruit_log_stats;
 
 /** A record or named value in a store. This struct never grows. */
 typedef struct bruit_record {
@@ -3344,6 +3393,57 @@ int bruit_data_done(bruit_data *data, const char *reader, uint64_t position);
 int bruit_data_compare(const bruit_data *data, const bruit_entry *event, const bruit_entry *other);
 
 /**
+ * Like bruit_data_on_entry() on a log, for events selected by time, writer or distance from the end.
+ *
+ * \return as for bruit_data_follow().
+ */
+int bruit_data_select(bruit_data *data,
+                      const bruit_selection *selection,
+                      bruit_entry_fn callback,
+                      void *user,
+                      bruit_free_fn free_fn,
+                      uint64_t *subscription);
+
+/**
+ * Reads one event of a log from this member's store, by its ID.
+ *
+ * \param out receives the event, without a `position`. Release it with bruit_entry_unref(). May be NULL.
+ * \return 1 if this member retains the event, 0 if not, BRUIT_E_UNSUPPORTED if the collection is not a log, or
+ *         BRUIT_E_IO.
+ */
+int bruit_data_get_event(const bruit_data *data,
+                         uint64_t writer,
+                         uint64_t version,
+                         const bruit_entry **out);
+
+/**
+ * Describes this member's replica of a log.
+ *
+ * \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, or BRUIT_E_IO.
+ */
+int bruit_data_log_stats(const bruit_data *data, bruit_log_stats *out);
+
+/**
+ * Lists this member's named readers of a log, and then its consumer groups. It reads each group's backlog.
+ *
+ * In each entry, `key` is the name and `number` the lag in events. A reader has its `position`. A group has
+ * BRUIT_IS_GROUP, its topic prefix in `value`, and the number of its unacknowledged jobs in `version`.
+ *
+ * \param out receives the entries. Free them with bruit_entries_free().
+ * \return as for bruit_data_log_stats().
+ */
+int bruit_data_readers(const bruit_data *data, bruit_entries **out);
+
+/**
+ * Removes the events that this member has from all replicas of a log. Concurrent appends stay. Right after opening, it
+ * blocks until this member has caught up.
+ *
+ * \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, BRUIT_E_IO, or BRUIT_E_TIMEOUT if this member
+ *         has not caught up within 30 s.
+ */
+int bruit_data_purge(bruit_data *data);
+
+/**
  * Like bruit_data_open(), for an event log in a custom store. On error, nothing is opened and you still own the
  * store's `user`.
  *
@@ -3375,7 +3475,111 @@ int bruit_data_open_in(bruit_node *node,
 int bruit_store_check(bruit_open_store_fn open, void *user);
 
 /* ==================================================================================================================
- * 15. Anti-entropy and log activity
+ * 15. Work queues
+ *
+ * A consumer group shares the events of a BRUIT_DATA_LOG among its consumers. See docs/guides/work-queues.md.
+ * ================================================================================================================== */
+
+/** bruit_consumer.flags: deliver an event only after the earlier ones of its topic are finished. */
+#define BRUIT_CONSUME_ORDERED 1
+
+/** bruit_data_settle(): the job is finished. This also counts after its timeout. */
+#define BRUIT_JOB_ACK 1
+
+/** Deliver it again after `time_ms`. */
+#define BRUIT_JOB_RETRY 2
+
+/** It times out `time_ms` from now. */
+#define BRUIT_JOB_EXTEND 3
+
+/** Make it a dead letter. */
+#define BRUIT_JOB_REJECT 4
+
+/** The options of a consumer. Zero-initialize it and set `size`; 0 and NULL select the defaults. */
+typedef struct bruit_consumer {
+    /** sizeof(bruit_consumer). */
+    uint32_t size;
+    /** BRUIT_CONSUME_* flags. */
+    uint32_t flags;
+    /** A topic prefix. The same group name with another prefix is another group. */
+    const char *topic;
+    /** The topic of dead letters. The default is "dead-letter/GROUP/TOPIC". */
+    const char *dead_letter;
+    /** A job that is not settled in this time is delivered again. The default is 30 s. */
+    uint32_t ack_timeout_ms;
+    /** After this many deliveries an event becomes a dead letter. The default is no limit. */
+    uint32_t max_attempts;
+    /** How many jobs of the whole group may be with consumers or waiting for a retry. The default is 4,096. */
+    uint32_t max_unacked;
+    /** How many unsettled jobs this consumer may have. The default is no limit. */
+    uint32_t concurrency;
+} bruit_consumer;
+
+/**
+ * Joins a consumer group. Each event goes to one consumer of the group, at least once.
+ *
+ *     void on_job(const bruit_entry *job, void *log) {
+ *         if (job->kind == BRUIT_ENTRY_PUT) {
+ *             send_bill(job->value, job->len);
+ *             bruit_data_settle(log, job, BRUIT_JOB_ACK, 0);
+ *         }
+ *     }
+ *
+ *     bruit_data_consume(log, "billing", NULL, on_job, log, NULL, NULL);
+ *
+ * A job's `number` is its attempt, from 1, and its `position` is no cursor. BRUIT_ENTRY_GAP reports events that no
+ * member retains. Neither this call nor dispatching a job waits for the disk or the network. Unsubscribing releases
+ * the consumer's unsettled jobs.
+ *
+ * \param group 1 to 255 bytes, without control characters. A new group starts at the oldest retained event.
+ * \param options NULL selects the defaults.
+ * \param callback required.
+ * \param user, free_fn, subscription as for bruit_node_on_event().
+ * \return BRUIT_OK, or:
+ *         - BRUIT_E_REFUSED: this member may not read all selected topics.
+ *         - BRUIT_E_LIMIT: the log has 1,024 groups.
+ *         - BRUIT_E_UNSUPPORTED: the collection is not a log.
+ *         - BRUIT_E_STATE: the node is not running.
+ */
+int bruit_data_consume(bruit_data *data,
+                       const char *group,
+                       const bruit_consumer *options,
+                       bruit_entry_fn callback,
+                       void *user,
+                       bruit_free_fn free_fn,
+                       uint64_t *subscription);
+
+/**
+ * Acknowledges, retries, extends or rejects a job. It never blocks. To call it after the callback has returned, from
+ * any thread, retain the job with bruit_entry_ref().
+ *
+ * \param verdict one of BRUIT_JOB_*.
+ * \param time_ms for BRUIT_JOB_RETRY and BRUIT_JOB_EXTEND; otherwise 0.
+ * \return BRUIT_OK, or:
+ *         - BRUIT_E_LOST: the job has timed out or is already settled. Never for BRUIT_JOB_ACK.
+ *         - BRUIT_E_STATE: the job is not from this opening of the log, or the node is not running.
+ */
+int bruit_data_settle(bruit_data *data, const bruit_entry *job, uint32_t verdict, uint64_t time_ms);
+
+/**
+ * Like bruit_data_write() on a log, but appends nothing if this member has a recent batch with the same idempotency
+ * key. Right after opening, it blocks until this member has caught up.
+ *
+ * \param key 1 to 1,024 bytes.
+ * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+ * \param ticket receives a ticket for bruit_data_wait(), also for a duplicate. May be NULL.
+ * \return 1 if the events were appended, 0 for a duplicate, the errors of bruit_data_write(), or BRUIT_E_TIMEOUT if this
+ *         member has not caught up within 30 s.
+ */
+int bruit_data_write_once(bruit_data *data,
+                          const void *key,
+                          size_t key_len,
+                          const bruit_write *writes,
+                          size_t count,
+                          uint64_t *ticket);
+
+/* ==================================================================================================================
+ * 16. Anti-entropy and log activity
  *
  * Trigger and observe the exchanges that bring replicas of a collection or log up to date.
  * ================================================================================================================== */
@@ -3513,7 +3717,7 @@ int bruit_data_on_activity(bruit_data *data,
                            uint64_t *subscription);
 
 /* ==================================================================================================================
- * 16. Locks and leader election
+ * 17. Locks and leader election
  *
  * Leases with fencing tokens on the keys of a BRUIT_DATA_AGREED collection. The voters, a Raft group that the option
  * "quorum" names, grant them. See docs/guides/locks.md.
@@ -3770,7 +3974,7 @@ int bruit_node_set_voters(bruit_node *node, const char *names, int timeout_ms);
 int bruit_node_reset_voters(bruit_node *node, const char *names, int timeout_ms);
 
 /* ==================================================================================================================
- * 17. Transactions and revisions
+ * 18. Transactions and revisions
  *
  * Conditional writes, keys with a lifetime, linearizable reads and watches from a revision, on a BRUIT_DATA_AGREED
  * collection. See docs/guides/agreed-keys.md.
@@ -3918,7 +4122,7 @@ int bruit_data_watch_since(bruit_data *data,
                            uint64_t *subscription);
 
 /* ==================================================================================================================
- * 18. Completion callbacks
+ * 19. Completion callbacks
  *
  * Non-blocking forms of the calls that wait for the voters or for other members. Use them in an event loop.
  * bruit_done_fn states the rules that they share.
@@ -4268,7 +4472,7 @@ int bruit_keys_list_async(bruit_node *node,
                           bruit_free_fn free_fn);
 
 /* ==================================================================================================================
- * 19. Logical clocks
+ * 20. Logical clocks
  *
  * Vector clocks and hybrid logical clocks for your own data. These functions need no node.
  *
@@ -4343,7 +4547,7 @@ int bruit_clock_get(const char *clock, const char *name, uint64_t *count);
 int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
 
 /* ==================================================================================================================
- * 20. Metrics and diagnostics
+ * 21. Metrics and diagnostics
  *
  * Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
  * ================================================================================================================== */
@@ -4750,7 +4954,7 @@ int bruit_node_on_gossip(bruit_node *node,
                          uint64_t *subscription);
 
 /* ==================================================================================================================
- * 21. Fault injection
+ * 22. Fault injection
  *
  * Simulate network partitions between the nodes of one process, to test your application.
  * ================================================================================================================== */

@@ -2466,6 +2466,50 @@ public:
     }
     /// Commits the reader's offset: pass the entry::position() of the last event that it handled.
     void done(const std::string &reader, std::uint64_t position) { detail::check(bruit_data_done(raw_, reader.c_str(), position)); }
+    /// Like watch(), for events selected by time, writer or distance from the end. This sets the selection's size.
+    std::uint64_t select(bruit_selection selection, std::function<void(const entry &)> hear) {
+        selection.size = sizeof selection;
+        return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
+            return bruit_data_select(raw_, &selection, &changed, user, &watcher_freed, subscription);
+        });
+    }
+    /// Joins a consumer group: each event goes to one of its consumers. See bruit_data_consume(). This sets the options' size.
+    std::uint64_t consume(const std::string &group, std::function<void(const entry &)> hear, bruit_consumer options = {}) {
+        options.size = sizeof options;
+        return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
+            return bruit_data_consume(raw_, group.c_str(), &options, &changed, user, &watcher_freed, subscription);
+        });
+    }
+    /// Finishes a job. See bruit_data_settle() for this call and the next three.
+    void ack(const entry &job) { settle(job, BRUIT_JOB_ACK, {}); }
+    void retry(const entry &job, std::chrono::milliseconds after = {}) { settle(job, BRUIT_JOB_RETRY, after); }
+    void extend(const entry &job, std::chrono::milliseconds timeout) { settle(job, BRUIT_JOB_EXTEND, timeout); }
+    void reject(const entry &job) { settle(job, BRUIT_JOB_REJECT, {}); }
+    /// Like write(), but returns false and appends nothing if the idempotency key is known. See bruit_data_write_once().
+    bool write_once(std::string_view key, const std::vector<change> &events) {
+        std::vector<bruit_write> all = detail::raw_array(events);
+        return detail::check(bruit_data_write_once(raw_, key.data(), key.size(), all.data(), all.size(), nullptr)) == 1;
+    }
+    /// The event with this ID, if this member retains it.
+    std::optional<entry> get(std::uint64_t writer, std::uint64_t version) const {
+        const bruit_entry *found = nullptr;
+        detail::check(bruit_data_get_event(raw_, writer, version, &found));
+        return found == nullptr ? std::nullopt : std::make_optional<entry>(found);
+    }
+    bruit_log_stats stats() const {
+        bruit_log_stats found{};
+        found.size = sizeof found;
+        detail::check(bruit_data_log_stats(raw_, &found));
+        return found;
+    }
+    /// Named readers and groups with their lag. See bruit_data_readers().
+    entries readers() const {
+        bruit_entries *found = nullptr;
+        detail::check(bruit_data_readers(raw_, &found));
+        return entries(found);
+    }
+    /// Removes the events that this member has from all replicas.
+    void purge() { detail::check(bruit_data_purge(raw_)); }
     /// Reports local appends, received events and exchanges. `kinds` is a mask of BRUIT_ACTIVITY_* bits, or 0 for all.
     /// `prefix` and `member` filter events by topic and member.
     std::uint64_t on_activity(std::function<void(const activity &)> hear, std::uint32_t kinds = 0, std::string_view prefix = {},
@@ -2490,6 +2534,9 @@ public:
     using collection::raw;
 
 private:
+    void settle(const entry &job, std::uint32_t verdict, std::chrono::milliseconds time) {
+        detail::check(bruit_data_settle(raw_, job.raw(), verdict, time.count() < 0 ? UINT64_MAX : static_cast<std::uint64_t>(time.count())));
+    }
     struct observer {
         std::function<void(const activity &)> hear;
         std::shared_ptr<detail::sink> sink;

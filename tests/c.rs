@@ -29,7 +29,7 @@ suite! {
     calls_in_callbacks release_in_callback user_data subscriptions one_dispatcher logging shared_runtime
     messages broadcasts large_broadcasts late_listeners dealings random_members gossip_events neighbours validation requests pulled_messages queries streams
     maps sets_and_counters rates map_of_counters siblings batches refused_data data_limits saved_data forked_data closed_waits watches dispatched_watches
-    logs log_handlers log_readers log_stores store_promises log_exchanges log_rules vector_clocks hybrid_clocks
+    logs log_handlers log_readers log_stores store_promises log_exchanges log_rules work_queues log_inspection vector_clocks hybrid_clocks
     any_calls
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
     async_locks async_writes async_voters async_endings async_limit hopeless_try_lock
@@ -588,6 +588,25 @@ fn example_primary() {
     let mut writers: Vec<&str> = lines.iter().map(|(_, text)| text.split(' ').next().unwrap()).collect();
     writers.dedup();
     assert!(writers.ends_with(&["ben", "ann"]), "{log}");
+}
+
+#[test]
+fn example_worker() {
+    let program = c::example("worker.c");
+    let mut first = Process::start(&program, &["a", "127.0.0.1:0"]);
+    let address = first.line_after("a is at ");
+    first.send("nonsense\n600000\n");
+    first.line_after("rejected a job");
+    first.line_after("started 600000, attempt 1");
+    // Its loop still runs, and the next job goes to the idle worker.
+    first.send("5\n");
+    let mut second = Process::start(&program, &["b", "127.0.0.1:0", &address]);
+    second.line_after("finished 5");
+    first.end_input();
+    first.passed();
+    second.line_after("started 600000, attempt 2");
+    second.end_input();
+    second.passed();
 }
 
 #[test]

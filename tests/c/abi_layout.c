@@ -406,6 +406,40 @@ AT(bruit_store, mend, 80);
 AT(bruit_store, explain, 88);
 SIZE(bruit_store, 96);
 
+AT(bruit_selection, size, 0);
+AT(bruit_selection, flags, 4);
+AT(bruit_selection, reader, 8);
+AT(bruit_selection, topic, 16);
+AT(bruit_selection, member, 24);
+AT(bruit_selection, writer, 32);
+AT(bruit_selection, after, 40);
+AT(bruit_selection, since_ms, 48);
+AT(bruit_selection, until_ms, 56);
+AT(bruit_selection, last, 64);
+SIZE(bruit_selection, 72);
+
+AT(bruit_log_stats, size, 0);
+AT(bruit_log_stats, reserved, 4);
+AT(bruit_log_stats, events, 8);
+AT(bruit_log_stats, writers, 16);
+AT(bruit_log_stats, bytes, 24);
+AT(bruit_log_stats, oldest_ms, 32);
+AT(bruit_log_stats, newest_ms, 40);
+SIZE(bruit_log_stats, 48);
+
+AT(bruit_consumer, size, 0);
+AT(bruit_consumer, flags, 4);
+AT(bruit_consumer, topic, 8);
+AT(bruit_consumer, dead_letter, 16);
+AT(bruit_consumer, ack_timeout_ms, 24);
+AT(bruit_consumer, max_attempts, 28);
+AT(bruit_consumer, max_unacked, 32);
+AT(bruit_consumer, concurrency, 36);
+SIZE(bruit_consumer, 40);
+
+ASSERT(BRUIT_SELECT_FROM_END == 1 && BRUIT_CONSUME_ORDERED == 1 && BRUIT_IS_GROUP == 16);
+ASSERT(BRUIT_JOB_ACK == 1 && BRUIT_JOB_RETRY == 2 && BRUIT_JOB_EXTEND == 3 && BRUIT_JOB_REJECT == 4);
+
 AT(bruit_exchange, size, 0);
 AT(bruit_exchange, reserved, 4);
 AT(bruit_exchange, received, 8);

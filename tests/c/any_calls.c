@@ -637,9 +637,22 @@ static void call_about_data(bruit_node *node) {
     case 13:
         REGISTER(bruit_data_follow(*data, text(), key, key_len, on_entry, mine, free_user, &subscription));
         break;
-    case 14:
+    case 14: {
+        const bruit_selection selection = {.size = sizeof selection, .topic = text(), .writer = number(), .last = number()};
+        const bruit_consumer consumer = {.size = sizeof consumer, .topic = text(), .max_attempts = (uint32_t)number()};
+        bruit_log_stats stats = {.size = sizeof stats};
         R(bruit_data_done(*data, text(), number()));
+        REGISTER(bruit_data_select(*data, &selection, on_entry, mine, free_user, &subscription));
+        REGISTER(bruit_data_consume(*data, text(), &consumer, on_entry, mine, free_user, &subscription));
+        R(bruit_data_settle(*data, entry, (uint32_t)number(), number()));
+        R(bruit_data_get_event(*data, number(), number(), NULL));
+        R(bruit_data_log_stats(*data, &stats));
+        take_entries(R(bruit_data_readers(*data, &all)), &all);
+        /* With valid arguments these would wait for seeds that do not exist. */
+        R(bruit_data_write_once(*data, key, 0, NULL, 0, NULL));
+        R(bruit_data_purge(NULL));
         break;
+    }
     case 15:
         if (entry != NULL)
             R(bruit_data_compare(*data, entry, entry));

@@ -478,3 +478,71 @@ void test_hybrid_clocks(void) {
     EQ(a, question);
     REFUSED(bruit_clock_stamp(NULL, 0, &answer), BRUIT_E_INVALID, "clock is NULL");
 }
+
+static void keep_job(const bruit_entry *job, void *user) {
+    const bruit_entry **slot = user;
+    CHECK(*slot == NULL);
+    *slot = bruit_entry_ref(job);
+}
+
+static void drop_job(const bruit_entry **job) {
+    bruit_entry_unref(*job);
+    *job = NULL;
+}
+
+void test_work_queues(void) {
+    bruit_node *node = test_started("a", "manual");
+    bruit_data *log = opened(node, "jobs"), *other = opened(node, "other");
+    const bruit_write jobs[] = {event("t", "1"), event("t", "2")};
+    const bruit_consumer options = {.size = sizeof options, .flags = BRUIT_CONSUME_ORDERED, .dead_letter = "dead", .concurrency = 1};
+    const bruit_entry *job = NULL;
+    EQ(bruit_data_write_once(log, "key", T, jobs, 2, NULL), 1);
+    EQ(bruit_data_write_once(log, "key", T, jobs, 2, NULL), 0);
+    OK(bruit_data_consume(log, "workers", &options, keep_job, &job, NULL, NULL));
+    OK(bruit_data_consume(log, "audit", &(bruit_consumer){.size = sizeof options, .topic = "dead"}, keep_job, &job, NULL, NULL));
+
+    const struct {
+        const char *topic, *data;
+        int attempt;
+        uint32_t verdict;
+    } steps[] = {{"t", "1", 1, BRUIT_JOB_RETRY}, {"t", "1", 2, BRUIT_JOB_ACK}, {"t", "2", 1, BRUIT_JOB_REJECT}, {"dead", "2", 1, BRUIT_JOB_ACK}};
+    for (size_t n = 0; n < sizeof steps / sizeof *steps; n++) {
+        EVENTUALLY(bruit_node_dispatch(node, 64) >= 0 && job != NULL);
+        STREQ(job->key, steps[n].topic);
+        STREQ(job->value, steps[n].data);
+        EQ(job->number, steps[n].attempt);
+        REFUSED(bruit_data_settle(other, job, BRUIT_JOB_ACK, 0), BRUIT_E_STATE, "another log");
+        OK(bruit_data_settle(log, job, BRUIT_JOB_EXTEND, UINT64_MAX));
+        OK(bruit_data_settle(log, job, steps[n].verdict, 0));
+        REFUSED(bruit_data_settle(log, job, BRUIT_JOB_EXTEND, 1), BRUIT_E_LOST, "already settled");
+        drop_job(&job);
+    }
+    OK(bruit_data_close(log));
+    OK(bruit_data_close(other));
+    OK(bruit_node_free(node));
+}
+
+void test_log_inspection(void) {
+    bruit_node *node = test_started("a", "thread");
+    bruit_data *log = opened(node, "orders");
+    const bruit_write events[] = {event("t", "1"), event("t", "2"), event("t", "3")};
+    bruit_log_stats stats = {.size = sizeof stats};
+    bruit_entries *readers;
+    static reader tail;
+    reader_init(&tail);
+    tail.log = log, tail.name = "tail", tail.until = 1;
+    OK(bruit_data_write(log, events, 3, NULL));
+    OK(bruit_data_select(log, &(bruit_selection){.size = sizeof(bruit_selection), .reader = "tail", .last = 2}, on_event, &tail, NULL, NULL));
+    EVENTUALLY(has_seen(&tail, "t=2 t=3 READY "));
+    OK(bruit_data_readers(log, &readers));
+    STREQ(bruit_entries_at(readers, 0)->key, "tail");
+    EQ(bruit_entries_at(readers, 0)->number, 1);
+    bruit_entries_free(readers);
+    OK(bruit_data_log_stats(log, &stats));
+    CHECK(stats.events == 3 && stats.writers == 1 && stats.oldest_ms > 0);
+    OK(bruit_data_purge(log));
+    OK(bruit_data_log_stats(log, &stats));
+    CHECK(stats.events == 0 && stats.bytes == 0 && stats.newest_ms == 0);
+    OK(bruit_data_close(log));
+    OK(bruit_node_free(node));
+}

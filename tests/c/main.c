@@ -72,6 +72,8 @@
     X(watches) \
     X(dispatched_watches) \
     X(logs) \
+    X(work_queues) \
+    X(log_inspection) \
     X(log_handlers) \
     X(log_readers) \
     X(log_stores) \

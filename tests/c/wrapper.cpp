@@ -874,6 +874,19 @@ static void logs_have_readers_with_names() {
     CHECK(code_of([&] { bruit::log wrong(a, "other", none); }) == BRUIT_E_INVALID);
 }
 
+static void jobs_are_retried_and_acknowledged() {
+    bruit::node a(local("a"));
+    a.start();
+    bruit::log jobs(a, "jobs");
+    CHECK(jobs.write_once("17", {bruit::change::put("paid", "17")}) && !jobs.write_once("17", {bruit::change::put("paid", "17")}));
+    jobs.consume("billing", [&](const bruit::entry &job) {
+        CHECK(jobs.get(job.raw()->writer, job.version())->value() == "17");
+        job.number() == 1 ? jobs.retry(job, 1ms) : jobs.ack(job);
+    });
+    eventually([&] { return jobs.readers()[0].number() == 0; });
+    CHECK(jobs.stats().events == 1);
+}
+
 static void projections_count_each_event_once() {
     bruit::node a(local("a"));
     a.start();
@@ -1322,6 +1335,7 @@ int main() {
     a_failed_last_flush_is_an_exception();
     logs_have_readers_with_names();
     projections_count_each_event_once();
+    jobs_are_retried_and_acknowledged();
     members_exchange_events_and_observers_see_it();
     vector_clocks_tell_what_came_first();
     stamps_rise_from_member_to_member();
