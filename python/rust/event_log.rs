@@ -1,12 +1,10 @@
 //! Replicated event logs. `bruit._eventlog` wraps them in the public classes.
 //!
-//! Appends wait for the disk and reads may too, so both release the GIL. A reader fetches events in batches to do that less
-//! often.
+//! Appends wait for the disk and reads may too, so both release the GIL.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bruit_core::Config;
@@ -14,25 +12,24 @@ use bruit_core::error::{Code, Error};
 use bruit_core::log::store::Store;
 use bruit_core::message::Body;
 use bruit_core::replication::version_vector::{Dot, Writer};
-use bruit_core::runtime::{self, ActivityFilter, LogAccess, LogEvent, LogNews, Place, Wait};
+use bruit_core::runtime::{
+    self, ActivityFilter, ConsumerId, ConsumerOptions, JobId, JobVerdict, LogAccess, Place, Selection, Wait,
+};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 
 use crate::activity::{RawExchange, choice, exchange, tell};
 use crate::collection::{Waiter, copies};
 use crate::errors::{OrRaise, error};
-use crate::log_event::raw_event;
+use crate::log_event::{RawEvent, raw_event};
+use crate::log_reader::LogReader;
 use crate::log_store::OwnStore;
 use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::message::payload;
 use crate::node::Node;
 use crate::owner::Owner;
-use crate::subscription::{Next, ReadyFn, Source, Subscription, converted};
-use crate::wait::acknowledgement;
-
-/// The size of a reader's batch, in events and approximate bytes.
-const AHEAD_EVENTS: usize = 256;
-const AHEAD_BYTES: usize = 256 << 10;
+use crate::subscription::Subscription;
+use crate::wait::{acknowledgement, seconds};
 
 /// An open log, shared by all Python objects that refer to it.
 #[pyclass(frozen, module = "bruit._native")]
@@ -71,6 +68,16 @@ impl Drop for EventLog {
 
 /// The topic and data of each event to append.
 type Events<'py> = Vec<(Bound<'py, PyString>, Bound<'py, PyAny>)>;
+
+/// (topic, since, until, member, writer, after, last)
+type RawSelection = (String, u64, Option<u64>, Option<String>, u64, u64, Option<u64>);
+
+/// (topic, ack_timeout, max_attempts, dead_letter, max_unacked, concurrency, ordered)
+type RawOptions = (String, Option<f64>, u32, String, u32, u32, bool);
+
+/// The fields of `bruit.LogStats` and `bruit.ReaderStats`.
+type RawStats = (u64, u64, u64, Option<f64>, Option<f64>);
+type RawReader = (String, u64, Option<u64>, String, u64, u64);
 
 fn read<'py>(events: &Events<'py>) -> PyResult<Vec<(String, Bound<'py, PyBytes>)>> {
     events.iter().map(|(topic, data)| Ok((topic.to_string(), payload(data)?))).collect()
@@ -142,11 +149,15 @@ impl EventLog {
         }
     }
 
-    /// Appends events, and returns the number of the last one once they are stored.
-    fn append(&self, py: Python<'_>, events: Events<'_>) -> PyResult<u64> {
+    /// Appends events, and returns the number of the last one once they are stored, and whether the key was known.
+    fn append(&self, py: Python<'_>, events: Events<'_>, key: Option<&[u8]>) -> PyResult<(u64, bool)> {
         let (log, events) = (self.log()?, read(&events)?);
         let events: Vec<(&str, &[u8])> = events.iter().map(|(topic, data)| (&**topic, data.as_bytes())).collect();
-        py.detach(|| log.append_all(&events)).or_raise()
+        py.detach(|| match key {
+            Some(key) => log.append_once(key, &events),
+            None => log.append_all(&events).map(|last| (last, false)),
+        })
+        .or_raise()
     }
 
     /// The event loop version of `append`: `waker` gets `token` with the number as eight bytes, or an exception.
@@ -239,25 +250,66 @@ impl EventLog {
         })
     }
 
-    /// Reads the events whose topic starts with `prefix`. `is_own` selects only local or only remote events.
+    /// Reads the selected events. `is_own` selects only local or only remote events.
     fn read(
         &self,
         py: Python<'_>,
-        prefix: &str,
+        raw: RawSelection,
         position: Option<u64>,
         is_own: Option<bool>,
         to_end: bool,
     ) -> PyResult<Subscription> {
-        let log = self.log()?;
-        let reader = py.detach(|| log.read(prefix, position.map(Place::from))).or_raise()?;
-        Ok(Subscription::new(LogReader::new(self, reader, is_own, to_end), &self.owner))
+        let (log, mut selection) = (self.log()?, Selection::default());
+        selection.writer = Writer::new(raw.4);
+        (selection.topic, selection.since, selection.until, selection.member, _, selection.after, selection.last) = raw;
+        let reader = py.detach(|| log.select(selection, position.map(Place::from))).or_raise()?;
+        Ok(Subscription::new(LogReader::new(self.is_closed.clone(), reader, is_own, to_end), &self.owner))
     }
 
-    /// Like `read`, for a named reader that resumes from its last `done` position.
-    fn follow(&self, py: Python<'_>, reader: &str, prefix: &str, is_own: Option<bool>) -> PyResult<Subscription> {
+    /// A named reader's last `done` position.
+    fn place(&self, py: Python<'_>, reader: &str) -> PyResult<Option<u64>> {
         let log = self.log()?;
-        let reader = py.detach(|| log.follow(reader, prefix)).or_raise()?;
-        Ok(Subscription::new(LogReader::new(self, reader, is_own, false), &self.owner))
+        Ok(py.detach(|| log.place(reader)).or_raise()?.map(u64::from))
+    }
+
+    fn get<'py>(&self, py: Python<'py>, id: (u64, u64)) -> PyResult<Option<RawEvent<'py>>> {
+        let (log, id) = (self.log()?, dot(id)?);
+        Ok(py.detach(|| log.get(id)).or_raise()?.map(|event| raw_event(py, &event, 0, 0)))
+    }
+
+    fn stats(&self, py: Python<'_>) -> PyResult<RawStats> {
+        let log = self.log()?;
+        let (stats, time) = (py.detach(|| log.stats()).or_raise()?, |ms| ms as f64 / 1e3);
+        Ok((stats.events, stats.writers, stats.bytes, stats.oldest.map(time), stats.newest.map(time)))
+    }
+
+    fn readers(&self, py: Python<'_>) -> PyResult<Vec<RawReader>> {
+        let log = self.log()?;
+        let all = py.detach(|| log.readers()).or_raise()?.into_iter();
+        Ok(all.map(|one| (one.name, one.lag, one.position, one.topic, one.unacked, one.members)).collect())
+    }
+
+    fn purge(&self, py: Python<'_>) -> PyResult<()> {
+        let log = self.log()?;
+        py.detach(|| log.purge()).or_raise()
+    }
+
+    fn consume(&self, group: &str, raw: RawOptions) -> PyResult<Subscription> {
+        let (mut all, timeout) = (ConsumerOptions::default(), seconds(raw.1)?);
+        (all.topic, _, all.max_attempts, all.dead_letter, all.max_unacked, all.concurrency, all.ordered) = raw;
+        all.ack_timeout = timeout.unwrap_or(std::time::Duration::MAX);
+        Ok(Subscription::new(self.log()?.consume(group, all).or_raise()?, &self.owner))
+    }
+
+    fn settle(&self, job: (u64, (u64, u64), u32), verdict: &str, time: Option<f64>) -> PyResult<()> {
+        let ((consumer, id, attempt), time) = (job, seconds(time)?.unwrap_or(std::time::Duration::MAX));
+        let verdict = match verdict {
+            "ack" => JobVerdict::Ack,
+            "retry" => JobVerdict::Retry(time),
+            "extend" => JobVerdict::Extend(time),
+            _ => JobVerdict::Reject,
+        };
+        self.log()?.settle(ConsumerId(consumer), JobId { dot: dot(id)?, attempt }, verdict).or_raise()
     }
 
     fn done(&self, reader: &str, position: u64) -> PyResult<()> {
@@ -347,136 +399,5 @@ impl Appending {
                 }),
             }
         }
-    }
-}
-
-// --- reading ---
-
-/// Reads a log in batches, and attaches each gap to the next event.
-pub struct LogReader {
-    reader: runtime::LogReader,
-    /// Selects only local or only remote events.
-    is_own: Option<bool>,
-    /// Stop after reading everything that the members retained when the reader was opened.
-    to_end: bool,
-    /// Held while fetching from the log, which may read the disk. Guards the gap before the next event.
-    taking: Mutex<Gap>,
-    ahead: Mutex<VecDeque<Ahead>>,
-    /// The reader has reached its end or was closed.
-    has_ended: AtomicBool,
-    is_log_closed: Arc<AtomicBool>,
-}
-
-/// Missing events that no event has reported yet.
-#[derive(Default)]
-struct Gap {
-    count: u64,
-    /// The gap's size is unknown, because the position came from another replica or the disk has lost records.
-    is_unknown: bool,
-}
-
-impl Gap {
-    /// The value of `LogEvent.missing`.
-    fn missing(self) -> i64 {
-        if self.is_unknown { -1 } else { i64::try_from(self.count).unwrap_or(i64::MAX) }
-    }
-}
-
-/// An event that was fetched from the log but not yet returned.
-struct Ahead {
-    event: LogEvent,
-    /// The number of events missing before it, or -1 if unknown.
-    missing: i64,
-    /// The position after it.
-    position: u64,
-}
-
-impl LogReader {
-    fn new(log: &EventLog, reader: runtime::LogReader, is_own: Option<bool>, to_end: bool) -> LogReader {
-        let (taking, ahead, has_ended) = Default::default();
-        LogReader { reader, is_own, to_end, taking, ahead, has_ended, is_log_closed: log.is_closed.clone() }
-    }
-
-    fn ahead(&self) -> MutexGuard<'_, VecDeque<Ahead>> {
-        self.ahead.lock().expect("no thread panics under this lock")
-    }
-
-    /// Fetches the next batch of available events.
-    fn take(&self) -> Result<(), Error> {
-        let mut gap = self.taking.lock().expect("no thread panics under this lock");
-        let (mut taken, mut bytes) = (Vec::new(), 0);
-        let mut failure = None;
-        while !self.has_ended.load(Acquire) && taken.len() < AHEAD_EVENTS && bytes < AHEAD_BYTES {
-            match self.reader.try_next() {
-                Ok(Some(LogNews::Event(event))) => {
-                    if self.is_own.is_none_or(|is_own| is_own == event.is_own) {
-                        bytes += event.data.len();
-                        // No other thread can advance the reader meanwhile.
-                        let position = self.reader.place().into();
-                        taken.push(Ahead { event, missing: std::mem::take(&mut *gap).missing(), position });
-                    }
-                }
-                Ok(Some(LogNews::Gap(Some(count)))) => gap.count = gap.count.saturating_add(count),
-                Ok(Some(LogNews::Gap(None))) => gap.is_unknown = true,
-                Ok(Some(LogNews::Ready)) if self.to_end => self.has_ended.store(true, Release),
-                Ok(Some(_)) => {}
-                Ok(None) => break,
-                Err(error) => {
-                    failure = Some(error);
-                    break;
-                }
-            }
-        }
-        // Deliver the events fetched before a failure first. The next call reports the failure.
-        let is_any = !taken.is_empty();
-        self.ahead().extend(taken);
-        failure.filter(|_| !is_any).map_or(Ok(()), Err)
-    }
-}
-
-impl Source for LogReader {
-    fn pop<'py>(&self, py: Python<'py>) -> Next<'py> {
-        // A follower could no longer commit the events that it has fetched ahead.
-        if !self.to_end && self.is_log_closed.load(Acquire) {
-            return Ok(None);
-        }
-        let mut next = self.ahead().pop_front();
-        if next.is_none() {
-            py.detach(|| self.take()).or_raise()?;
-            next = self.ahead().pop_front();
-        }
-        converted(py, next.map(|Ahead { event, missing, position }| raw_event(py, &event, missing, position)))
-    }
-
-    fn on_ready(&self, f: ReadyFn) {
-        self.reader.on_ready(f);
-    }
-
-    fn close(&self) {
-        self.has_ended.store(true, Release);
-        self.ahead().clear();
-        self.reader.close();
-    }
-
-    fn is_closed(&self) -> bool {
-        self.is_finished() || self.reader.is_closed()
-    }
-
-    fn trailing_gap(&self, take: bool) -> (i64, u64) {
-        let mut gap = self.taking.lock().expect("no thread panics under this lock");
-        let is_unknown = gap.is_unknown && self.reader.has_lost();
-        let count = if self.ahead().is_empty() { Gap { count: gap.count, is_unknown }.missing() } else { 0 };
-        if take && count != 0 {
-            (gap.count, gap.is_unknown) = (0, gap.is_unknown && !is_unknown);
-        }
-        (count, self.reader.place().into())
-    }
-
-    fn is_stalled(&self) -> bool {
-        self.reader.is_stalled()
-    }
-
-    fn is_finished(&self) -> bool {
-        self.has_ended.load(Acquire)
     }
 }

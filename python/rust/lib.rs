@@ -24,6 +24,7 @@ mod join;
 mod keys;
 mod log;
 mod log_event;
+mod log_reader;
 mod log_store;
 mod loop_waker;
 mod members;

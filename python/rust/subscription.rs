@@ -156,7 +156,7 @@ impl Subscription {
         Ok(py.detach(|| source.trailing_gap(take)))
     }
 
-    /// True if a log reader is waiting for a damaged record to be repaired.
+    /// True if a log reader is waiting for a damaged record to be repaired, or a consumer for a coordinator.
     #[getter]
     fn is_stalled(&self, py: Python<'_>) -> PyResult<bool> {
         let source = self.source()?;

@@ -242,3 +242,16 @@ def test_cache_invalidation(example, tmp_path):
 
 def test_in_memory(example):
     assert example("in_memory.py").succeed(60).splitlines() == ["b has joined", "b is out of reach", "b is back"]
+
+
+def test_job_queue(example, tmp_path):
+    first = example("job_queue.py", "a", "127.0.0.1:0", str(tmp_path / "a"))
+    address = first.expect("* a at")
+    first.type("17 250")
+    first.expect("* billed 250 for order 17")
+    second = example("job_queue.py", "b", "127.0.0.1:0", str(tmp_path / "b"), address)
+    second.type("17 250")
+    second.expect("* that order is already known")
+    second.type("18 much")
+    second.expect("* gave up on b'18 much'")
+    assert "billed" not in second.succeed()

@@ -37,7 +37,7 @@ from bruit._claims import Grant
 from bruit._collections import Counter, Entry, Flag, Map, Register, Set, Watch, Write
 from bruit._convert import Duration, Key, Option, OptionValue, from_meta, generate_key, options, to_meta
 from bruit._elections import Election, Leadership
-from bruit._eventlog import Appended, EventLog, LogEvent, LogReader
+from bruit._eventlog import Appended, EventLog
 from bruit._exchange import ActivityLost, EventCreated, EventReceived, Exchange, LogActivity
 from bruit._groups import Group
 from bruit._identity import certify, identity
@@ -45,6 +45,8 @@ from bruit._insight import About, GossipExchange, GossipRound, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query
 from bruit._keys import MemberKeys
 from bruit._locks import Lock
+from bruit._logquery import LogStats, ReaderStats
+from bruit._logreader import LogEvent, LogReader
 from bruit._logstore import LogStore
 from bruit._mapof import MapOf
 from bruit._message import Gathered, Reach, Reply, Sent, Synced
@@ -55,6 +57,7 @@ from bruit._same_machine import SameMachine
 from bruit._states import MemberState, NodeState
 from bruit._text import Edit, Insertion, Text, TextWatch
 from bruit._transactions import Comparison, Delete, Operand, Put
+from bruit._workqueue import Consumer, Job
 from bruit.errors import (
     AddressError,
     AuthError,
@@ -148,6 +151,7 @@ __all__ = [
     "Changed",
     "ChangedError",
     "Comparison",
+    "Consumer",
     "CorruptError",
     "Counter",
     "DeadlockError",
@@ -178,6 +182,7 @@ __all__ = [
     "Insertion",
     "InvalidError",
     "IoError",
+    "Job",
     "JoinDone",
     "Key",
     "Leadership",
@@ -187,6 +192,7 @@ __all__ = [
     "LogActivity",
     "LogEvent",
     "LogReader",
+    "LogStats",
     "LogStore",
     "LostError",
     "Map",
@@ -224,6 +230,7 @@ __all__ = [
     "Query",
     "Rate",
     "Reach",
+    "ReaderStats",
     "Receipt",
     "Refuse",
     "RefusedError",

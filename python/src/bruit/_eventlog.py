@@ -9,9 +9,11 @@ from bruit import _native
 from bruit._callbacks import OwnThread, Subscription, check_is_function
 from bruit._collections import Others, others_number
 from bruit._convert import Duration, seconds
-from bruit._iterators import Stream
+from bruit._logquery import IdempotencyKey, LogStats, ReaderStats, Time, event_id, key_bytes, selection, whole
+from bruit._logreader import EventHandler, LogEvent, LogReader
 from bruit._message import Data, check_handler
-from bruit.errors import CanceledError, InvalidError, LostError, TimeoutError  # noqa: A004
+from bruit._workqueue import Consumer
+from bruit.errors import InvalidError
 
 if TYPE_CHECKING:
     from bruit._exchange import Exchange, LogActivity
@@ -20,163 +22,20 @@ if TYPE_CHECKING:
 L = TypeVar("L", bound="EventLogBase")
 
 
-class LogEvent:
-    """One event of an `EventLog`."""
-
-    __slots__ = ("_log", "_reader", "created", "data", "is_own", "member", "missing", "number", "position", "topic", "writer")
-    __match_args__ = ("topic", "data")
-
-    topic: str
-    data: bytes
-    member: str
-    """The member that wrote it."""
-    created: float
-    """When it was written, in Unix seconds by that member's clock."""
-    writer: str
-    """The writer ID, which identifies one period during which that member had the log open."""
-    number: int
-    """The sequence number within that writer, from 1. `writer` and `number` identify the event on all members."""
-    is_own: bool
-    """True if this node wrote the event since it opened the log."""
-    missing: int
-    """The number of events missing before this one, because retention removed them or no member has an intact copy.
-
-    The count covers all topics, regardless of the reader's filter. -1 means the number is unknown: this member's log does not
-    have the reader's position, or its disk has lost records of a compacted log. This is then the oldest retained event, and the
-    reader may receive events again.
-    """
-    position: int
-    """The offset at which a reader resumes after this event. Without `one_order`, it is valid only for this member's replica."""
-
-    def __init__(self, log: _native.EventLog, reader: Optional[str], raw: _native._RawLogEvent) -> None:
-        self._log = log
-        self._reader = reader
-        self.topic, self.data, self.member, self.created, writer, self.number, self.is_own, self.missing, self.position = raw
-        self.writer = f"{writer:016x}"
-
-    def done(self) -> None:
-        """Commit the named reader's position: this event and all earlier ones are handled, and the reader resumes after it.
-
-        The position is saved within a second, and when the log is closed. If the process is killed, the reader receives the
-        events of that last second again.
-
-        Raises `InvalidError` if the reader has no name, or `StateError` if the log is closed.
-        """
-        if self._reader is None:
-            raise InvalidError("done(): this reader has no name to save its position under; use follow('name')")
-        self._log.done(self._reader, self.position)
-
-    def __repr__(self) -> str:
-        data = self.data if len(self.data) <= 40 else self.data[:40] + b"..."
-        return f"<bruit.LogEvent {self.member} {self.number} {self.topic!r} {data!r}>"
-
-
-EventHandler = Callable[[LogEvent], object]
-
-
-class LogReader(Stream[LogEvent]):
-    """An iterator (``for`` or ``async for``) over the events of an `EventLog`.
-
-    It yields each event once, in causal order: never before an event that its writer had read. The next event reports any gap in
-    `LogEvent.missing`. At a damaged record, the reader waits until the record is repaired or no member turns out to have it.
-
-    A reader from `EventLog.read` ends after the last event. A reader from `EventLog.follow` ends when it, the log or the node is
-    closed, or `timeout` passes without an event. Cancelling ``__anext__`` loses no event.
-
-    Rather than end early, iteration raises:
-
-    - `LostError`: the last events are missing, so no event can report the gap. The error's `missing` and `position` give the
-      count and where to resume. `follow` with a `topic` or `own` filter reports the gap with its next event instead.
-    - `TimeoutError`: `timeout` expired during a repair, or before `read` reached the end. You can iterate again.
-    - `CanceledError`: the log or the node was closed before `read` reached the end.
-    - `IoError`: the store is unreadable, or has failed and cannot accept other members' events.
-    """
-
-    def __init__(
-        self,
-        node: NodeBase,
-        log: _native.EventLog,
-        native: _native.Subscription,
-        name: Optional[str],
-        timeout: Optional[Duration],
-        *,
-        to_end: bool = False,
-        is_filtered: bool = False,
-    ) -> None:
-        self._log = log
-        self._name = name
-        self._native = native
-        self._to_end = to_end
-        self._is_filtered = is_filtered
-        self._is_closed = False
-        super().__init__(node, timeout)
-
-    @property
-    def missing(self) -> int:
-        """The number of events missing after the last one returned. The next event reports them too."""
-        return self._native.trailing_gap(False)[0]
-
-    def close(self) -> None:
-        """Close the reader, and wake any threads and coroutines that are waiting on it."""
-        self._is_closed = True
-        super().close()
-
-    def __next__(self) -> LogEvent:
-        event = self._next(self._timeout)
-        if event is None:
-            self._check_end()
-            raise StopIteration
-        return event
-
-    async def __anext__(self) -> LogEvent:
-        event = await self.anext(self._timeout)
-        if event is None:
-            self._check_end()
-            raise StopAsyncIteration
-        return event
-
-    def _check_end(self) -> None:
-        """Raise if ending the iteration here would hide events from the caller."""
-        native, log = self._native, f"log {self._log.name!r}"
-        if self._is_closed or (native.ended and not self._to_end):
-            return
-        if not native.is_finished:
-            if native.ended:
-                raise CanceledError(f"{log} was closed before read() reached its end")
-            if native.is_stalled:
-                raise TimeoutError(f"{log}: a damaged record was not repaired within {self._timeout} s; wait longer")
-            if self._to_end:
-                raise TimeoutError(f"{log}: this member has not caught up within {self._timeout} s; wait longer")
-            if self._is_filtered:
-                return
-        missing, position = native.trailing_gap(True)
-        if missing:
-            which = f"the last {missing}" if missing > 0 else "an unknown number of"
-            error = LostError(
-                f"{log}: {which} events are missing, because retention removed them or no member has an intact copy; "
-                f"continue at position {position}"
-            )
-            error.missing, error.position = missing, position
-            raise error
-
-    def _open(self, native: _native.Node) -> Any:
-        return self._native
-
-    def _made(self, item: Any) -> LogEvent:
-        return LogEvent(self._log, self._name, item)
-
-
 class Appended:
     """Events that this node has appended. They are in the local store and are replicating to the other members."""
 
-    __slots__ = ("_log", "number")
+    __slots__ = ("_log", "is_duplicate", "number")
 
     number: int
     """The `LogEvent.number` of the last event."""
+    is_duplicate: bool
+    """Nothing was appended, because the idempotency key was known. `wait` then waits for the original events."""
 
-    def __init__(self, log: _native.EventLog, number: int) -> None:
+    def __init__(self, log: _native.EventLog, number: int, is_duplicate: bool = False) -> None:
         self._log = log
         self.number = number
+        self.is_duplicate = is_duplicate
 
     def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
         """Block until other members have stored these events and all that this node appended earlier.
@@ -229,6 +88,12 @@ class EventLogBase:
         position: Optional[int] = None,
         own: Optional[bool] = None,
         timeout: Optional[Duration] = None,
+        since: Optional[Time] = None,
+        until: Optional[Time] = None,
+        member: Optional[str] = None,
+        writer: Optional[str] = None,
+        after: int = 0,
+        last: Optional[int] = None,
     ) -> LogReader:
         """Read the retained events, then stop: ``events = list(orders.read())``.
 
@@ -238,7 +103,8 @@ class EventLogBase:
         The reader never stops early silently. In particular, an expired `timeout` raises `TimeoutError`; `LogReader` lists all
         the errors.
         """
-        return LogReader(self._node, self._log, self._log.read(topic, position, own, True), None, timeout, to_end=True)
+        native = self._log.read(selection(topic, since, until, member, writer, after, last), position, own, True)
+        return LogReader(self._node, self._log, native, None, timeout, to_end=True)
 
     def follow(
         self,
@@ -248,6 +114,13 @@ class EventLogBase:
         position: Optional[int] = None,
         own: Optional[bool] = None,
         timeout: Optional[Duration] = None,
+        since: Optional[Time] = None,
+        until: Optional[Time] = None,
+        member: Optional[str] = None,
+        writer: Optional[str] = None,
+        after: int = 0,
+        last: Optional[int] = None,
+        start: Literal["oldest", "end"] = "oldest",
     ) -> LogReader:
         """Read the retained events, then wait for new ones.
 
@@ -264,14 +137,67 @@ class EventLogBase:
             position, `missing` counts the events removed.
         own: True for only this node's events, False for only those of other members.
         timeout: stop iterating after this long without an event, or raise as `LogReader` describes. None waits forever.
+        since, until: only events created from `since` and before `until`, by their writers' clocks: datetimes or Unix seconds.
+        member, writer, after: only events with this `LogEvent.member` or `LogEvent.writer`, and a higher `LogEvent.number`.
+        last: without a position, start this many events before the end, counting all topics.
+        start: ``"end"`` is short for ``last=0``: only new events.
         """
-        if reader is None:
-            native = self._log.read(topic, position, own, False)
-        elif position is None:
-            native = self._log.follow(reader, topic, own)
-        else:
+        if reader is not None and position is not None:
             raise InvalidError("follow: expected a reader name or a position, not both; a named reader keeps its own position")
-        return LogReader(self._node, self._log, native, reader, timeout, is_filtered=bool(topic) or own is not None)
+        if start not in ("oldest", "end"):
+            raise InvalidError(f"start is {start!r}: expected 'oldest' or 'end'")
+        selected = selection(topic, since, until, member, writer, after, (last or 0) if start == "end" else last)
+        native = self._log.read(selected, position if reader is None else self._log.place(reader), own, False)
+        return LogReader(self._node, self._log, native, reader, timeout, is_filtered=any(selected[:-1]) or own is not None)
+
+    def consume(
+        self,
+        group: str,
+        topic: str = "",
+        *,
+        ack_timeout: Duration = 30,
+        max_attempts: Optional[int] = None,
+        dead_letter: Optional[str] = None,
+        max_unacked: int = 4096,
+        concurrency: Optional[int] = None,
+        ordered: bool = False,
+        timeout: Optional[Duration] = None,
+    ) -> Consumer:
+        """Join a consumer group. Each event goes to one consumer of the group, at least once.
+
+            for job in orders.consume("billing", max_attempts=5):
+                handle(job.data)
+                job.ack()
+
+        group: a cluster-wide name. A new group starts at the oldest retained event.
+        topic: only events whose topic starts with this prefix. The same name with another prefix is another group.
+        ack_timeout: a job that is not settled in this time is delivered again.
+        max_attempts: after this many deliveries an event becomes a dead letter.
+        dead_letter: the topic under which dead letters are appended to this log. The default is ``dead-letter/GROUP/TOPIC``.
+        max_unacked: how many jobs of the whole group may be with consumers or waiting for a retry.
+        concurrency: how many unsettled jobs this consumer may have.
+        ordered: deliver an event only after the earlier ones of its topic are finished.
+        timeout: stop iterating after this long without a job, but at least 0.1 s. None waits forever.
+
+        Raises `RefusedError` if this member may not read all selected topics.
+        """
+        limits = {"max_attempts": max_attempts, "max_unacked": max_unacked, "concurrency": concurrency}
+        attempts, unacked, at_once = (0 if limit is None else whole(name, limit, 1, 32) for name, limit in limits.items())
+        options = (topic, seconds(ack_timeout, "ack_timeout"), attempts, dead_letter or "", unacked, at_once, ordered)
+        return Consumer(self._node, self._log, self._log.consume(group, options), timeout)
+
+    def get(self, id: str) -> Optional[LogEvent]:  # noqa: A002
+        """Return the event with this `LogEvent.id` if this member has it. Its `position` is 0."""
+        raw = self._log.get(event_id(id))
+        return None if raw is None else LogEvent(self._log, None, raw)
+
+    def stats(self) -> LogStats:
+        """Describe this member's replica as it is now."""
+        return LogStats(*self._log.stats())
+
+    def readers(self) -> list[ReaderStats]:
+        """List this member's named readers and then all consumer groups, with their lag. It reads each group's backlog."""
+        return [ReaderStats(*raw) for raw in self._log.readers()]
 
     def compare(self, a: LogEvent, b: LogEvent) -> Literal["before", "after", "concurrent", "equal"]:
         """Return the causal (happened-before) order of two events of this log, independent of clocks.
@@ -346,11 +272,15 @@ class EventLog(EventLogBase):
     event once, in causal order: never before an event that its writer had read.
     """
 
-    def append(self, data: Data, topic: str = "") -> Appended:
+    def append(self, data: Data, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """Append an event. On return it is in this member's store, and fsynced if the node has a `data_dir`.
+
+        idempotency_key: append nothing if this member has a recent event with the same key. The call first waits until this
+            member has caught up.
 
         Nothing is appended if the call raises:
 
+        - `TimeoutError`: with a key, this member has not caught up within 30 s.
         - `InvalidError`: the topic exceeds 64 bytes or contains control characters.
         - `TooBigError`: the event exceeds 256 KiB.
         - `StateError`: the log or the node is closed.
@@ -358,14 +288,21 @@ class EventLog(EventLogBase):
         `IoError` means that the store has failed. Its message says what happened to the event, and further appends fail until you
         reopen the log.
         """
-        return Appended(self._log, self._log.append([(topic, data)]))
+        return Appended(self._log, *self._log.append([(topic, data)], key_bytes(idempotency_key)))
 
-    def append_all(self, events: Iterable[tuple[str, Data]]) -> Appended:
+    def append_all(self, events: Iterable[tuple[str, Data]], *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """Append a batch of ``(topic, data)`` events in order: ``orders.append_all([("paid", b"17"), ("sent", b"17")])``.
 
         This is much faster than separate appends. If one event is rejected, none is appended. Errors are as for `append`.
         """
-        return Appended(self._log, self._log.append(list(events)))
+        return Appended(self._log, *self._log.append(list(events), key_bytes(idempotency_key)))
+
+    def purge(self) -> None:
+        """Remove the events that this member has from all replicas. Concurrent appends stay, and readers that lag get a gap.
+
+        It first waits until this member has caught up, and raises `TimeoutError` after 30 s.
+        """
+        self._log.purge()
 
     def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """Run an anti-entropy exchange with a member now, and return the result.

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Optional, Union
 
 from bruit import _native
 from bruit._convert import Duration
-from bruit._eventlog import LogEvent
 from bruit._iterators import Stream
+from bruit._logreader import LogEvent
 
 if TYPE_CHECKING:
     from bruit._node_base import NodeBase

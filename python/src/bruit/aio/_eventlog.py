@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Callable, Optional, cast, overload
@@ -9,8 +10,10 @@ from typing import TYPE_CHECKING, Any, Callable, Optional, cast, overload
 from bruit import _native
 from bruit._collections import Others, others_number
 from bruit._convert import Duration, seconds
-from bruit._eventlog import EventHandler, EventLogBase
+from bruit._eventlog import EventLogBase
 from bruit._exchange import Exchange
+from bruit._logquery import IdempotencyKey, key_bytes
+from bruit._logreader import EventHandler
 from bruit._loop_waker import expecting
 from bruit._message import Data, check_handler
 from bruit.aio._collections import confirmed, exchanged
@@ -23,14 +26,17 @@ if TYPE_CHECKING:
 class Appended:
     """The asyncio version of `bruit.Appended`."""
 
-    __slots__ = ("_log", "number")
+    __slots__ = ("_log", "is_duplicate", "number")
 
     number: int
     """The `LogEvent.number` of the last event."""
+    is_duplicate: bool
+    """Nothing was appended, because the idempotency key was known. `wait` then waits for the original events."""
 
-    def __init__(self, log: _native.EventLog, number: int) -> None:
+    def __init__(self, log: _native.EventLog, number: int, is_duplicate: bool = False) -> None:
         self._log = log
         self.number = number
+        self.is_duplicate = is_duplicate
 
     async def wait(self, others: Others = "majority", timeout: Optional[Duration] = None) -> None:
         """See `bruit.Appended.wait`. Cancelling the call does not remove the events."""
@@ -50,21 +56,29 @@ class EventLog(EventLogBase):
             event.done()
     """
 
-    async def append(self, data: Data, topic: str = "") -> Appended:
+    async def append(self, data: Data, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """See `bruit.EventLog.append`. A cancelled call may still append the event."""
-        return await self.append_all([(topic, data)])
+        return await self.append_all([(topic, data)], idempotency_key=idempotency_key)
 
-    async def append_all(self, events: Iterable[tuple[str, Data]]) -> Appended:
+    async def append_all(
+        self, events: Iterable[tuple[str, Data]], *, idempotency_key: Optional[IdempotencyKey] = None
+    ) -> Appended:
         """See `bruit.EventLog.append_all`. A cancelled call may still append the events.
 
         Concurrent appends from several coroutines are written together (group commit).
         """
+        if idempotency_key is not None:
+            return Appended(self._log, *await asyncio.to_thread(self._log.append, list(events), key_bytes(idempotency_key)))
         with expecting() as (waker, token, reply):
             self._log.append_start(list(events), waker, token)
             outcome = await reply
         if isinstance(outcome, BaseException):
             raise outcome
         return Appended(self._log, int.from_bytes(outcome, "little"))
+
+    async def purge(self) -> None:
+        """See `bruit.EventLog.purge`. A cancelled call may still purge."""
+        await asyncio.to_thread(self._log.purge)
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """See `bruit.EventLog.exchange`."""
