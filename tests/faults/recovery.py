@@ -85,6 +85,7 @@ def losses(cluster: Cluster, call: float) -> list[Finding]:
     findings = [
         *maps.check_replicas(history, durability, call, {name: copy["entries"] for name, copy in contents.items()}),
         *logs.check_replicas(history, durability, call, {name: copy["events"] for name, copy in contents.items()}),
+        *logs.check_jobs(history, call),
         *churn.check_counts(history, durability, call, contents),
         *(churn.check_runs(history, contents) if cluster.has_transactions else ()),
     ]

@@ -354,3 +354,10 @@ def test_total_order(event: str, position: int, missing: int, expected: list[str
     first = at(1, "ordered_read", "a.1", id="x", position=1, missing=0)
     second = at(2, "ordered_read", "a.1", id=event, position=position, missing=missing)
     assert kinds(logs.check_order(history(first, second))) == expected
+
+
+@pytest.mark.parametrize(("is_acked", "missing", "expected"), [(True, 0, []), (False, 1, []), (False, 0, ["lost job"])])
+def test_jobs(is_acked: bool, missing: int, expected: list[str]) -> None:
+    read = at(1, "ordered_read", "a.1", id="x", position=1, missing=0)
+    job = at(2, "job", "b.1", id="x", is_acked=is_acked, missing=missing)
+    assert kinds(logs.check_jobs(history(read, job), 3)) == expected

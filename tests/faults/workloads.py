@@ -62,7 +62,7 @@ class Workloads:
             loops += [self.write_rows, self.read_rows, self.write_bursts, self.write_guarded, self.watch_changes]
         # A lone voter would continue the order by itself.
         if self._has_transactions and len(self._node.voters) > 1:
-            loops.append(self.use_ordered_log)
+            loops += [self.use_ordered_log, self.consume]
         return [*loops, self.count]
 
     def entries(self) -> dict[str, int]:
@@ -293,13 +293,27 @@ class Workloads:
 
     def use_ordered_log(self) -> None:
         """Appends to a log with total order and retention, and follows it as a named reader."""
-        log = self._node.log("ordered", one_order=True, keep_bytes=ORDERED_KEEPS)
+        log = self._ordered_log()
         reader = log.follow("audit")
         for _ in self._paced(2 * LOG_PAUSE):
             log.append(bytes(FLOOD_EVENT_BYTES), topic=self._unique())
             while self.reader_may_run.is_set() and (event := reader.next(0)) is not None:
                 self._record("ordered_read", id=event.topic, position=event.position, missing=event.missing)
                 event.done()
+
+    def consume(self) -> None:
+        """Shares the events of that log with the other members, retries some, and lets some time out."""
+        for job in self._ordered_log().consume("workers", ack_timeout=CALL_TIMEOUT):
+            fate = self._random.random()
+            self._record("job", id=job.topic, is_acked=fate > 0.2, missing=job.missing)
+            with contextlib.suppress(bruit.LostError):
+                if fate > 0.2:
+                    job.ack()
+                elif fate > 0.03:
+                    job.retry(after=fate)
+
+    def _ordered_log(self) -> bruit.EventLog:
+        return self._node.log("ordered", one_order=True, keep_bytes=ORDERED_KEEPS)
 
     # Short-lived processes
 

@@ -11,7 +11,7 @@ from . import locks
 MINIMUM = 5
 REQUIRED = ("grants", "key reads", "key writes", "map acknowledgements", "log acknowledgements", "events followed")
 REQUIRED_WITH_TRANSACTIONS = (
-    "consistent reads", "transactions read", "bursts", "guarded writes", "changes watched", "ordered events read"
+    "consistent reads", "transactions read", "bursts", "guarded writes", "changes watched", "ordered events read", "jobs"
 )
 
 
@@ -19,6 +19,7 @@ def count(history: History) -> dict[str, int]:
     spans = [span for record in history["feed_read"] for span in record["spans"]]
     changes = [key for record in history["changes_read"] for _, key, _ in record["changes"]]
     guarded = {record["value"] for record in history["guarded_attempt"]}
+    acked = [record["id"] for record in history["job"] if record["is_acked"]]
     return {
         "processes": len(history["started"]),
         "grants": len(locks.grants(history)),
@@ -37,6 +38,8 @@ def count(history: History) -> dict[str, int]:
         "graceful exits": len(history["left"]),
         "events followed": sum(last - first + 1 for _, first, last, _ in spans),
         "ordered events read": len(history["ordered_read"]),
+        "jobs": len(history["job"]),
+        "jobs acknowledged again": len(acked) - len(set(acked)),
         "reported gaps": sum(missing != 0 for *_, missing in spans),
     }
 

@@ -81,3 +81,16 @@ def check_order(history: History) -> Iterator[Finding]:
         if position != latest.get(reader, position - 1) + 1 and not record["missing"]:
             yield Finding("unreported gap", f"{reader} went from position {latest[reader]} to {position}")
         latest[reader] = position
+
+
+def check_jobs(history: History, before: float) -> Iterator[Finding]:
+    """Each event that a reader has got is acknowledged by a consumer, or counted in a gap of the group.
+
+    Only gaps since the previous checkpoint can explain events that were first read since then.
+    """
+    since = history["checkpoint"][-1]["call"] if history["checkpoint"] else -math.inf
+    read = {record["id"] for record in history["ordered_read"] if record["t"] < before}
+    read -= {record["id"] for record in history["ordered_read"] if record["t"] < since}
+    lost = read - {record["id"] for record in history["job"] if record["is_acked"]}
+    if len(lost) > sum(record["missing"] for record in history["job"] if record["t"] > since):
+        yield Finding("lost job", f"no consumer has acknowledged {sorted(lost)}, or was told of as many missing events")
