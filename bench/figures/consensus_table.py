@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pathlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-from samples import Results, number
-from table import cell, filled
+from servers_table import UNRECORDED, ServerResults, provenance, ratio_table
+from table import filled
 
 COMPARISON = pathlib.Path(__file__).resolve().parents[1] / "results" / "consensus.json"
 SOAK = COMPARISON.with_name("lease-soak.json")
@@ -28,32 +28,19 @@ ROWS = (
 
 
 @dataclass
-class ConsensusResults(Results):
-    versions: dict[str, str] = field(default_factory=dict)
-    # The duration of one round of a workload.
-    seconds: float = 0.0
+class ConsensusResults(ServerResults):
     keys: int = 0
 
 
 def consensus_blocks() -> dict[str, list[str]]:
     return {
-        path.stem: render(ConsensusResults.load(path)) if path.exists() else ["No run has been recorded."]
+        path.stem: render(ConsensusResults.load(path)) if path.exists() else [UNRECORDED]
         for path, render in ((COMPARISON, comparison), (SOAK, soak))
     }
 
 
 def comparison(results: ConsensusResults) -> list[str]:
-    lines = [f"| Measurement | {' | '.join(SYSTEMS.values())} | bruit ÷ etcd |", "|---|" + "---:|" * (len(SYSTEMS) + 1)]
-    for work, figure, label in ROWS:
-        failed = results.failures.get(work, {})
-        found = {system: results.summary(work, system, figure) for system in SYSTEMS if system not in failed}
-        cells = ["failed" if system in failed else cell(found[system]) for system in SYSTEMS]
-        ours, theirs = found.get("bruit"), found.get("etcd")
-        ratio = number(ours.median / theirs.median) if ours and theirs else ""
-        if any(cells):
-            lines.append(f"| {label.format(keys=results.keys)} | {' | '.join(cells)} | {ratio} |")
-    disk = f"The disk alone completes {cell(results.summary('sync', 'disk', 'per_second'))} fsyncs per second."
-    return [*lines, "", *filled(f"{provenance(results)} {disk}")]
+    return ratio_table(results, SYSTEMS, ROWS, ["etcd"])
 
 
 def soak(results: ConsensusResults) -> list[str]:
@@ -61,11 +48,5 @@ def soak(results: ConsensusResults) -> list[str]:
     return filled(
         f"False losses in {results.minutes:g} minutes: **{found['losses']:.0f}**, beside {found['hogs']:.0f} CPU hogs and at a "
         f"15-minute load average of {found['load']:.1f}. The longest interval between two checks was "
-        f"{found['longest_stall_ms']:,.0f} ms. {provenance(results)}"
+        f"{found['longest_stall_ms']:,.0f} ms. {provenance(results, SYSTEMS)}"
     )
-
-
-def provenance(results: ConsensusResults) -> str:
-    versions = ", ".join(f"{SYSTEMS[name]} {version}" for name, version in results.versions.items())
-    machine = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
-    return f"Measured on {results.made} with {versions} ({machine})."

@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass
 
 from catalogue import FIGURES, TABLES
 from consensus_table import consensus_blocks
+from queues_table import queues_blocks
 from samples import Results
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -116,7 +117,7 @@ def expected(page: pathlib.Path) -> str:
     if page == README:
         blocks = {"headline": headline(load(), Results.load(ROOT / comparison_source()))}
     else:
-        blocks = performance_blocks(load()) | consensus_blocks()
+        blocks = performance_blocks(load()) | consensus_blocks() | queues_blocks()
     return with_blocks(page.read_text(encoding="utf-8"), blocks)
 
 

@@ -32,17 +32,21 @@ def free_ports(count: int) -> list[int]:
         return [int(one.getsockname()[1]) for one in sockets]
 
 
-def redis() -> Plan:
-    """A primary, two replicas, and a server that syncs its file after each command. None of them makes snapshots."""
+def redis(path: str | None = None, is_durable: bool = False) -> Plan:
+    """A primary, two replicas, and a server that syncs its file after each command. None of them makes snapshots.
+
+    With `is_durable`, all of them sync, none rewrites its file, and timeouts have a resolution of 2 ms.
+    """
     ports = free_ports(4)
     follow = ["--replicaof", f"127.0.0.1 {ports[0]}"]
     # The primary would wait 5 s for more replicas before it sends its data.
     at_once = ["--repl-diskless-sync-delay", "0"]
     synced = ["--appendonly", "yes", "--appendfsync", "always"]
+    common = [*synced, "--auto-aof-rewrite-percentage", "0", "--hz", "500"] if is_durable else []
     commands = []
     for port, special in zip(ports, (at_once, follow, follow, synced)):
         where = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(folder(f"redis-{port}"))]
-        commands.append([program("redis-server"), *where, "--save", "", *special])
+        commands.append([program(path or "redis-server"), *where, "--save", "", *common, *special])
     return commands, [f"127.0.0.1:{port}" for port in ports]
 
 
@@ -50,6 +54,15 @@ def voters(client: pathlib.Path, lease: str) -> Plan:
     """Three durable voters of bruit. Their clients need the lease as well as the addresses."""
     places = [lease, *(f"127.0.0.1:{port}" for port in free_ports(3))]
     return [[str(client), "voters", "vote", str(i), str(folder(f"voter-{i}")), *places] for i in (1, 2, 3)], places
+
+
+def replicas(client: pathlib.Path, is_ordered: bool) -> Plan:
+    """Three durable voters of bruit that have a log open. src/replicas.rs describes their places."""
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(6)]
+    # New voters wait for one lease before they grant the lock of a coordinator or sequencer.
+    places = [*addresses[:3], "1s", *addresses[3:]]
+    command = [str(client), "replicas", "serve-ordered" if is_ordered else "serve"]
+    return [[*command, str(i), str(folder(f"replica-{i}")), *places] for i in (1, 2, 3)], places
 
 
 def etcd(path: str | None = None, flags: Sequence[str] = ()) -> Plan:
@@ -89,7 +102,11 @@ def zookeeper(settings: Sequence[str] = ("tickTime=1000", "initLimit=10", "syncL
     return commands, [f"127.0.0.1:{port}" for port in clients]
 
 
-def nats() -> Plan:
+def nats(path: str | None = None, is_durable: bool = False) -> Plan:
+    flags = []
+    if is_durable:
+        (DATA / "nats.conf").write_text("jetstream { sync_interval: always }\n", encoding="utf-8")
+        flags = ["--config", str(DATA / "nats.conf")]
     ports = free_ports(6)
     routes = ",".join(f"nats://127.0.0.1:{port}" for port in ports[3:])
     commands = []
@@ -97,7 +114,7 @@ def nats() -> Plan:
         here = ["--name", f"n{i}", "--addr", "127.0.0.1", "--port", str(client)]
         keep = ["--jetstream", "--store_dir", str(folder(f"nats-{i}"))]
         cluster = ["--cluster_name", "bench", "--cluster", f"nats://127.0.0.1:{route}", "--routes", routes]
-        commands.append([program("nats-server"), *here, *keep, *cluster])
+        commands.append([program(path or "nats-server"), *flags, *here, *keep, *cluster])
     return commands, [f"127.0.0.1:{port}" for port in ports[:3]]
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import datetime
 import os
 import pathlib
 import sys
@@ -20,8 +19,8 @@ import clusters
 import consensus_table
 from client import CLIENT, brief, build, run
 from consensus_table import SYSTEMS, ConsensusResults
-from packages import BUILT, ROOT, fetch, versions
-from publish import write_pages
+from harness import now, parse_selection, save
+from packages import fetch, versions
 from running import leave_nobody_behind
 from samples import Figures, Trouble
 from this_machine import is_idle, this_machine, wait_until_idle
@@ -129,19 +128,12 @@ def settled_memory(servers: clusters.Servers) -> Figures:
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", default=",".join(SYSTEMS), help="comma-separated subset of %(default)s")
-    parser.add_argument("--rows", default=",".join(ROWS), help="comma-separated subset of %(default)s")
     parser.add_argument("--quick", action="store_true", help="one round of 1 s per workload, and 20,000 keys")
     parser.add_argument("--keys", type=int, help="the number of keys for restart and memory (default: a million)")
     parser.add_argument("--etcd", metavar="PROGRAM", type=os.path.abspath, help="this etcd instead of the distribution's")
-    parser.add_argument("--client", metavar="PROGRAM", type=os.path.abspath, help="this bench-servers instead of a release build")
     parser.add_argument("--soak", metavar="MINUTES", type=float, help="only count bruit's false losses of a 1 s lease")
     parser.add_argument("--hogs", type=int, default=8, help="busy processes during --soak (default: %(default)s)")
-    options = parser.parse_args()
-    options.only, options.rows = options.only.split(","), options.rows.split(",")
-    for what, chosen, known in ("system", options.only, tuple(SYSTEMS)), ("row", options.rows, ROWS):
-        if unknown := [name for name in chosen if name not in known]:
-            parser.error(f"unknown {what} {unknown[0]}; choose from {','.join(known)}")
+    options = parse_selection(parser, tuple(SYSTEMS), ROWS)
     for name in "keys", "soak":
         if getattr(options, name) is not None and getattr(options, name) <= 0:
             parser.error(f"--{name} must be positive")
@@ -151,8 +143,7 @@ def parse() -> argparse.Namespace:
 def begin(options: argparse.Namespace, found: dict[str, str]) -> ConsensusResults:
     rounds, seconds, keys = (1, 1.0, 20_000) if options.quick else (3, 3.0, 1_000_000)
     keys = options.keys or keys
-    made = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC")
-    return ConsensusResults(made, this_machine(), rounds, options.quick, versions=found, seconds=seconds, keys=keys)
+    return ConsensusResults(now(), this_machine(), rounds, options.quick, versions=found, seconds=seconds, keys=keys)
 
 
 def compare(options: argparse.Namespace, client: pathlib.Path, found: dict[str, str]) -> bool:
@@ -182,14 +173,6 @@ def soak(options: argparse.Namespace, client: pathlib.Path, found: dict[str, str
     print("", *consensus_table.soak(results), sep="\n")
     save(results, consensus_table.SOAK, options.soak >= PUBLISHED_SOAK_MINUTES and not options.client)
     return results.values("soak", "bruit", "losses") == [0]
-
-
-def save(results: ConsensusResults, published: pathlib.Path, may_publish: bool) -> None:
-    path = published if may_publish else BUILT / published.name
-    results.save(path)
-    if may_publish:
-        write_pages()
-    print(f"wrote {path.relative_to(ROOT)}" + (" and docs/design/performance.md" if may_publish else "; not published"))
 
 
 def main() -> int:

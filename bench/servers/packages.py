@@ -94,16 +94,17 @@ def fetch() -> None:
 
 def versions(etcd: str | None = None) -> dict[str, str]:
     """The versions of the servers by the names that `make bench-servers` has for them. `etcd` is the path of another etcd."""
-    found = {}
-    for system, command, pattern in (
-        ("redis", ["redis-server", "--version"], r"v=(\S+)"),
-        ("etcd", [etcd or "etcd", "--version"], r"etcd Version: (\S+)"),
-        ("nats", ["nats-server", "--version"], r"v(\d\S+)"),
-    ):
-        said = output([program(command[0]), *command[1:]])
-        version = re.search(pattern, said)
-        found[system] = version.group(1) if version else "unknown"
+    found = {
+        "redis": version("redis-server", r"v=(\S+)"),
+        "etcd": version(etcd or "etcd", r"etcd Version: (\S+)"),
+        "nats": version("nats-server", r"v(\d\S+)"),
+    }
     # The version is in the name of another archive beside this one.
     archives = pathlib.Path(jars("zookeeper")[0]).parent.glob("zookeeper-[0-9]*.jar")
     found["zookeeper"] = next((archive.stem.partition("-")[2] for archive in archives), "unknown")
     return found
+
+
+def version(name: str, pattern: str) -> str:
+    found = re.search(pattern, output([program(name), "--version"]))
+    return found[1] if found else "unknown"

@@ -4,6 +4,8 @@
 //!     bench-servers redis|etcd|zookeeper|nats WORK SECONDS ADDRESS…    uses running servers
 //!     bench-servers voters vote NUMBER DIRECTORY LEASE ADDRESS…       runs a durable voter, for `make bench-consensus`
 //!     bench-servers voters WORK SECONDS LEASE ADDRESS…                uses running voters
+//!     bench-servers replicas serve|serve-ordered NUMBER DIRECTORY PLACE…    runs a replica of a log, for `make bench-queues`
+//!     bench-servers replicas|jetstream|streams WORK JOBS|SECONDS PLACE…     uses running replicas, NATS or Valkey
 //!
 //! The servers have small clients here instead of their usual crates: those would take longer to build than bruit.
 
@@ -15,7 +17,9 @@ mod grpc;
 mod nats;
 mod pipeline;
 mod protobuf;
+mod queues;
 mod redis;
+mod replicas;
 mod resp;
 mod voters;
 mod works;
@@ -43,7 +47,7 @@ fn main() {
 fn run(words: &[String]) -> Result<Figures> {
     let [system, work, amount, places @ ..] = words else {
         return Err(
-            "usage: bench-servers bruit|voters|redis|etcd|zookeeper|nats|disk WORK SECONDS DIRECTORY|ADDRESS…".into()
+            "usage: bench-servers bruit|voters|redis|etcd|zookeeper|nats|replicas|jetstream|streams|disk WORK SECONDS DIRECTORY|ADDRESS…".into()
         );
     };
     let time = Duration::try_from_secs_f64(amount.parse()?)?;
@@ -58,6 +62,12 @@ fn run(words: &[String]) -> Result<Figures> {
         "zookeeper" => consensus::run::<zookeeper::ZooKeeper>(system, work, amount, places),
         "redis" => works::run(&redis::Redis::new(places)?, system, work, time),
         "nats" => works::run(&nats::Nats::new(places)?, system, work, time),
+        "replicas" if work.starts_with("serve") => {
+            replicas::serve(amount.parse()?, first, work == "serve-ordered", &places[1..])
+        }
+        "replicas" => queues::run(replicas::Client::connect(places)?, work, amount),
+        "jetstream" => queues::run(nats::JetStream::new(places)?, work, amount),
+        "streams" => queues::run(redis::Streams::new(places)?, work, amount),
         "disk" => disk::run(first.as_ref(), time),
         _ => Err(format!("no system is called {system}").into()),
     }

@@ -1,18 +1,26 @@
-//! NATS: three servers with JetStream, and a bucket of keys that all three store.
+//! NATS: three servers with JetStream, and a bucket of keys or a stream of jobs that all three store.
 //!
 //! Version 2.9.10 loses updates by compare and set, so there are no counters, and it cannot sync each event. Only the expected version 0,
 //! for a key that is not there, is checked again where the write is stored. So a lock works if nothing is left of it after its release.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
+use crate::queues::{BATCH, PULL_WAIT, Pull, Queue, number, verify};
 use crate::works::{IN_FLIGHT, KEYS, LIMIT, Result, Step, System, eventually, value};
 
 /// A bucket is a stream that keeps the newest message of each subject.
 const BUCKET: &str = r#"{"name": "KV_bench", "subjects": ["$KV.bench.>"], "retention": "limits", "storage": "file", "num_replicas": 3,
  "max_msgs_per_subject": 1, "max_consumers": -1, "max_msgs": -1, "max_bytes": -1, "max_age": 0, "discard": "new"}"#;
+
+/// Like the other systems, this stream retains a job after its acknowledgement.
+const STREAM: &str = r#"{"name": "jobs", "retention": "limits", "storage": "file", "num_replicas": 3}"#;
+
+/// A pull consumer, with the stream's storage and replicas.
+const GROUP: &str = r#"{"stream_name": "jobs", "config": {"durable_name": "workers", "ack_policy": "explicit", "max_ack_pending": -1}}"#;
 
 /// NATS has no queue for a lock: a client that does not get it tries again after this time.
 const RETRY: Duration = Duration::from_millis(10);
@@ -20,11 +28,11 @@ const RETRY: Duration = Duration::from_millis(10);
 /// Only if the key has no message.
 const CREATE: &[u8] = b"NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 0\r\n\r\n";
 
-/// Delivers each new value of the key to a subject.
-fn watch(news: &str) -> String {
+/// Delivers each new message of a subject to `news`.
+fn watch(stream: &str, subject: &str, news: &str) -> String {
     format!(
-        r#"{{"stream_name": "KV_bench", "config": {{"deliver_subject": "{news}", "deliver_policy": "new", "ack_policy": "none",
- "filter_subject": "$KV.bench.key", "num_replicas": 1, "mem_storage": true}}}}"#
+        r#"{{"stream_name": "{stream}", "config": {{"deliver_subject": "{news}", "deliver_policy": "new", "ack_policy": "none",
+ "filter_subject": "{subject}", "num_replicas": 1, "mem_storage": true}}}}"#
     )
 }
 
@@ -35,12 +43,7 @@ pub struct Nats {
 impl Nats {
     /// Returns when the servers have made the bucket.
     pub fn new(places: &[String]) -> Result<Nats> {
-        eventually(|| {
-            let mut connection = Connection::new(&places[0], "setup")?;
-            // Servers without a leader do not answer.
-            connection.stream.get_ref().set_read_timeout(Some(Duration::from_secs(1)))?;
-            connection.ask("$JS.API.STREAM.CREATE.KV_bench", BUCKET.as_bytes())
-        })?;
+        create_stream(&places[0], "KV_bench", BUCKET)?;
         Ok(Nats { places: places.to_vec() })
     }
 }
@@ -52,7 +55,8 @@ impl System for Nats {
         for (place, name) in self.places[1..].iter().zip(["one", "two"]) {
             // The consumer delivers to a connection of its own, so that no answer comes between.
             let news = Connection::new(place, name)?;
-            Connection::new(place, "setup")?.ask("$JS.API.CONSUMER.CREATE.KV_bench", watch(&news.inbox).as_bytes())?;
+            Connection::new(place, "setup")?
+                .ask("$JS.API.CONSUMER.CREATE.KV_bench", watch("KV_bench", "$KV.bench.key", &news.inbox).as_bytes())?;
             readers.push(news);
         }
         Ok(Box::new(move |turn| {
@@ -92,7 +96,7 @@ impl System for Nats {
                     client.create("$KV.bench.lock", &value(0))?;
                     let answer = String::from_utf8(client.next()?)?;
                     if !answer.contains("wrong last sequence") {
-                        break stored(&answer)?;
+                        break field(&answer, "seq")?;
                     }
                     thread::sleep(RETRY);
                 };
@@ -107,18 +111,98 @@ impl System for Nats {
     }
 }
 
-/// The number of a message, from the answer to its writer: `{"stream":"KV_bench", "seq":7}`.
-fn stored(answer: &str) -> Result<u64> {
-    let digits =
-        answer.split_once("\"seq\":").map(|(_, rest)| rest.trim_start().split(|c: char| !c.is_ascii_digit()).next());
-    let number = digits.flatten().and_then(|digits| digits.parse().ok());
-    number.ok_or_else(|| format!("NATS refused a lock: {answer}").into())
+/// A stream as a queue. Each client connects to the leader of what it uses.
+pub struct JetStream {
+    places: Vec<String>,
+    leader: usize,
+    writer: Connection,
+}
+
+impl JetStream {
+    pub fn new(places: &[String]) -> Result<JetStream> {
+        let leader = eventually(|| leader(&create_stream(&places[0], "jobs", STREAM)?))?;
+        Ok(JetStream { places: places.to_vec(), leader, writer: Connection::new(&places[leader], "writer")? })
+    }
+}
+
+impl Queue for JetStream {
+    fn produce(&mut self, mut jobs: Range<u64>) -> Result<()> {
+        jobs.clone().for_each(|job| self.writer.push("jobs", true, &value(job)));
+        self.writer.send()?;
+        jobs.try_for_each(|_| self.writer.answer().map(drop))
+    }
+
+    /// The acknowledgements of a batch are sent together with the next pull.
+    fn consumers(&mut self) -> Result<Vec<Pull>> {
+        let leader = leader(&self.writer.ask("$JS.API.CONSUMER.CREATE.jobs.workers", GROUP.as_bytes())?)?;
+        let consumer = |i| -> Result<Pull> {
+            let mut client = Connection::new(&self.places[leader], &format!("consumer{i}"))?;
+            let pull = format!(r#"{{"batch": {BATCH}, "expires": {}}}"#, PULL_WAIT.as_nanos());
+            Ok(Box::new(move || {
+                client.publish("$JS.API.CONSUMER.MSG.NEXT.jobs.workers", pull.as_bytes())?;
+                let mut numbers = Vec::new();
+                for _ in 0..BATCH {
+                    // A status message ends an incomplete batch.
+                    let (Some(reply_to), data) = client.message()? else { break };
+                    numbers.push(number(&data)?);
+                    client.push(&reply_to, false, b"");
+                }
+                Ok(numbers)
+            }))
+        };
+        (0..3).map(consumer).collect()
+    }
+
+    fn is_acknowledged(&mut self) -> Result<bool> {
+        let info = self.writer.ask("$JS.API.CONSUMER.INFO.jobs.workers", b"")?;
+        Ok(field(&info, "num_pending")? + field(&info, "num_ack_pending")? == 0)
+    }
+
+    fn deliver(&mut self) -> Result<Step<'_>> {
+        let mut reader = Connection::new(&self.places[self.leader], "reader")?;
+        // NATS places a consumer on a random replica. The leader is the first to learn of a commit.
+        eventually(|| {
+            let config = watch("jobs", "jobs", &reader.inbox);
+            if leader(&self.writer.ask("$JS.API.CONSUMER.CREATE.jobs.reader", config.as_bytes())?)? == self.leader {
+                return Ok(());
+            }
+            self.writer.ask("$JS.API.CONSUMER.DELETE.jobs.reader", b"")?;
+            Err("NATS placed no reader on the stream's leader".into())
+        })?;
+        Ok(Box::new(move |turn| {
+            self.writer.push("jobs", false, &value(turn));
+            self.writer.send()?;
+            verify(turn, &[number(&reader.next()?)?])
+        }))
+    }
+}
+
+fn create_stream(place: &str, name: &str, config: &str) -> Result<String> {
+    eventually(|| {
+        let mut connection = Connection::new(place, "setup")?;
+        // Servers without a leader do not answer.
+        connection.stream.get_ref().set_read_timeout(Some(Duration::from_secs(1)))?;
+        connection.ask(&format!("$JS.API.STREAM.CREATE.{name}"), config.as_bytes())
+    })
+}
+
+/// The index of the server that leads a stream or consumer. The servers are named n0, n1 and n2.
+fn leader(info: &str) -> Result<usize> {
+    Ok(field(info, "leader")? as usize)
+}
+
+/// The first number after a field's name, in an answer such as `{"stream":"KV_bench", "seq":7}`.
+fn field(answer: &str, name: &str) -> Result<u64> {
+    let rest = answer.split_once(&format!("\"{name}\":")).unwrap_or_default().1;
+    let number = rest.split(|c: char| !c.is_ascii_digit()).find_map(|digits| digits.parse().ok());
+    number.ok_or_else(|| format!("NATS answered without {name}: {answer}").into())
 }
 
 /// A client of NATS' text protocol. All answers arrive at one subject.
 struct Connection {
     stream: BufReader<TcpStream>,
     inbox: String,
+    unsent: Vec<u8>,
 }
 
 impl Connection {
@@ -127,7 +211,7 @@ impl Connection {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(LIMIT))?;
         let inbox = format!("_INBOX.{}.{name}", std::process::id());
-        let mut connection = Connection { stream: BufReader::new(stream), inbox };
+        let mut connection = Connection { stream: BufReader::new(stream), inbox, unsent: Vec::new() };
         let hello = format!(
             "CONNECT {{\"verbose\": false, \"pedantic\": false, \"headers\": true}}\r\nSUB {} 1\r\nPING\r\n",
             connection.inbox
@@ -138,8 +222,22 @@ impl Connection {
     }
 
     fn publish(&mut self, subject: &str, data: &[u8]) -> Result<()> {
-        let head = format!("PUB {subject} {} {}\r\n", self.inbox, data.len());
-        Ok(self.stream.get_mut().write_all(&[head.as_bytes(), data, b"\r\n"].concat())?)
+        self.push(subject, true, data);
+        self.send()
+    }
+
+    /// Adds a message to those that [`Connection::send`] sends.
+    fn push(&mut self, subject: &str, wants_answer: bool, data: &[u8]) {
+        let reply_to = if wants_answer { self.inbox.as_str() } else { "" };
+        for part in [format!("PUB {subject} {reply_to} {}\r\n", data.len()).as_bytes(), data, b"\r\n"] {
+            self.unsent.extend(part);
+        }
+    }
+
+    fn send(&mut self) -> Result<()> {
+        self.stream.get_mut().write_all(&self.unsent)?;
+        self.unsent.clear();
+        Ok(())
     }
 
     /// Writes a key that is not there.
@@ -149,24 +247,29 @@ impl Connection {
     }
 
     /// Publishes, and waits until JetStream has done it.
-    fn ask(&mut self, subject: &str, data: &[u8]) -> Result<()> {
+    fn ask(&mut self, subject: &str, data: &[u8]) -> Result<String> {
         self.publish(subject, data)?;
         self.answer()
     }
 
-    fn answer(&mut self) -> Result<()> {
+    fn answer(&mut self) -> Result<String> {
         let answer = String::from_utf8(self.next()?)?;
         if answer.is_empty() || answer.contains("\"error\"") {
             return Err(format!("NATS refused a request: {answer}").into());
         }
-        Ok(())
+        Ok(answer)
     }
 
     /// The data of the next message.
     fn next(&mut self) -> Result<Vec<u8>> {
+        Ok(self.message()?.1)
+    }
+
+    /// The reply subject and the data of the next message.
+    fn message(&mut self) -> Result<(Option<String>, Vec<u8>)> {
         loop {
             let line = self.line()?;
-            let mut words = line.split(' ');
+            let mut words = line.split_ascii_whitespace();
             match words.next() {
                 // HMSG has headers before the data. The last two numbers are their length, and that of everything.
                 Some(kind @ ("MSG" | "HMSG")) => {
@@ -175,7 +278,8 @@ impl Connection {
                         if kind == "HMSG" { words.next_back().ok_or("no length of headers")?.parse()? } else { 0 };
                     let mut data = vec![0; all + 2];
                     self.stream.read_exact(&mut data)?;
-                    return Ok(data[..all].get(headers..).ok_or("headers longer than the message")?.to_vec());
+                    let data = data[..all].get(headers..).ok_or("headers longer than the message")?;
+                    return Ok((words.nth(2).map(str::to_owned), data.to_vec()));
                 }
                 Some("PING") => self.stream.get_mut().write_all(b"PONG\r\n")?,
                 Some("-ERR") => return Err(format!("NATS reported an error: {line}").into()),

@@ -1,10 +1,12 @@
 //! Redis: a primary with two replicas, and a fourth server that syncs its file after each command, for the log.
 
+use std::ops::Range;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use crate::queues::{BATCH, PULL_WAIT, Pull, Queue, number, verify};
 use crate::resp::{Connection, Reply};
-use crate::works::{IN_FLIGHT, KEYS, Renewal, Result, Step, System, eventually, value};
+use crate::works::{IN_FLIGHT, KEYS, LIMIT, Renewal, Result, Step, System, eventually, value};
 
 /// Deletes the lock only if this client still holds it.
 const RELEASE: &[u8] =
@@ -160,4 +162,91 @@ impl System for Redis {
             Ok(group as u64)
         }))
     }
+}
+
+/// A stream as a queue. The primary and its replicas need `appendfsync always`.
+pub struct Streams {
+    servers: Redis,
+    writer: Connection,
+}
+
+impl Streams {
+    pub fn new(places: &[String]) -> Result<Streams> {
+        let servers = Redis::new(places)?;
+        let mut writer = servers.primary()?;
+        writer.call(&[b"XGROUP", b"CREATE", b"jobs", b"workers", b"0", b"MKSTREAM"])?;
+        writer.call(&[b"WAITAOF", b"1", b"2", b"0"])?;
+        Ok(Streams { servers, writer })
+    }
+
+    /// Sends the pushed commands, and returns once the primary and one replica have fsynced them.
+    fn commit(&mut self, commands: usize) -> Result<()> {
+        // One WAITAOF can stall until the replicas' periodic report, a second later. Each retry asks them again.
+        let wait: [&[u8]; 4] = [b"WAITAOF", b"1", b"1", b"1"];
+        self.writer.push(&[b"WAIT", b"1", b"0"]);
+        self.writer.send()?;
+        (0..=commands).try_for_each(|_| self.writer.reply().map(drop))?;
+        let began = Instant::now();
+        while self.writer.call(&wait)?.list()?.contains(&Reply::Number(0)) {
+            if began.elapsed() > LIMIT {
+                return Err(format!("no majority fsynced a write within {LIMIT:?}").into());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Queue for Streams {
+    fn produce(&mut self, jobs: Range<u64>) -> Result<()> {
+        jobs.clone().for_each(|job| self.writer.push(&[b"XADD", b"jobs", b"*", b"job", &value(job)]));
+        self.commit(jobs.count())
+    }
+
+    /// One XACK covers a batch, and is sent together with the next read.
+    fn consumers(&mut self) -> Result<Vec<Pull>> {
+        let consumer = |i| -> Result<Pull> {
+            let (mut client, mut is_ack_open, wait) = (self.servers.primary()?, false, PULL_WAIT.as_millis());
+            let read = format!("XREADGROUP GROUP workers c{i} COUNT {BATCH} BLOCK {wait} STREAMS jobs >");
+            Ok(Box::new(move || {
+                let mut reply = client.call(&Vec::from_iter(read.split(' ').map(str::as_bytes)))?;
+                if is_ack_open {
+                    reply = client.reply()?;
+                }
+                let (ids, numbers) = entries(&reply)?;
+                is_ack_open = !ids.is_empty();
+                if is_ack_open {
+                    client.push(&[&[&b"XACK"[..], b"jobs", b"workers"], &ids[..]].concat());
+                }
+                Ok(numbers)
+            }))
+        };
+        (0..3).map(consumer).collect()
+    }
+
+    fn is_acknowledged(&mut self) -> Result<bool> {
+        if *self.writer.call(&[b"XPENDING", b"jobs", b"workers"])?.item(0)? != Reply::Number(0) {
+            return Ok(false);
+        }
+        // WAITAOF covers everything up to its own connection's last write.
+        self.writer.push(&[b"INCR", b"barrier"]);
+        self.commit(1).map(|()| true)
+    }
+
+    /// The primary would deliver an event that no replica has, so the reader is at a replica.
+    fn deliver(&mut self) -> Result<Step<'_>> {
+        let mut reader = Connection::new(&self.servers.places[1])?;
+        Ok(Box::new(move |turn| {
+            self.writer.push(&[b"XADD", b"jobs", (turn + 1).to_string().as_bytes(), b"job", &value(turn)]);
+            self.writer.send()?;
+            let reply = reader.call(&[b"XREAD", b"BLOCK", b"0", b"STREAMS", b"jobs", turn.to_string().as_bytes()])?;
+            self.writer.reply()?;
+            verify(turn, &entries(&reply)?.1)
+        }))
+    }
+}
+
+/// The IDs and job numbers in the reply to a read: `[[stream, [[id, [field, data]], …]]]`.
+fn entries(reply: &Reply) -> Result<(Vec<&[u8]>, Vec<u64>)> {
+    let entries = if *reply == Reply::Nothing { &[] } else { reply.item(0)?.item(1)?.list()? };
+    entries.iter().map(|entry| Ok((entry.item(0)?.text()?, number(entry.item(1)?.item(1)?.text()?)?))).collect()
 }

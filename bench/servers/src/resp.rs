@@ -19,9 +19,26 @@ pub struct Connection {
     unsent: Vec<u8>,
 }
 
+impl Reply {
+    pub fn list(&self) -> Result<&[Reply]> {
+        if let Reply::List(items) = self { Ok(items) } else { Err(format!("{self:?} is not a list").into()) }
+    }
+
+    pub fn item(&self, index: usize) -> Result<&Reply> {
+        self.list()?.get(index).ok_or_else(|| format!("{self:?} has no item {index}").into())
+    }
+
+    pub fn text(&self) -> Result<&[u8]> {
+        if let Reply::Text(text) = self { Ok(text) } else { Err(format!("{self:?} is not a string").into()) }
+    }
+}
+
 impl Connection {
     pub fn new(address: &str) -> Result<Connection> {
-        let stream = TcpStream::connect(address)?;
+        Connection::over(TcpStream::connect(address)?)
+    }
+
+    pub fn over(stream: TcpStream) -> Result<Connection> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(LIMIT))?;
         Ok(Connection { stream: BufReader::new(stream), unsent: Vec::new() })

@@ -13,7 +13,7 @@ use bruit_core::runtime::{AgreedKeys, AgreedWrite, Node, Wait};
 use crate::consensus::{BATCHES_IN_FLIGHT, RETRY, Store, batches, key, scattered, verify};
 use crate::works::{Figures, IN_FLIGHT, KEYS, LIMIT, Renewal, Result, Step, System, value};
 
-const LONG: Wait = Wait::For(LIMIT);
+pub const LONG: Wait = Wait::For(LIMIT);
 
 /// The interval between a holder's checks of its lock. Chosen.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -26,11 +26,15 @@ pub struct Client {
 
 /// Runs voter 1, 2 or 3 until the process is killed.
 pub fn vote(number: usize, directory: &str, places: &[String]) -> Result<Figures> {
-    let address = places.get(number).ok_or("the voter's address is missing")?;
-    let _node = start(&format!("v{number}"), address, places, &[("data_dir", directory)])?;
+    let _node = voter(number, places, &[("data_dir", directory)])?;
     loop {
         thread::park();
     }
+}
+
+pub fn voter(number: usize, places: &[String], options: &[(&str, &str)]) -> Result<Node> {
+    let address = places.get(number).ok_or("the voter's address is missing")?;
+    start(&format!("v{number}"), address, places, options)
 }
 
 fn start(name: &str, address: &str, places: &[String], options: &[(&str, &str)]) -> Result<Node> {

@@ -79,12 +79,7 @@ const ABSENT: &str = "this system does not take part in this work";
 
 pub fn run(system: &(impl System + Sync), name: &str, work: &str, time: Duration) -> Result<Figures> {
     match work {
-        "see" => {
-            let mut step = system.see()?;
-            // A pause, so that no value meets what is left of the one before it.
-            let times = repeat(time, &mut [&mut step], Duration::from_micros(200))?;
-            Ok(vec![("p50_ms", part(&times, 0.5)), ("p99_ms", part(&times, 0.99))])
-        }
+        "see" => latency(time, system.see()?),
         "put" => rate(time, system.put()?),
         "add" => count(system, time),
         "lock" | "lock-1" => {
@@ -119,6 +114,12 @@ pub fn run(system: &(impl System + Sync), name: &str, work: &str, time: Duration
         "append-100" | "append-100-by-three" => rate(time, system.append(100)?),
         _ => Err(format!("no work is called {work}").into()),
     }
+}
+
+pub fn latency(time: Duration, mut step: Step<'_>) -> Result<Figures> {
+    // A pause, so that no value meets what is left of the one before it.
+    let times = repeat(time, &mut [&mut step], Duration::from_micros(200))?;
+    Ok(vec![("p50_ms", part(&times, 0.5)), ("p99_ms", part(&times, 0.99))])
 }
 
 /// Repeats steps by turns, and returns their times in milliseconds, sorted. The first turn does not count: connections and caches
