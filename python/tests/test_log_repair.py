@@ -44,6 +44,23 @@ def test_lost_records_come_back_without_a_reader_and_stay(bruit_cluster, tmp_pat
             assert (node.stats()["event_log_mended"] > 0) == is_first
 
 
+@pytest.mark.parametrize("harm", HARMS)
+def test_a_compacted_log_is_repaired_without_a_gap(bruit_cluster, tmp_path, harm):
+    nodes = bruit_cluster(1, keep_of_topic=1)
+    options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}
+    nodes[0].log("orders")
+    with bruit.Node("b", **options) as node:
+        for first in range(0, EVENTS, 100):
+            topics = [str(number) if number % 5 else "often" for number in range(first, first + 100)]
+            node.log("orders").append_all([(topic, bytes(1000)) for topic in topics]).wait(1, timeout=30)
+        until(lambda: node.stats()["event_log_records"] < EVENTS * 0.81)
+        before = [(event.number, 0) for event in node.log("orders").read(timeout=30)]
+    HARMS[harm](*tmp_path.glob("log-*"))
+    for _ in range(2):
+        with bruit.Node("b", **options) as node:
+            assert [(event.number, event.missing) for event in node.log("orders").read(timeout=60)] == before
+
+
 def test_damaged_metadata_is_rebuilt(tmp_path, caplog):
     for _ in range(2):
         with alone("a", data_dir=tmp_path) as node:

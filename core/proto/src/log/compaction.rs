@@ -136,6 +136,24 @@ impl LastOnes {
     }
 
     pub fn note(&mut self, position: u64, record: &[u8]) {
+        self.add(position, record, true);
+    }
+
+    /// A repair has put a record back. If others may need it, or it competes in total order, it stays until the next opening.
+    pub fn restore(&mut self, position: u64, record: &[u8]) {
+        self.add(position, record, false);
+    }
+
+    /// These positions have lost their records. Returns those that it knew of.
+    pub fn forget(&mut self, is_void: impl Fn(&u64) -> bool) -> BTreeSet<u64> {
+        let void: BTreeSet<u64> = self.current(0).chain(self.superseded()).filter(&is_void).collect();
+        void.iter().for_each(|&position| self.give_up(position));
+        self.whole.retain(|_, whole| !is_void(&whole.at.position));
+        self.surplus.retain(|surplus| !is_void(&surplus.position));
+        void
+    }
+
+    fn add(&mut self, position: u64, record: &[u8], is_last: bool) {
         if !self.is_used {
             return;
         }
@@ -152,8 +170,9 @@ impl LastOnes {
         let whole = Dot { seq: dot.seq - back, ..dot };
         if back == 0 {
             // It is needed by itself, and by the events that may follow.
-            self.whole.insert(dot, Whole { at: Surplus { position, bytes }, needed: 2 });
-            let before = self.latest.insert(author.into(), dot);
+            self.whole
+                .insert(dot, Whole { at: Surplus { position, bytes }, needed: if is_last { 2 } else { u64::MAX / 2 } });
+            let before = is_last.then(|| self.latest.insert(author.into(), dot)).flatten();
             before.into_iter().for_each(|dot| self.release(dot));
         } else if let Some(whole) = self.whole.get_mut(&whole) {
             whole.needed += 1;
@@ -162,7 +181,7 @@ impl LastOnes {
         let stamp = if self.rules.lack(Mutant::CompactsByArrival) { position } else { event.stamp() };
         self.events.insert(position, Noted { topic, member, rank: (0, stamp, dot, position), whole, bytes });
         match &mut self.unranked {
-            Some(unranked) => _ = unranked.insert(dot, position),
+            Some(unranked) => unranked.extend(is_last.then_some((dot, position))),
             None => self.rank(position, 0),
         }
     }

@@ -706,7 +706,13 @@ impl Log {
     pub(super) fn on_seek(&mut self, (from, name): (RunId, &NodeName), number: u64, dots: &[Dot], out: &mut Outcome) {
         let places = dots.iter().take(messages::SOUGHT_MAX);
         let places = places.filter_map(|&dot| Some((dot, self.index.find(dot)?))).collect();
-        out.jobs.push(Job::Find(Sought { to: from, number, places, recipient: self.recipient(name) }));
+        out.jobs.push(Job::Find(Sought {
+            to: from,
+            number,
+            places,
+            vouches: self.may_vouch_for(dots),
+            recipient: self.recipient(name),
+        }));
     }
 }
 

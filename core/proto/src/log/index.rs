@@ -315,6 +315,31 @@ impl Index {
         }
     }
 
+    /// Makes one span of the whole log, which must also cover these positions. Returns what the store has to keep.
+    pub fn merge_all(&mut self, positions: Range<u64>) -> Vec<u8> {
+        self.close();
+        let (mut all, mut dots) = (
+            Span {
+                first: positions.start.min(self.first().unwrap_or(u64::MAX)),
+                end: positions.end,
+                ..Span::default()
+            },
+            VersionVector::default(),
+        );
+        all.times.oldest = u64::MAX;
+        for span in self.spans.drain(..) {
+            (all.end, all.count, all.bytes, all.notes) =
+                (span.end.max(all.end), all.count + span.count, all.bytes + span.bytes, all.notes + span.notes);
+            all.times = Times {
+                oldest: all.times.oldest.min(span.times.oldest),
+                newest: all.times.newest.max(span.times.newest),
+            };
+            span.dots.into_iter().for_each(|dot| dots.raise(dot));
+        }
+        self.spans.push_back(Span { dots: dots.iter().collect(), ..all });
+        self.bytes()
+    }
+
     fn span_of(&mut self, position: u64) -> Option<&mut Span> {
         let at = self.spans.partition_point(|span| span.end <= position);
         let span = self.spans.get_mut(at).unwrap_or(&mut self.open);

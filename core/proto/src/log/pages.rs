@@ -34,6 +34,8 @@ pub enum Job {
     Place(Box<Placement>),
     /// With the end of its span.
     Refill(u64, Refill),
+    /// Damaged records whose events were compacted.
+    Remove(Vec<u64>),
     /// The description of the log, for the next opening.
     KeepIndex(Vec<u8>),
     /// How far the log is committed, after the other values that have changed.
@@ -84,6 +86,8 @@ pub struct Sought {
     pub to: RunId,
     pub number: u64,
     pub places: Vec<(Dot, Range<u64>)>,
+    /// This member knows of no loss among them.
+    pub vouches: bool,
     pub recipient: Option<Recipient>,
 }
 
@@ -128,6 +132,7 @@ impl Job {
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
             Job::Place(placement) => done.placed = Some((placement.damage.span.end, placement.run(store)?)),
             Job::Refill(span, refill) => done.placed = Some((span, refill.run(store)?)),
+            Job::Remove(positions) => store.remove(&positions)?,
             Job::KeepIndex(index) => done.indexed_until = keep(store, &index)?,
             Job::Checkpoint { values, checkpoint, surplus } => {
                 values.iter().try_for_each(|(name, value)| store.set(name, value))?;
@@ -256,13 +261,16 @@ impl Wanted {
 }
 
 impl Sought {
-    fn find(self, id: CollectionId, bytes_max: usize, store: &dyn Store) -> Stored<Outgoing> {
+    fn find(mut self, id: CollectionId, bytes_max: usize, store: &dyn Store) -> Stored<Outgoing> {
         let (mut bytes, mut is_full) = (messages::found(id, self.number), false);
         let mut places: Vec<_> = self.places.iter().map(|(dot, span)| ((span.start, span.end), *dot)).collect();
         sort(&mut places);
         for wanted in places.chunk_by(|a, b| a.0 == b.0) {
             let span @ (start, end) = wanted[0].0;
             store.read(start, &mut |position, found| {
+                let is_gap =
+                    |record| Record::dot(record).is_none() && matches!(Record::read(record), Ok(Record::Gap(_)));
+                self.vouches &= matches!(found, Place::Record(record) if !is_gap(record));
                 if let Place::Record(record) = found
                     && Record::dot(record).is_some_and(|dot| wanted.binary_search(&(span, dot)).is_ok())
                 {
@@ -276,6 +284,9 @@ impl Sought {
             if is_full {
                 break;
             }
+        }
+        if self.vouches {
+            messages::add(&mut bytes, messages::VOUCHER);
         }
         Ok(Outgoing { to: self.to, bytes, may_be_lost: false })
     }

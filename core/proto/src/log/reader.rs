@@ -185,6 +185,8 @@ struct Backlog {
 enum Start {
     /// The log was empty, so that depends on its first catch-up.
     Undecided,
+    /// It waits until lost records are restored or given up.
+    Restoring,
     Within(Cutoff),
     At(u64),
 }
@@ -214,7 +216,7 @@ impl Reader {
             place: resumed.unwrap_or(if is_ordered { 0 } else { next }),
             is_ready: false,
             is_stalled: false,
-            has_lost: resumed.is_none() && log.loss.is_some(),
+            has_lost: resumed.is_none() && log.loss.is_some() && !log.is_restoring(),
             backlog: resumed.is_none().then(Backlog::default),
             is_by_topic: keep.of_topic < u64::MAX && keep.of_member == u64::MAX,
             superseded: 0,
@@ -233,7 +235,9 @@ impl Reader {
             reader.missed = reader.has_lost.into();
             reader.queue.push_back((LogNews::Gap(None), reader.place));
         }
-        if positions.end() > 0 && !is_tail || log.is_complete() {
+        if log.is_restoring() {
+            reader.start = Start::Restoring;
+        } else if positions.end() > 0 && !is_tail || log.is_complete() {
             reader.begin(log, positions.end());
         }
         reader
@@ -241,6 +245,16 @@ impl Reader {
 
     /// What [`Reader::fill`] may read now. `None` while the reader waits for the first catch-up.
     pub fn extent(&mut self, log: &Log) -> Option<Extent> {
+        if log.is_restoring() {
+            self.is_stalled = true;
+            return None;
+        }
+        if matches!(self.start, Start::Restoring) {
+            self.has_lost = self.backlog.is_some() && log.loss.is_some();
+            self.missed += u64::from(self.has_lost);
+            self.queue.extend(self.has_lost.then_some((LogNews::Gap(None), self.place)));
+            self.begin(log, log.positions.end());
+        }
         if matches!(self.start, Start::Undecided) && self.selection.last.is_some_and(|last| last > 0) {
             log.is_complete().then(|| self.begin(log, log.positions.end()))?;
         }
@@ -275,7 +289,16 @@ impl Reader {
                 .keep
                 .removes_single()
                 .then(|| log.last_ones.current(0).take_while(|&at| at < end).collect());
-            *backlog = Backlog { end, kept, superseded: log.last_ones.superseded().filter(|&at| at < end).collect() };
+            *backlog = Backlog {
+                end,
+                kept,
+                superseded: log
+                    .last_ones
+                    .superseded()
+                    .chain(log.unremoved.iter().copied())
+                    .filter(|&at| at < end)
+                    .collect(),
+            };
             self.next = self.next.max(log.positions.start().min(end));
             let sought = self.selection.seek(log).min(if self.new_since.is_some() { self.created_at } else { end });
             if sought > self.next {
@@ -351,6 +374,8 @@ impl Reader {
             let back =
                 [self.filled_from, self.next].into_iter().find_map(|at| extent.shuffles.rewind(at, &self.shuffles));
             (self.next, self.shuffles) = (back.unwrap_or(self.next), extent.shuffles.clone());
+            // Those positions may have other events now.
+            self.backlog.iter_mut().for_each(|backlog| backlog.superseded.retain(|&at| !self.shuffles.covers(at)));
         }
         self.filled_from = self.next;
         if let Some(order) = self.order.as_mut().filter(|_| extent.is_complete && self.backlog.is_some()) {

@@ -148,7 +148,7 @@ pub struct Log {
     /// The first record of this opening that was not fetched.
     pub(super) first_live: u64,
     /// The compacted records whose removal the store has not confirmed, in ascending order. Each checkpoint tries again.
-    unremoved: Vec<u64>,
+    pub(super) unremoved: Vec<u64>,
     /// The end when [`Log::has_too_many`] last looked.
     looked_at: u64,
     pub(super) index: Index,
@@ -461,6 +461,7 @@ impl Log {
             self.loss = Some(Mark::new(self.positions.end(), &self.stored));
             self.positions.is_changed = true;
             self.counts.gaps += 1;
+            self.begin_restoration();
         }
     }
 

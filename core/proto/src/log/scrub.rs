@@ -14,6 +14,7 @@
 
 mod damage;
 mod placement;
+mod restoration;
 mod shuffles;
 
 use alloc::boxed::Box;
@@ -24,6 +25,7 @@ use core::ops::Range;
 
 pub use self::damage::{Damage, Examination};
 pub use self::placement::{Placed, Placement, Refill};
+use self::restoration::Restoration;
 pub use self::shuffles::Shuffles;
 use super::messages;
 use super::mutants::Mutant;
@@ -52,6 +54,7 @@ pub struct Scrub {
     /// What this opening has not verified yet.
     unverified: Range<u64>,
     can_refill: bool,
+    restoration: Restoration,
     pub lost: Lost,
     pub shuffles: Shuffles,
 }
@@ -65,6 +68,9 @@ struct Repair {
     question: Option<Question>,
     until: Instant,
     is_final: bool,
+    /// The member that is being asked has vouched for its answers so far; one has done so for all.
+    may_be_vouched: bool,
+    is_vouched: bool,
 }
 
 #[derive(Debug)]
@@ -135,7 +141,8 @@ impl Log {
         if position < self.positions.start() {
             return Some(self.positions.start());
         }
-        let is_known = self.scrub.lost.end(position).is_some()
+        let is_known = self.is_restoring()
+            || self.scrub.lost.end(position).is_some()
             || self.scrub.repairs.values().any(|repair| repair.damage.span.contains(&position));
         if !is_known && self.scrub.reported.insert(position) {
             match Examination::new(self, position) {
@@ -150,6 +157,9 @@ impl Log {
     pub(super) fn verify_next(&mut self, out: &mut Outcome) {
         // If the store failed during an examination, the readers report their record again.
         out.has_news |= !core::mem::take(&mut self.scrub.reported).is_empty();
+        if self.is_restoring() {
+            return self.continue_restoration(out);
+        }
         let from = self.scrub.unverified.start.max(self.positions.start());
         if from < self.scrub.unverified.end && self.scrub.repairs.is_empty() {
             let examination = Examination::new(self, from);
@@ -159,6 +169,9 @@ impl Log {
     }
 
     pub(super) fn on_examined(&mut self, now: Now, mut damage: Damage, out: &mut Outcome) {
+        if damage.is_whole != self.is_restoring() {
+            return;
+        }
         let (scrub, key) = (&mut self.scrub, damage.span.end);
         out.has_news |= !core::mem::take(&mut scrub.reported).is_empty();
         let overlaps = |other: &Repair| other.damage.span.start < key && damage.span.start < other.damage.span.end;
@@ -167,20 +180,34 @@ impl Log {
             || scrub.repairs.values().any(overlaps)
             || damage.positions.iter().all(|&at| scrub.lost.end(at).is_some())
         {
+            if damage.is_whole && scrub.repairs.is_empty() {
+                (scrub.restoration, out.has_news) = (Restoration::Over, true);
+            }
             return;
         }
         damage.positions.retain(|&at| scrub.lost.end(at).is_none());
         let (found, asked, answered) = Default::default();
-        let repair = Repair { damage, found, asked, answered, question: None, until: now.mono, is_final: false };
+        let repair = Repair {
+            damage,
+            found,
+            asked,
+            answered,
+            question: None,
+            until: now.mono,
+            is_final: false,
+            may_be_vouched: false,
+            is_vouched: false,
+        };
         scrub.repairs.insert(key, repair);
         self.ask_next_member(now, key, out);
     }
 
     fn ask_next_member(&mut self, now: Now, key: u64, out: &mut Outcome) {
         let Some(repair) = self.scrub.repairs.get_mut(&key) else { return };
-        let has_all = repair.found.len() == repair.damage.missing.len();
+        let has_all = repair.found.len() == repair.damage.missing.len() || repair.is_vouched;
         if let Some(to) = self.peers.draw(&mut self.rng, &repair.asked).filter(|_| !has_all) {
             repair.asked.push(to);
+            repair.may_be_vouched = true;
             return self.ask_member(now, key, to, 0, out);
         }
         let have_all_answered = self.peers.are_all(&repair.answered);
@@ -192,7 +219,7 @@ impl Log {
         // Readers are waiting. If a member is unreachable, its return ends the pause.
         let pause = if has_all || have_all_answered { self.settings.compare_soon } else { self.settings.compare_every };
         (repair.asked, repair.question, repair.until) = (repair.answered.clone(), None, now.mono + pause);
-        if repair.is_final || !repair.found.is_empty() {
+        if repair.is_final || !repair.found.is_empty() && !repair.damage.is_whole {
             let (damage, found, is_final) = (repair.damage.clone(), repair.found.clone(), repair.is_final);
             out.jobs.push(Job::Place(Box::new(Placement { damage, found, is_final })));
         }
@@ -208,6 +235,7 @@ impl Log {
         let (indexes, wanted): (Vec<usize>, Vec<Dot>) = missing.take(most).unzip();
         let Some(&last) = indexes.last() else {
             repair.answered.push(to);
+            repair.is_vouched = repair.may_be_vouched;
             return self.ask_next_member(now, key, out);
         };
         self.scrub.number += 1;
@@ -227,12 +255,15 @@ impl Log {
             _ => None,
         });
         let (usable, mut next): (Vec<_>, _) = (usable.collect(), None);
+        let vouches = messages::records(records).last() == Some(Ok(messages::VOUCHER))
+            && messages::records(records).count() == usable.len() + 1;
         // A late answer still helps.
-        for (&key, Repair { damage, found, question, .. }) in &mut self.scrub.repairs {
+        for (&key, Repair { damage, found, question, may_be_vouched, .. }) in &mut self.scrub.repairs {
             let wanted = usable.iter().filter(|(dot, _)| damage.missing.binary_search(dot).is_ok());
             let count = wanted.map(|&(dot, bytes)| found.insert(dot, bytes.to_vec())).filter(Option::is_none).count();
             if let Some(Question { part, .. }) = question.take_if(|asked| (asked.to, asked.number) == (from, number)) {
                 // An answer ends when it is full, so only one without news says that the rest is not there.
+                *may_be_vouched &= vouches;
                 next = Some((key, if count > 0 { part.start } else { part.end }));
             }
         }
@@ -240,15 +271,28 @@ impl Log {
     }
 
     pub(super) fn on_placed(&mut self, key: u64, placed: Placed, out: &mut Outcome) {
+        let is_refused = |repair: &Repair| {
+            repair.is_final && !repair.damage.is_whole && (repair.is_vouched || !repair.found.is_empty())
+        };
+        if matches!(placed, Placed::Written(0))
+            && self.scrub.repairs.get(&key).is_some_and(is_refused)
+            && self.begin_restoration()
+        {
+            return self.continue_restoration(out);
+        }
         let Some(repair) = self.scrub.repairs.get(&key) else { return };
         match placed {
             Placed::Planned(mut refill) => {
+                if repair.damage.is_whole {
+                    self.prepare_restoration(&mut refill);
+                }
                 // Readers must know of it before they can see the records.
                 let shuffled = refill.shuffled.clone().filter(|_| !self.rules.lack(Mutant::TrustsShuffledPlaces));
                 refill.shuffles =
                     shuffled.map(|range| self.scrub.shuffles.add(range, self.positions.start(), self.rng.next_u64()));
                 return out.jobs.push(Job::Refill(key, refill));
             }
+            Placed::Written(_) if repair.damage.is_whole => return self.end_restoration(key, &placed, out),
             Placed::Written(0) if !repair.is_final => return,
             Placed::Written(0) if repair.damage.unexplained().is_some_and(|run| self.positions.lose_with_tail(run)) => {
             }

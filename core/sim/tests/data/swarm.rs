@@ -195,3 +195,15 @@ fn one_seed_replays_a_locked_ordered_durable_log_through_a_power_cut() {
 fn a_resumed_reader_counts_an_event_that_was_superseded_on_arrival() {
     assert_passes(&without_group(11_005_671));
 }
+
+/// A lost tail hid the loss of another segment from the census of a compacted log.
+#[test]
+fn a_compacted_log_that_has_lost_its_tail_seeks_all_that_it_lacks() {
+    assert_passes(&Plan::draw(765));
+}
+
+/// A member closed its consumer and opened another while a grant was on its way.
+#[test]
+fn a_grant_in_transit_counts_as_held() {
+    [25, 39].into_iter().for_each(|seed| assert_passes(&Plan { rounds: 0, ..Plan::draw(seed) }));
+}

@@ -116,7 +116,8 @@ impl Backlog {
     fn pass(&mut self, log: &Log, dots: impl Iterator<Item = Dot>, ledger: &mut Ledger) {
         let absent: DotSet = dots.map(|dot| (Dot { seq: self.passed.get(dot.writer) + 1, ..dot }, dot.seq)).collect();
         absent.runs().for_each(|(first, seq)| self.passed.raise(Dot { seq, ..first }));
-        let is_compacted = log.settings.keep.removes_single() && log.loss.is_none() && !self.has_damage;
+        let is_compacted =
+            log.settings.keep.removes_single() && log.loss.is_none() && !log.is_restoring() && !self.has_damage;
         if is_compacted && absent.runs().all(|(first, _)| !log.floor().covers(first))
             || log.rules.lack(Mutant::SeeksNoJobs)
         {

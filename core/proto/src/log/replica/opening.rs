@@ -70,7 +70,7 @@ impl Log {
         order.check_against(&known);
         let stamp = stamp_of(index.unsaved_times().map_or(0, |times| times.newest.saturating_add(1)));
         let own = Own { stamp: stamp.max(last_ones.clock.saturating_add(1)), ..Own::default() };
-        Ok(Log {
+        let mut log = Log {
             rng: Rng::new(seed),
             peers: Peers::new(settings.id, settings.writer, settings.patience),
             taken: known.clone(),
@@ -113,7 +113,12 @@ impl Log {
             is_limited: false,
             rules,
             settings,
-        })
+        };
+        // The compacted positions of a lost tail can hide further losses from the census.
+        if log.loss.is_some() || end < checkpoint.position {
+            log.begin_restoration();
+        }
+        Ok(log)
     }
 
     /// Call it after opening, so that no writer's clock decides when the last events expire.

@@ -15,6 +15,7 @@ const SURPLUS_MAX: usize = 1 << 16;
 #[derive(Debug)]
 pub struct Examination {
     reported: u64,
+    is_whole: bool,
     span: Range<u64>,
     /// The positions that must have a record.
     expected: Vec<Range<u64>>,
@@ -27,6 +28,8 @@ pub struct Examination {
 #[derive(Clone, Debug, Default)]
 pub struct Damage {
     pub span: Range<u64>,
+    /// The span is all of a compacted log, so most vacant positions have lost nothing.
+    pub is_whole: bool,
     pub positions: Vec<u64>,
     /// Those that the store reports as damaged, and so may recognize.
     pub damaged: Vec<u64>,
@@ -49,7 +52,14 @@ impl Examination {
         let (mut span, before, last) = log.index.around(reported)?;
         span.start = span.start.max(log.positions.start());
         let expected = if log.refills() { log.positions.slots(span.clone()) } else { Vec::new() };
-        Some(Examination { reported, span, expected, before, last })
+        Some(Examination { reported, is_whole: false, span, expected, before, last })
+    }
+
+    pub fn of_whole(log: &Log) -> Examination {
+        let span = log.positions.start()..log.positions.end();
+        let (expected, before, last) =
+            (log.positions.slots(span.clone()), log.floor().clone(), log.known().iter().collect());
+        Examination { reported: span.start, is_whole: true, span, expected, before, last }
     }
 
     pub fn end(&self) -> u64 {
@@ -57,7 +67,8 @@ impl Examination {
     }
 
     pub fn run(self, store: &dyn Store) -> Stored<Damage> {
-        let (mut damage, mut there) = (Damage { span: self.span.clone(), ..Damage::default() }, Vec::new());
+        let (mut damage, mut there) =
+            (Damage { span: self.span.clone(), is_whole: self.is_whole, ..Damage::default() }, Vec::new());
         let mut expected = self.expected.iter().cloned().flatten().peekable();
         store.read(self.span.start, &mut |position, found| {
             match found {
@@ -90,7 +101,10 @@ impl Examination {
         damage.positions.dedup();
         if !damage.positions.is_empty() {
             sort(&mut there);
-            damage.missing = self.missing(&there).take(damage.positions.len() + SURPLUS_MAX).collect();
+            damage.missing = self
+                .missing(&there)
+                .take(if self.is_whole { usize::MAX } else { damage.positions.len() + SURPLUS_MAX })
+                .collect();
             sort(&mut damage.missing);
         }
         Ok(damage)

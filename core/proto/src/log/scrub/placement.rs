@@ -36,7 +36,8 @@ pub enum Placed {
 
 #[derive(Debug)]
 pub struct Refill {
-    records: Vec<(u64, Vec<u8>)>,
+    pub records: Vec<(u64, Vec<u8>)>,
+    pub index: Option<Vec<u8>>,
     /// The positions within which the order may have changed.
     pub shuffled: Option<Range<u64>>,
     /// The value that records that.
@@ -55,7 +56,8 @@ type Queues<'a> = BTreeMap<Writer, VecDeque<Waiting<'a>>>;
 impl Placement {
     pub fn run(&self, store: &dyn Store) -> Stored<Placed> {
         let Damage { positions, vacant, .. } = &self.damage;
-        let mended = if positions.len() <= MENDED_MAX || vacant.is_empty() { self.mend(store)? } else { 0 };
+        let may_mend = !self.damage.is_whole && (positions.len() <= MENDED_MAX || vacant.is_empty());
+        let mended = if may_mend { self.mend(store)? } else { 0 };
         if mended > 0 || !self.is_final {
             return Ok(Placed::Written(mended));
         }
@@ -114,6 +116,7 @@ impl Placement {
 
     fn schedule(&self, mut queues: Queues<'_>) -> Refill {
         let (mut records, mut is_forced) = (Vec::new(), self.found.len() == self.damage.vacant.len());
+        let latest = queues.values().flatten().map(|one| one.deadline).max().unwrap_or(0);
         for &position in &self.damage.vacant {
             queues.retain(|_, queue| {
                 queue.drain(..queue.partition_point(|one| one.deadline < position));
@@ -131,13 +134,18 @@ impl Placement {
             }
         }
         let ends = self.damage.vacant.first().zip(self.damage.vacant.last()).filter(|_| !is_forced);
-        Refill { records, shuffled: ends.map(|(&first, &last)| first..last + 1), shuffles: None }
+        let shuffled = ends.map(|(&first, &last)| match records.first().filter(|_| self.damage.is_whole) {
+            Some(&(first, _)) => first..latest.min(last + 1),
+            None => first..last + 1,
+        });
+        Refill { records, index: None, shuffled, shuffles: None }
     }
 }
 
 impl Refill {
     pub fn run(self, store: &dyn Store) -> Stored<Placed> {
         self.shuffles.iter().try_for_each(|value| store.set(SHUFFLES, value))?;
+        self.index.iter().try_for_each(|index| crate::log::index::keep(store, index).map(drop))?;
         let count = self.records.len() as u64;
         store.refill(self.records).map(|()| Placed::Written(count))
     }

@@ -65,6 +65,10 @@ impl Shuffles {
         self.around(position).filter(|one| !earlier.0.contains(one)).map(|one| one.range.start)
     }
 
+    pub fn covers(&self, position: u64) -> bool {
+        self.0.iter().any(|one| one.range.contains(&position))
+    }
+
     fn around(&self, position: u64) -> Option<&Shuffle> {
         self.0.iter().find(|one| one.range.start < position && position < one.range.end)
     }

@@ -191,6 +191,7 @@ impl Mutant {
             Mutant::Log(Log::SkipsHoles) => !keeps_all,
             Mutant::Log(Log::ForgetsSkipped | Log::CompactsByArrival) => compacts && !plan.is_ordered,
             Mutant::Log(Log::TakesNoCensus | Log::IgnoresDoubt) => compacts && has(Fault::LostSegment),
+            Mutant::Log(Log::NeverRestores) => compacts && plan.is_durable,
             Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
             Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,
             Mutant::Log(Log::ListsNothing | Log::SkipsNumbers) => compacts && plan.is_ordered,

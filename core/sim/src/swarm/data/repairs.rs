@@ -3,7 +3,8 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::{Checked, LOG, Trial};
+use super::events::SECRET;
+use super::{Checked, LOG, Retention, Trial};
 use crate::NodeIndex;
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::replication::version_vector::{Dot, VersionVector};
@@ -50,6 +51,9 @@ impl Trial<'_> {
         self.restart(i);
         self.open_all(i)?;
         self.converge()?;
+        if self.plan.retention != Retention::All {
+            return self.check_restored(i);
+        }
         let repaired = self.read_whole(i, None)?.unwrap_or_default();
         let moved =
             (1..before.len()).filter(|&read| repaired.get(read - 1).is_some_and(|(dot, _)| *dot != before[read - 1].0));
@@ -64,6 +68,18 @@ impl Trial<'_> {
         }
         self.count("damage repaired");
         Ok(())
+    }
+
+    /// A compacted copy has all that an intact one keeps, although it may not know that.
+    fn check_restored(&mut self, i: NodeIndex) -> Checked {
+        let [own, intact] = [i, (i + 1) % 3].map(|member| {
+            let mut reader = self.world.event_log(member, self.ids[LOG]).map(|log| Reader::new(log, "", None, false));
+            let news = core::iter::from_fn(|| self.next(member, reader.as_mut()?));
+            let events = news.filter_map(|(news, _)| if let LogNews::Event(event) = news { Some(event) } else { None });
+            SortedSet::from_iter(events.filter(|event| *event.topic != *SECRET.as_bytes()).map(|event| event.dot))
+        });
+        self.count("compacted log repaired");
+        intact.iter().find(|dot| !own.contains(dot)).map_or(Ok(()), |dot| Err(format!("n{i} has not restored {dot:?}")))
     }
 
     /// The events with their places, or `None` at a gap.

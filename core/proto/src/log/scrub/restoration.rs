@@ -1,0 +1,100 @@
+//! Repairs wide damage in a compacted log, which cannot tell lost events from compacted ones.
+//!
+//! It seeks all events that it lacks, as one repair whose span is the whole log. Nothing is lost if a replica *vouches* for its answers:
+//! it has had all those events, and is intact, so the ones that it lacks were compacted.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::{Examination, Placed, Refill};
+use crate::log::mutants::Mutant;
+use crate::log::pages::Job;
+use crate::log::replica::{Log, Outcome};
+use crate::replication::version_vector::Dot;
+
+/// The most events, compacted ones included, that are examined. Each takes about 64 bytes meanwhile.
+const HISTORY_MAX: u64 = 1 << 22;
+
+/// An opening makes one attempt.
+#[derive(Debug, Default)]
+pub enum Restoration {
+    #[default]
+    Unneeded,
+    Due,
+    /// With the records that are being written.
+    Running(Vec<(u64, Vec<u8>)>),
+    Over,
+}
+
+impl Log {
+    /// Readers wait meanwhile.
+    pub(in crate::log) fn is_restoring(&self) -> bool {
+        matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(_))
+    }
+
+    /// Returns false if it is not possible.
+    pub(in crate::log) fn begin_restoration(&mut self) -> bool {
+        let is_possible =
+            self.scrub.can_refill && self.positions.is_compacted && self.floor().lacks(&self.stored) <= HISTORY_MAX;
+        if is_possible
+            && matches!(self.scrub.restoration, Restoration::Unneeded)
+            && !self.rules.lack(Mutant::NeverRestores)
+        {
+            self.scrub.restoration = Restoration::Due;
+        }
+        self.is_restoring()
+    }
+
+    /// Also starts over if the store has failed the examination, or retention has ended the repair.
+    pub(super) fn continue_restoration(&mut self, out: &mut Outcome) {
+        self.scrub.repairs.retain(|_, repair| repair.damage.is_whole);
+        if self.scrub.repairs.is_empty() {
+            out.jobs.push(Job::Examine(Box::new(Examination::of_whole(self))));
+        }
+    }
+
+    /// Whether this replica can have lost none of these events, as far as it knows without reading.
+    pub(in crate::log) fn may_vouch_for(&self, dots: &[Dot]) -> bool {
+        let is_intact = self.loss.is_none()
+            && !self.is_restoring()
+            && self.scrub.repairs.is_empty()
+            && self.scrub.lost.0.is_empty();
+        is_intact
+            && self.positions.is_compacted
+            && dots.iter().all(|&dot| self.stored.covers(dot) && !self.floor().covers(dot))
+    }
+
+    /// The events can land in other spans than they had, so the store first gets an index with only one.
+    pub(super) fn prepare_restoration(&mut self, refill: &mut Refill) {
+        refill.records.retain(|&(position, _)| position >= self.positions.start());
+        let ends = refill.records.first().zip(refill.records.last());
+        refill.index = ends.map(|(first, last)| self.index.merge_all(first.0..last.0 + 1));
+        self.scrub.restoration = Restoration::Running(refill.records.clone());
+    }
+
+    pub(super) fn end_restoration(&mut self, key: u64, placed: &Placed, out: &mut Outcome) {
+        let Some(repair) = self.scrub.repairs.remove(&key) else { return };
+        let records = match core::mem::replace(&mut self.scrub.restoration, Restoration::Over) {
+            Restoration::Running(records) if matches!(placed, Placed::Written(1..)) => records,
+            _ => Vec::new(),
+        };
+        let is_whole = repair.is_vouched && records.len() == repair.found.len();
+        let is_filled = |position: &u64| records.binary_search_by_key(position, |&(at, _)| at).is_ok();
+        let is_void = |position: &u64| {
+            if is_whole { repair.damage.positions.binary_search(position).is_ok() } else { is_filled(position) }
+        };
+        let mut void = self.last_ones.forget(is_void);
+        void.extend(repair.damage.damaged.iter().copied().filter(is_void));
+        for (position, record) in &records {
+            self.index.count(*position, record.len() as u64);
+            self.last_ones.restore(*position, record);
+        }
+        void.iter().for_each(|&position| self.index.remove(position, 0));
+        self.unremoved.retain(|position| !is_filled(position));
+        out.jobs.push(Job::Remove(void.into_iter().filter(|position| !is_filled(position)).collect()));
+        self.loss.take_if(|loss| is_whole && loss.position <= key);
+        self.positions.is_changed = true;
+        self.counts.mended += records.len() as u64;
+        out.has_news = true;
+    }
+}
