@@ -144,9 +144,10 @@ pub unsafe extern "C" fn bruit_data_log_stats(data: *const bruit_data, out: *mut
     })
 }
 
-/// Lists this member's named readers of a log, and then its consumer groups. It reads each group's backlog.
+/// Lists this member's named readers of a log, and then its consumer groups. It reads their backlogs.
 ///
-/// In each entry, `key` is the name and `number` the lag in events. A reader has its `position`. A group has
+/// In each entry, `key` is the name and `number` the lag, for a reader over all topics. A reader has its `position`.
+/// A group has
 /// BRUIT_IS_GROUP, its topic prefix in `value`, and the number of its unacknowledged jobs in `version`.
 ///
 /// \param out receives the entries. Free them with bruit_entries_free().

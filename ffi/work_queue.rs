@@ -69,7 +69,7 @@ unsafe impl Filled for bruit_consumer {
 /// member retains. Neither this call nor dispatching a job waits for the disk or the network. Unsubscribing releases
 /// the consumer's unsettled jobs.
 ///
-/// \param group 1 to 255 bytes, without control characters. A new group starts at the oldest retained event.
+/// \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event.
 /// \param options NULL selects the defaults.
 /// \param callback required.
 /// \param user, free_fn, subscription as for bruit_node_on_event().

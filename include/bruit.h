@@ -3424,9 +3424,10 @@ int bruit_data_get_event(const bruit_data *data,
 int bruit_data_log_stats(const bruit_data *data, bruit_log_stats *out);
 
 /**
- * Lists this member's named readers of a log, and then its consumer groups. It reads each group's backlog.
+ * Lists this member's named readers of a log, and then its consumer groups. It reads their backlogs.
  *
- * In each entry, `key` is the name and `number` the lag in events. A reader has its `position`. A group has
+ * In each entry, `key` is the name and `number` the lag, for a reader over all topics. A reader has its `position`.
+ * A group has
  * BRUIT_IS_GROUP, its topic prefix in `value`, and the number of its unacknowledged jobs in `version`.
  *
  * \param out receives the entries. Free them with bruit_entries_free().
@@ -3531,7 +3532,7 @@ typedef struct bruit_consumer {
  * member retains. Neither this call nor dispatching a job waits for the disk or the network. Unsubscribing releases
  * the consumer's unsettled jobs.
  *
- * \param group 1 to 255 bytes, without control characters. A new group starts at the oldest retained event.
+ * \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event.
  * \param options NULL selects the defaults.
  * \param callback required.
  * \param user, free_fn, subscription as for bruit_node_on_event().

@@ -182,3 +182,30 @@ def test_a_bad_option_is_named(node, option):
 def test_a_group_cannot_skip_topics_that_its_member_may_not_read(node):
     with pytest.raises(bruit.RefusedError, match="salary"):
         node.log("staff", rules={"salary": ("boss", "*")}).consume("g")
+
+
+def test_restricted_events_get_no_public_dead_letters_and_no_purge_by_a_reader(node):
+    staff = node.log("staff", rules={"salary": ("a", "boss")})
+    with pytest.raises(bruit.RefusedError, match="dead_letter"):
+        staff.consume("g")
+    with pytest.raises(bruit.RefusedError, match="may not write"):
+        staff.purge()
+
+
+@pytest.mark.parametrize("end", [lambda node: node.log("jobs").close(), bruit.Node.leave, bruit.Node.stop])
+def test_a_rejection_just_before_the_end_is_stored(tmp_path, end):
+    for number in range(8):
+        with alone("a", data_dir=tmp_path) as node:
+            fill(node.log("jobs"), number)
+            job = node.log("jobs").consume("g").next(30)
+            assert (int(job.data), len(node.log("jobs"))) == (number, 2 * number + 1)
+            job.reject()
+            end(node)
+
+
+def test_a_purge_clears_keys_and_the_jobs_of_a_member_that_returns(node, tmp_path):
+    for number in range(5):
+        with alone("b", seeds=[node.address], data_dir=tmp_path) as b:
+            assert not node.log("jobs").append(b"%d" % number, idempotency_key="same").is_duplicate
+            assert int(b.log("jobs").consume("g").next(30).data) == number
+        node.log("jobs").purge()

@@ -169,7 +169,7 @@ class EventLogBase:
                 handle(job.data)
                 job.ack()
 
-        group: a cluster-wide name. A new group starts at the oldest retained event.
+        group: a cluster-wide name. A new group starts at the oldest stored event.
         topic: only events whose topic starts with this prefix. The same name with another prefix is another group.
         ack_timeout: a job that is not settled in this time is delivered again.
         max_attempts: after this many deliveries an event becomes a dead letter.
@@ -196,7 +196,7 @@ class EventLogBase:
         return LogStats(*self._log.stats())
 
     def readers(self) -> list[ReaderStats]:
-        """List this member's named readers and then all consumer groups, with their lag. It reads each group's backlog."""
+        """List this member's named readers and then all consumer groups, with their lag. It reads their backlogs."""
         return [ReaderStats(*raw) for raw in self._log.readers()]
 
     def compare(self, a: LogEvent, b: LogEvent) -> Literal["before", "after", "concurrent", "equal"]:

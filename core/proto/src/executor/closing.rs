@@ -93,6 +93,7 @@ impl HandOvers {
 /// Broadcasts the unsent writes of all sessions before a leave. Returns whether they have left within the timeout.
 pub fn drain_all(host: &impl Host, timeout: Duration) -> bool {
     let until = host.now().mono + timeout;
+    host.logs().iter().for_each(|log| logs::store_dead_letters(host, &**log));
     all(host).iter().filter(|&open| !drain(host, open, until)).count() == 0
 }
 
@@ -111,6 +112,7 @@ fn drain(host: &impl Host, open: &impl SessionLock, until: Instant) -> bool {
 /// Closes a session for the application. It is closed even after an error, which is that of its last flush.
 pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
     if let Open::Log(log) = open {
+        logs::store_dead_letters(host, &**log);
         logs::write_queued(host, &**log);
     }
     drain(host, open, host.now().mono + OWN_WRITES);

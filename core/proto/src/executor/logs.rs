@@ -23,7 +23,7 @@ use crate::session::batching::Dispatch;
 use crate::session::log::LogSession;
 use crate::session::{Actions, Input, Phase};
 use crate::storage::files::Files;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 
 /// The name under which a store keeps the replica set. A file of the same name in the log's directory has a second copy, because
 /// this is the only value that cannot be rebuilt.
@@ -178,6 +178,19 @@ fn step_sequencer(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
     true
 }
 
+/// Call it before a log is handed over or finalized, so that its rejected jobs do not run again.
+pub(super) fn store_dead_letters(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    let is_done = || !log.lock(|log| log.log().groups.has_dead_letters());
+    host.wait(Duration::from_secs(1), || {
+        if !is_done() {
+            step_groups(host, log);
+            write_queued(host, log);
+            step_groups(host, log);
+        }
+        is_done()
+    });
+}
+
 fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     let (opening, active, is_idle) = log.lock(|open| {
         let groups = &open.log().groups;
@@ -214,15 +227,13 @@ fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 
 /// Reads the idempotency keys of the events that were stored since the last call.
 pub fn read_keys(log: &(impl LogLock + ?Sized)) -> Stored<()> {
-    let mut unread = log.lock(|log| log.keys.unread(log.log()));
+    let (mut unread, stored) = log.lock(|log| (log.keys.unread(log.log()), log.log().known().get(log.log().writer())));
     while !unread.is_empty() {
         let (keys, end) = idempotency::read(&*log.storage().store, unread.clone())?;
-        log.lock(|log| {
-            log.keys.extend(&keys, end);
-            keys.iter().for_each(|(key, _)| drop(log.keyed.remove(key)));
-        });
+        log.lock(|log| log.keys.extend(&keys, end));
         unread.start = end;
     }
+    log.lock(|log| log.on_keys_read(stored));
     Ok(())
 }
 
@@ -307,7 +318,7 @@ fn place_name(reader: &str) -> String {
 
 /// See [`Log::purge`](crate::log::replica::Log::purge). After `E_IO` the purge stands, but a crash may undo it.
 pub fn purge(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
-    log.lock(|log| log.session.check_open().map(|()| log.session.replica.purge()))?;
+    log.lock(|log| log.session.check_open().and_then(|()| log.session.replica.purge()))?;
     host.wake(Wake::Logs);
     log.serialize(Section::Checkpoint, || store_groups(log)).map(|()| tidy(host, log))
 }
@@ -392,6 +403,7 @@ fn back_up(files: &dyn Files, record: &[u8]) -> Stored<()> {
 /// The node stops, after the last [`work`]. Returns the errors of [`finalize`].
 pub fn stop<H: Host>(host: &H, open: &[H::Log]) -> Vec<Error> {
     let stop = |log: &_| {
+        store_dead_letters(host, log);
         LogLock::lock(log, |log| log.session.stop());
         finalize(host, log).err().inspect(|error| host.warn(error.text.clone()))
     };

@@ -100,10 +100,9 @@ impl Access {
         self.rule(topic).is_none_or(|rule| rule.readers.has(member))
     }
 
-    /// A topic prefix within `prefix` that the member may not read.
-    pub(super) fn first_unreadable<'a>(&'a self, member: &str, prefix: &'a str) -> Option<&'a str> {
-        let within = self.rules.iter().map(|rule| &*rule.topic).filter(|topic| topic.starts_with(prefix));
-        within.chain([prefix]).find(|topic| !self.may_read(member, topic))
+    /// One topic for each rule that applies to some topics with this prefix.
+    pub(super) fn samples<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.rules.iter().map(|rule| &*rule.topic).filter(move |topic| topic.starts_with(prefix)).chain([prefix])
     }
 
     pub fn may_write(&self, member: &str, topic: &str) -> bool {

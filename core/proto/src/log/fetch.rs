@@ -673,6 +673,9 @@ impl Log {
     // --- serving ---
 
     pub(super) fn on_fetch(&mut self, (from, name): (RunId, &NodeName), fetch: Fetch, out: &mut Outcome) {
+        if fetch.place == 0 {
+            out.outgoing.extend(self.purge_notice(from));
+        }
         let place = self.index.first_unknown(&fetch.known, fetch.place);
         let (floor, known) = (self.index.floor().clone(), self.stored.clone());
         let is_short = !fetch.takes_gap && lacking(&fetch.known, &floor).next().is_some();

@@ -164,6 +164,10 @@ impl Groups {
         self.all.iter().filter(|(_, group)| group.is_active()).map(|(key, _)| key)
     }
 
+    pub fn has_dead_letters(&self) -> bool {
+        self.all.values().any(Group::has_dead_letters)
+    }
+
     pub fn is_coordinating(&self) -> bool {
         self.all.values().any(|group| group.coordinator.is_some())
     }
@@ -263,10 +267,17 @@ impl Log {
     pub fn consume(&mut self, now: Instant, name: &str, options: ConsumerOptions) -> Result<ConsumerId> {
         options.check(name)?;
         let key = GroupKey { name: name.into(), prefix: options.topic.clone() };
-        if let Some(topic) = self.access().and_then(|access| access.first_unreadable(&self.settings.name, &key.prefix))
+        for (access, topic) in
+            self.access().into_iter().flat_map(|access| access.samples(&key.prefix).map(move |topic| (access, topic)))
         {
-            let text = format!("group {name:?}: this member may not read {topic:?}; select other topics with a prefix");
-            return Err(Error::new(Code::Refused, text));
+            let text = if !access.may_read(&self.settings.name, topic) {
+                format!("this member may not read {topic:?}; select other topics with a prefix")
+            } else if access.is_limited(topic) && options.dead_letter.is_empty() {
+                format!("{topic:?} is restricted; set dead_letter to a topic that has the same readers")
+            } else {
+                continue;
+            };
+            return Err(Error::new(Code::Refused, format!("group {name:?}: {text}")));
         }
         let Groups { joined, consumers, .. } = &self.groups;
         let known = joined.iter().find(|(_, other)| **other == key).map(|(&number, _)| number);
@@ -281,11 +292,28 @@ impl Log {
     }
 
     /// Removes the events that this replica has from all replicas.
-    pub fn purge(&mut self) {
+    pub fn purge(&mut self) -> Result<()> {
+        if let Some(topic) = self
+            .access()
+            .and_then(|access| access.samples("").find(|topic| !access.may_write(&self.settings.name, topic)))
+        {
+            return Err(Error::new(
+                Code::Refused,
+                format!("this member may not write {topic:?}, so it may not purge the log; nothing changed"),
+            ));
+        }
         let group = self.groups.touch(&GroupKey::default()).expect("it is exempt from the limit");
         DotSet::up_to(&self.stored).runs().for_each(|run| group.ledger.finish(run));
         self.groups.has_contributed = true;
         self.follow_purges();
+        Ok(())
+    }
+
+    pub(super) fn purge_notice(&self, to: RunId) -> Option<Outgoing> {
+        let subject = Subject::Purged(Some(DotSet::up_to(&self.groups.purged)).filter(|events| !events.is_empty())?);
+        let bytes =
+            Notice { group: GroupKey::default(), from: self.writer(), to: self.writer(), subject }.bytes(self.id());
+        Some(Outgoing { to, bytes, may_be_lost: false })
     }
 
     fn follow_purges(&mut self) {
@@ -343,8 +371,12 @@ impl Log {
             return self.counts.malformed += 1;
         };
         match (subject, self.groups.touch(&key)) {
+            (Subject::Purged(events), Some(group)) if key.name.is_empty() => {
+                self.counts.malformed += u64::from(!group.ledger.merge(events.into(), now.wall, now.wall));
+                self.follow_purges();
+            }
             _ if to != me || from == me => {}
-            (_, None) => self.counts.malformed += 1,
+            (_, None) | (Subject::Purged(_), _) => self.counts.malformed += 1,
             (Subject::Status(sequence, stance, progress), Some(group)) => {
                 let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records);
                 self.counts.malformed += u64::from(!is_taken);

@@ -46,7 +46,7 @@ impl Key {
 
 impl Keys {
     pub fn get(&self, key: Key) -> Option<Dot> {
-        self.older.get(&key).or(self.newer.get(&key)).copied()
+        self.newer.get(&key).or(self.older.get(&key)).copied()
     }
 
     pub fn unread(&self, log: &Log) -> Range<u64> {
@@ -59,7 +59,7 @@ impl Keys {
         if self.newer.len() >= WINDOW {
             self.older = core::mem::take(&mut self.newer);
         }
-        keys.iter().for_each(|&(key, dot)| _ = self.newer.entry(key).or_insert(dot));
+        self.newer.extend(keys.iter().copied());
         self.position = self.position.max(end);
     }
 }

@@ -250,6 +250,9 @@ impl Reader {
             return None;
         }
         if matches!(self.start, Start::Restoring) {
+            if self.backlog.is_some() {
+                self.shuffles = log.scrub.shuffles.clone();
+            }
             self.has_lost = self.backlog.is_some() && log.loss.is_some();
             self.missed += u64::from(self.has_lost);
             self.queue.extend(self.has_lost.then_some((LogNews::Gap(None), self.place)));

@@ -1,5 +1,6 @@
 //! What a replica holds, and how far its readers and groups lag. An [`Outline`] is taken under the log's lock, and completed from the store.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -55,9 +56,9 @@ pub struct Outline {
     purged: Arc<VersionVector>,
 }
 
-/// A group whose lag has yet to be counted from a position on.
+/// A reader or a group whose lag has yet to be counted from a position on.
 #[derive(Debug)]
-pub struct GroupOutline(ReaderStats, DotSet, u64);
+pub struct LagOutline(ReaderStats, DotSet, u64);
 
 impl Log {
     pub fn outline(&self) -> Outline {
@@ -68,22 +69,23 @@ impl Log {
         Outline { stats, cutoff: self.cutoff(&self.settings.keep, end), tail: self.index.seek_last(1)..end, purged }
     }
 
-    pub fn group_outlines(&self) -> Vec<GroupOutline> {
+    pub fn group_outlines(&self) -> Vec<LagOutline> {
         let outline = |(key, done, unacked, members): (&GroupKey, &DotSet, u64, usize)| {
             let (name, topic, members) = (key.name.clone(), key.prefix.clone(), members as u64);
             let from = self.index.first_unknown(&done.prefixes(), 0).unwrap_or(u64::MAX);
-            GroupOutline(ReaderStats { name, topic, unacked, members, ..ReaderStats::default() }, done.clone(), from)
+            LagOutline(ReaderStats { name, topic, unacked, members, ..ReaderStats::default() }, done.clone(), from)
         };
         self.groups.list().map(outline).collect()
     }
 
-    pub fn reader_stats(&self, name: String, place: u64) -> ReaderStats {
-        let lag = match self.scrub.shuffles.position(place) {
-            number if self.settings.is_ordered && number < NUMBER_MAX => self.ordered_until().saturating_sub(number),
-            position if self.positions.contains(position) => self.positions.missed(position..self.range().end),
-            _ => self.events(),
+    pub fn reader_outline(&self, name: String, place: u64) -> LagOutline {
+        let (lag, from) = match self.scrub.shuffles.position(place) {
+            number if self.settings.is_ordered && number < NUMBER_MAX => {
+                (self.ordered_until().saturating_sub(number).min(self.events()), u64::MAX)
+            }
+            position => (0, if self.positions.contains(position) { position } else { 0 }),
         };
-        ReaderStats { name, position: Some(place), lag, ..ReaderStats::default() }
+        LagOutline(ReaderStats { name, position: Some(place), lag, ..ReaderStats::default() }, DotSet::default(), from)
     }
 }
 
@@ -103,7 +105,25 @@ impl Outline {
         Ok(stats)
     }
 
-    pub fn group(&self, store: &dyn Store, GroupOutline(mut stats, done, from): GroupOutline) -> Stored<ReaderStats> {
+    /// Counts for all readers in one pass.
+    pub fn readers(&self, store: &dyn Store, readers: Vec<LagOutline>) -> Stored<Vec<ReaderStats>> {
+        let start = self.cutoff.clone().find(store)?;
+        let (mut lags, mut lag, mut end) =
+            (BTreeMap::from_iter(readers.iter().map(|reader| (reader.2, 0))), 0, self.tail.end);
+        for (&from, counted) in lags.iter_mut().rev() {
+            each_event(store, from.max(start)..end, |_, event, _| {
+                lag += u64::from(!self.purged.covers(event.dot));
+                true
+            })?;
+            (*counted, end) = (lag.min(self.stats.events), from.min(end));
+        }
+        Ok(readers
+            .into_iter()
+            .map(|LagOutline(stats, _, from)| ReaderStats { lag: stats.lag + lags[&from], ..stats })
+            .collect())
+    }
+
+    pub fn group(&self, store: &dyn Store, LagOutline(mut stats, done, from): LagOutline) -> Stored<ReaderStats> {
         let key = GroupKey { name: stats.name.clone(), prefix: stats.topic.clone() };
         each_event(store, from..self.tail.end, |_, event, _| {
             stats.lag += u64::from(key.wants(event) && !done.contains(event.dot) && !self.purged.covers(event.dot));

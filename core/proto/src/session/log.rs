@@ -50,7 +50,7 @@ pub struct LogSession {
     refusal: String,
     pub(crate) keys: Keys,
     /// The appends whose keys were not read back yet.
-    pub(crate) keyed: BTreeMap<Key, Ticket>,
+    keyed: BTreeMap<Key, Ticket>,
     /// A reader has committed its first position of this opening.
     pub(crate) has_new_reader: bool,
 }
@@ -136,6 +136,7 @@ impl LogSession {
             return Ok(Ticket { is_duplicate: true, ..ticket.clone() });
         }
         let (log, original) = (&mut self.session.replica, key.and_then(|key| self.keys.get(key)));
+        let original = original.filter(|&dot| !log.groups.purged.covers(dot));
         let last = match original {
             Some(dot) if dot.writer == log.writer() => dot.seq,
             // A replica that has this note has the original, so the caller can wait for it.
@@ -145,6 +146,11 @@ impl LogSession {
         let ticket = Ticket { last, is_duplicate: original.is_some(), refused_from: self.refused_from.clone() };
         self.keyed.extend(key.filter(|_| original.is_none() && last > 0).map(|key| (key, ticket.clone())));
         Ok(ticket)
+    }
+
+    /// The keys of own events up to this one are known from the store, unless it has removed them.
+    pub(crate) fn on_keys_read(&mut self, last: u64) {
+        self.keyed.retain(|_, ticket| ticket.last > last);
     }
 
     /// The result of an append: the number of its last event. `None` until the store has answered.

@@ -21,13 +21,14 @@ impl EventLog {
         outline.stats(&*self.0.log.storage.store, range.start).map_err(|e| io(&e))
     }
 
-    /// Lists this member's named readers, and then all consumer groups. It reads each group's backlog to count it.
+    /// Lists this member's named readers, and then all consumer groups. It reads their backlogs to count them.
     pub fn readers(&self) -> Result<Vec<ReaderStats>> {
         let ((outline, groups), log, mut all) = (self.outline(Log::group_outlines)?, &*self.0.log, Vec::new());
         for name in logs::readers(log).map_err(|e| io(&e))? {
             let place = logs::place(log, &name).map_err(|e| io(&e))?.unwrap_or(0);
-            all.push(log.read(|log| log.reader_stats(name, place)));
+            all.push(log.read(|log| log.reader_outline(name, place)));
         }
+        let mut all = outline.readers(&*log.storage.store, all).map_err(|e| io(&e))?;
         for group in groups {
             all.push(outline.group(&*log.storage.store, group).map_err(|e| io(&e))?);
         }

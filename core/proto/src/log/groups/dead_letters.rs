@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::Cx;
 use super::consumers::Consumers;
+use super::options::DEAD_LETTERS;
 use super::progress::Ledger;
 use crate::log::mutants::Mutant;
 use crate::log::record::Tag;
@@ -45,7 +46,13 @@ impl DeadLetters {
                 cx.warning = Some(format!("cannot append a dead letter, so the job returns: {}", error.text));
                 consumers.release(cx.now, event.dot, RETRY_AFTER, ledger);
             } else {
-                let seq = cx.log.append_tagged(cx.now.wall, &letter, Tag::DeadLetter(&cx.key.name));
+                // No group gets the copy of a copy, or two groups could feed each other for ever.
+                let is_copy = event.topic.starts_with(DEAD_LETTERS.as_bytes()) || *event.topic == *topic.as_bytes();
+                let seq = cx.log.append_tagged(
+                    cx.now.wall,
+                    &letter,
+                    Tag::DeadLetter(if is_copy { "" } else { &cx.key.name }),
+                );
                 self.0.push((event.dot, seq, cx.log.refusals()));
             }
         }

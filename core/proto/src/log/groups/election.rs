@@ -75,6 +75,19 @@ impl Election {
         let is_fit = has_consumers && cx.log.is_current() && cx.log.obstacle().is_none();
         self.follow_lock(cx, is_fit);
         let has_other = self.coordinator(links).is_some_and(|link| now.since(link.heard_at.max(self.since)) < SILENCE);
+        // Two members that cannot reach each other must not take turns.
+        let is_witness = |link: &Link| {
+            link.is_live()
+                && link.theirs.term == self.term
+                && link.theirs.is_following
+                && now.since(link.heard_at) < HEARTBEAT * 3
+        };
+        let is_others = self.term.is_some_and(|(_, of)| of != cx.log.writer());
+        let has_resigned = self
+            .term
+            .and_then(|(_, of)| links.get(&of))
+            .is_some_and(|link| link.theirs.term == self.term && !link.theirs.is_coordinator);
+        let has_other = has_other || is_others && !has_resigned && links.values().any(is_witness);
         let lock = cx.lock.filter(|_| !cx.log.rules.lack(Mutant::CoordinatesWithoutLock));
         if !is_fit || lock.is_some_and(|lock| lock != Lock::Held) {
             self.role = Role::Following;
@@ -89,11 +102,17 @@ impl Election {
             }
         }
         let is_served = self.coordinator(links).is_some_and(|link| now.since(link.heard_at) < HEARTBEAT * 3);
+        if self.role == Role::Leading {
+            links.values_mut().for_each(|link| link.poll(SILENCE / 2));
+        } else if has_consumers && !is_served && lock.is_none() {
+            links.values_mut().for_each(|link| link.poll(REPEAT));
+        }
         if !has_consumers || is_served || self.role == Role::Leading {
             self.vacant_since = None;
         } else if now.since(*self.vacant_since.get_or_insert(now)) > WARN_AFTER {
             let cause = match cx.log.obstacle() {
                 Some(obstacle) => obstacle,
+                None if has_other => "other members reach one, but this one does not; check the network".into(),
                 None if is_fit => "its lock is not granted; check that a majority of the voters answers".into(),
                 None => "this member has not caught up; check that it reaches its seeds".into(),
             };

@@ -41,6 +41,10 @@ impl Group {
         self.consumers.is_any() || self.election.has_claim() || self.dead_letters.is_pending()
     }
 
+    pub fn has_dead_letters(&self) -> bool {
+        self.dead_letters.is_pending() || !self.consumers.dead.is_empty()
+    }
+
     /// How many members have consumers.
     pub fn members(&self) -> usize {
         self.stance.consumers.len() + usize::from(self.consumers.is_any())
@@ -104,12 +108,11 @@ impl Group {
         let retry = self.coordinator.as_ref().and_then(|coordinator| coordinator.window.next_retry());
         let pause = if self.election.vacant_since.is_some() { REPEAT } else { HEARTBEAT };
         let pause = retry.map_or(pause, |due| Duration::from_millis(due.0.saturating_sub(cx.now.wall.0)).min(pause));
-        let is_burying = self.dead_letters.is_pending() || !self.consumers.dead.is_empty();
         self.due = earliest([
             self.links.values().filter_map(Link::deadline).min(),
             self.consumers.deadline(),
             self.is_active().then_some(now + pause),
-            is_burying.then_some(now + Duration::from_millis(1)),
+            self.has_dead_letters().then_some(now + Duration::from_millis(1)),
         ]);
         must_store
     }
@@ -143,10 +146,13 @@ impl Group {
 
     fn report(&mut self, cx: &mut Cx<'_>) {
         let (now, delta) = (cx.now.mono, core::mem::take(&mut self.ledger.unsent));
+        let is_following =
+            self.election.coordinator(&mut self.links).is_some_and(|link| now.since(link.heard_at) < SILENCE);
         let others = self.links.iter().filter(|(_, link)| link.is_live() && link.theirs.demand.is_some());
         let stance = Stance {
             term: self.election.term,
             is_coordinator: self.election.role != Role::Following,
+            is_following,
             demand: self.consumers.demand(),
             consumers: others.map(|(&opening, _)| opening).collect(),
         };

@@ -28,6 +28,8 @@ pub enum Subject {
     Seek(u64, DotSet),
     /// Answers the `Seek` with that number, with up to a page of records.
     Found(u64),
+    /// Precedes the pages of a fetch, so that a replica that has caught up knows of all purges. It is for any opening.
+    Purged(DotSet),
 }
 
 /// A number and the coordinator's opening. `None` precedes all.
@@ -53,6 +55,8 @@ pub struct Stance {
     /// It accepts grants only in this term.
     pub term: Term,
     pub is_coordinator: bool,
+    /// It has heard from that term's coordinator lately.
+    pub is_following: bool,
     pub demand: Option<Demand>,
     /// The other openings that it knows to have consumers.
     pub consumers: Vec<Writer>,

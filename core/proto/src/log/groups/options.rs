@@ -14,6 +14,8 @@ use crate::message::{TOPIC_MAX, is_topic};
 use crate::replication::version_vector::Dot;
 use crate::time::Duration;
 
+pub(super) const DEAD_LETTERS: &str = "dead-letter/";
+
 pub(super) const UNACKED_MAX: u32 = 65_536;
 
 /// The options of a consumer. Give all consumers of a group the same.
@@ -112,7 +114,7 @@ impl ConsumerOptions {
 
     pub(super) fn dead_letter_topic(&self, group: &str, topic: &[u8]) -> String {
         let mut topic = match &*self.dead_letter {
-            "" => format!("dead-letter/{group}/{}", String::from_utf8_lossy(topic)),
+            "" => format!("{DEAD_LETTERS}{group}/{}", String::from_utf8_lossy(topic)),
             given => given.into(),
         };
         while topic.len() > TOPIC_MAX {
@@ -135,7 +137,8 @@ impl GroupKey {
 
     /// Dead letters go only to other groups that select them by topic.
     pub fn wants(&self, event: &Event<'_>) -> bool {
-        let is_dead = matches!(event.tag, Tag::DeadLetter(of) if self.prefix.is_empty() || of == self.name);
+        let is_dead =
+            matches!(event.tag, Tag::DeadLetter(of) if self.prefix.is_empty() || of.is_empty() || of == self.name);
         event.topic != CUT_TOPIC && !is_dead && (self.prefix.is_empty() || event.topic.starts_with(&self.prefix))
     }
 }

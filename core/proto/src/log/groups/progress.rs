@@ -74,6 +74,12 @@ impl Progress {
     }
 }
 
+impl From<DotSet> for Progress {
+    fn from(done: DotSet) -> Progress {
+        Progress { done, ..Progress::default() }
+    }
+}
+
 impl Ledger {
     pub fn is_done(&self, dot: Dot) -> bool {
         self.all.done.contains(dot)

@@ -29,6 +29,7 @@ impl Trial<'_> {
             if !open.contains_key(&log.writer()) {
                 let mut options = ConsumerOptions::default();
                 (options.ack_timeout, options.ordered) = (Duration::from_secs(2), self.plan.has_ttls);
+                options.dead_letter = "unused".into();
                 // It is refused where it may not read the secrets.
                 open.insert(log.writer(), (log.consume(now.mono, "group", options).ok()?, Vec::new()));
             }

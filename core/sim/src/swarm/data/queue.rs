@@ -81,6 +81,8 @@ impl Queue<'_> {
         self.check_dead_letters()?;
         if self.plan.has_voters() {
             self.check_minority()?;
+        } else {
+            self.check_cut_link()?;
         }
         self.check_death()?;
         (0..MEMBERS).filter(|&i| self.consumers[i].take().is_some()).for_each(|i| _ = self.world.stop(i));
@@ -227,6 +229,21 @@ impl Queue<'_> {
             .call(2, |engine, now, out| engine.join(now, &[Vec::from([address(0)])], out))
             .map_err(|error| error.text)?;
         self.poll_for(10)
+    }
+
+    /// Two consumers cannot reach each other, but the other replicas reach both.
+    fn check_cut_link(&mut self) -> Checked {
+        [0, 1].into_iter().for_each(|i| self.set_consuming(i, false));
+        self.poll_for(2)?;
+        self.world.part(&[2], &[3]);
+        self.poll_for(12)?;
+        let is_coordinating = |i| self.world.event_log(i, self.id).is_some_and(|log| log.groups.is_coordinating());
+        if is_coordinating(2) == is_coordinating(3) {
+            return Err("a cut link leaves the group without a single coordinator".into());
+        }
+        self.world.heal();
+        self.poll_for(20)?;
+        self.drain()
     }
 
     /// Only the jobs of the dead member are delivered again, long before their timeout.
