@@ -208,3 +208,9 @@ fn a_compacted_log_that_has_lost_its_tail_seeks_all_that_it_lacks() {
 fn a_grant_in_transit_counts_as_held() {
     [25, 39].into_iter().for_each(|seed| assert_passes(&Plan { rounds: 0, ..Plan::draw(seed) }));
 }
+
+/// The hole spanned a jump of positions. The store took its last event for the first position, which left no place for the others.
+#[test]
+fn a_record_is_not_repaired_at_a_guessed_position() {
+    assert_passes(&Plan::draw(12_001_367));
+}

@@ -56,7 +56,9 @@ type Queues<'a> = BTreeMap<Writer, VecDeque<Waiting<'a>>>;
 impl Placement {
     pub fn run(&self, store: &dyn Store) -> Stored<Placed> {
         let Damage { positions, vacant, .. } = &self.damage;
-        let may_mend = !self.damage.is_whole && (positions.len() <= MENDED_MAX || vacant.is_empty());
+        // A store that has guessed the wrong positions would recognize a record at the wrong one.
+        let is_slight = positions.len() <= MENDED_MAX && *vacant == self.damage.damaged;
+        let may_mend = !self.damage.is_whole && (is_slight || vacant.is_empty());
         let mended = if may_mend { self.mend(store)? } else { 0 };
         if mended > 0 || !self.is_final {
             return Ok(Placed::Written(mended));
