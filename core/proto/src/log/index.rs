@@ -315,17 +315,11 @@ impl Index {
         }
     }
 
-    /// Makes one span of the whole log, which must also cover these positions. Returns what the store has to keep.
-    pub fn merge_all(&mut self, positions: Range<u64>) -> Vec<u8> {
+    /// Makes one span of the whole log, which must also cover these positions and events. Returns what the store has to keep.
+    pub fn merge_all(&mut self, positions: Range<u64>, known: &VersionVector) -> Vec<u8> {
         self.close();
-        let (mut all, mut dots) = (
-            Span {
-                first: positions.start.min(self.first().unwrap_or(u64::MAX)),
-                end: positions.end,
-                ..Span::default()
-            },
-            VersionVector::default(),
-        );
+        let (first, dots) = (positions.start.min(self.first().unwrap_or(u64::MAX)), known.iter().collect());
+        let mut all = Span { first, end: positions.end, dots, ..Span::default() };
         all.times.oldest = u64::MAX;
         for span in self.spans.drain(..) {
             (all.end, all.count, all.bytes, all.notes) =
@@ -334,9 +328,8 @@ impl Index {
                 oldest: all.times.oldest.min(span.times.oldest),
                 newest: all.times.newest.max(span.times.newest),
             };
-            span.dots.into_iter().for_each(|dot| dots.raise(dot));
         }
-        self.spans.push_back(Span { dots: dots.iter().collect(), ..all });
+        self.spans.push_back(all);
         self.bytes()
     }
 

@@ -214,3 +214,9 @@ fn a_grant_in_transit_counts_as_held() {
 fn a_record_is_not_repaired_at_a_guessed_position() {
     assert_passes(&Plan::draw(12_001_367));
 }
+
+/// Only the checkpoint named a writer's last events. Once restored, they were missing from the index, and so from answers to others.
+#[test]
+fn restored_events_can_be_found() {
+    assert_passes(&Plan::draw(13_000_487));
+}

@@ -68,7 +68,7 @@ impl Log {
     pub(super) fn prepare_restoration(&mut self, refill: &mut Refill) {
         refill.records.retain(|&(position, _)| position >= self.positions.start());
         let ends = refill.records.first().zip(refill.records.last());
-        refill.index = ends.map(|(first, last)| self.index.merge_all(first.0..last.0 + 1));
+        refill.index = ends.map(|(first, last)| self.index.merge_all(first.0..last.0 + 1, &self.stored));
         self.scrub.restoration = Restoration::Running(refill.records.clone());
     }
 
