@@ -78,7 +78,7 @@ impl Replica {
         for bytes in obsolete {
             self.waiting_bytes -= bytes.len();
             let Ok(Some(Message::Delta(delta))) = Message::read(&bytes) else { continue };
-            // Pages carry no tombstones, so only the delta says that the orphan is deleted.
+            // The orphan is not here yet, so only the delta says that it is deleted.
             for write in &delta.writes {
                 if write.replaced.iter().any(|&dot| !self.known.of(write.key).covers(dot)) {
                     self.merge_among_orphans(now, write.key, &write.replaced, None, out);

@@ -15,6 +15,7 @@
 //! | 34 | SUCCESSION | to one replica | claims, grants or deposits a writer id (`succession`) |
 //! | 35 | FRAGMENT | answers PULL | a piece of a large PAGE, or the request for the next piece |
 //! | 36 | PARK | to any member | asks it to open the collection, because its last replica is leaving (`parking`) |
+//! | 38 | TOMBSTONES | precedes a PAGE | deleted values that its vector does not cover (`orphans`) |
 //!
 //! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
 //! as well, and have further messages of their own (`log::messages`).
@@ -54,6 +55,7 @@ const PAGE: u8 = 4;
 const SUCCESSION: u8 = 34;
 const FRAGMENT: u8 = 35;
 pub(crate) const PARK: u8 = 36;
+const TOMBSTONES: u8 = 38;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
@@ -67,6 +69,7 @@ pub enum Message<'a> {
     Listed(&'a [u8]),
     Succession(Notice),
     Fragment(Fragment),
+    Tombstones(Vec<(Vec<u8>, Vec<Dot>)>),
 }
 
 /// The writes from `first` to `last` of one writer. What is missing between them left nothing: it was replaced since.
@@ -449,6 +452,10 @@ pub fn succession(id: CollectionId, notice: &Notice) -> Vec<u8> {
     ack_messages::append(start(id, SUCCESSION), notice)
 }
 
+pub fn tombstones(id: CollectionId, keys: &[(&[u8], &[Dot])]) -> Vec<u8> {
+    ack_messages::append(start(id, TOMBSTONES), &keys)
+}
+
 pub fn fragment(id: CollectionId, fragment: &Fragment) -> Vec<u8> {
     ack_messages::append(start(id, FRAGMENT), fragment)
 }
@@ -525,6 +532,7 @@ impl<'a> Message<'a> {
             HAVE => Message::Have(read_dot(r)?, r.rest()),
             LISTED => Message::Listed(r.rest()),
             SUCCESSION => return Ok(ack_messages::read(r.rest())?.map(Message::Succession)),
+            TOMBSTONES => return Ok(ack_messages::read(r.rest())?.map(Message::Tombstones)),
             FRAGMENT => return Ok(ack_messages::read(r.rest())?.map(Message::Fragment)),
             _ => return Ok(None),
         }))

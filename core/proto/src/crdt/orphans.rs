@@ -7,13 +7,14 @@
 //! - **A value was replaced by a later one of its writer.** A value always replaces its opening's earlier values at the key, and
 //!   a folded part also those of its predecessors. A counter with a window is the exception.
 //!   So only the highest dot of each writer stays, and no part of a counter counts twice.
-//! - **A value was deleted.** A deleted orphan leaves a tombstone, until the vector covers it. Pages do not carry tombstones, so a
-//!   replica that is offered a value for which it has one broadcasts the deletion again.
+//! - **A value was deleted.** A deleted orphan leaves a tombstone, until the vector covers it. Tombstones precede the pages of their
+//!   keys. A replica that is offered a value for which it has one broadcasts the deletion again.
 //!
 //! Tombstones are bounded by the writes in the file that had the hole. A replica that has never met an orphan skips all of this.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::ops::Bound::{Excluded, Unbounded};
 
 use super::entries::{Entry, Replaced, Sibling};
 use super::replica::{Outcome, Replica};
@@ -43,6 +44,12 @@ impl Orphans {
     /// The keys that have tombstones.
     pub fn keys(&self) -> impl Iterator<Item = &Blob> {
         self.tombstones.keys()
+    }
+
+    /// The tombstones of the keys behind `after`, up to `end`.
+    pub fn between(&self, after: Option<&[u8]>, end: Option<&[u8]>) -> Vec<(&[u8], &[Dot])> {
+        let later = self.tombstones.range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
+        later.map(|(key, dots)| (&**key, &**dots)).take_while(|&(key, _)| end.is_none_or(|end| key <= end)).collect()
     }
 
     pub fn tombstones(&self, key: &[u8]) -> &[Dot] {
@@ -94,6 +101,15 @@ impl Replica {
         if self.is_buried(key, dot) && !self.is_retired() {
             self.is_send_due = true;
             self.note_unsent(Blob::new(key), Vec::from([dot]));
+        }
+    }
+
+    /// The next page covers the writes that have deleted these values. Only those that are here count, which bounds the memory.
+    pub(super) fn on_tombstones(&mut self, now: Now, key: &[u8], dots: &[Dot], out: &mut Outcome) {
+        let gone: Vec<Dot> =
+            self.dots_at(key).filter(|&here| dots.iter().any(|&dot| self.implies(dot, here))).collect();
+        if !gone.is_empty() {
+            self.merge_among_orphans(now, key, &gone, None, out);
         }
     }
 

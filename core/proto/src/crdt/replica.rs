@@ -317,6 +317,9 @@ impl Replica {
             Ok(Some(Message::Compare(compare))) => self.on_compare(now, run, &compare, out),
             Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, bytes, &pull, out),
             Ok(Some(Message::Fragment(fragment))) => self.on_fragment(now, run, fragment, out),
+            Ok(Some(Message::Tombstones(keys))) => {
+                keys.iter().for_each(|(key, dots)| self.on_tombstones(now, key, dots, out))
+            }
             Ok(Some(Message::Succession(notice))) => self.on_notice(run, notice, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, run, &page, out),
             Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {

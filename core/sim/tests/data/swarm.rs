@@ -220,3 +220,9 @@ fn a_record_is_not_repaired_at_a_guessed_position() {
 fn restored_events_can_be_found() {
     assert_passes(&Plan::draw(13_000_487));
 }
+
+/// A member that had missed the broadcast took the deleter's vector from a page, and kept the value.
+#[test]
+fn a_page_brings_the_deletion_of_an_orphan() {
+    assert_passes(&Plan::draw(13_000_979));
+}

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::Fragment;
 use crate::crdt::entries::Sibling;
-use crate::crdt::messages::{Message, Outline, PageWriter, Pull};
+use crate::crdt::messages::{Message, Outline, PageWriter, Pull, tombstones};
 use crate::crdt::replica::{Outcome, Outgoing, Replica, stored};
 use crate::id::RunId;
 use crate::sorted::sort_by_key;
@@ -15,6 +15,9 @@ const DEFERRED_MAX: usize = 64;
 
 /// How long a large page is kept for the request of its next fragment, in units of `patience`.
 const FRAGMENT_WAIT: u32 = 32;
+
+/// How many keys with tombstones one message has. They take at most half a mebibyte.
+const TOMBSTONES_MAX: usize = 128;
 
 impl Replica {
     pub(in crate::crdt) fn on_pull(&mut self, now: Now, from: RunId, bytes: &[u8], pull: &Pull<'_>, out: &mut Outcome) {
@@ -90,6 +93,9 @@ impl Replica {
         let name = |tenure| self.names.get(tenure).map_or("", |name| &**name);
         page.is_of_newcomer = !self.repair.is_complete;
         let bytes = page.finish((self.settings.id, pull.number), end, &known, name);
+        for keys in self.orphans.between(pull.after, end).chunks(TOMBSTONES_MAX) {
+            out.outgoing.push(Outgoing { to: from, bytes: tombstones(self.settings.id, keys), may_be_lost: false });
+        }
         let is_last = end.is_none();
         out.outgoing.extend(match pull.takes_fragments {
             true => {
