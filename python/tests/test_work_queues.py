@@ -209,3 +209,16 @@ def test_a_purge_clears_keys_and_the_jobs_of_a_member_that_returns(node, tmp_pat
             assert not node.log("jobs").append(b"%d" % number, idempotency_key="same").is_duplicate
             assert int(b.log("jobs").consume("g").next(30).data) == number
         node.log("jobs").purge()
+
+
+def test_events_that_expire_before_the_first_coordinator_are_a_gap():
+    voters = {"quorum": "b", "quorum_lease": "1s"}
+    with alone("a", **voters) as a:
+        jobs = a.log("jobs", keep_events=10)
+        fill(jobs, 0)
+        consumer = jobs.consume("g")
+        fill(jobs, *range(1, 9000))
+        until(lambda: a.stats()["event_log_records"] < 1000)
+        with alone("b", seeds=[a.address], **voters):
+            job = consumer.next(60)
+    assert job.missing == int(job.data) > 0

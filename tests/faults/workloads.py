@@ -295,7 +295,7 @@ class Workloads:
         """Appends to a log with total order and retention, and follows it as a named reader."""
         log = self._ordered_log()
         reader = log.follow("audit")
-        for _ in self._paced(2 * LOG_PAUSE):
+        for _ in self._paced(3 * LOG_PAUSE):
             log.append(bytes(FLOOD_EVENT_BYTES), topic=self._unique())
             while self.reader_may_run.is_set() and (event := reader.next(0)) is not None:
                 self._record("ordered_read", id=event.topic, position=event.position, missing=event.missing)

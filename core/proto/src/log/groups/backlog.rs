@@ -39,8 +39,6 @@ pub struct Backlog {
     /// A replica that may have these has not answered.
     deferred: DotSet,
     retry_at: Instant,
-    /// Events from before the group existed, which are no gap for it.
-    unowed: DotSet,
     pub missing: u64,
 }
 
@@ -56,9 +54,6 @@ struct Search {
 impl Backlog {
     pub fn new(log: &Log, purged: &VersionVector, ledger: &mut Ledger) -> Backlog {
         let mut backlog = Backlog::default();
-        if ledger.all.is_empty() {
-            backlog.unowed = DotSet::up_to(log.known());
-        }
         backlog.give_up(&DotSet::up_to(purged), ledger);
         backlog.passed = ledger.all.done.prefixes();
         backlog.position = log.index.first_unknown(&backlog.passed, 0).unwrap_or(log.range().end);
@@ -164,7 +159,7 @@ impl Backlog {
 
     fn give_up(&mut self, events: &DotSet, ledger: &mut Ledger) {
         let events = events.without(&ledger.all.done);
-        self.missing = self.missing.saturating_add(events.without(&self.unowed).count());
+        self.missing = self.missing.saturating_add(events.without(&ledger.unowed).count());
         events.runs().for_each(|run| ledger.finish(run));
     }
 

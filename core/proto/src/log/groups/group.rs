@@ -6,6 +6,7 @@ use super::Cx;
 use super::consumers::Consumers;
 use super::coordinator::Coordinator;
 use super::dead_letters::DeadLetters;
+use super::dot_set::DotSet;
 use super::election::{Election, REPEAT, Role, SILENCE};
 use super::link::{HEARTBEAT, Link, Links, Standing};
 use super::messages::{Sequence, Stance, Subject};
@@ -32,6 +33,8 @@ pub struct Group {
     dead_letters: DeadLetters,
     /// As of the last step.
     stance: Stance,
+    /// It has seen the log with events.
+    has_begun: bool,
     pub due: Option<Instant>,
     pub warn_at: Instant,
 }
@@ -90,6 +93,13 @@ impl Group {
     pub fn step(&mut self, cx: &mut Cx<'_>) -> bool {
         let now = cx.now.mono;
         self.follow_peers(cx);
+        if !cx.log.known().is_empty() && !core::mem::replace(&mut self.has_begun, true) && self.ledger.all.is_empty() {
+            self.ledger.unowed = DotSet::up_to(cx.log.floor());
+            self.ledger.unowed.join(&DotSet::up_to(cx.purged));
+        }
+        if cx.log.settings.keep.removes_single() && self.ledger.all.is_empty() && self.consumers.is_any() {
+            self.ledger.unowed = DotSet::up_to(cx.log.known());
+        }
         let Group { ledger, consumers, election, links, .. } = self;
         cx.out.has_news |= consumers.tick(now, ledger);
         self.dead_letters.step(cx, consumers, ledger);

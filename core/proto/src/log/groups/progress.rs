@@ -33,6 +33,8 @@ pub struct Ledger {
     pub all: Progress,
     pub unsent: Progress,
     pub is_unsaved: bool,
+    /// The events that were gone before the group existed, and so are no gap for it.
+    pub unowed: DotSet,
 }
 
 impl Progress {
@@ -106,7 +108,12 @@ impl Ledger {
         for Attempts { due, .. } in progress.attempts.values_mut() {
             *due = due.checked_sub(theirs.0).map_or(0, |left| left.saturating_add(now.0));
         }
+        // With earlier progress, the group is not new.
+        let was_empty = self.all.is_empty();
         self.all.join(&progress);
+        if self.all.is_empty() != was_empty {
+            self.unowed = DotSet::default();
+        }
         self.is_unsaved |= !progress.is_empty();
         true
     }
