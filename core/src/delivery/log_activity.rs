@@ -91,7 +91,7 @@ impl Observer {
 
 /// Reports newly stored events. Returns the queues to announce.
 pub(crate) fn report_events(observers: &[Arc<Observer>], batch: &Batch) -> Vec<Arc<WatchQueue>> {
-    let (at, mut ready) = (clock::now().wall.0, Vec::new());
+    let (at, mut ready) = (clock::wall().0, Vec::new());
     for (record, from) in batch.events() {
         let Ok(Record::Event(event)) = Record::read(record) else { continue };
         let wanted = |observer: &&Arc<Observer>| observer.wants(event.topic, event.author, from.is_none());
