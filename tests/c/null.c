@@ -548,7 +548,7 @@ void test_null_pointers(void) {
     const bruit_selection selection = {.size = sizeof selection};
     ROW(bruit_data_consume(NULL, "g", NULL, null_entry, NULL, NULL, &number), BRUIT_E_HANDLE);
     ROW(bruit_data_consume(log, NULL, NULL, null_entry, NULL, NULL, &number), BRUIT_E_INVALID);
-    ROW(bruit_data_consume(log, "g", NULL, NULL, NULL, NULL, &number), BRUIT_E_INVALID);
+    ROW(bruit_data_consume(log, "g", NULL, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_settle(NULL, compared, BRUIT_JOB_ACK, 0), BRUIT_E_HANDLE);
     ROW(bruit_data_settle(log, NULL, BRUIT_JOB_ACK, 0), BRUIT_E_INVALID);
     ROW(bruit_data_write_once(NULL, "k", 1, NULL, 0, NULL), BRUIT_E_HANDLE);
@@ -556,7 +556,7 @@ void test_null_pointers(void) {
     ROW(bruit_data_write_once(log, "k", 1, NULL, 1, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_select(NULL, &selection, null_entry, NULL, NULL, &number), BRUIT_E_HANDLE);
     ROW(bruit_data_select(log, NULL, null_entry, NULL, NULL, &number), BRUIT_E_INVALID);
-    ROW(bruit_data_select(log, &selection, NULL, NULL, NULL, &number), BRUIT_E_INVALID);
+    ROW(bruit_data_select(log, &selection, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_get_event(NULL, 1, 1, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_log_stats(NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_log_stats(log, NULL), BRUIT_E_INVALID);
