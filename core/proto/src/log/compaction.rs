@@ -30,6 +30,8 @@ pub struct LastOnes {
     unranked: Option<BTreeMap<Dot, u64>>,
     /// The highest stamp.
     pub clock: u64,
+    /// The store reported a damaged record at the opening.
+    pub has_damage: bool,
     topics: Group,
     members: Group,
     events: BTreeMap<u64, Noted>,
@@ -127,6 +129,7 @@ impl LastOnes {
                     return false;
                 }
                 let record = if let Found::Record(record) = found { record } else { &[] };
+                last.has_damage |= found == Found::Damaged;
                 index.count(position, record.len() as u64);
                 last.note(position, record);
                 true

@@ -226,3 +226,9 @@ fn restored_events_can_be_found() {
 fn a_page_brings_the_deletion_of_an_orphan() {
     assert_passes(&Plan::draw(13_000_979));
 }
+
+/// The store reported compacted positions as damaged, and the census counted them in place of lost records.
+#[test]
+fn damage_does_not_hide_a_loss_in_a_compacted_log() {
+    [14_002_980, 14_005_012, 14_009_059].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}

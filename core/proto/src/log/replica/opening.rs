@@ -114,8 +114,8 @@ impl Log {
             rules,
             settings,
         };
-        // The compacted positions of a lost tail can hide further losses from the census.
-        if log.loss.is_some() || end < checkpoint.position {
+        // The compacted positions of a lost tail, or those that a damaged store guesses, can hide further losses from the census.
+        if log.loss.is_some() || end < checkpoint.position || log.last_ones.has_damage {
             log.begin_restoration();
         }
         Ok(log)
