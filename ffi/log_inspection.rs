@@ -136,10 +136,17 @@ pub unsafe extern "C" fn bruit_data_log_stats(data: *const bruit_data, out: *mut
         // SAFETY: NULL or valid, as the caller promises.
         let out = unsafe { FilledArray::new("out", out, 1) }?;
         out.check_size()?;
-        let (size, oldest_ms, newest_ms) =
-            (size_of::<bruit_log_stats>() as u32, oldest.unwrap_or(0), newest.unwrap_or(0));
+        let stats = bruit_log_stats {
+            size: size_of::<bruit_log_stats>() as u32,
+            reserved: 0,
+            events,
+            writers,
+            bytes,
+            oldest_ms: oldest.unwrap_or(0),
+            newest_ms: newest.unwrap_or(0),
+        };
         // SAFETY: it is the caller's to be written.
-        unsafe { out.put(0, bruit_log_stats { size, reserved: 0, events, writers, bytes, oldest_ms, newest_ms }) };
+        unsafe { out.put(0, stats) };
         Ok(0)
     })
 }
