@@ -14,6 +14,7 @@ PYTHON = "PYTHONPATH=build/bench/python .venv/bin/python"
 # Shell commands, run from the repository root.
 BENCHMARKS = {
     **{name: f"{CARGO} {name}" for name in ("turn", "cluster", "messages", "state", "log", "store")},
+    "scaling": f"{CARGO} state -- scaling",
     "callbacks-c": "build/bench/callbacks",
     "collections-c": "build/bench/collections",
     "callbacks-python": f"{PYTHON} bench/callbacks.py",
@@ -107,6 +108,10 @@ TABLES = {
                row("read a key from C, and release the entry")),
         Figure("rate-add", "Add to a rate while three members add", "µs", "state", row("rate, local addition: ns"), 1e-3),
         Figure("rate-read", "Read that rate", "µs", "state", row("rate, local read: ns"), 1e-3),
+        *(Figure(f"map-growth-{what.split()[-1]}", f"Time for {what}, a million keys ÷ 100,000", "×", "scaling",
+                 row(f"map, growth of {what}"))
+          for what in ("puts in order", "random puts", "a prefix scan", "a catch-up", "a restart")),
+        Figure("map-entry", "Memory of a small entry", "bytes", "scaling", row("map, memory of a small entry")),
         ring(100),
         ring(1000),
     ),
