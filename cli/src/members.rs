@@ -123,7 +123,10 @@ impl Filter {
             Regex::new(&format!("^(?:{text})$")).map_err(wrong)
         };
         let tag = |tag: &str| match tag.split_once('=') {
-            Some((key, value)) => Ok((key.to_owned(), whole(value)?)),
+            Some((key, value)) => match key.strip_suffix('*') {
+                Some(key) => Ok((key.to_owned(), whole(&format!("(?s).*{}.*", regex_lite::escape(value)))?)),
+                None => Ok((key.to_owned(), whole(value)?)),
+            },
             None => Ok((tag.to_owned(), whole(".*")?)),
         };
         let mut tags = args.all("tag").map(tag).collect::<Result<Vec<_>>>()?;

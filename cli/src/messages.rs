@@ -154,10 +154,9 @@ fn asked(args: &Args, program: &mut Program) -> Result<Option<(Vec<String>, Vec<
     let names: Vec<String> = args.all("node").map(str::to_owned).collect();
     let (mut tags, mut patterns) = (Vec::new(), Vec::new());
     for tag in args.all("tag") {
-        match tag
-            .split_once('=')
-            .filter(|(_, value)| value.contains(['*', '+', '?', '|', '[', '(', '{', '^', '$', '\\']))
-        {
+        match tag.split_once('=').filter(|(key, value)| {
+            !key.ends_with('*') && value.contains(['*', '+', '?', '|', '[', '(', '{', '^', '$', '\\'])
+        }) {
             Some((key, value)) => {
                 patterns.push((
                     key,

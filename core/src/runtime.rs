@@ -10,12 +10,14 @@ pub use crate::api::agreed::lookups::ClaimedKey;
 pub use crate::api::agreed::transaction::{Lifetime, Transaction};
 pub use crate::api::agreed::watch::AgreedWatch;
 pub use crate::api::agreed::{AgreedEntry, AgreedKeys, AgreedWrite};
-pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, SharedText, Watch};
+pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, Flag, Nested, Register, SharedText, Watch};
 #[doc(hidden)]
 pub use crate::api::completion::{Completion, DoneFn};
 pub use crate::api::gossip::GossipWatch;
 pub use crate::api::keys::{KeyId, KeyReport, KeyScope, MemberKeys};
-pub use crate::api::log::{ActivityReader, Consumer, EventLog, JobHandler, LogEvent, LogNews, LogReader, Place};
+pub use crate::api::log::{
+    ActivityReader, Consumer, EventLog, JobHandler, LogEvent, LogNews, LogReader, Place, Projection,
+};
 pub use crate::api::messages::{Each, Parcel, Sent, To};
 pub use crate::api::metadata::{MetaChange, MetaWatch};
 pub use crate::api::queries::Query;
@@ -27,6 +29,7 @@ pub use crate::delivery::answer::{Progress, Reply};
 pub use crate::delivery::callbacks::LogSink;
 #[doc(hidden)]
 pub use crate::delivery::cancel::{CancelGuard, cancelable};
+pub use crate::delivery::finders::{Compressor, PeerStore};
 pub use crate::delivery::hybrid_clock::HybridClock;
 pub use crate::delivery::log_activity::{Activity, ActivityFilter};
 pub use crate::delivery::message::Message;

@@ -91,7 +91,7 @@
 
 // Nodes and their configuration.
 pub use bruit_core::config::{self, Config, ConfigBuilder, Profile, Resources};
-pub use bruit_core::runtime::{Adopt, LogSink, Node, NodeState, Runtime, Wait, WeakNode};
+pub use bruit_core::runtime::{Adopt, Compressor, LogSink, Node, NodeState, PeerStore, Runtime, Wait, WeakNode};
 pub use bruit_core::{Code, Error, Result};
 
 // Applications that run on real nodes and in the simulator.
@@ -119,8 +119,8 @@ pub use bruit_core::runtime::{
 
 // CRDT collections.
 pub use bruit_core::runtime::{
-    Anchor, Blob, Change, Choice, Collection, CollectionKind, Copies, DataEntry, Edit, EntryView, Exchange, Operation,
-    Position, SharedText, Watch, Write,
+    Anchor, Blob, Change, Choice, Collection, CollectionKind, Copies, DataEntry, Edit, EntryView, Exchange, Flag,
+    Nested, Operation, Position, Register, SharedText, Watch, Write,
 };
 
 // Raft-backed locks, elections and keys.
@@ -133,7 +133,8 @@ pub use bruit_core::runtime::{
 pub use bruit_core::replication::version_vector::Dot;
 pub use bruit_core::runtime::{
     Activity, ActivityFilter, ActivityReader, Consumer, ConsumerId, ConsumerOptions, EventLog, HybridClock, Job,
-    JobHandler, JobId, JobVerdict, LogAccess, LogEvent, LogNews, LogReader, LogStats, Place, ReaderStats, Selection,
+    JobHandler, JobId, JobVerdict, LogAccess, LogEvent, LogNews, LogReader, LogStats, Place, Projection, ReaderStats,
+    Selection,
 };
 pub use bruit_core::vector_clock::{Causality, VectorClock};
 

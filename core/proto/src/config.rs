@@ -185,6 +185,13 @@ choices! {
         /// Send and accept them. Encrypted packets are accepted too.
         Sent = "sent"
     } expected "refused, opened or sent"
+    /// The AEAD that encrypts packets.
+    Cipher {
+        /// ChaCha20-Poly1305, and AES-256-GCM where that is faster.
+        Auto = "auto",
+        Aes256Gcm = "aes-256-gcm",
+        ChaCha20Poly1305 = "chacha20-poly1305"
+    } expected "auto, aes-256-gcm or chacha20-poly1305"
     /// Where handlers run: on a background thread, or on the one that dispatches.
     Dispatch {
         Thread = "thread",
@@ -242,6 +249,12 @@ choices! {
         /// For gossiped heartbeats, which arrive at random times.
         Exponential = "exponential"
     } expected "normal or exponential"
+}
+
+impl fmt::Display for Cipher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&<Cipher as text::Codec>::print(self))
+    }
 }
 
 /// A fixed-point factor in thousandths, so that results match across machines.

@@ -108,12 +108,10 @@ pub struct Member {
 }
 
 impl Member {
-    /// Returns whether the metadata matches a tag, written as `key` or `key=value`.
-    pub fn has(&self, key_or_key_value: &str) -> bool {
-        match key_or_key_value.split_once('=') {
-            None => self.meta.contains_key(key_or_key_value),
-            Some((key, value)) => self.meta.get(key).is_some_and(|v| **v == *value.as_bytes()),
-        }
+    /// Returns whether the metadata matches a tag, written as in a [`Filter`].
+    pub fn has(&self, tag: &str) -> bool {
+        let tag = filter::Tag::new(tag);
+        self.meta.get(tag.key).is_some_and(|value| tag.accepts(value))
     }
 }
 

@@ -16,10 +16,13 @@ impl Node {
         let stats = self.stats()?;
         let now = clock::now();
         let overview = shared.peek(|live| live.engine.overview(now));
-        let cluster = shared.config.lock().cluster.clone();
+        let config = shared.config.lock().clone();
+        let is_encrypting = shared.peek(|live| live.sockets.clone()).is_some_and(|it| it.envelope().is_encrypting());
         Ok(metrics::text(&Snapshot {
             name: shared.name(),
-            cluster,
+            cluster: config.cluster.clone(),
+            cipher: if is_encrypting { config.cipher.to_string() } else { "none".into() },
+            compressor: if config.compress_min > 0 { config.compressor.clone() } else { "none".into() },
             is_healthy: trouble(shared).is_none(),
             overview,
             stats,

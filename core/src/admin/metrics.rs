@@ -15,6 +15,9 @@ use bruit_proto::view::{MemberState, Overview};
 pub(crate) struct Snapshot {
     pub name: NodeName,
     pub cluster: String,
+    /// The options of these names, or `none` while they have no effect.
+    pub cipher: String,
+    pub compressor: String,
     pub is_healthy: bool,
     /// `None` unless the node is running.
     pub overview: Option<Overview>,
@@ -249,6 +252,8 @@ pub(crate) fn text(of: &Snapshot) -> String {
     text.family("bruit_info", "gauge", "Always 1. The labels identify the node.");
     let version = env!("CARGO_PKG_VERSION");
     text.sample("bruit_info", &[("name", &of.name), ("cluster", &of.cluster), ("version", version)], 1);
+    text.family("bruit_wire_info", "gauge", "Always 1. The labels name the node's cipher and compressor, or none.");
+    text.sample("bruit_wire_info", &[("cipher", &of.cipher), ("compressor", &of.compressor)], 1);
     let healthy = "1 if the node is a healthy member; otherwise 0, and /healthz gives the reason.";
     text.gauge("bruit_healthy", healthy, u8::from(of.is_healthy));
     of.overview.iter().for_each(|overview| text.cluster(overview));

@@ -9,6 +9,7 @@ mod history_handler;
 pub(crate) mod locks;
 pub(crate) mod lookups;
 mod operation;
+mod run_once;
 pub(crate) mod transaction;
 mod voters;
 pub(crate) mod watch;

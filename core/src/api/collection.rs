@@ -1,6 +1,8 @@
 //! The public handle of a collection: a CRDT map, set or counter that members share by name.
 
 mod keys;
+mod nested;
+mod scalars;
 mod text;
 mod watch;
 
@@ -22,6 +24,8 @@ use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::{Copies, Demand};
 use bruit_proto::time::Duration;
 
+pub use self::nested::Nested;
+pub use self::scalars::{Flag, Register};
 pub use self::text::SharedText;
 pub use self::watch::{Change, Watch};
 pub use bruit_proto::crdt::entry_view::{DataEntry, EntryView};

@@ -3,23 +3,33 @@
 use std::sync::{Arc, Weak};
 
 use super::handlers::WatchHandler;
-use crate::delivery::backlog::Backlog;
+use crate::delivery::gossip_watches::GossipObserver;
 use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
-use bruit_proto::error::Result;
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::view::about::GossipEvent;
 
 impl Node {
     /// Calls a handler for each gossip round and anti-entropy exchange, until [`Node::unsubscribe`]. While exchanges
     /// are observed, each costs up to three extra pings.
-    pub fn on_gossip(&self, mut f: Box<dyn FnMut(&GossipEvent) + Send>) -> Result<u64> {
+    pub fn on_gossip(&self, f: Box<dyn FnMut(&GossipEvent) + Send>) -> Result<u64> {
+        self.on_gossip_with(GossipEvent::ROUNDS, f)
+    }
+
+    /// Calls a handler every `gossip_interval`, also in an idle cluster, unless the node is paused. A slow handler skips ticks.
+    pub fn on_tick(&self, mut f: Box<dyn FnMut() + Send>) -> Result<u64> {
+        self.on_gossip_with(GossipEvent::TICKS, Box::new(move |_| f()))
+    }
+
+    /// Like [`Node::on_gossip`], for the events in `mask`, such as `GossipEvent::TICKS | GossipEvent::DELTAS`.
+    pub fn on_gossip_with(&self, mask: u32, mut f: Box<dyn FnMut(&GossipEvent) + Send>) -> Result<u64> {
         let shared = self.shared();
-        shared.check()?;
+        shared.check().and_then(|()| check_mask(mask))?;
         let (handler, ready) = WatchHandler::new(shared);
-        let observed = Observed::new(shared, ready);
-        let queue = observed.backlog.queue.clone();
+        let observed = Observed::new(shared, mask, ready);
+        let queue = observed.observer.backlog.queue.clone();
         let next = move || observed.pop().iter().for_each(&mut f);
         let id = handler.register(0, &queue, Box::new(next))?;
         queue.announce();
@@ -28,10 +38,25 @@ impl Node {
 
     /// Like [`Node::on_gossip`], but returns a queue to read.
     pub fn watch_gossip(&self) -> Result<GossipWatch> {
-        let shared = self.shared();
-        shared.check()?;
-        Ok(GossipWatch(Subscription::new(shared.clone(), |ready| Observed::new(shared, ready))))
+        self.watch_gossip_with(GossipEvent::ROUNDS)
     }
+
+    /// Like [`Node::on_gossip_with`], but returns a queue to read.
+    pub fn watch_gossip_with(&self, mask: u32) -> Result<GossipWatch> {
+        let shared = self.shared();
+        shared.check().and_then(|()| check_mask(mask))?;
+        Ok(GossipWatch(Subscription::new(shared.clone(), |ready| Observed::new(shared, mask, ready))))
+    }
+}
+
+fn check_mask(mask: u32) -> Result<()> {
+    if mask == 0 || mask & !(GossipEvent::ROUNDS | GossipEvent::TICKS | GossipEvent::DELTAS) != 0 {
+        return Err(Error::new(
+            Code::Invalid,
+            format!("mask {mask:#x}: expected one or more of ROUNDS, TICKS and DELTAS"),
+        ));
+    }
+    Ok(())
 }
 
 /// A queue of gossip events, for one reader. Created by [`Node::watch_gossip`].
@@ -74,20 +99,20 @@ impl GossipWatch {
 /// A backlog that receives the node's gossip events until this is dropped.
 struct Observed {
     node: Weak<Shared>,
-    backlog: Arc<Backlog<GossipEvent>>,
+    observer: Arc<GossipObserver>,
 }
 
 impl Observed {
-    fn new(node: &Arc<Shared>, ready: ReadyFn) -> Observed {
-        let backlog = Arc::new(Backlog::new(ready));
-        node.delivery.gossip_watches.add(&backlog);
-        // Only the driver's turns update this flag, and the application's next call may gossip before one has run.
-        node.peek(|live| live.engine.report_gossip(true));
-        Observed { node: Arc::downgrade(node), backlog }
+    fn new(node: &Arc<Shared>, mask: u32, ready: ReadyFn) -> Observed {
+        let watches = &node.delivery.gossip_watches;
+        let observer = watches.add(mask, ready);
+        // The driver's turns also pass the mask on, which covers a node that has not started yet.
+        let _ = node.call(|live, _, now| live.engine.report_gossip(now, watches.mask()));
+        Observed { node: Arc::downgrade(node), observer }
     }
 
     fn pop(&self) -> Option<GossipEvent> {
-        self.backlog.pop()
+        self.observer.pop()
     }
 }
 
@@ -95,7 +120,7 @@ impl Source for Observed {
     type Item = GossipEvent;
 
     fn queue(&self) -> &WatchQueue {
-        &self.backlog.queue
+        &self.observer.backlog.queue
     }
 
     fn try_next(&self) -> Result<Option<GossipEvent>> {
@@ -106,7 +131,7 @@ impl Source for Observed {
 impl Drop for Observed {
     fn drop(&mut self) {
         if let Some(node) = self.node.upgrade().filter(|node| !node.is_forked()) {
-            node.delivery.gossip_watches.remove(&self.backlog);
+            node.delivery.gossip_watches.remove(&self.observer);
         }
     }
 }

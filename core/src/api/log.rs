@@ -5,6 +5,7 @@
 mod activity;
 mod consumer;
 mod inspection;
+mod projection;
 mod reader;
 
 use std::cmp::Ordering;
@@ -37,6 +38,7 @@ use bruit_proto::replication::version_vector::Dot;
 
 pub use activity::ActivityReader;
 pub use consumer::{Consumer, JobHandler};
+pub use projection::Projection;
 pub use reader::LogReader;
 
 pub use bruit_proto::log::reader::{LogEvent, LogNews, Place};

@@ -121,6 +121,28 @@ impl Node {
         }
     }
 
+    /// Reports a member as failed, for example because your own connection to it broke. This starts a suspicion at once. A live
+    /// member refutes it, and any other is declared dead when it times out. With `membership = partial` it starts a probe. It
+    /// has no effect on a member that is dead or has left.
+    ///
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: the member is not listed.
+    /// - `E_INVALID`: the member is this node.
+    /// - `E_STATE`: this node is paused or not running.
+    /// - `E_BUSY`: flap damping keeps this node from accusing others.
+    pub fn suspect(&self, member: &str) -> Result<()> {
+        self.shared().check()?;
+        self.shared().call(|live, out, now| live.engine.report_failure(now, member, out))?
+    }
+
+    /// Starts a HyParView shuffle now, which refreshes [`Node::passive_view`]. This also happens every `shuffle_interval`. A cluster
+    /// in which all members are neighbours has nothing to shuffle. Returns `E_STATE` with `broadcast = rumor`, which has no overlay.
+    pub fn shuffle(&self) -> Result<()> {
+        self.shared().check()?;
+        self.shared().call(|live, out, now| live.engine.shuffle(now, out))?
+    }
+
     /// Pings a member and returns the round-trip time.
     ///
     /// `E_TIMEOUT` means that the response was late or a datagram was lost, which by itself raises no suspicion.
@@ -160,7 +182,12 @@ impl Node {
         let shared = self.shared();
         shared.check()?;
         let now = clock::now();
-        shared.peek(|live| live.engine.about(now, member)).ok_or_else(|| shared.state_error())?
+        let read =
+            |live: &mut Live| (live.engine.about(now, member), live.engine.run_named(member), live.sockets.clone());
+        let (about, run, sockets) = shared.peek(read).ok_or_else(|| shared.state_error())?;
+        let mut about = about?;
+        about.cipher = run.and_then(|run| sockets.envelope().cipher_for(run));
+        Ok(about)
     }
 
     /// Returns this node's overlay neighbours, with which it exchanges broadcasts directly. The list is empty before

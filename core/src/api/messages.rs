@@ -7,13 +7,17 @@ use crate::node::turn::Origin;
 use crate::node::{Live, Node};
 use crate::types::Wait;
 use bruit_proto::engine::{self, Sending};
-use bruit_proto::error::Result;
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::message::{Body, ToAll, Verdict};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::Now;
+use bruit_proto::view::Filter;
 
 /// Messages of this size or more have their size checked before they are copied.
 const LARGE: usize = 64 << 10;
+
+/// The most broadcasts in one call. Chosen to hold the engine's lock for about ten milliseconds.
+const BATCH_MAX: usize = 16_384;
 
 /// One message in a [`Node::submit`] batch.
 #[derive(Clone, Debug)]
@@ -29,7 +33,7 @@ pub enum To<'a> {
     Member(&'a str),
     /// Each of these members.
     Members(&'a [&'a str]),
-    /// The other live members that have this tag, written as `key` or `key=value`.
+    /// The other live members that have this tag, written as in a [`Filter`].
     Holders(&'a str),
 }
 
@@ -111,6 +115,25 @@ impl Node {
         })
     }
 
+    /// Broadcasts several messages, each a topic and its data, in shared packets. Returns their sequence numbers.
+    ///
+    /// It sends all or none, and fails like [`Node::broadcast`]. `E_TOO_BIG` also means more than 16,384 messages, or more
+    /// bytes than a quarter of `link_queue` or half of `broadcast_window`. Receivers get the messages one by one.
+    pub fn broadcast_many(&self, messages: &[(&str, &[u8])], how: ToAll, wait: Wait) -> Result<Vec<u64>> {
+        let shared = self.shared();
+        shared.check()?;
+        if messages.len() > BATCH_MAX {
+            let text =
+                format!("a batch of {} broadcasts: expected at most {BATCH_MAX}; nothing was sent", messages.len());
+            return Err(Error::new(Code::TooBig, text));
+        }
+        messages.iter().try_for_each(|(topic, data)| shared.check_broadcast(topic.len() + data.len()))?;
+        let bodies = messages.iter().map(|(topic, data)| Body::new(topic, data)).collect::<Result<Vec<_>>>()?;
+        send_blocking(shared, Origin::Application, &shared.name(), wait, |live, now, out| {
+            live.engine.broadcast_many(now, bodies.clone(), how, out)
+        })
+    }
+
     /// Like [`Node::broadcast`], but the members in `except` do not deliver the message to their applications. They
     /// still forward it, so it is not confidential, and members whose version lacks exclusions deliver it.
     ///
@@ -183,8 +206,8 @@ fn submit(live: &mut Live, now: Now, parcel: &Parcel<'_>, out: &mut Outbox) -> R
         To::Member(name) => live.engine.send(now, name, body.clone(), *how, out).map(Sent::ToMember),
         To::Members(names) => Ok(submit_each(live, now, names.iter().copied(), parcel, out)),
         To::Holders(tag) => {
-            let view = live.engine.view(now);
-            let holders = view.with(tag).filter(|member| !member.is_local);
+            let (view, filter) = (live.engine.view(now), Filter::new(&[tag])?);
+            let holders = view.members.iter().filter(|member| !member.is_local && filter.matches(member));
             Ok(submit_each(live, now, holders.map(|member| &*member.name), parcel, out))
         }
     }

@@ -14,7 +14,7 @@
 //! | `collection`, `log` | CRDT maps, sets, counters and texts; the event log |
 //! | `agreed` | Raft-backed keys, locks, elections and voters |
 //! | `keys` | encryption keys and their rotation |
-//! | `transport` | custom dialers and packet transports |
+//! | `transport` | custom dialers, packet transports, compressors and peer stores |
 //! | `stats` | counters |
 //! | `testing` | network partitions, for an application's tests |
 

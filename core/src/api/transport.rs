@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use crate::delivery::finders::{DialFn, SendFn};
+use crate::delivery::finders::{Compressor, DialFn, Finders, PeerStore, SendFn};
 use crate::net::dialer::check_connection;
 use crate::net::threads::Command;
 use crate::node::Node;
@@ -61,15 +61,35 @@ impl Node {
     ///
     /// Call this before [`Node::start`]; afterwards it returns `E_STATE`.
     pub fn on_send(&self, f: Option<SendFn>) -> Result<()> {
+        self.replace_before_start(("transport", "on_send"), |parts| {
+            parts.set_sender(f.map(|f| (Arc::new(f), Arc::default())))
+        })
+    }
+
+    /// Sets your own packet compressor. Name it in the option `compressor`, and set `compress_min`. Members compress only
+    /// between equal names, so change the name whenever the format changes.
+    ///
+    /// Call this before [`Node::start`]; afterwards it returns `E_STATE`.
+    pub fn set_compressor(&self, compressor: Arc<dyn Compressor>) -> Result<()> {
+        self.replace_before_start(("compressor", "set_compressor"), |parts| parts.set_compressor(Some(compressor)))
+    }
+
+    /// Keeps the addresses of known members in your own storage, so that a restarted node rejoins without seeds. It takes the
+    /// place of the option `remember`.
+    ///
+    /// Call this before [`Node::start`]; afterwards it returns `E_STATE`.
+    pub fn set_peer_store(&self, store: Arc<dyn PeerStore>) -> Result<()> {
+        self.replace_before_start(("peer store", "set_peer_store"), |parts| parts.set_peer_store(Some(store)))
+    }
+
+    fn replace_before_start<T>(&self, (part, call): (&str, &str), replace: impl FnOnce(&Finders) -> T) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         if shared.state() != NodeState::New {
-            return Err(Error::new(
-                Code::State,
-                "the transport cannot change after the start: call on_send before you start the node",
-            ));
+            let text = format!("the {part} cannot change after the start: call {call} before you start the node");
+            return Err(Error::new(Code::State, text));
         }
-        let old = shared.delivery.callbacks.finders.set_sender(f.map(|f| (Arc::new(f), Arc::default())));
+        let old = replace(&shared.delivery.callbacks.finders);
         // Dropping it runs application code.
         let _ = shared.delivery.callbacks.beside(|| drop(old));
         Ok(())

@@ -1,7 +1,9 @@
-//! The application's discovery, resolver, dialer and transport callbacks. They run on dedicated threads ([`Calls`]).
+//! The parts of a node that the application replaces: discovery, resolver, dialer, transport, compressor and peer store.
+//!
+//! Those that may block run on dedicated threads ([`Calls`]).
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,6 +27,28 @@ pub(crate) type Sender = (Arc<SendFn>, Arc<Carrier>);
 /// Connects to an address.
 pub(crate) type DialFn = Box<dyn Fn(&str) -> io::Result<OwnedFd> + Send + Sync>;
 
+/// A block compressor for packets. See [`Node::set_compressor`](crate::Node::set_compressor).
+///
+/// The network thread and sending threads call it concurrently. It must not block, and must not call the node.
+pub trait Compressor: Send + Sync {
+    /// Compresses `input` into `output`, and returns the length. With `None`, as when it does not fit, the packet is sent as it is.
+    fn compress(&self, input: &[u8], output: &mut [u8]) -> Option<usize>;
+
+    /// The inverse. `output` has the original length. Any other result drops the packet, and counts in `packed_bad`.
+    fn decompress(&self, input: &[u8], output: &mut [u8]) -> Option<usize>;
+}
+
+/// Storage for the addresses of known members. See [`Node::set_peer_store`](crate::Node::set_peer_store).
+///
+/// Calls never overlap, and may block. An error or a panic becomes a WARNING event.
+pub trait PeerStore: Send + Sync {
+    /// Returns the saved addresses. [`Node::start`](crate::Node::start) calls it, and contacts the first 64 like seeds.
+    fn load(&self) -> Result<Vec<SocketAddr>, String>;
+
+    /// Replaces the saved addresses, within two seconds of a change and at the stop. The list is never empty. A failure is retried.
+    fn save(&self, addresses: &[SocketAddr]) -> Result<(), String>;
+}
+
 pub(crate) struct Finders {
     functions: Mutex<Functions>,
     calls: Calls,
@@ -42,6 +66,8 @@ struct Functions {
     resolver: Option<Arc<ResolveFn>>,
     dialer: Option<Arc<DialFn>>,
     sender: Option<Sender>,
+    compressor: Option<Arc<dyn Compressor>>,
+    peer_store: Option<Arc<dyn PeerStore>>,
 }
 
 impl Default for Finders {
@@ -93,6 +119,24 @@ impl Finders {
         self.functions.lock().sender.clone()
     }
 
+    pub(crate) fn set_compressor(&self, new: Option<Arc<dyn Compressor>>) -> Option<Arc<dyn Compressor>> {
+        let mut functions = self.functions.lock();
+        if functions.closed { new } else { std::mem::replace(&mut functions.compressor, new) }
+    }
+
+    pub(crate) fn compressor(&self) -> Option<Arc<dyn Compressor>> {
+        self.functions.lock().compressor.clone()
+    }
+
+    pub(crate) fn set_peer_store(&self, new: Option<Arc<dyn PeerStore>>) -> Option<Arc<dyn PeerStore>> {
+        let mut functions = self.functions.lock();
+        if functions.closed { new } else { std::mem::replace(&mut functions.peer_store, new) }
+    }
+
+    pub(crate) fn peer_store(&self) -> Option<Arc<dyn PeerStore>> {
+        self.functions.lock().peer_store.clone()
+    }
+
     /// Runs a call of one of the functions that find addresses. After an error it never runs.
     pub(crate) fn run(&self, call: impl FnOnce() + Send + 'static) -> io::Result<()> {
         self.calls.run(call)
@@ -109,14 +153,15 @@ impl Finders {
 
     pub(crate) fn is_empty(&self) -> bool {
         let functions = self.functions.lock();
-        let has_finder = functions.seeds.is_some() || functions.resolver.is_some();
-        !(has_finder || functions.dialer.is_some() || functions.sender.is_some())
+        let has_finder = functions.seeds.is_some() || functions.resolver.is_some() || functions.peer_store.is_some();
+        !(has_finder || functions.dialer.is_some() || functions.sender.is_some() || functions.compressor.is_some())
     }
 
     /// After the end: the functions, which the caller drops.
     pub(crate) fn take(&self) -> impl Sized + use<> {
         let mut functions = self.functions.lock();
-        (functions.seeds.take(), functions.resolver.take(), functions.dialer.take(), functions.sender.take())
+        let empty = Functions { closed: functions.closed, ..Functions::default() };
+        std::mem::replace(&mut *functions, empty)
     }
 
     /// Waits until no call runs any more.

@@ -6,16 +6,18 @@
 //! ```
 //!
 //! A thread replaces the file atomically when the members change. An unreadable file is renamed and kept. No fault of the file
-//! stops the node.
+//! stops the node. The application's [`PeerStore`] can take the file's place.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Instant as Clock;
 
 use crate::context::Context;
+use crate::delivery::finders::PeerStore;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::{clock, durable, spawn};
 use bruit_proto::config::{Config, REMEMBERED};
@@ -57,6 +59,11 @@ struct State {
     last: Option<Vec<SocketAddr>>,
 }
 
+enum Storage {
+    File(MembersFile),
+    Application(Arc<dyn PeerStore>),
+}
+
 struct MembersFile {
     path: PathBuf,
     cluster: String,
@@ -64,13 +71,13 @@ struct MembersFile {
 
 impl Remembered {
     /// Reads the file before the node starts, and adds its members to the seeds.
-    pub fn recall(&self, config: &Mutex<Arc<Config>>) {
+    pub fn recall(&self, node: &impl Context, config: &Mutex<Arc<Config>>) {
+        let loaded = Storage::of(node).map(|storage| storage.load(node));
         let mut config = config.lock();
         if config.seeds.iter().any(|seed| seed == REMEMBERED) {
             Arc::make_mut(&mut config).seeds.retain(|seed| seed != REMEMBERED);
         }
-        let Some(file) = MembersFile::of(&config) else { return };
-        let (members, problem) = file.read();
+        let Some((members, problem)) = loaded else { return };
         if !members.is_empty() {
             Arc::make_mut(&mut config).seeds.push(REMEMBERED.into());
         }
@@ -83,15 +90,14 @@ impl Remembered {
 
     /// Starts the thread that keeps the file up to date.
     pub fn start(&self, node: &Arc<impl Context>) {
-        let config = node.config();
-        let Some(file) = MembersFile::of(&config) else { return };
+        let Some(storage) = Storage::of(&**node) else { return };
         let (inner, weak) = (self.0.clone(), Arc::downgrade(node));
         let mut state = self.0.state.lock();
         let mut problem = state.problem.take();
         if state.last.is_none() {
-            match spawn::spawn("bruit-members", move || inner.run(&file, &weak)) {
+            match spawn::spawn("bruit-members", move || inner.run(storage, &weak)) {
                 Ok(_) => state.has_thread = true,
-                Err(e) => problem = Some(format!("remember = {}: cannot start a thread: {e}", config.remember)),
+                Err(e) => problem = Some(format!("cannot start the thread that remembers members: {e}")),
             }
         }
         drop(state);
@@ -127,7 +133,7 @@ impl Remembered {
 }
 
 impl Inner {
-    fn run(&self, file: &MembersFile, node: &Weak<impl Context>) {
+    fn run(&self, storage: Storage, node: &Weak<impl Context>) {
         let (mut seen, mut has_failed) = (0, false);
         loop {
             let last = {
@@ -154,19 +160,59 @@ impl Inner {
                     let state = self.state.lock();
                     !state.is_intact || state.members != now
                 };
-                let failure = if is_new { file.write(&now).err() } else { None };
+                let failure = if is_new { storage.save(node.as_deref(), &now).err() } else { None };
                 if let (Some(e), false, Some(node)) = (&failure, has_failed, &node) {
-                    node.warn(format!("remember = {}: cannot write: {e}; the node will retry", file.path.display()));
+                    node.warn(format!("{e}; the node will retry"));
                 }
                 has_failed = failure.is_some();
                 let mut state = self.state.lock();
                 (state.is_intact, state.members) = (!has_failed, now);
             }
             if is_over {
+                let _ = call(node.as_deref(), || drop(storage));
                 self.state.lock().has_thread = false;
                 return self.changed.notify_all();
             }
         }
+    }
+}
+
+impl Storage {
+    fn of(node: &impl Context) -> Option<Storage> {
+        let own = node.callbacks().finders.peer_store();
+        own.map(Storage::Application).or_else(|| MembersFile::of(&node.config()).map(Storage::File))
+    }
+
+    /// Returns the addresses, and a warning if the storage is faulty.
+    fn load(&self, node: &impl Context) -> (Vec<SocketAddr>, Option<String>) {
+        match self {
+            Storage::File(file) => file.read(),
+            Storage::Application(store) => match call(Some(node), || store.load()).and_then(|loaded| loaded) {
+                Ok(found) => (found.into_iter().take(ADDRESSES_MAX).collect(), None),
+                Err(e) => {
+                    (Vec::new(), Some(format!("the peer store cannot load: {e}; the node starts with its seeds alone")))
+                }
+            },
+        }
+    }
+
+    fn save(&self, node: Option<&impl Context>, addresses: &[SocketAddr]) -> Result<(), String> {
+        match self {
+            Storage::File(file) => {
+                file.write(addresses).map_err(|e| format!("remember = {}: cannot write: {e}", file.path.display()))
+            }
+            Storage::Application(store) => call(node, || store.save(addresses))
+                .and_then(|saved| saved)
+                .map_err(|e| format!("the peer store cannot save: {e}")),
+        }
+    }
+}
+
+/// Runs the application's code. The last save may outlive a node that was dropped.
+fn call<T>(node: Option<&impl Context>, f: impl FnOnce() -> T) -> Result<T, String> {
+    match node {
+        Some(node) => node.callbacks().beside(f),
+        None => catch_unwind(AssertUnwindSafe(f)).map_err(|_| "it panicked".into()),
     }
 }
 

@@ -1,17 +1,22 @@
 //! Packet compression (option `compress_min`).
 //!
 //! If a packet's frames total at least that many bytes, one PACKED frame replaces them, provided that it is shorter.
-//! Only members that also set the option, and so advertise the `UNPACKS` flag, get such packets.
+//! Only members that also set the option, with the same `compressor`, get such packets.
 //!
 //! Compression happens outside the engine and its lock, so every limit counts uncompressed bytes. A packet may not
 //! decompress to more than the normal packet limit, which is checked before allocating.
 
 use std::borrow::Cow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
+use crate::delivery::finders::Compressor;
 use crate::stats::Tally;
 use bruit_os::lock::Mutex;
+use bruit_proto::config::Config;
 use bruit_proto::engine::Inbound;
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Packet;
 use bruit_proto::sorted::SortedSet;
@@ -22,14 +27,35 @@ use bruit_proto::wire::frame::{Frame, Frames};
 pub(crate) struct Packing {
     /// 0: nothing is packed.
     least: usize,
+    codec: Codec,
     /// The members that unpack.
     able: Mutex<SortedSet<RunId>>,
     is_any: AtomicBool,
 }
 
+enum Codec {
+    Lz4,
+    Snappy,
+    /// The node drops it together with its other callbacks.
+    Application(Weak<dyn Compressor>),
+}
+
 impl Packing {
-    pub(crate) fn new(least: usize) -> Packing {
-        Packing { least, able: Mutex::default(), is_any: AtomicBool::new(false) }
+    pub(crate) fn new(config: &Config, own: Option<&Arc<dyn Compressor>>) -> Result<Packing> {
+        let refuse = |why| Err(Error::new(Code::Invalid, format!("compressor = {:?}: {why}", config.compressor)));
+        let codec = match (&*config.compressor.to_ascii_lowercase(), own) {
+            ("lz4", None) => Codec::Lz4,
+            ("snappy", None) => Codec::Snappy,
+            ("lz4" | "snappy" | "", Some(_)) => {
+                return refuse("the program has set its own compressor; give it another name");
+            }
+            (_, Some(own)) => Codec::Application(Arc::downgrade(own)),
+            (_, None) => return refuse("expected lz4, snappy, or a compressor that the program sets before the start"),
+        };
+        if config.compress_min == 0 && !matches!(codec, Codec::Lz4) {
+            return refuse("compression is off; also set compress_min, for example to 256B");
+        }
+        Ok(Packing { least: config.compress_min, codec, able: Mutex::default(), is_any: AtomicBool::new(false) })
     }
 
     pub(crate) fn is_on(&self) -> bool {
@@ -56,7 +82,7 @@ impl Packing {
         if !packet.to.run.is_some_and(|run| self.able.lock().contains(&run)) {
             return;
         }
-        let block = lz4_flex::block::compress(frames);
+        let Some(block) = self.codec.compress(frames) else { return };
         let len = frames.len();
         if block.len() + OVERHEAD < len {
             packet.buf.truncate(HEADER);
@@ -73,7 +99,7 @@ impl Packing {
         if !is_packed || !self.is_on() || packet.stranger {
             return Some(Cow::Borrowed(packet.frames));
         }
-        let plain = unpack(packet.frames);
+        let plain = self.codec.unpack(packet.frames);
         tally.packed_bad.fetch_add(plain.is_none().into(), Relaxed);
         plain.map(Cow::Owned)
     }
@@ -82,19 +108,50 @@ impl Packing {
 /// How many bytes a frame PACKED has at most, besides its block: its kind, and three lengths.
 const OVERHEAD: usize = 1 + 3 * 5;
 
-/// The frames in a frame PACKED.
+impl Codec {
+    fn compress(&self, frames: &[u8]) -> Option<Vec<u8>> {
+        match self {
+            Codec::Lz4 => Some(lz4_flex::block::compress(frames)),
+            Codec::Snappy => snap::raw::Encoder::new().compress_vec(frames).ok(),
+            Codec::Application(own) => {
+                let mut block = vec![0; frames.len()];
+                let len = catch_unwind(AssertUnwindSafe(|| own.upgrade()?.compress(frames, &mut block))).ok()??;
+                block.truncate(len);
+                Some(block)
+            }
+        }
+    }
+
+    fn unpack(&self, frames: &[u8]) -> Option<Vec<u8>> {
+        let Some(Frame::Packed { len, block }) = Frames::parse(frames).ok()?.next() else { return None };
+        let len = usize::try_from(len).ok().filter(|&len| len <= ENVELOPE_MAX)?;
+        let mut plain = vec![0; len];
+        let count = match self {
+            Codec::Lz4 => lz4_flex::block::decompress_into(block, &mut plain).ok(),
+            Codec::Snappy => snap::raw::Decoder::new().decompress(block, &mut plain).ok(),
+            Codec::Application(own) => {
+                catch_unwind(AssertUnwindSafe(|| own.upgrade()?.decompress(block, &mut plain))).ok()?
+            }
+        };
+        (count == Some(len)).then_some(plain)
+    }
+}
+
+/// For fuzzing: the frames in a frame PACKED, by either built-in compressor.
 pub fn unpack(frames: &[u8]) -> Option<Vec<u8>> {
-    let Some(Frame::Packed { len, block }) = Frames::parse(frames).ok()?.next() else { return None };
-    let len = usize::try_from(len).ok().filter(|&len| len <= ENVELOPE_MAX)?;
-    let mut plain = vec![0; len];
-    let count = lz4_flex::block::decompress_into(block, &mut plain).ok()?;
-    (count == len).then_some(plain)
+    Codec::Lz4.unpack(frames).or_else(|| Codec::Snappy.unpack(frames))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use bruit_proto::outbox::{Destination, Via};
+
+    fn lz4(least: usize) -> Packing {
+        let mut config = Config::new();
+        config.compress_min = least;
+        Packing::new(&config, None).unwrap()
+    }
 
     fn packet(run: u64, frames: &[u8]) -> Packet {
         let addr = "127.0.0.1:1".parse().unwrap();
@@ -115,7 +172,7 @@ mod tests {
 
     #[test]
     fn only_large_packets_for_members_that_unpack_get_shorter() {
-        let packing = Packing::new(100);
+        let packing = lz4(100);
         packing.note(RunId::new(1).unwrap(), true);
         packing.note(RunId::new(2).unwrap(), true);
         packing.note(RunId::new(2).unwrap(), false);
@@ -135,7 +192,7 @@ mod tests {
 
     #[test]
     fn bombs_and_damaged_blocks_are_dropped_and_counted() {
-        let (packing, tally) = (Packing::new(100), Tally::default());
+        let (packing, tally) = (lz4(100), Tally::default());
         let refused = |len, block: &[u8]| packing.unpacked(&tally, &inbound(&packed(len, block))).is_none();
         let bomb = lz4_flex::block::compress(&vec![0; ENVELOPE_MAX + 1]);
         assert!(refused(ENVELOPE_MAX as u64 + 1, &bomb) && refused(u64::MAX, &bomb));
@@ -151,6 +208,6 @@ mod tests {
         let left = |packing: &Packing, stranger| {
             packing.unpacked(&tally, &Inbound { stranger, ..inbound(&whole) }).unwrap().len()
         };
-        assert_eq!((left(&packing, true), left(&Packing::new(0), false)), (whole.len(), whole.len()));
+        assert_eq!((left(&packing, true), left(&lz4(0), false)), (whole.len(), whole.len()));
     }
 }

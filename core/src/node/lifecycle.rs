@@ -62,7 +62,7 @@ impl Shared {
             }
             control.phase = Phase::Starting { stop: false };
         }
-        self.services.remembered.recall(&self.config);
+        self.services.remembered.recall(&**self, &self.config);
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.
         let needs_new_name = config.name.is_empty() && std::process::id() != self.creator;

@@ -74,7 +74,7 @@ use bruit_proto::id::NodeName;
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::View;
-use bruit_proto::wire::envelope::PAIR_MORE;
+use bruit_proto::wire::envelope::datagram_max;
 
 pub use self::handle::Node;
 pub use self::runtime::Runtime;
@@ -179,7 +179,7 @@ impl Shared {
         }
         Ok(Shared {
             adopt,
-            datagram_max: config.max_datagram - if config.identity.is_empty() { 0 } else { PAIR_MORE },
+            datagram_max: datagram_max(&config),
             first_name: if config.name.is_empty() { automatic_name()? } else { NodeName::new(&config.name)? },
             creator: std::process::id(),
             born: Born::default(),

@@ -29,7 +29,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::{Epoch, NodeName};
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::link::LinkLimits;
-use bruit_proto::wire::envelope::{Envelope, Keyring, Limits, PAIR_MORE, run_key};
+use bruit_proto::wire::envelope::{Envelope, Keyring, Limits, datagram_max, run_key};
 use bruit_proto::wire::identity::Verifier;
 
 pub(super) struct Opened {
@@ -96,16 +96,13 @@ pub(super) fn open(
     let start = identity.as_mut().map_or(Ok(clock::wall().0), IdentityFile::begin_run)?;
     let me = Identity { name: name.clone(), epoch: Epoch::at(start), run, address };
     let mut envelope = Envelope::new(&config.cluster, &[], run, random()?, limits);
-    if has_aes() {
-        envelope.use_aes(config.max_datagram);
-    }
+    envelope.select_cipher(config, has_aes());
     envelope.set_keyring(Keyring { keys, plaintext: config.plaintext, changed: 0, is_private: false });
     if identity.is_some() {
         envelope.begin_pairs(*secret);
     }
     let authority = identity::unhex(&config.identity_authority);
     let pairing = || Pairing::new(Verifier::new(&config.cluster, authority, config.identity_required));
-    let overhead = if identity.is_some() { PAIR_MORE } else { 0 };
     let sockets = Sockets {
         pairing: identity.as_ref().map(|_| pairing()),
         envelope: RwLock::new(envelope),
@@ -114,10 +111,10 @@ pub(super) fn open(
         udp,
         listener,
         links: LinkLimits::of(config),
-        datagram_max: config.max_datagram - overhead,
+        datagram_max: datagram_max(config),
         is_reachable: config.reachable,
         stall_threshold: config.stall_threshold,
-        packing: Packing::new(config.compress_min),
+        packing: Packing::new(config, node.delivery.callbacks.finders.compressor().as_ref())?,
         cuts: Cuts::default(),
         carrier: OnceLock::new(),
         marker: OnceLock::new(),

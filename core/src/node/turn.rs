@@ -143,9 +143,10 @@ impl Shared {
                 live.engine.consumed(now, &read, out);
             }
             if origin == Origin::Driver {
-                live.engine.report_gossip(self.delivery.gossip_watches.is_any());
+                live.engine.report_gossip(now, self.delivery.gossip_watches.mask());
             }
             f(live, out);
+            live.engine.report_sent(out);
             let mut wakes = Vec::new();
             self.delivery.gossip_watches.on_events(&mut out.gossip, |queue| wakes.push(Wake::Watch(queue)));
             // Most calls of the application only send packets.

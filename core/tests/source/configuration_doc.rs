@@ -152,7 +152,7 @@ A node needs only a key and a seed. Set any other option by name:
 - C: `bruit_config_set(config, "probe_interval", "2s")`
 - Python: `bruit.Node(probe_interval="2s")`
 - Rust: `config.set("probe_interval", "2s")`, the field `config.probe_interval`, or `Config::builder(Profile::Lan).probe_interval(…)`
-- File: `probe_interval = 2s`
+- File: `probe_interval = 2s`, read by `bruit_config_load`, `bruit.Node(config_file=…)`, `Config::load_file` or `--config`
 
 ## Profiles and defaults
 

@@ -28,7 +28,7 @@ use crate::membership::table::{DRAW_MAX, Members};
 use crate::outbox::{Destination, Via};
 use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, nanos};
-use crate::wire::frame::{Frame, Way};
+use crate::wire::frame::{Frame, Ihave, Way};
 
 /// The maximum number of active rumors. Beyond it the most-sent ones are dropped; by then they have spread, or the
 /// vector exchange finds them.
@@ -142,7 +142,10 @@ impl Plumtree {
         let gossip =
             Frame::Gossip(origin.gossip(cx.config, now, (run, seq), kept, Way { repair, own, ..Way::default() }));
         for (slot, link) in self.links.iter().enumerate().filter(|&(slot, _)| eager(slot)) {
-            if let Some(link) = link {
+            let Some(link) = link else { continue };
+            if cx.config.lazy_push.0 > 0 && cx.rng.chance(cx.config.lazy_push.0.into(), 1000) {
+                cx.out.send(link.to, &Frame::Ihave(Ihave { origin: run, first: seq, last: seq, hops: kept.hops, own }));
+            } else {
                 cx.out.send(link.to, &gossip);
                 self.counts.pushed += 1;
                 pushed |= 1 << slot;
@@ -212,7 +215,7 @@ impl Plumtree {
             targets[n] = Some(listener);
             n += 1;
         };
-        let fanout = cx.config.rumor_fanout.min(DRAW_MAX);
+        let fanout = gossip_schedule::fanout(cx.config, cx.config.rumor_fanout, members.live_len());
         match cx.config.membership {
             Membership::Full => {
                 members.draw(cx.rng, fanout, |_| false, |_, e| add(RumorTarget { to: e.to(), slot: None }));

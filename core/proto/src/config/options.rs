@@ -17,8 +17,8 @@ use super::text::{
 };
 use super::websocket::{Token, UrlPath, WebSocketListen};
 use super::{
-    Broadcast, ConfigBuilder, Detector, Dispatch, GossipOrder, Membership, Milli, OptionDesc, PhiModel, Plaintext,
-    ProbeOrder, Profile, Recovery, Resources, Tools, Transport,
+    Broadcast, Cipher, ConfigBuilder, Detector, Dispatch, GossipOrder, Membership, Milli, OptionDesc, PhiModel,
+    Plaintext, ProbeOrder, Profile, Recovery, Resources, Tools, Transport,
 };
 use crate::error::Result;
 use crate::time::Duration;
@@ -174,6 +174,8 @@ group "Identity and addresses" {
     identity_authority: String as Name = "", from "trust on first use";
     /// How a node with a key treats unencrypted packets: `refused` rejects them, `opened` accepts them, and `sent` also sends them. To encrypt a running cluster, roll out the key with `sent`, then `opened`, then `refused`, finishing each step on all members. Anyone can forge packets until the last step.
     plaintext: Plaintext as Plaintext = "refused", from "memberlist's GossipVerifyIncoming and GossipVerifyOutgoing", live;
+    /// The cipher that this node encrypts with. It decrypts both, so members may differ. `auto` uses ChaCha20-Poly1305, and AES-256-GCM for bulk traffic between processors that accelerate it.
+    cipher: Cipher as Cipher = "auto", from "the faster one for each packet";
     /// The version of your application's protocol, visible to all members.
     app_version: u32 as Number = 0, in 0 to 4294967295, from "memberlist's DelegateProtocolVersion";
     /// Reject joiners with a lower `app_version`. Use one value everywhere, since a joiner admitted by one member is listed by all.
@@ -259,6 +261,8 @@ group "Gossip" {
     gossip_flush: Duration as Time = "10ms" / "20ms" / "5ms", in "0" to "1s", from "heuristic: batches a burst", live;
     /// The number of members that each gossip round goes to.
     gossip_fanout: usize as Count = 3, in 1 to 50, unit "members", from "tuned; memberlist (lan)", live;
+    /// Makes the fan-out grow with the cluster: `gossip_fanout` and `rumor_fanout` are raised to this value · ⌈log2 n⌉, up to 50. A round still ends at the limit of `retransmit_mult` or `rumor_mult`.
+    fanout_mult: Milli as Ratio = "0.0", in "0" to "10.0", from "paularlott/gossip's FanOutMultiplier: 1; retransmissions already scale", live;
     /// Peer selection for gossip and anti-entropy: `any` is random, `robin` is round-robin, and `oldest` is least recently chosen. `reliable` is like `oldest`, but members that miss pings wait up to 11 times as long.
     gossip_order: GossipOrder as GossipOrder = "any", from "SWIM §4.1: random spreads fastest", live;
     /// The node's total gossip bandwidth, excluding probes.
@@ -285,6 +289,8 @@ group "Anti-entropy" {
 group "Broadcasts" {
     /// `tree` delivers one copy to each member along a spanning tree. `rumor` forwards each broadcast several times to random members. Members may differ. See docs/guides/broadcasts.md.
     broadcast: Broadcast as Broadcast = "tree", from "Plumtree (Leitão et al. 2007); memberlist uses rumors";
+    /// With `broadcast = tree`, the probability that the node announces a broadcast to a neighbour instead of pushing it. That adds `gossip_flush` and a round trip to the hop, and avoids duplicates while trees form.
+    lazy_push: Milli as Ratio = "0.0", in "0" to "1.0", from "gossip.cr's LAZY_PUSH_PROB", live;
     /// With `broadcast = rumor`, the number of members that each round goes to.
     rumor_fanout: usize as Count = 3, in 1 to 50, unit "members", from "memberlist's GossipNodes (lan)", live;
     /// With `broadcast = rumor`, λ: each member sends a broadcast λ · ⌈log10(n + 1)⌉ times.
@@ -332,6 +338,8 @@ group "Messages" {
     max_message: usize as Size = "4MiB", in "1KiB" to "1GiB", from "gRPC's default";
     /// Compress packets of at least this size, if that shrinks them and the receiver also enables compression. 0 disables it. See docs/guides/messaging.md.
     compress_min: usize as Size = "0", in "0" to "1MiB", from "costs CPU, and leaks information through packet sizes";
+    /// The algorithm for `compress_min`: `lz4`, `snappy`, or the name of your own. Packets are compressed only between members with the same name.
+    compressor: String as Name = "lz4", from "the faster of the two";
     /// The unacknowledged bytes queued per member in each of the two lanes. Further sends fail with E_BUSY. An empty queue accepts a message of any size.
     send_queue: usize as Size = "8MiB", in "64KiB" to "4GiB", from "heuristic: 2 × `max_message`", live;
     /// The bytes in flight per member and lane.

@@ -12,7 +12,7 @@ use super::{Counters, Engine, Life, cx};
 use crate::broadcast::flow::limit;
 use crate::broadcast::large;
 use crate::broadcast::{Counts, LINKS_MAX, Lost, Plumtree};
-use crate::config::{Broadcast, Config};
+use crate::config::{Broadcast, Config, Membership};
 use crate::cx::Cx;
 use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, Peer, RunId};
@@ -173,7 +173,9 @@ impl Engine {
 
     /// Whether a broadcast of this node travels by the ring. That needs a table on which all members most likely agree.
     fn takes_ring(&mut self, now: Now, body: &Body, out: &mut Outbox) -> bool {
-        if self.broadcasts.overlay.is_awake() && !self.broadcasts.tree.ring.is_used(now.mono) {
+        if self.broadcasts.overlay.is_awake() && !self.broadcasts.tree.ring.is_used(now.mono)
+            || self.config.lazy_push.0 > 0
+        {
             return false;
         }
         let is_calm = now.mono.since(self.joining.newcomer) >= self.config.gossip_interval
@@ -250,6 +252,22 @@ impl Engine {
 
     fn is_busy(&mut self, now: Now, most: usize) -> bool {
         self.members.live_len() > 1 && self.broadcasts.tree.is_busy(now.mono, &self.config, &self.members, most)
+    }
+
+    /// HyParView §4.4: exchanges a sample of the views now, and starts the overlay if it is asleep. `E_STATE` if there is none.
+    pub fn shuffle(&mut self, now: Now, out: &mut Outbox) -> Result<()> {
+        self.must_be_member()?;
+        if self.config.broadcast == Broadcast::Rumor && self.config.membership == Membership::Full {
+            return Err(Error::new(
+                Code::State,
+                "with broadcast = rumor there is no overlay to shuffle; call sync instead",
+            ));
+        }
+        self.broadcasts.tree.ring.end();
+        self.wake_overlay(now, false, out);
+        self.broadcasts.overlay.shuffle(cx!(self, now, out), &self.members);
+        self.finish(now, out);
+        Ok(())
     }
 
     /// This node's neighbours in the overlay.

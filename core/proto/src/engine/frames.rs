@@ -81,6 +81,8 @@ impl Engine {
     fn trusted(&mut self, now: Now, packet: Inbound<'_>, out: &mut Outbox) {
         if self.on_packet(now, packet, out).is_err() {
             self.counters.malformed += 1;
+        } else if self.dissemination.is_traced {
+            self.report_frames(packet.run, false, packet.frames, &mut out.gossip);
         }
     }
 

@@ -63,7 +63,7 @@ use crate::rng::Rng;
 use crate::time::{Instant, Now, earliest};
 use crate::view::MemberState;
 use crate::wire::PROTOCOL_MAX;
-use crate::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits, UNPACKS};
+use crate::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits, compressor_flags};
 
 /// The identity of this node in this run.
 #[derive(Clone, Debug)]
@@ -170,7 +170,7 @@ impl Engine {
         );
         let max_message = config.max_message as u64;
         let max_message = if max_message == MAX_MESSAGE_DEFAULT { 0 } else { max_message };
-        let unpacks = if config.compress_min > 0 { UNPACKS } else { 0 };
+        let unpacks = if config.compress_min > 0 { compressor_flags(&config.compressor) } else { 0 };
         let flags = unpacks | if config.has_streams_only() { STREAMS_ONLY } else { 0 };
         let traits = Traits { max_message, flags, ..Traits::default() };
         let record = Record {
@@ -302,6 +302,7 @@ impl Engine {
             self.dissemination.anti_entropy.deadline(&self.members).filter(|_| runs),
             self.joining.contacts.deadline(&self.members),
             self.dissemination.join_burst.deadline(),
+            self.dissemination.tick_at,
             self.messaging.deadline(),
             self.broadcasts.deadline(&self.config),
             self.membership_deadline(),

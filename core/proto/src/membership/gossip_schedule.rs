@@ -111,6 +111,12 @@ pub fn times(mult: usize, n: usize) -> usize {
     (mult * digits).clamp(1, TIMES_MAX)
 }
 
+/// How many of `n` members a round goes to: `least`, or more with `fanout_mult`.
+pub fn fanout(config: &Config, least: usize, n: usize) -> usize {
+    let scaled = (config.fanout_mult.0 * n.next_power_of_two().ilog2()).div_ceil(1000);
+    least.max(scaled as usize).min(super::table::DRAW_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -682,7 +682,7 @@ impl Hyparview {
 
     /// §4.5: sends a sample of both views on a random walk. Departure: a second SHUFFLE goes directly to a random
     /// member, which keeps parts of the overlay from drifting apart and wakes members that are still asleep.
-    fn shuffle(&mut self, cx: &mut Cx<'_>, members: &Members) {
+    pub fn shuffle(&mut self, cx: &mut Cx<'_>, members: &Members) {
         if self.others(cx, members) <= cx.config.active_view {
             return;
         }

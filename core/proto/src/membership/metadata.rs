@@ -370,12 +370,9 @@ impl Metadata {
         reset
     }
 
-    /// Matches a tag: `key` tests for the key's presence, and `key=value` also compares its value.
     pub fn has(&self, tag: &str) -> bool {
-        match tag.split_once('=') {
-            None => self.get(tag).is_some(),
-            Some((key, value)) => self.get(key).is_some_and(|v| **v == *value.as_bytes()),
-        }
+        let tag = crate::view::filter::Tag::new(tag);
+        self.get(tag.key).is_some_and(|value| tag.accepts(value))
     }
 
     pub fn meta(&self) -> Meta {

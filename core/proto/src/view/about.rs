@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::AddAssign;
 
+use crate::config::Cipher;
 use crate::error::Error;
 use crate::id::NodeName;
 use crate::time::Duration;
@@ -32,6 +33,11 @@ pub struct About {
     pub accusers: Vec<NodeName>,
     /// Whether its member table differs from this node's, or did at a recent comparison.
     pub lists_differ: bool,
+    /// The cipher of this node's packets to the member, or `None` for plaintext. With `cipher = auto`, small packets use
+    /// ChaCha20-Poly1305 regardless.
+    pub cipher: Option<Cipher>,
+    /// Whether this node compresses large packets to the member, because both use the same `compressor`.
+    pub is_compressed: bool,
 }
 
 impl About {
@@ -48,6 +54,8 @@ impl About {
             queued: Traffic::default(),
             accusers: Vec::new(),
             lists_differ: false,
+            cipher: None,
+            is_compressed: false,
         }
     }
 }
@@ -80,6 +88,30 @@ pub enum GossipEvent {
     },
     /// The observer fell behind and missed this many events.
     Missed(u64),
+    /// A `gossip_interval` has passed, whether or not there was news. A slow observer skips ticks.
+    Tick,
+    /// A packet to or from `member` described its sender's member table, so that the receiver can find the differences.
+    Digest { member: NodeName, is_sent: bool },
+    /// A packet to or from `member` carried updates to the state or metadata of the members in `about`. They may be duplicates.
+    Delta { member: NodeName, is_sent: bool, about: Vec<NodeName> },
+}
+
+impl GossipEvent {
+    /// Selects [`GossipEvent::Round`] and [`GossipEvent::Exchanged`].
+    pub const ROUNDS: u32 = 1;
+    /// Selects [`GossipEvent::Tick`].
+    pub const TICKS: u32 = 2;
+    /// Selects [`GossipEvent::Digest`] and [`GossipEvent::Delta`].
+    pub const DELTAS: u32 = 4;
+
+    #[doc(hidden)]
+    pub fn bit(&self) -> u32 {
+        match self {
+            GossipEvent::Tick => GossipEvent::TICKS,
+            GossipEvent::Digest { .. } | GossipEvent::Delta { .. } => GossipEvent::DELTAS,
+            _ => GossipEvent::ROUNDS,
+        }
+    }
 }
 
 /// A count of messages and their bytes.

@@ -14,29 +14,28 @@ use crate::error::{Code, Error, Result};
 /// substring).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
-    tags: Box<[Tag]>,
+    tags: Box<[String]>,
     /// A bit for each state.
     states: u8,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Tag {
-    key: String,
-    value: Value,
+/// One condition on metadata. Every call that takes a tag evaluates it here.
+pub(crate) struct Tag<'a> {
+    pub key: &'a str,
+    value: Value<'a>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Value {
+enum Value<'a> {
     Any,
-    Is(String),
-    Contains(String),
+    Is(&'a str),
+    Contains(&'a str),
 }
 
 impl Filter {
     /// Selects the alive and suspect members that have all these tags; with no tags, all of them. Returns `E_INVALID`
     /// for a malformed tag.
     pub fn new<T: AsRef<str>>(tags: &[T]) -> Result<Filter> {
-        let tags: Result<Box<[Tag]>> = tags.iter().map(|tag| Tag::parse(tag.as_ref())).collect();
+        let tags: Result<Box<[String]>> = tags.iter().map(|tag| checked(tag.as_ref())).collect();
         Ok(Filter { tags: tags?, states: 0 }.in_states(&[MemberState::Alive, MemberState::Suspect]))
     }
 
@@ -51,7 +50,7 @@ impl Filter {
     }
 
     pub(super) fn matches_tags(&self, member: &Member) -> bool {
-        self.tags.iter().all(|tag| tag.is_of(member))
+        self.tags.iter().all(|tag| member.has(tag))
     }
 }
 
@@ -59,32 +58,35 @@ fn bit(state: MemberState) -> u8 {
     1 << state as u8
 }
 
-impl Tag {
-    fn parse(text: &str) -> Result<Tag> {
-        let (key, value) = match text.split_once('=') {
-            None => (text, Value::Any),
-            Some((key, value)) => match key.strip_suffix('*') {
-                None => (key, Value::Is(value.into())),
-                Some(key) => (key, Value::Contains(value.into())),
-            },
-        };
-        if !is_meta_key(key) {
-            return Err(Error::new(
-                Code::Invalid,
-                format!(
-                    "tag {text:?}: expected \"key\", \"key=value\" or \"key*=part of the value\", with a key of 1 to \
-                     255 bytes without control characters"
-                ),
-            ));
+fn checked(tag: &str) -> Result<String> {
+    if is_meta_key(Tag::new(tag).key) {
+        return Ok(tag.into());
+    }
+    let text = format!(
+        "tag {tag:?}: expected \"key\", \"key=value\" or \"key*=part of the value\", with a key of 1 to 255 bytes without \
+         control characters"
+    );
+    Err(Error::new(Code::Invalid, text))
+}
+
+impl Tag<'_> {
+    pub fn new(text: &str) -> Tag<'_> {
+        let Some((key, value)) = text.split_once('=') else { return Tag { key: text, value: Value::Any } };
+        match key.strip_suffix('*') {
+            None => Tag { key, value: Value::Is(value) },
+            Some(key) => Tag { key, value: Value::Contains(value) },
         }
-        Ok(Tag { key: key.into(), value })
     }
 
-    fn is_of(&self, member: &Member) -> bool {
-        let Some(value) = member.meta.get(&*self.key) else { return false };
-        match &self.value {
+    pub fn is_substring(&self) -> bool {
+        matches!(self.value, Value::Contains(_))
+    }
+
+    /// Whether this value of its key matches.
+    pub fn accepts(&self, value: &[u8]) -> bool {
+        match self.value {
             Value::Any => true,
-            Value::Is(text) => **value == *text.as_bytes(),
+            Value::Is(text) => value == text.as_bytes(),
             Value::Contains(part) => part.is_empty() || value.windows(part.len()).any(|at| at == part.as_bytes()),
         }
     }

@@ -43,7 +43,7 @@
 //! - **Generation and suite** are inputs to the derivation. This version seals with generation 0 and opens every
 //!   generation, so a later version may rekey at run time.
 //! - **AES** is used between runs that exchange many packets, if both processors accelerate it (`aes`). Every node can
-//!   open both ciphers.
+//!   open both ciphers, and the option `cipher` makes one seal with only one of them.
 //! - **PAIR** marks a packet sealed with a key that only two runs have (`pairs`). A node with an identity accepts
 //!   nothing else from a run that has one. Otherwise any holder of the cluster key could impersonate any member.
 //! - **PLAIN** keeps the same length and code path, because saving bytes matters little without a key. The checksum
@@ -95,7 +95,7 @@ pub use self::pairs::{Met, run_key, run_of};
 use self::sessions::{Challenges, Responder, SessionKey, period};
 pub use self::sessions::{Sessions, network};
 pub use self::waiting_packets::WaitingPacket;
-use crate::config::Plaintext;
+use crate::config::{Cipher, Config, Plaintext};
 use crate::id::RunId;
 use crate::key_memory::{KeyBox, KeyMemory};
 use crate::time::{Instant, Now};
@@ -117,6 +117,12 @@ const _: () = assert!(OVERHEAD <= 48, "the design allows an envelope 48 bytes");
 
 /// The counter has 48 bits on the wire: 8.9 years at a million packets a second.
 const COUNTER_END: u64 = 1 << 48;
+
+/// `max_datagram`, less what this node's envelopes may need beyond [`OVERHEAD`].
+pub fn datagram_max(config: &Config) -> usize {
+    config.max_datagram
+        - if config.identity.is_empty() { usize::from(config.cipher == Cipher::Aes256Gcm) } else { PAIR_MORE }
+}
 
 /// Limits on the resources that non-members can consume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,6 +211,7 @@ pub struct Envelope {
     /// By lane, the payload size below which AES may be used. 0 if this processor lacks AES instructions.
     aes_below: [usize; 2],
     aes_offers: Offers,
+    is_aes_only: bool,
     /// The pairwise keys, if this node has an identity.
     pairs: Option<KeyBox<Pairs>>,
 }
@@ -232,6 +239,7 @@ impl Envelope {
             challenges: Challenges { key: [le64(&hash[..8]), le64(&hash[8..16])] },
             aes_below: [0; 2],
             aes_offers: Offers::default(),
+            is_aes_only: false,
             pairs: None,
         }
     }
@@ -265,6 +273,24 @@ impl Envelope {
     /// `datagram_max`.
     pub fn use_aes(&mut self, datagram_max: usize) {
         self.aes_below = [datagram_max - OVERHEAD, ENVELOPE_MAX - OVERHEAD];
+    }
+
+    /// Applies the option `cipher`. Outboxes must then use [`datagram_max`].
+    pub fn select_cipher(&mut self, config: &Config, is_aes_fast: bool) {
+        self.is_aes_only = config.cipher == Cipher::Aes256Gcm;
+        if is_aes_fast && config.cipher != Cipher::ChaCha20Poly1305 {
+            self.use_aes(config.max_datagram);
+        }
+    }
+
+    /// The cipher of large packets to that run, or `None` for plaintext.
+    pub fn cipher_for(&self, run: RunId) -> Option<Cipher> {
+        let is_aes = self.is_aes_only || self.suits_aes(Lane::Record, AES_MIN) && self.aes_offers.has(run);
+        self.is_encrypting().then_some(if is_aes { Cipher::Aes256Gcm } else { Cipher::ChaCha20Poly1305 })
+    }
+
+    pub fn is_encrypting(&self) -> bool {
+        self.ring.own.is_some()
     }
 
     pub fn keyring(&self) -> &Keyring {
@@ -372,7 +398,8 @@ impl Envelope {
         let own = other.as_ref().or(self.ring.own.as_ref());
         let (key_id, plain) = own.map_or((0, true), |(id, _)| (*id as u16, false));
         let (stranger, handshake, generation) = (to.is_none(), handshake.is_some(), 0);
-        let by_aes = self.suits_aes(lane, buf.len() - HEADER) && !plain && to.is_some_and(|to| self.aes_offers.has(to));
+        let is_offered = || self.suits_aes(lane, buf.len() - HEADER) && to.is_some_and(|to| self.aes_offers.has(to));
+        let by_aes = !plain && (self.is_aes_only || is_offered());
         let (mut more, mut pair_key) = (if by_aes { AES } else { 0 }, None);
         if let (Some(pairs), Some(to), Some((_, session))) = (&self.pairs, to, own)
             && let Some(pair) = pairs.of(to)

@@ -55,7 +55,7 @@
 //! | 64 | RAFT | between the voters of a quorum group: one of Raft's calls, or its answer | a [`Message`](super::quorum::Message) |
 //! | 65 | AGREE | a member asks the leader of the quorum group, through any voter | a [`Request`](super::agreement::Request) |
 //! | 66 | AGREED | what the voters have agreed on; answers AGREE, and comes unasked | a [`Reply`](super::agreement::Reply) |
-//! | 67 | PACKED | the whole content of a packet, for a member whose record has [`UNPACKS`] | how many bytes the frames have · the frames as an lz4 block |
+//! | 67 | PACKED | the whole content of a packet, for a member with the same [`COMPRESSOR`] | how many bytes the frames have · the frames as a compressed block |
 //! | 68 | RELAY | to a member that has a link with the receiver of a packet: passes it on | run of the receiver (8 B) · sealed packet |
 //! | 69 | RELAYED | a packet that the sender passes on | sealed packet |
 //! | 72 | TOOL | between a command-line tool and a running program, by stream | a [`Tool`](super::tools::Tool) |
@@ -157,8 +157,19 @@ pub const SPANS_MAX: usize = 64;
 /// The maximum number of marks in a VECTOR, which then spans several datagrams.
 pub const MARKS_MAX: usize = 1024;
 
-/// A flag in [`Traits`]: the member understands PACKED.
+/// A flag in [`Traits`]: the member understands PACKED with LZ4.
 pub const UNPACKS: u64 = 1;
+
+/// The flags in [`Traits`] that identify a member's compressor.
+pub const COMPRESSOR: u64 = UNPACKS | !0 << 32;
+
+/// Any compressor but LZ4 is identified by the CRC-32 of its name, so earlier releases see a member that does not compress.
+pub fn compressor_flags(name: &str) -> u64 {
+    match &*name.to_ascii_lowercase() {
+        "lz4" => UNPACKS,
+        name => u64::from(crc32fast::hash(name.as_bytes()).max(1)) << 32,
+    }
+}
 
 /// A flag in [`Traits`]: the member sends and takes no datagrams.
 pub const STREAMS_ONLY: u64 = 2;

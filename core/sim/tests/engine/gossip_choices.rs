@@ -2,6 +2,7 @@
 
 use bruit_proto::config::Config;
 use bruit_proto::time::Duration;
+use bruit_proto::view::MemberState;
 use bruit_sim::{Loss, World};
 
 fn secs(s: u64) -> Duration {
@@ -86,4 +87,69 @@ fn gossip_goes_to_members_in_the_wanted_order() {
     // In a single run the lossy member gets between a sixth and nine tenths of the usual 75.
     let lossy: u64 = (0..12).map(|seed| packets_to_each(seed, "reliable", 0.4)[3]).sum();
     assert!((20..50).contains(&(lossy / 12)), "{lossy} in twelve runs");
+}
+
+#[test]
+fn the_fan_out_can_grow_with_the_cluster() {
+    for (members, fanout) in [(6, 3), (16, 4), (40, 6)] {
+        let mut world = World::new(9);
+        let nodes = world.cluster(members, &config(&[("fanout_mult", "1")]));
+        world.run_for(secs(60));
+        let before = world.sent_by(nodes[0]).0;
+        world.call(nodes[0], |e, now, out| e.set_meta(now, &[("k", Some(b"v"))], out)).unwrap();
+        assert_eq!(world.sent_by(nodes[0]).0 - before, fanout);
+    }
+}
+
+#[test]
+fn lazily_pushed_broadcasts_take_longer_and_reach_every_member() {
+    let times = ["0", "0.5", "1"].map(|probability| {
+        let mut world = World::new(10);
+        let nodes = world.cluster(20, &config(&[("lazy_push", probability)]));
+        world.run_for(secs(30));
+        let time = |round: usize| {
+            let (sent, data) = (world.now().mono, vec![7; 1 << (round % 17)]);
+            let messages = world.publish_many(nodes[round % 3], &[("t", &data[..]); 3]).unwrap();
+            world.run_for(secs(2));
+            assert!(
+                messages.iter().all(|&message| world.all_know(message)),
+                "lazy_push = {probability}, round {round}"
+            );
+            world.received_at(messages[0]).values().map(|at| at.since(sent)).sum::<Duration>()
+        };
+        (0..30).map(time).skip(10).sum::<Duration>()
+    });
+    assert!(times[0] < times[1] && times[1] < times[2], "{times:?}");
+}
+
+#[test]
+fn a_manual_shuffle_fills_the_passive_view() {
+    let mut world = World::new(11);
+    let nodes = world.cluster(40, &config(&[("shuffle_interval", "1h")]));
+    world.run_for(secs(30));
+    let mut shuffle = || {
+        world.call(nodes[0], |e, now, out| e.shuffle(now, out)).unwrap();
+        world.run_for(secs(10));
+        world.call(nodes[0], |e, _, _| e.passive_view().count())
+    };
+    let sizes = [(); 4].map(|()| shuffle());
+    assert!(sizes[0] < sizes[3], "{sizes:?}");
+}
+
+#[test]
+fn a_reported_failure_kills_only_a_member_that_is_down() {
+    for detector in ["swim", "phi"] {
+        let mut world = World::new(12);
+        let nodes = world.cluster(8, &config(&[("detector", detector)]));
+        world.run_for(secs(30));
+        world.kill(nodes[1]);
+        let names = [1, 2].map(|i| world.name(nodes[i]).clone());
+        let states = |world: &mut World, at| names.each_ref().map(|name| world.view(at).find(name).unwrap().state);
+        for name in &names {
+            world.call(nodes[0], |e, now, out| e.report_failure(now, name, out)).unwrap();
+        }
+        assert_eq!(states(&mut world, nodes[0]), [MemberState::Suspect; 2]);
+        world.run_for(secs(60));
+        assert_eq!(states(&mut world, nodes[7]), [MemberState::Dead, MemberState::Alive]);
+    }
 }

@@ -13,7 +13,7 @@ use crate::outbox::Outbox;
 use crate::sorted::sort_by;
 use crate::time::{Duration, Instant, Now};
 use crate::view::{Event, EventKind, Member, MemberState, Meta, View, changed};
-use crate::wire::frame::{Record, UNPACKS};
+use crate::wire::frame::{COMPRESSOR, Record};
 
 /// The minimum interval between warnings of one kind, which report conditions rather than events.
 const WARN_AGAIN: Duration = Duration::from_secs(60);
@@ -180,10 +180,11 @@ impl Engine {
         Some(self.views.snapshots.of(peer, entry, Relation::of(&self.members, &self.broadcasts.overlay, entry)))
     }
 
-    /// Whether that run is a live member that understands PACKED.
+    /// Whether that run is a live member with this node's compressor.
     pub fn unpacks(&self, run: RunId) -> bool {
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
-        entry.is_some_and(|entry| entry.is_live() && entry.metadata.traits().flags & UNPACKS != 0)
+        let own = self.members.local().metadata.traits().flags & COMPRESSOR;
+        own != 0 && entry.is_some_and(|entry| entry.is_live() && entry.metadata.traits().flags & COMPRESSOR == own)
     }
 
     /// Changes an entry in a field that its snapshot shows.

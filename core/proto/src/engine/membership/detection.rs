@@ -1,8 +1,13 @@
 //! The state of failure detection: SWIM probes or phi accrual heartbeats, suspicions, and Lifeguard's extensions.
 
+use alloc::format;
+
 use super::suspicion_history::SuspicionHistory;
-use crate::config::Config;
+use crate::config::{Config, Membership};
+use crate::cx::Cx;
 use crate::engine::frames::Sender;
+use crate::engine::{Engine, cx};
+use crate::error::{Code, Error, Result};
 use crate::membership::flap_damping::Damping;
 use crate::membership::phi::heartbeats::Heartbeats;
 use crate::membership::probe::Probe;
@@ -10,9 +15,9 @@ use crate::membership::reprobe::Reprobes;
 use crate::membership::stall::Stalls;
 use crate::membership::suspicion::Suspicions;
 use crate::membership::suspicion_clock::SuspicionClock;
-use crate::outbox::Via;
+use crate::outbox::{Outbox, Via};
 use crate::rng::Rng;
-use crate::time::{Duration, Instant};
+use crate::time::{Duration, Instant, Now};
 use crate::view::overview::RoundTrips;
 
 pub(in crate::engine) struct Detection {
@@ -55,5 +60,31 @@ impl Detection {
         if by.back.via == Via::Stream {
             self.probe.dead_links.on_frame(by.run);
         }
+    }
+}
+
+impl Engine {
+    /// Starts a suspicion on the application's word. A partial view has no suspicions, so there it starts a probe.
+    pub fn report_failure(&mut self, now: Now, name: &str, out: &mut Outbox) -> Result<()> {
+        self.must_be_member()?;
+        let refuse = |code, why| Err(Error::new(code, format!("cannot suspect {name:?}: {why}; nothing changed")));
+        let Some(peer) = self.members.find_name(name) else {
+            return refuse(Code::NotFound, "no such member is listed");
+        };
+        if peer == self.members.me() {
+            return refuse(Code::Invalid, "that is this node, which can leave instead");
+        } else if self.is_paused() {
+            return refuse(Code::State, "this node is paused, so resume it first");
+        } else if self.detection.damping.is_held(now.mono, &self.config) {
+            return refuse(Code::Busy, "this node's own link is flapping, so try again later");
+        }
+        if self.config.membership == Membership::Full {
+            self.suspect(now, peer, out);
+            self.ping_suspect(now, peer, out);
+        } else if let Some(entry) = self.members.get(peer).filter(|entry| entry.is_live()) {
+            self.detection.probe.start_probe(cx!(self, now, out), &self.members, peer, entry);
+        }
+        self.finish(now, out);
+        Ok(())
     }
 }

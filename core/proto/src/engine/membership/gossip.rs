@@ -11,6 +11,7 @@ use crate::engine::Engine;
 use crate::id::Peer;
 use crate::membership::anti_entropy::AntiEntropy;
 use crate::membership::gossip_partners::GossipPartners;
+use crate::membership::gossip_schedule::fanout;
 use crate::membership::join_burst::Crowd;
 use crate::membership::rumor::{AddResult, Aspect, Rumors};
 use crate::membership::table::{DRAW_MAX, Members};
@@ -36,6 +37,10 @@ pub(in crate::engine) struct Dissemination {
     pub pulls: SortedMap<Peer, Instant>,
     /// Whether the application has subscribed to gossip events.
     pub is_observed: bool,
+    /// The same for digests and deltas.
+    pub is_traced: bool,
+    /// When the next tick is reported, if ticks are observed.
+    pub tick_at: Option<Instant>,
 }
 
 impl Engine {
@@ -47,7 +52,7 @@ impl Engine {
         // One more for a member that died.
         let mut to = [None; DRAW_MAX + 1];
         let mut n = 0;
-        self.choose_partners(self.config.gossip_fanout, |partner| {
+        self.choose_partners(fanout(&self.config, self.config.gossip_fanout, self.members.live_len()), |partner| {
             to[n] = Some(partner);
             n += 1;
         });
@@ -170,6 +175,8 @@ impl Dissemination {
             recent_deaths: VecDeque::new(),
             pulls: SortedMap::new(),
             is_observed: false,
+            is_traced: false,
+            tick_at: None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! What gossip does, for programs that ask for it: the rounds in which news leaves, and the exchanges with members.
+//! Reports gossip to the programs that ask for it: ticks, rounds, exchanges, and the digests and deltas in each packet.
 //!
 //! An exchange has no end that its members would see: if nothing differs, DIGEST gets no answer. So while a program
 //! observes them, a PING follows each DIGEST that this node sends, and the exchange is over with the last ACK, as for
@@ -9,22 +9,75 @@ use alloc::vec::Vec;
 use super::ping_and_sync::{Check, Exchanged};
 use crate::engine::Engine;
 use crate::error::{Code, Error};
+use crate::id::RunId;
 use crate::outbox::Outbox;
 use crate::time::Now;
 use crate::view::about::GossipEvent;
 use crate::wire::envelope::TAG;
-use crate::wire::frame::Frames;
+use crate::wire::frame::{Frame, Frames};
 
 /// After how many `probe_interval` an exchange without an answer has failed.
 const PATIENCE: u32 = 2;
 
 impl Engine {
-    /// From now on [`Outbox::gossip`] has what gossip does, or no longer.
-    pub fn report_gossip(&mut self, wanted: bool) {
+    /// Selects the events for [`Outbox::gossip`], by the constants of [`GossipEvent`].
+    pub fn report_gossip(&mut self, now: Now, mask: u32) {
+        let (wanted, tick_at) = (mask & GossipEvent::ROUNDS != 0, self.dissemination.tick_at);
+        self.dissemination.is_traced = mask & GossipEvent::DELTAS != 0;
+        self.dissemination.tick_at = (mask & GossipEvent::TICKS != 0).then(|| tick_at.unwrap_or(now.mono));
         if wanted != self.dissemination.is_observed {
             self.dissemination.is_observed = wanted;
             self.dissemination.anti_entropy.partner = None;
         }
+    }
+
+    pub(in crate::engine) fn report_tick(&mut self, now: Now, out: &mut Outbox) {
+        if let Some(at) = self.dissemination.tick_at.as_mut().filter(|at| **at <= now.mono) {
+            let interval = self.config.gossip_interval;
+            *at = if *at + interval > now.mono { *at + interval } else { now.mono + interval };
+            out.gossip.extend((!self.is_paused()).then_some(GossipEvent::Tick));
+        }
+    }
+
+    /// Reports the digests and deltas in an outbox. Call it once, when its packets are complete.
+    #[inline]
+    pub fn report_sent(&self, out: &mut Outbox) {
+        if self.dissemination.is_traced {
+            let mut events = core::mem::take(&mut out.gossip);
+            for packet in out.packets().iter() {
+                packet.to.run.into_iter().for_each(|to| self.report_frames(to, true, packet.frames(), &mut events));
+            }
+            out.gossip = events;
+        }
+    }
+
+    #[cold]
+    pub(in crate::engine) fn report_frames(
+        &self,
+        peer: RunId,
+        is_sent: bool,
+        frames: &[u8],
+        events: &mut Vec<GossipEvent>,
+    ) {
+        let (Some(member), Ok(frames)) = (self.name_of(peer), Frames::parse(frames)) else { return };
+        let (mut has_digest, mut about) = (false, Vec::new());
+        for frame in frames {
+            match frame {
+                Frame::Digest { .. } | Frame::Summary { .. } => has_digest = true,
+                Frame::Record(record) => about.extend(self.name_of(record.run)),
+                Frame::Alive { run, .. }
+                | Frame::Suspect { run, .. }
+                | Frame::Dead { run, .. }
+                | Frame::Left { run, .. }
+                | Frame::State { run, .. } => {
+                    about.extend(self.name_of(run));
+                }
+                _ => {}
+            }
+        }
+        about.dedup();
+        events.extend(has_digest.then(|| GossipEvent::Digest { member: member.clone(), is_sent }));
+        events.extend((!about.is_empty()).then_some(GossipEvent::Delta { member, is_sent, about }));
     }
 
     /// A round has filled the packets from `first` on.

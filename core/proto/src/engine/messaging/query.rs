@@ -19,6 +19,7 @@ use crate::messaging::query::{AnswerStatus, Awaited};
 use crate::outbox::{Completion, Destination, Outbox};
 use crate::sorted::SortedSet;
 use crate::time::{Duration, Now};
+use crate::view::filter::Tag;
 use crate::wire::frame::ItemKind;
 use crate::wire::query_terms::{COPIES_MAX, RELAY_OVERHEAD, Relayed, TERMS_MAX, Terms, Texts, is_tag};
 
@@ -29,7 +30,7 @@ pub struct Question<'a> {
     pub data: &'a [u8],
     /// Ask only these members. Empty means all.
     pub names: &'a [&'a str],
-    /// Ask only members whose metadata matches all of these filters: `key` or `key=value`.
+    /// Ask only members whose metadata matches all of these filters: `key`, `key=value` or `key*=substring`.
     pub tags: &'a [&'a str],
     /// How long to collect answers. `None` uses [`Engine::query_timeout`].
     pub timeout: Option<Duration>,
@@ -67,7 +68,7 @@ impl Engine {
         }
         let timeout = question.timeout.unwrap_or_else(|| self.query_timeout());
         let id = self.messaging.requests.number();
-        let body = put(question, id, timeout)?;
+        let mut body = put(question, id, timeout)?;
         let me = self.members.local().run;
         let terms = terms_of(&body);
         let asked: SortedSet<RunId> = self
@@ -77,6 +78,16 @@ impl Engine {
             .filter(|e| e.is_live() && (e.run != me || question.loopback) && is_meant(&terms, e))
             .map(|e| e.run)
             .collect();
+        if question.tags.iter().any(|tag| Tag::new(tag).is_substring()) {
+            // Earlier releases cannot match substrings, so the query names the members that match here.
+            let names = self.members.iter().filter(|(_, e)| asked.contains(&e.run)).map(|(_, e)| &*e.name);
+            let tags = question.tags.iter().copied().filter(|tag| !Tag::new(tag).is_substring());
+            body = put(
+                &Question { names: &Vec::from_iter(names), tags: &Vec::from_iter(tags), ..*question },
+                id,
+                timeout,
+            )?;
+        }
         let includes_us = asked.contains(&me);
         if asked.len() > usize::from(includes_us) {
             self.broadcast(now, body.clone(), ToAll::default(), out)?;
@@ -394,8 +405,8 @@ fn put(question: &Question<'_>, id: u64, timeout: Duration) -> Result<Body> {
             "node name {name:?}: expected 1 to {NAME_MAX} bytes without control characters; nothing was sent"
         ));
     }
-    if let Some(tag) = question.tags.iter().find(|tag| !is_tag(tag)) {
-        return invalid(format!("tag {tag:?}: expected key or key=value; nothing was sent"));
+    if let Some(tag) = question.tags.iter().find(|tag| !is_tag(tag) || Tag::new(tag).key.is_empty()) {
+        return invalid(format!("tag {tag:?}: expected key or key=value, or key*=substring; nothing was sent"));
     }
     let relay = u32::try_from(question.relay).ok().filter(|&relay| relay <= COPIES_MAX);
     let Some(relay) = relay else {

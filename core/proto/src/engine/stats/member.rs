@@ -3,6 +3,7 @@
 
 use crate::engine::Engine;
 use crate::error::{Code, Error, Result};
+use crate::id::RunId;
 use crate::time::{Duration, Now};
 use crate::view::About;
 
@@ -31,6 +32,12 @@ impl Engine {
         let name = |run| self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.name.clone());
         about.accusers = accusers.filter_map(name).collect();
         about.lists_differ = self.dissemination.anti_entropy.dissents(entry.run);
+        about.is_compressed = self.unpacks(entry.run);
         Ok(about)
+    }
+
+    /// The run of a listed member.
+    pub fn run_named(&self, name: &str) -> Option<RunId> {
+        Some(self.members.get(self.members.find_name(name)?)?.run)
     }
 }

@@ -935,3 +935,19 @@ fn a_packet_in_clear_with_a_broken_handshake_is_refused_whatever_its_flags() {
         }
     }
 }
+
+#[test]
+fn the_option_cipher_overrides_offers() {
+    for (cipher, mut b) in [(Cipher::Aes256Gcm, Node::new(2)), (Cipher::ChaCha20Poly1305, with_aes(2))] {
+        let (mut a, mut config) = (Node::new(1), Config::new());
+        config.cipher = cipher;
+        a.envelope.select_cipher(&config, true);
+        a.envelope.aes_offers.note(b.envelope.run);
+        for frames in [&[7][..], &ENOUGH] {
+            let mut sealed = a.seal_record(2, frames);
+            assert_eq!(is_aes(&sealed), cipher == Cipher::Aes256Gcm);
+            let from = ("127.0.0.1:1".parse().unwrap(), 0);
+            assert!(b.envelope.open_record(&mut b.sessions, Instant::ZERO, from, &mut sealed).is_ok());
+        }
+    }
+}
