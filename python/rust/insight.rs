@@ -37,6 +37,15 @@ fn raw(py: Python<'_>, event: GossipEvent) -> RawGossip {
             (2, vec![member.to_string()], (learned, told, broadcasts), took.as_secs_f64(), error)
         }
         GossipEvent::Missed(count) => (3, Vec::new(), (count, 0, 0), 0.0, None),
+        GossipEvent::Tick => (4, Vec::new(), (0, 0, 0), 0.0, None),
+        GossipEvent::Digest { member, is_sent } => (5, vec![member.to_string()], (is_sent.into(), 0, 0), 0.0, None),
+        GossipEvent::Delta { member, is_sent, about } => (
+            6,
+            [&member].into_iter().chain(&about).map(ToString::to_string).collect(),
+            (is_sent.into(), 0, 0),
+            0.0,
+            None,
+        ),
         // Unreachable with the core version that this module is built against.
         _ => (3, Vec::new(), (0, 0, 0), 0.0, None),
     }

@@ -1,6 +1,10 @@
 //! The node as a Python object. Each method converts its arguments, calls the library, and converts the result.
 
+mod config_file;
+mod plugins;
+
 use std::os::fd::RawFd;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -13,6 +17,7 @@ use bruit_core::view::{Filter, Traffic};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString};
 
+use self::plugins::PluginCalls;
 use crate::agreed::{Agreed, Work};
 use crate::collection::Collection;
 use crate::dialing::{Dials, duplicate};
@@ -45,7 +50,19 @@ impl Runtime {
 }
 
 /// See [`Node::about`].
-type RawAbout = (u32, Option<f64>, Option<f64>, Option<f64>, (u64, u64), (u64, u64), (u64, u64), Vec<String>, bool);
+type RawAbout = (
+    u32,
+    Option<f64>,
+    Option<f64>,
+    Option<f64>,
+    (u64, u64),
+    (u64, u64),
+    (u64, u64),
+    Vec<String>,
+    bool,
+    Option<String>,
+    bool,
+);
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Node {
@@ -157,6 +174,21 @@ impl Node {
         py.detach(|| node.on_send(carrier)).or_raise()
     }
 
+    #[staticmethod]
+    fn read_config(py: Python<'_>, path: PathBuf) -> PyResult<config_file::Contents> {
+        py.detach(|| config_file::read(&path)).or_raise()
+    }
+
+    fn set_compressor(&self) -> PyResult<PluginCalls> {
+        let (plugin, calls) = plugins::connect();
+        self.node()?.set_compressor(plugin).map(|()| calls).or_raise()
+    }
+
+    fn set_peer_store(&self) -> PyResult<PluginCalls> {
+        let (plugin, calls) = plugins::connect();
+        self.node()?.set_peer_store(plugin).map(|()| calls).or_raise()
+    }
+
     /// Delivers a packet from another node's custom transport.
     fn deliver(&self, py: Python<'_>, sender: &str, packet: &Bound<'_, PyAny>) -> PyResult<()> {
         let (node, packet) = (self.node()?, payload(packet)?);
@@ -192,7 +224,7 @@ impl Node {
         }))
     }
 
-    /// (reliability, heard, rtt, phi, sent, received, queued, accusers, lists differ). Amounts are (messages, bytes).
+    /// (reliability, heard, rtt, phi, sent, received, queued, accusers, lists differ, cipher, is compressed). Amounts are (messages, bytes).
     fn about(&self, py: Python<'_>, member: &str) -> PyResult<RawAbout> {
         let node = self.node()?;
         let about = py.detach(|| node.about(member)).or_raise()?;
@@ -200,8 +232,21 @@ impl Node {
         let both = |traffic: Traffic| (traffic.messages, traffic.bytes);
         let (sent, received, queued) = (both(about.sent), both(about.received), both(about.queued));
         let heard = about.heard.map(|ago| ago.as_secs_f64());
+        let cipher = about.cipher.map(|cipher| cipher.to_string());
         let accusers = about.accusers.iter().map(ToString::to_string).collect();
-        Ok((about.reliability, heard, rtt, about.phi, sent, received, queued, accusers, about.lists_differ))
+        Ok((
+            about.reliability,
+            heard,
+            rtt,
+            about.phi,
+            sent,
+            received,
+            queued,
+            accusers,
+            about.lists_differ,
+            cipher,
+            about.is_compressed,
+        ))
     }
 
     fn random_members(&self, py: Python<'_>, count: usize, tags: Vec<String>) -> PyResult<Vec<Member>> {
@@ -250,6 +295,16 @@ impl Node {
     fn forget(&self, py: Python<'_>, member: &str) -> PyResult<()> {
         let node = self.node()?;
         py.detach(|| node.forget(member)).or_raise()
+    }
+
+    fn suspect(&self, py: Python<'_>, member: &str) -> PyResult<()> {
+        let node = self.node()?;
+        py.detach(|| node.suspect(member)).or_raise()
+    }
+
+    fn shuffle(&self, py: Python<'_>) -> PyResult<()> {
+        let node = self.node()?;
+        py.detach(|| node.shuffle()).or_raise()
     }
 
     fn has_volatile_writes(&self, py: Python<'_>) -> PyResult<bool> {
@@ -384,8 +439,8 @@ impl Node {
         Ok(py.detach(|| node.meta_age(member, key)).or_raise()?.as_secs_f64())
     }
 
-    fn watch_gossip(&self) -> PyResult<Subscription> {
-        Ok(Subscription::new(self.node()?.watch_gossip().or_raise()?, &self.owner))
+    fn watch_gossip(&self, mask: u32) -> PyResult<Subscription> {
+        Ok(Subscription::new(self.node()?.watch_gossip_with(mask).or_raise()?, &self.owner))
     }
 
     /// With `own`, reports only this node's changes.
@@ -496,6 +551,20 @@ impl Node {
             true => node.broadcast(topic, data, how, wait),
             false => node.broadcast_except(topic, data, how, &exclude, wait),
         })
+    }
+
+    fn broadcast_many(
+        &self,
+        py: Python<'_>,
+        messages: Vec<Bound<'_, PyAny>>,
+        topic: &str,
+        loopback: bool,
+        ordered: bool,
+        timeout: Option<f64>,
+    ) -> PyResult<Vec<u64>> {
+        let (node, messages) = (self.node()?, messages.iter().map(|data| payload(data)).collect::<PyResult<Vec<_>>>()?);
+        let messages = Vec::from_iter(messages.iter().map(|data| (topic, data.as_bytes())));
+        patiently(py, timeout, |wait| node.broadcast_many(&messages, ToAll { loopback, ordered }, wait))
     }
 
     /// Broadcasts and waits for receipts. The result is (members listed, members reached).

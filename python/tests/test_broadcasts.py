@@ -170,3 +170,14 @@ async def test_a_coroutine_pings_and_syncs():
         await b.settled(timeout=10)
         assert await b.ping(a.name, timeout=10) > 0
         assert (await b.sync(a.name)).member == a.name
+
+
+def test_a_batch_is_sent_whole_or_not_at_all():
+    with cluster(2) as (a, b):
+        inbox, batch = b.messages("t", timeout=30), [b"%d" % n for n in range(16_384)]
+        for too_much in [*batch, b""], [b"first", bytes(1 << 20)]:
+            with pytest.raises(bruit.TooBigError):
+                a.broadcast_many(too_much, topic="t")
+        assert a.broadcast_many([]) == []
+        assert a.broadcast_many(iter(batch), topic="t", ordered=True) == list(range(1, len(batch) + 1))
+        assert [next(inbox).data for _ in batch] == batch

@@ -495,3 +495,13 @@ def test_threads_read_while_others_write(node):
     for thread in threads:
         thread.join()
     assert failed == []
+
+
+def test_concurrent_values_of_a_key_are_siblings():
+    with alone("a") as a, alone("b") as b:
+        ours, theirs = (node.map("m").settled(timeout=30) for node in (a, b))
+        ours["k"], theirs["k"] = "1", "2"
+        a.join([b.address], timeout=30)
+        until(lambda: sorted(ours.siblings("k")) == [b"1", b"2"], 30)
+        ours["k"] = "3"
+        assert (ours.siblings("k"), ours.siblings("absent")) == ([b"3"], [])

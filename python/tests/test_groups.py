@@ -217,3 +217,24 @@ def test_groups_and_rings_in_asyncio():
                 pool.close()
 
     asyncio.run(main())
+
+
+def test_a_tag_means_the_same_in_every_call():
+    with cluster(3) as (a, b, c):
+        b.meta["zone"], c.meta["zone"] = "eu-1", "us-1"
+        for other in b, c:
+            other.on_message("t", lambda message: b"here")
+        a.wait_for(lambda members: len(members.tagged("zone")) == 2, timeout=30)
+        calls = [
+            lambda tag: [member.name for member in a.ring(tag).members],
+            lambda tag: [member.name for member in a.random_members(3, tag)],
+            lambda tag: [member.name for member in a.members().tagged(tag)],
+            lambda tag: a.send_each(b"", tag=tag, topic="t"),
+            lambda tag: [reply.sender for reply in a.query(b"", topic="t", tags=tag, timeout=30)],
+        ]
+        for call in calls:
+            for tag, meant in ("zone*=eu", [b]), ("zone*=-1", [b, c]), ("zone*=ap", []), ("zone=eu", []), ("zone=us-1", [c]):
+                assert sorted(call(tag)) == [node.name for node in meant]
+            for malformed in "=eu", "*=eu":
+                with pytest.raises(bruit.InvalidError):
+                    call(malformed)

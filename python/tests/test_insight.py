@@ -91,3 +91,36 @@ def test_an_event_loop_can_observe_them_as_well():
                         return event.members
 
     assert asyncio.run(main()) == ("b",)
+
+
+def test_an_idle_node_ticks(node):
+    ticks = []
+    with node.on_tick(lambda: ticks.append(1)):
+        until(lambda: len(ticks) >= 3)
+    with pytest.raises(TypeError, match="without parameters"):
+        node.on_tick(lambda tick: None)
+
+
+def test_both_sides_report_digests_and_deltas():
+    with cluster(2) as (a, b):
+        sent, received = a.watch_deltas(timeout=30), b.watch_deltas(timeout=30)
+        a.sync(b.name)
+        assert bruit.GossipDigest(b.name, True) in sent
+        assert bruit.GossipDigest(a.name, False) in received
+        a.meta["role"] = "db"
+        assert bruit.GossipDelta(b.name, True, (a.name,)) in sent
+        assert bruit.GossipDelta(a.name, False, (a.name,)) in received
+
+
+def test_a_live_member_refutes_a_reported_failure():
+    with cluster(2) as (a, b):
+        before = b.local.incarnation
+        a.suspect(b.name)
+        a.wait_for(lambda members: members.get(b.name).incarnation > before and len(members.alive) == 2, timeout=30)
+        with pytest.raises(bruit.NotFoundError):
+            a.suspect("nobody")
+        with pytest.raises(bruit.InvalidError):
+            a.suspect(a.name)
+        a.shuffle()
+        until(lambda: a.neighbours == [b.name])
+        assert a.refusal() is None

@@ -41,7 +41,7 @@ from bruit._eventlog import Appended, EventLog
 from bruit._exchange import ActivityLost, EventCreated, EventReceived, Exchange, LogActivity
 from bruit._groups import Group
 from bruit._identity import certify, identity
-from bruit._insight import About, GossipExchange, GossipRound, GossipWatch
+from bruit._insight import About, DeltaWatch, GossipDelta, GossipDigest, GossipExchange, GossipRound, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query
 from bruit._keys import MemberKeys
 from bruit._locks import Lock
@@ -53,6 +53,7 @@ from bruit._message import Gathered, Reach, Reply, Sent, Synced
 from bruit._metadata import Meta, MetaChange, MetaWatch
 from bruit._native import HybridClock, Member, Members, Message, Rate, Ring, Runtime, VectorClock
 from bruit._node import Node
+from bruit._plugins import Compressor, PeerStore
 from bruit._same_machine import SameMachine
 from bruit._states import MemberState, NodeState
 from bruit._text import Edit, Insertion, Text, TextWatch
@@ -172,6 +173,11 @@ __all__ = [
     "ForkedError",
     "Gap",
     "Gathered",
+    "Compressor",
+    "DeltaWatch",
+    "PeerStore",
+    "GossipDelta",
+    "GossipDigest",
     "GossipExchange",
     "GossipRound",
     "GossipWatch",

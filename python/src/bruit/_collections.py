@@ -261,6 +261,10 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
     def __iter__(self) -> Iterator[str]:
         return self._iter()
 
+    def siblings(self, key: Key) -> list[bytes]:
+        """Return the values that members wrote to `key` concurrently, newest first. The next write replaces those it has seen."""
+        return self._opened._siblings(key)
+
     def snapshot(self, prefix: Key = "") -> dict[str, bytes]:
         """Return the keys that start with `prefix` and their values, in byte order of the keys."""
         return self._items(prefix)
@@ -585,7 +589,7 @@ class Register(RegisterBase[Write], Waits[bytes]):
         print(leader.value)
 
     After concurrent writes, `value` is the last writer's, as in a `Map`. `values` has all of them, so you can merge them and
-    write the result. In other languages, the register is the key "" of the map with the same name.
+    write the result. The register is the key "" of the map with the same name.
     """
 
 
@@ -611,6 +615,6 @@ class Flag(FlagBase[Write], Waits[bool]):
         maintenance.enable(ttl=600)
         if maintenance: ...
 
-    An enable wins over a concurrent disable. In other languages, the flag is the element "" of the set with the same name. For
+    An enable wins over a concurrent disable. The flag is the element "" of the set with the same name. For
     many flags use a `Set`, or a `Map` if they carry values.
     """

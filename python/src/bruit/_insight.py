@@ -16,7 +16,9 @@ from bruit.errors import InvalidError
 if TYPE_CHECKING:
     from bruit._node_base import NodeBase
 
-__all__ = ["About", "GossipExchange", "GossipRound", "GossipWatch"]
+__all__ = ["About", "DeltaWatch", "GossipDelta", "GossipDigest", "GossipExchange", "GossipRound", "GossipWatch"]
+
+_ROUNDS, _TICKS, _DELTAS = 1, 2, 4
 
 
 @dataclass(frozen=True)
@@ -51,6 +53,12 @@ class About:
     """While the member is suspect, up to eight of the members that suspect it."""
     lists_differ: bool = False
     """True if the member's membership list differs from this node's, or did at a recent comparison."""
+    cipher: Optional[str] = None
+    """The cipher of this node's packets to the member, or None for plaintext. With ``cipher="auto"``, small packets use
+    ChaCha20-Poly1305 regardless.
+    """
+    is_compressed: bool = False
+    """True if this node compresses large packets to the member, because both have the same ``compressor``."""
 
 
 _Amount = tuple[int, int]
@@ -59,11 +67,11 @@ _Amount = tuple[int, int]
 def about(
     member: str,
     raw: tuple[
-        int, Optional[float], Optional[float], Optional[float], _Amount, _Amount, _Amount, Iterable[str], bool
+        int, Optional[float], Optional[float], Optional[float], _Amount, _Amount, _Amount, Iterable[str], bool, Optional[str], bool
     ],
 ) -> About:
-    reliability, heard, rtt, phi, sent, received, queued, accusers, lists_differ = raw
-    return About(member, reliability, heard, rtt, phi, *sent, *received, *queued, tuple(accusers), lists_differ)
+    reliability, heard, rtt, phi, sent, received, queued, accusers = raw[:8]
+    return About(member, reliability, heard, rtt, phi, *sent, *received, *queued, tuple(accusers), *raw[8:])
 
 
 def how_many(count: int, what: str) -> int:
@@ -119,7 +127,7 @@ class GossipWatch(Stream[Union[GossipRound, GossipExchange, ActivityLost]]):
         super().__init__(node, timeout)
 
     def _open(self, native: _native.Node) -> Any:
-        return native.watch_gossip()
+        return native.watch_gossip(_ROUNDS)
 
     def _made(self, item: Any) -> Union[GossipRound, GossipExchange, ActivityLost]:
         kind, members, numbers, took, error = item
@@ -129,3 +137,50 @@ class GossipWatch(Stream[Union[GossipRound, GossipExchange, ActivityLost]]):
             learned, told, broadcasts = numbers
             return GossipExchange(members[0], learned, told, broadcasts, took, error)
         return ActivityLost(numbers[0])
+
+
+@dataclass(frozen=True)
+class GossipDigest:
+    """A packet described its sender's member table, so that the receiver can find the differences."""
+
+    member: str
+    """The peer's name."""
+    is_sent: bool
+    """True if this node sent the packet, and False if it received it."""
+
+
+@dataclass(frozen=True)
+class GossipDelta:
+    """A packet carried updates to the state or metadata of some members. The receiver may already have had them."""
+
+    member: str
+    """The peer's name."""
+    is_sent: bool
+    """True if this node sent the packet, and False if it received it."""
+    about: tuple[str, ...]
+    """The members that the updates describe."""
+
+
+class DeltaWatch(Stream[Union[GossipDigest, GossipDelta, ActivityLost]]):
+    """Like `GossipWatch`, but yields `GossipDigest`, `GossipDelta` and `ActivityLost`."""
+
+    def _open(self, native: _native.Node) -> Any:
+        return native.watch_gossip(_DELTAS)
+
+    def _made(self, item: Any) -> Union[GossipDigest, GossipDelta, ActivityLost]:
+        kind, members, (number, _, _), _, _ = item
+        if kind == 5:
+            return GossipDigest(members[0], bool(number))
+        if kind == 6:
+            return GossipDelta(members[0], bool(number), tuple(members[1:]))
+        return ActivityLost(number)
+
+
+class Ticks(Stream[str]):
+    """The input of an `on_tick` handler."""
+
+    def _open(self, native: _native.Node) -> Any:
+        return native.watch_gossip(_TICKS)
+
+    def _made(self, item: Any) -> str:
+        return "tick"

@@ -209,3 +209,19 @@ def _fail(message: Message, text: str, code: Optional[int] = None) -> None:
     except BruitError as failed:
         # The requester is gone, this node is stopping, or the request has been answered meanwhile.
         _logging.say(logging.DEBUG, "could not send an error reply to %r: %s", message, failed)
+
+
+def batch(messages: Iterable[Data]) -> list[Data]:
+    if isinstance(messages, (str, bytes, bytearray, memoryview)):
+        raise TypeError("messages: expected several payloads, not one; write [data], or call broadcast")
+    return list(messages)
+
+
+def check_nullary(call: str, fn: Callable[[], object]) -> None:
+    """Raise `TypeError` unless `fn` can be called without arguments."""
+    try:
+        inspect.signature(fn).bind()
+    except ValueError:
+        pass  # Some built-in functions have no signature.
+    except TypeError:
+        raise TypeError(f"{call}: expected a function without parameters, not {fn!r}") from None

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Uni
 from bruit import _collections, _convert, _keys, _locks, _logging, _mapof, _message, _text
 from bruit._agreement import AgreedKeys
 from bruit._bytestream import ByteStream
-from bruit._callbacks import Handler, Subscription, check_is_function
+from bruit._callbacks import Handler, OwnThread, Subscription, check_is_function
 from bruit._claims import delayed
 from bruit._collections import Counter, Flag, Map, Register, Set
 from bruit._convert import Duration, Key, OptionValue, Tags, seconds
 from bruit._elections import Election
 from bruit._eventlog import EventLog
 from bruit._groups import EVENTS, Group, States
+from bruit._insight import Ticks
 from bruit._iterators import KIND_BITS
 from bruit._keys import MemberKeys
 from bruit._locks import Lock
@@ -93,6 +94,10 @@ class Node(NodeBase):
     send: a custom transport that carries all packets instead of the node's sockets: ``lambda address, packet: ...``. Your code
         passes each packet to `deliver` on the node that advertises `address`, and may lose packets. It runs on its own thread.
     log_level: the most verbose `logging` level to emit on the ``bruit`` logger.
+    config_file: a file of ``key = value`` lines, as the CLI and C programs read it. It is read once. The other arguments override
+        it: `seeds` and `keys` as a whole, and `meta` key by key.
+    peer_store: a `PeerStore` for the addresses of known members, so that a restarted node rejoins without seeds.
+    compress_with: your own `Compressor`. Name it in the option ``compressor``, and set ``compress_min``.
     options: any option in `bruit.options`. An unknown name raises `InvalidError` (a `ValueError`), which suggests the closest
         one.
 
@@ -425,6 +430,22 @@ class Node(NodeBase):
             return Reach(*self._native.broadcast_wait(data, topic, loopback, ordered, names, patience).wait_result())
         return self._native.broadcast(data, topic, loopback, ordered, names, _convert.patience(timeout))
 
+    def broadcast_many(
+        self,
+        messages: Iterable[Data],
+        *,
+        topic: str = "",
+        loopback: bool = False,
+        ordered: bool = False,
+        timeout: Optional[Duration] = None,
+    ) -> list[int]:
+        """Broadcast several messages in shared packets, all or none, and return their sequence numbers.
+
+        Receivers get them one by one. Arguments and errors are as for `broadcast`. `TooBigError` also means more than 16,384 messages,
+        or more bytes than a quarter of `link_queue` or half of `broadcast_window`.
+        """
+        return self._native.broadcast_many(_message.batch(messages), topic, loopback, ordered, _convert.patience(timeout))
+
     def ping(self, member: str, *, timeout: Optional[Duration] = 1.0) -> float:
         """Ping a member and return the round-trip time in seconds.
 
@@ -536,6 +557,15 @@ class Node(NodeBase):
         if handler is None:
             return lambda given: self.on_validate(given, topic=topic)
         return self._subscribed("on_validate", handler, validates=topic)
+
+    def on_tick(self, fn: Callable[[], object]) -> Subscription:
+        """Call ``fn()`` every `gossip_interval`, also in an idle cluster, unless the node is paused. Also works as a decorator.
+
+        It runs on its own thread. A slow handler skips ticks.
+        """
+        _message.check_nullary("on_tick", fn)
+        check_is_function("on_tick", fn)
+        return OwnThread(self._callbacks_made(), lambda _: fn(), Ticks(self, None), "bruit-tick")
 
     def on_join(self, fn: JoinHandler) -> Subscription:
         """Call ``fn(member)`` to admit or refuse each node that joins through this node. Also works as a decorator.

@@ -21,13 +21,14 @@ from bruit._convert import Duration, Key, MetaValue, OptionValue, Tags, seconds
 from bruit._dialing import Dialer, Dialing
 from bruit._finding import Addresses, Finding, Resolver, SeedsFunction
 from bruit._groups import GroupBase
-from bruit._insight import About, GossipWatch
+from bruit._insight import About, DeltaWatch, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query, Stream
 from bruit._logstore import LogRules, LogStore
 from bruit._message import ALL_TOPICS, Data, Message, Sent
 from bruit._metadata import Meta, MetaWatch
 from bruit._native import Member, Members, Rate, Ring
 from bruit._options import AllOptions, Options
+from bruit._plugins import Compressor, PeerStore, Plugins
 from bruit._sockets import Adopted, Sockets
 from bruit._states import NODE_STATES, NodeState
 from bruit.errors import (
@@ -61,6 +62,18 @@ class _Made(NamedTuple):
     runtime: Optional[_native.Runtime]
     sockets: tuple[Optional[int], Optional[int]]
 
+    def over_file(self, path: Union[str, os.PathLike[str]]) -> _Made:
+        """Add a configuration file, which these arguments override."""
+        options, seeds, keys, meta, warning = _native.Node.read_config(path)
+        if warning is not None:
+            _logging.say(logging.WARNING, "%s", warning)
+        return self._replace(
+            options=options + self.options,
+            seeds=self.seeds or seeds,
+            keys=self.keys or [*keys],
+            meta=list(dict(meta + self.meta).items()),
+        )
+
 
 def _check_options(given: Mapping[str, object]) -> None:
     if "dispatch" in given:
@@ -93,6 +106,9 @@ class NodeBase:
         dial: Optional[Dialer] = None,
         send: Optional[Carrier] = None,
         log_level: int = logging.INFO,
+        config_file: Union[str, os.PathLike[str], None] = None,
+        peer_store: Optional[PeerStore] = None,
+        compress_with: Optional[Compressor] = None,
         **options: Unpack[Options],
     ) -> None:
         plain = {"name": name, "bind": bind, "advertise": advertise, "cluster": cluster}
@@ -115,6 +131,7 @@ class NodeBase:
             _message.check_handler("send", send)
             check_is_function("send", send)
         self._carrying = Carrying(send)
+        self._plugins = Plugins(compress_with, peer_store)
         self._adopted = Adopted(sockets)
         self._made = _Made(
             [(key, _convert.option(key, value)) for key, value in given.items()],
@@ -124,6 +141,8 @@ class NodeBase:
             runtime,
             self._adopted.descriptors,
         )
+        if config_file is not None:
+            self._made = self._made.over_file(config_file)
         self._log_level = _logging.native_level(_convert.level(log_level))
         self._make()
 
@@ -143,6 +162,7 @@ class NodeBase:
         self._finding.attach(self._native)
         self._dialing.attach(self._native)
         self._carrying.attach(self._native)
+        self._plugins.attach(self._native)
         self._pid = os.getpid()
         self._lock = _threads.RLock()
         self._callbacks: Optional[Callbacks] = None
@@ -182,6 +202,7 @@ class NodeBase:
         self._finding.start()
         self._dialing.start()
         self._carrying.start()
+        self._plugins.start()
         if self._callbacks is not None:
             self._callbacks.start(self.name)
         return self._native.start()
@@ -230,6 +251,10 @@ class NodeBase:
         addresses, it adopts that one. Read the property each time instead of caching it.
         """
         return self._native.address
+
+    def refusal(self) -> Optional[str]:
+        """Return why the cluster refuses to admit this node, or None if it does not."""
+        return self._native.refusal()
 
     def accept(self, connection: socket.socket) -> None:
         """Hand the node a connection that your application accepted, such as one opened by another node's `dial` callback.
@@ -325,6 +350,13 @@ class NodeBase:
         This costs nothing while no watch is open. While one is, each exchange takes up to three extra pings.
         """
         return GossipWatch(self, timeout)
+
+    def watch_deltas(self, *, timeout: Optional[Duration] = None) -> DeltaWatch:
+        """Observe the digests and deltas of membership and metadata that this node sends and receives. See `DeltaWatch`.
+
+        timeout: stop iterating after this long without activity. None waits forever.
+        """
+        return DeltaWatch(self, timeout)
 
     def ring(self, tags: Tags = ()) -> Ring:
         """Return a consistent-hashing ring that maps keys to members: ``node.ring("role=cache").owner("user:42")``.
@@ -507,6 +539,18 @@ class NodeBase:
         """
         self._native.forget(_convert.member_name(name, "name"))
 
+    def suspect(self, name: str) -> None:
+        """Report a member as failed, which starts a suspicion at once. A live member refutes it, and any other is declared dead.
+
+        With ``membership="partial"`` it starts a probe. Raises `NotFoundError` if the member is not listed, `InvalidError` for this
+        node, `StateError` while this node is paused, or `BusyError` while flap damping keeps it from accusing others.
+        """
+        self._native.suspect(_convert.member_name(name, "name"))
+
+    def shuffle(self) -> None:
+        """Start a HyParView shuffle now, which refreshes `passive_view`. Raises `StateError` with ``broadcast="rumor"``."""
+        self._native.shuffle()
+
     def stats(self) -> dict[str, int]:
         """Return all counters by name. `bruit.stats_doc` describes them.
 
@@ -611,7 +655,7 @@ class NodeBase:
                 print(reply.sender, reply.data)
 
         names: query only these members.
-        tags: query only members with all of these tags: ``"key"``, ``"key=value"``, a list of these, or ``{"key": "value"}``.
+        tags: query only members with all of these tags, as in `ring`.
         timeout: how long to collect replies. None scales with the cluster size (see `query_timeout_mult`).
         relay: the number of other members, 0 to 8, that relay a copy of each reply. This helps with one-way connectivity.
         acks: have each member acknowledge the query even if it does not reply. `Query.heard` lists them.
@@ -640,7 +684,7 @@ class NodeBase:
         """Send a message to several members, or to all other members with a tag, and return the result for each.
 
         to: the members' names.
-        tag: ``"key"`` or ``"key=value"``, instead of `to`.
+        tag: ``"key"``, ``"key=value"`` or ``"key*=substring"``, instead of `to`.
 
         Other arguments are as for `send`. The call never waits for queue space. A failure for one member is reported in its
         `Sent.error` and does not affect the others.
