@@ -230,7 +230,7 @@ impl Agreed {
         Ok(())
     }
 
-    fn delayed_keys(&self) -> Result<AgreedKeys> {
+    pub fn delayed_keys(&self) -> Result<AgreedKeys> {
         Ok(self.keys.with_lock_delay(self.claims.lock()?.as_ref().ok_or_else(closed)?.lock_delay))
     }
 

@@ -1,14 +1,15 @@
-//! Application callbacks for seed discovery and name resolution.
+//! Application callbacks for seed discovery, name resolution and peer storage.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
-use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bruit_core::config;
 use bruit_core::error::{Code, Error};
+use bruit_core::runtime::PeerStore;
 
 use crate::callback::{User, bruit_free_fn};
-use crate::convert::{invalid, text};
+use crate::convert::{c_string, invalid, text};
 use crate::error::{Running, bruit_err_name, guard};
 use crate::node::{bruit_node, node_of};
 
@@ -130,11 +131,65 @@ impl Search {
         // SAFETY: the caller vouches for the callback and its data, which lives as long as `user`.
         let code = unsafe { callback(&raw const search.shown, user.data()) };
         drop(theirs);
-        if code < 0 {
-            // SAFETY: the name is a static text.
-            let name = unsafe { CStr::from_ptr(bruit_err_name(code)) };
-            return Err(format!("the callback returned {code} ({})", name.to_string_lossy()));
-        }
+        checked(code)?;
         Ok(search.found.into_inner().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+fn checked(code: c_int) -> Result<(), String> {
+    // SAFETY: the name is a static text.
+    let name = || unsafe { CStr::from_ptr(bruit_err_name(code)) }.to_string_lossy();
+    if code < 0 { Err(format!("the callback returned {code} ({})", name())) } else { Ok(()) }
+}
+
+/// Replaces the stored addresses with these 1 to 64 strings of the form "ip:port". It runs on its own thread, and may
+/// block.
+///
+/// \return BRUIT_OK, or an error code. On error, bruit reports a warning and retries.
+pub type bruit_save_peers_fn =
+    Option<unsafe extern "C" fn(addresses: *const *const c_char, count: usize, user: *mut c_void) -> c_int>;
+
+/// Keeps the addresses of known members in your own storage, so that a restarted node rejoins without seeds. It takes
+/// the place of the option "remember".
+///
+/// \param load passes each stored address to bruit_search_add(). bruit_node_start() calls it, and continues with a
+///         warning if it fails. Required.
+/// \param save is called within two seconds of a change, and at the stop. Required.
+/// \param user, free_fn as for bruit_node_on_event().
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node has started.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_node_set_peer_store(
+    node: *mut bruit_node,
+    load: bruit_search_fn,
+    save: bruit_save_peers_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let node = node_of(node)?;
+        let load = load.ok_or_else(|| invalid("load is NULL: expected a function"))?;
+        let save = save.ok_or_else(|| invalid("save is NULL: expected a function"))?;
+        User::offer(user, free_fn, |user| node.set_peer_store(Arc::new(StoredPeers { load, save, user }))).map(|()| 0)
+    })
+}
+
+struct StoredPeers {
+    load: SearchFn,
+    save: unsafe extern "C" fn(*const *const c_char, usize, *mut c_void) -> c_int,
+    user: User,
+}
+
+impl PeerStore for StoredPeers {
+    fn load(&self) -> Result<Vec<SocketAddr>, String> {
+        let found = Search::ask(c"", self.load, &self.user)?;
+        found.iter().map(|text| text.parse().map_err(|_| format!("{text:?}: expected ip:port"))).collect()
+    }
+
+    fn save(&self, addresses: &[SocketAddr]) -> Result<(), String> {
+        let texts = Vec::from_iter(addresses.iter().map(|address| c_string(&address.to_string())));
+        let pointers = Vec::from_iter(texts.iter().map(|text| text.as_ptr()));
+        let _theirs = Running::a_callback();
+        // SAFETY: the caller vouches for the callback and its data, which lives as long as `user`.
+        checked(unsafe { (self.save)(pointers.as_ptr(), pointers.len(), self.user.data()) })
     }
 }

@@ -3,6 +3,7 @@
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr;
 
+use bruit_core::config::Cipher;
 use bruit_core::runtime::GossipEvent;
 use bruit_core::view::About;
 
@@ -42,7 +43,17 @@ pub struct bruit_about {
     pub messages_queued: u64,
     /// The size of their topics and payloads.
     pub bytes_queued: u64,
+    /// The BRUIT_CIPHER_* of this node's packets to the member, or 0 for plaintext. With cipher = auto, small packets
+    /// use ChaCha20-Poly1305 regardless.
+    pub cipher: u32,
+    /// 1 if this node compresses large packets to the member, because both have the same "compressor".
+    pub is_compressed: u32,
 }
+
+/// bruit_about.cipher: ChaCha20-Poly1305.
+pub const BRUIT_CIPHER_CHACHA20_POLY1305: u32 = 1;
+/// AES-256-GCM.
+pub const BRUIT_CIPHER_AES_256_GCM: u32 = 2;
 
 // SAFETY: numbers only, the size first.
 unsafe impl Filled for bruit_about {
@@ -92,6 +103,12 @@ fn shown(about: &About) -> bruit_about {
         bytes_received: about.received.bytes,
         messages_queued: about.queued.messages,
         bytes_queued: about.queued.bytes,
+        cipher: match about.cipher {
+            None => 0,
+            Some(Cipher::Aes256Gcm) => BRUIT_CIPHER_AES_256_GCM,
+            Some(_) => BRUIT_CIPHER_CHACHA20_POLY1305,
+        },
+        is_compressed: about.is_compressed.into(),
     }
 }
 
@@ -102,6 +119,20 @@ pub const BRUIT_GOSSIP_ROUND: u32 = 1;
 pub const BRUIT_GOSSIP_EXCHANGE: u32 = 2;
 /// The callback fell behind and missed `count` reports.
 pub const BRUIT_GOSSIP_MISSED: u32 = 3;
+/// A "gossip_interval" has passed, whether or not there was news. A slow callback or a paused node skips ticks.
+pub const BRUIT_GOSSIP_TICK: u32 = 4;
+/// A packet to or from `members[0]` described its sender's member table. Either `sent` or `received` is 1.
+pub const BRUIT_GOSSIP_DIGEST: u32 = 5;
+/// A packet to or from `members[0]` carried updates about the further `members`. Either `sent` or `received` is their
+/// number.
+pub const BRUIT_GOSSIP_DELTA: u32 = 6;
+
+/// For bruit_node_on_gossip_with(): selects BRUIT_GOSSIP_ROUND and BRUIT_GOSSIP_EXCHANGE.
+pub const BRUIT_TRACE_ROUNDS: u32 = 1;
+/// Selects BRUIT_GOSSIP_TICK.
+pub const BRUIT_TRACE_TICKS: u32 = 2;
+/// Selects BRUIT_GOSSIP_DIGEST and BRUIT_GOSSIP_DELTA.
+pub const BRUIT_TRACE_DELTAS: u32 = 4;
 
 /// A report from bruit_node_on_gossip(). It is valid only during its callback. Fields that do not apply are 0.
 #[repr(C)]
@@ -155,6 +186,20 @@ pub unsafe extern "C" fn bruit_node_on_gossip(
     free_fn: bruit_free_fn,
     subscription: *mut u64,
 ) -> c_int {
+    // SAFETY: the caller makes the same promises.
+    unsafe { bruit_node_on_gossip_with(node, BRUIT_TRACE_ROUNDS, callback, user, free_fn, subscription) }
+}
+
+/// Like bruit_node_on_gossip(), for the reports that `mask` selects: any of BRUIT_TRACE_*.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_on_gossip_with(
+    node: *mut bruit_node,
+    mask: u32,
+    callback: bruit_gossip_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+    subscription: *mut u64,
+) -> c_int {
     guard(|| {
         let node = node_of(node)?;
         let callback = function(callback)?;
@@ -168,7 +213,7 @@ pub unsafe extern "C" fn bruit_node_on_gossip(
                     unsafe { callback(gossip, user.data()) };
                 });
             };
-            node.on_gossip(Box::new(report))
+            node.on_gossip_with(mask, Box::new(report))
         })?;
         subscription.put(id);
         Ok(0)
@@ -205,6 +250,19 @@ fn report(event: &GossipEvent, f: impl FnOnce(*const bruit_gossip)) {
         GossipEvent::Missed(count) => {
             (shown.kind, shown.count) = (BRUIT_GOSSIP_MISSED, *count);
             Vec::new()
+        }
+        GossipEvent::Tick => {
+            shown.kind = BRUIT_GOSSIP_TICK;
+            Vec::new()
+        }
+        GossipEvent::Digest { member, is_sent } => {
+            (shown.kind, shown.sent, shown.received) = (BRUIT_GOSSIP_DIGEST, u64::from(*is_sent), u64::from(!is_sent));
+            vec![c_string(member)]
+        }
+        GossipEvent::Delta { member, is_sent, about } => {
+            shown.kind = BRUIT_GOSSIP_DELTA;
+            (shown.sent, shown.received) = if *is_sent { (about.len() as u64, 0) } else { (0, about.len() as u64) };
+            [member].into_iter().chain(about).map(|name| c_string(name)).collect()
         }
         // The core has no other variants.
         _ => return,

@@ -78,6 +78,8 @@ mod finding;
 
 mod transport;
 
+mod compressor;
+
 // # Encryption keys and identities
 //
 // Rotate the cluster key without downtime, and certify member identities. See docs/operations/security.md.
@@ -98,6 +100,8 @@ mod events;
 mod data;
 
 mod keyspace;
+
+mod scalars;
 
 // # Collaborative text
 //
@@ -130,6 +134,8 @@ mod exchange;
 // Leases with fencing tokens on the keys of a BRUIT_DATA_AGREED collection. The voters, a Raft group that the option
 // "quorum" names, grant them. See docs/guides/locks.md.
 mod claim;
+
+mod run_once;
 
 // # Transactions and revisions
 //

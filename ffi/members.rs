@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::Node;
-use bruit_core::view::{Filter, Member, MemberState, Meta, View, changed_keys};
+use bruit_core::view::{Filter, Member, Meta, View, changed_keys};
 
 use crate::convert::{Out, invalid, put_text, text, texts};
 use crate::error::{guard, guard_or, guard_ptr};
@@ -232,9 +232,9 @@ pub unsafe extern "C" fn bruit_members_with(
                 "out is NULL: expected room for {cap} members, or cap = 0 to query the count"
             )));
         }
-        let mut found = 0;
+        let (filter, mut found) = (Filter::new(&[tag])?, 0);
         for (index, member) in members.view.members.iter().enumerate() {
-            if member.state <= MemberState::Suspect && member.has(tag) {
+            if filter.matches(member) {
                 if found < cap {
                     // SAFETY: `out` has room for `cap` pointers, as the caller promises.
                     unsafe { out.add(found).write(members.show(index)) };

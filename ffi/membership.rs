@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use bruit_core::view::Member;
 
 use crate::callback::{User, bruit_free_fn};
-use crate::convert::{Out, function, invalid, text, wait};
+use crate::convert::{Out, function, invalid, put_text, text, wait};
 use crate::error::{Running, guard};
 use crate::members::{Shown, bruit_member};
 use crate::node::{bruit_node, node_of};
@@ -131,4 +131,47 @@ impl ShownJoiner {
             bruit_joiner { size: size_of::<bruit_joiner>() as u32, reserved: 0, member: &raw const member.shown };
         ShownJoiner { joiner, reason: Mutex::new(String::new()), _member: member }
     }
+}
+
+/// Reports a member as failed, which starts a suspicion at once. A live member refutes it, and any other is declared
+/// dead when it times out. With membership = partial it starts a probe.
+///
+/// \return BRUIT_OK, also if the member is already dead, or:
+///         - BRUIT_E_NOT_FOUND: no such member.
+///         - BRUIT_E_INVALID: the member is this node.
+///         - BRUIT_E_STATE: this node is paused or not running.
+///         - BRUIT_E_BUSY: flap damping keeps this node from accusing others.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_suspect(node: *mut bruit_node, member: *const c_char) -> c_int {
+    guard(|| {
+        let node = node_of(node)?;
+        // SAFETY: NULL or a string, as the caller promises.
+        node.suspect(unsafe { text("member", member) }?).map(|()| 0)
+    })
+}
+
+/// Starts a HyParView shuffle now, which refreshes the passive view. This also happens every "shuffle_interval".
+///
+/// \return BRUIT_OK, or BRUIT_E_STATE if the node is not running or has no overlay (broadcast = rumor).
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_node_shuffle(node: *mut bruit_node) -> c_int {
+    guard(|| node_of(node)?.shuffle().map(|()| 0))
+}
+
+/// Gets the reason why the cluster refuses to admit this node, or "" if it does not.
+///
+/// \param buf, cap, len a string buffer.
+/// \return BRUIT_OK or BRUIT_E_BUFFER.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_refusal(
+    node: *const bruit_node,
+    buf: *mut c_char,
+    cap: usize,
+    len: *mut usize,
+) -> c_int {
+    guard(|| {
+        let reason = node_of(node)?.refusal()?.unwrap_or_default();
+        // SAFETY: NULL or `cap` bytes, NULL or valid, as the caller promises.
+        unsafe { put_text(&reason, buf, cap, len) }
+    })
 }

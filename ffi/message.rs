@@ -163,6 +163,33 @@ pub unsafe extern "C" fn bruit_node_broadcast(
     })
 }
 
+/// Broadcasts several messages on one topic, in shared packets. It sends all or none. Recipients get them one by one.
+///
+/// \param topic, flags as for bruit_node_broadcast().
+/// \param data, lens the `count` payloads and their lengths.
+/// \return as for bruit_node_broadcast(). BRUIT_E_TOO_BIG also for more than 16,384 messages, or more bytes than a
+///         quarter of the option "link_queue" or half of "broadcast_window".
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_broadcast_many(
+    node: *mut bruit_node,
+    topic: *const c_char,
+    data: *const *const c_void,
+    lens: *const usize,
+    count: usize,
+    flags: u32,
+) -> c_int {
+    guard(|| {
+        let node = node_of(node)?;
+        // SAFETY: NULL or a string, NULL or `count` elements, as the caller promises.
+        let (topic, data, lens) =
+            unsafe { (topic_of(topic)?, array("data", data, count)?, array("lens", lens, count)?) };
+        check_flags!(flags, BRUIT_LOOPBACK | BRUIT_ORDERED | BRUIT_WAIT)?;
+        // SAFETY: NULL or `len` bytes, as the caller promises.
+        let messages = data.iter().zip(lens).map(|(&data, &len)| Ok((topic, unsafe { bytes("data[i]", data, len) }?)));
+        node.broadcast_many(&messages.collect::<Result<Vec<_>>>()?, to_all(flags), patience(flags)).map(|_| 0)
+    })
+}
+
 /// Like bruit_node_broadcast(), but can exclude members and returns the broadcast's ID.
 ///
 /// \param except the names of members that do not deliver the message to their application. They still relay it, so

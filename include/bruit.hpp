@@ -1133,6 +1133,15 @@ public:
     }
     /// Removes a dead or departed member from every member list immediately.
     void forget(const std::string &member) { detail::check(bruit_node_forget(raw_, member.c_str())); }
+    /// Reports a member as failed, which starts a suspicion. See bruit_node_suspect().
+    void suspect(const std::string &member) { detail::check(bruit_node_suspect(raw_, member.c_str())); }
+    /// Starts a HyParView shuffle now. See bruit_node_shuffle().
+    void shuffle() { detail::check(bruit_node_shuffle(raw_)); }
+    /// Returns why the cluster refuses to admit this node, or an empty string if it does not.
+    std::string refusal() const {
+        return detail::text(
+            [&](char *buffer, std::size_t cap, std::size_t *len) { return bruit_node_refusal(raw_, buffer, cap, len); });
+    }
     /// Suspends probing and membership gossip until resume(). The node still responds. See bruit_node_pause().
     void pause() { detail::check(bruit_node_pause(raw_)); }
     void resume() { detail::check(bruit_node_resume(raw_)); }
@@ -1272,6 +1281,18 @@ public:
         user.release(); // ownership passed to bruit
         return subscription;
     }
+    /// Like on_gossip(), for the reports in `mask`, a set of BRUIT_TRACE_* bits.
+    std::uint64_t on_gossip_with(std::uint32_t mask, std::function<void(const bruit_gossip &)> hear) {
+        auto user = std::make_unique<gossip_hearer>(gossip_hearer{std::move(hear), sink_});
+        std::uint64_t subscription = 0;
+        detail::check(bruit_node_on_gossip_with(raw_, mask, &gossiped, user.get(), &gossip_hearer_freed, &subscription));
+        user.release(); // ownership passed to bruit
+        return subscription;
+    }
+    /// Calls `tick` every "gossip_interval", also in an idle cluster.
+    std::uint64_t on_tick(std::function<void()> tick) {
+        return on_gossip_with(BRUIT_TRACE_TICKS, [tick](const bruit_gossip &) { tick(); });
+    }
     /// Subscribes to the events in `mask`, a set of BRUIT_EVENT_* bits.
     std::uint64_t on_event(std::uint32_t mask, std::function<void(const event &)> hear) {
         auto user = std::make_unique<listener>(listener{std::move(hear), sink_});
@@ -1339,6 +1360,20 @@ public:
         }
         auto user = std::make_unique<registry>(registry{[lists](const char *) { return lists(); }, sink_});
         detail::check(bruit_node_on_seeds(raw_, &searched, user.get(), &registry_freed));
+        user.release(); // ownership passed to bruit
+    }
+    /// Keeps the addresses of known members in your own storage. See bruit_node_set_peer_store().
+    void set_peer_store(std::function<std::vector<std::string>()> load, std::function<void(const std::vector<std::string> &)> save) {
+        auto user = std::make_unique<peer_store>(peer_store{{[load](const char *) { return load(); }, sink_}, std::move(save)});
+        detail::check(bruit_node_set_peer_store(raw_, &peers_loaded, &peers_saved, user.get(), &peer_store_freed));
+        user.release(); // ownership passed to bruit
+    }
+    /// Writes at most `cap` bytes to `output` and returns their number, or 0 on failure.
+    using block_function = std::function<std::size_t(std::string_view input, char *output, std::size_t cap)>;
+    /// Sets your own packet compressor. An exception counts as a failure. See bruit_node_set_compressor().
+    void set_compressor(block_function compress, block_function decompress) {
+        auto user = std::make_unique<compressor>(std::move(compress), std::move(decompress));
+        detail::check(bruit_node_set_compressor(raw_, &coded<0>, &coded<1>, user.get(), &compressor_freed));
         user.release(); // ownership passed to bruit
     }
     /// Replaces the system resolver: the hook maps a host name to IP addresses, and may run on several threads at once.
@@ -1413,6 +1448,16 @@ public:
     /// Broadcasts to all members. Flags: BRUIT_LOOPBACK, BRUIT_ORDERED, BRUIT_WAIT.
     void broadcast(const std::string &topic, std::string_view data, std::uint32_t flags = 0) {
         detail::check(bruit_node_broadcast(raw_, topic.c_str(), data.data(), data.size(), flags));
+    }
+    /// Broadcasts several messages, all or none. See bruit_node_broadcast_many().
+    void broadcast_many(const std::string &topic, const std::vector<std::string_view> &payloads, std::uint32_t flags = 0) {
+        std::vector<const void *> data;
+        std::vector<std::size_t> lens;
+        for (std::string_view payload : payloads) {
+            data.push_back(payload.data());
+            lens.push_back(payload.size());
+        }
+        detail::check(bruit_node_broadcast_many(raw_, topic.c_str(), data.data(), lens.data(), lens.size(), flags));
     }
     /// Broadcasts and waits until the members' applications have received it. A member that is not counted before the
     /// timeout may still have it. Flags: BRUIT_LOOPBACK, BRUIT_ORDERED.
@@ -1901,6 +1946,37 @@ private:
     }
     static void registry_freed(void *user) noexcept { delete static_cast<registry *>(user); }
 
+    struct peer_store {
+        registry loader;
+        std::function<void(const std::vector<std::string> &)> save;
+    };
+    static int peers_loaded(const bruit_search *search, void *user) noexcept {
+        return searched(search, &static_cast<peer_store *>(user)->loader);
+    }
+    static int peers_saved(const char *const *addresses, std::size_t count, void *user) noexcept {
+        peer_store *to = static_cast<peer_store *>(user);
+        try {
+            to->save(std::vector<std::string>(addresses, addresses + count));
+            return BRUIT_OK;
+        } catch (...) {
+            to->loader.sink->take(std::current_exception());
+            return BRUIT_E_APPLICATION;
+        }
+    }
+    static void peer_store_freed(void *user) noexcept { delete static_cast<peer_store *>(user); }
+
+    using compressor = std::pair<block_function, block_function>;
+    template <std::size_t Which>
+    static std::size_t coded(const void *input, std::size_t len, void *output, std::size_t cap, void *user) noexcept {
+        try {
+            const block_function &call = std::get<Which>(*static_cast<compressor *>(user));
+            return call({static_cast<const char *>(input), len}, static_cast<char *>(output), cap);
+        } catch (...) {
+            return 0;
+        }
+    }
+    static void compressor_freed(void *user) noexcept { delete static_cast<compressor *>(user); }
+
     struct dialer {
         std::function<int(const std::string &)> dial;
         std::shared_ptr<detail::sink> sink;
@@ -2373,6 +2449,38 @@ public:
     /// Iterates over a snapshot.
     iterator begin() const { return iterator(list().shared()); }
     iterator end() const noexcept { return iterator(); }
+};
+
+/// A replicated value (a multi-value register CRDT). It is the key "" of the map with the same name.
+class value_register : public collection {
+public:
+    value_register(const node &at, const std::string &name, const config *options = nullptr)
+        : collection(at, BRUIT_DATA_REGISTER, name, options) {}
+    /// Replaces all values that this node has seen.
+    void put(std::string_view value) { detail::check(bruit_register_put(raw_, value.data(), value.size())); }
+    void put(std::string_view value, std::chrono::milliseconds ttl) { put_for({}, value, ttl); }
+    /// Returns the last writer's value.
+    std::optional<std::string> value() const {
+        const bruit_entry *found = nullptr;
+        if (detail::check(bruit_register_get(raw_, &found)) == 0)
+            return std::nullopt;
+        return std::string(entry(found).value());
+    }
+    /// Returns all concurrently written values, latest first.
+    entries values() const { return siblings({}); }
+    bool erase() { return erase_key({}); }
+};
+
+/// A replicated boolean in which an enable wins over a concurrent disable. It is the element "" of the set with the
+/// same name.
+class flag : public collection {
+public:
+    flag(const node &at, const std::string &name, const config *options = nullptr)
+        : collection(at, BRUIT_DATA_FLAG, name, options) {}
+    /// A nonzero `ttl` makes it expire.
+    void enable(std::chrono::milliseconds ttl = {}) { put_for({}, {}, ttl); }
+    void disable() { detail::check(bruit_flag_set(raw_, 0)); }
+    explicit operator bool() const { return detail::check(bruit_flag_get(raw_)) == 1; }
 };
 
 /// Eventually consistent counters, by key. Concurrent additions all count.
@@ -3031,6 +3139,27 @@ public:
     }
     /// Deletes a key and returns whether it had a value.
     bool erase(std::string_view key) { return erase_key(key); }
+    /// Calls `job` with a fencing token under the lock `key`, unless a member has completed it, and returns whether it
+    /// did. If `job` throws, so does this call, and the next caller runs the job again. See bruit_data_run_once().
+    bool run_once(std::string_view key, std::chrono::milliseconds timeout, const std::function<void(std::uint64_t)> &job) {
+        struct attempt {
+            const std::function<void(std::uint64_t)> &call;
+            std::exception_ptr thrown;
+        } own{job, nullptr};
+        auto run = [](std::uint64_t fence, void *user) noexcept -> int {
+            try {
+                static_cast<attempt *>(user)->call(fence);
+                return BRUIT_OK;
+            } catch (...) {
+                static_cast<attempt *>(user)->thrown = std::current_exception();
+                return BRUIT_E_APPLICATION;
+            }
+        };
+        int code = bruit_data_run_once(raw_, key.data(), key.size(), detail::milliseconds(timeout), run, &own);
+        if (own.thrown)
+            std::rethrow_exception(own.thrown);
+        return detail::check(code) == 1;
+    }
     /// Applies `then` atomically if all of `when` holds, and returns the revision. Otherwise throws BRUIT_E_CHANGED, or
     /// BRUIT_E_LOST for a grant that has ended. See bruit_data_transact().
     ///

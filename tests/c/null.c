@@ -27,6 +27,16 @@ static void null_message(const bruit_message *message, void *user) {
     (void)user;
 }
 
+static size_t null_compress(const void *input, size_t len, void *output, size_t cap, void *user) {
+    (void)input, (void)len, (void)output, (void)cap, (void)user;
+    return 0;
+}
+
+static int null_load(const bruit_search *search, void *user) {
+    (void)search, (void)user;
+    return BRUIT_OK;
+}
+
 static void null_gossip(const bruit_gossip *gossip, void *user) {
     (void)gossip;
     (void)user;
@@ -404,6 +414,14 @@ void test_null_pointers(void) {
     ROW(bruit_data_on_entry(data, NULL, 1, 0, null_entry, NULL, NULL, &number), BRUIT_E_INVALID);
     ROW(bruit_data_on_entry(data, "k", 1, 0, NULL, NULL, NULL, &number), BRUIT_E_INVALID);
     OK(bruit_data_on_entry(data, "k", 1, 0, null_entry, NULL, NULL, NULL));
+    ROW(bruit_register_put(NULL, "v", 1), BRUIT_E_HANDLE);
+    ROW(bruit_register_put(data, NULL, 1), BRUIT_E_INVALID);
+    ROW(bruit_register_get(NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_flag_set(NULL, 1), BRUIT_E_HANDLE);
+    ROW(bruit_flag_get(NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_run_once(NULL, "k", 1, 0, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_run_once(data, NULL, 1, 0, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_run_once(data, "k", 1, 0, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_claim(NULL, "k", 1, 0, &number), BRUIT_E_HANDLE);
     ROW(bruit_data_claim(data, NULL, 1, 0, &number), BRUIT_E_INVALID);
     ROW(bruit_data_claim(data, "k", 1, 0, NULL), BRUIT_E_INVALID);
@@ -697,6 +715,25 @@ void test_null_pointers(void) {
     ROW(bruit_node_on_gossip(NULL, null_gossip, NULL, NULL, &number), BRUIT_E_HANDLE);
     ROW(bruit_node_on_gossip(node, NULL, NULL, NULL, &number), BRUIT_E_INVALID);
     OK(bruit_node_on_gossip(node, null_gossip, NULL, NULL, NULL));
+    ROW(bruit_node_on_gossip_with(NULL, BRUIT_TRACE_TICKS, null_gossip, NULL, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_on_gossip_with(node, BRUIT_TRACE_TICKS, NULL, NULL, NULL, &number), BRUIT_E_INVALID);
+    ROW(bruit_node_suspect(NULL, "b"), BRUIT_E_HANDLE);
+    ROW(bruit_node_suspect(node, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_shuffle(NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_refusal(NULL, NULL, 0, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_refusal(node, NULL, 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_set_compressor(NULL, null_compress, null_compress, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_set_compressor(node, NULL, null_compress, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_set_compressor(node, null_compress, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_set_peer_store(NULL, NULL, NULL, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_set_peer_store(node, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_set_peer_store(node, null_load, NULL, NULL, NULL), BRUIT_E_INVALID);
+    const void *payload = "x";
+    const size_t payload_len = 1;
+    ROW(bruit_node_broadcast_many(NULL, "t", &payload, &payload_len, 1, 0), BRUIT_E_HANDLE);
+    ROW(bruit_node_broadcast_many(node, "t", NULL, &payload_len, 1, 0), BRUIT_E_INVALID);
+    ROW(bruit_node_broadcast_many(node, "t", &payload, NULL, 1, 0), BRUIT_E_INVALID);
+    OK(bruit_node_broadcast_many(node, NULL, &payload, &payload_len, 1, 0));
     bruit_about about;
     memset(&about, 0, sizeof about);
     ROW(bruit_node_about(node, "null", &about), BRUIT_E_INVALID);

@@ -386,6 +386,7 @@ static void members_settle_are_refused_and_forgotten() {
             node->settled(60s);
             CHECK(false);
         } catch (const bruit::error &e) {
+            CHECK(!node->refusal().empty());
             CHECK(e.name() == "E_REFUSED");
             CHECK(std::string(e.what()).find(node == &thief ? "no thieves here" : "friends only") != std::string::npos);
         }
@@ -1320,8 +1321,78 @@ static void a_failed_last_flush_is_an_exception() {
     CHECK(code_of([&] { node.free(); }) == BRUIT_E_IO && node.raw() == nullptr);
 }
 
+static void registers_flags_and_jobs_that_run_once() {
+    bruit::node a(local("a").set("quorum", "a").set("quorum_lease", "3s"));
+    a.start();
+    bruit::value_register leader(a, "leader");
+    bruit::flag paused(a, "paused");
+    CHECK(!leader.value() && !paused);
+    leader.put("a");
+    CHECK(bruit_flag_set(paused.raw(), 1) == BRUIT_OK);
+    CHECK(leader.value() == "a" && bruit::map(a, "leader")[""] == "a" && paused && bruit::set(a, "paused").contains(""));
+    paused.disable();
+    CHECK(leader.erase() && leader.values().empty() && !paused);
+
+    bruit::agreed jobs(a, "jobs");
+    CHECK(code_of([&] { jobs.run_once("day", 60s, [&](std::uint64_t) { a.suspect("nobody"); }); }) == BRUIT_E_NOT_FOUND);
+    CHECK(jobs.run_once("day", 60s, [](std::uint64_t fence) { CHECK(fence > 0); }));
+    CHECK(!jobs.run_once("day", 60s, [](std::uint64_t) { CHECK(false); }));
+}
+
+// A run-length encoding: pairs of a count and a byte.
+static std::size_t shrink(std::string_view input, char *output, std::size_t cap) {
+    std::string block;
+    for (char byte : input) {
+        if (block.empty() || block.back() != byte || block[block.size() - 2] == 127)
+            block += {0, byte};
+        block[block.size() - 2]++;
+    }
+    return block.size() > cap ? 0 : block.copy(output, cap);
+}
+
+static std::size_t expand(std::string_view block, char *output, std::size_t cap) {
+    std::string plain;
+    for (std::size_t at = 0; at + 1 < block.size(); at += 2)
+        plain.append(static_cast<std::size_t>(block[at]), block[at + 1]);
+    return plain.copy(output, cap);
+}
+
+static void a_program_supplies_its_compressor_and_peer_store() {
+    counter ticks, deltas, received;
+    std::vector<std::string> saved;
+    const std::string text(5000, 'x');
+    auto compressing = [](const char *name) { return local(name).set("compressor", "rle").set("compress_min", "256").dup(); };
+    bruit::node a(compressing("a")), b(compressing("b"));
+    a.set_compressor(shrink, expand);
+    b.set_compressor(shrink, expand);
+    b.set_peer_store([&] { return std::vector<std::string>{a.address()}; }, [&](const auto &addresses) { saved = addresses; });
+    a.on_tick([&] { ticks.add(); });
+    a.on_gossip_with(BRUIT_TRACE_DELTAS, [&](const bruit_gossip &gossip) {
+        if (gossip.kind == BRUIT_GOSSIP_DELTA && gossip.sent + gossip.received + 1 == gossip.member_count)
+            deltas.add();
+    });
+    a.on_message("t", [&](const bruit::message &message) {
+        CHECK(message.data() == text);
+        received.add();
+    });
+    a.start();
+    ticks.reach(3);
+    b.start();
+    b.settled(60s);
+    deltas.reach(1);
+    b.shuffle();
+    b.broadcast_many("t", {text, text});
+    received.reach(2);
+    CHECK(b.stat("packed_saved") > text.size() && b.about("a").is_compressed && b.refusal().empty());
+    CHECK(code_of([&] { b.set_compressor(shrink, expand); }) == BRUIT_E_STATE);
+    b.stop();
+    CHECK(saved == std::vector<std::string>{a.address()});
+}
+
 int main() {
     alarm(300);
+    registers_flags_and_jobs_that_run_once();
+    a_program_supplies_its_compressor_and_peer_store();
     rates_and_maps_of_collections_have_classes();
     changes_of_metadata_are_told();
     messages_are_objects();
