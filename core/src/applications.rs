@@ -1,19 +1,29 @@
 //! Runs an [`App`] on a real node, on a dedicated thread.
 
+mod data;
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::task::Wake;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 
+use self::data::Data;
 use crate::delivery::message::Message;
 use crate::node::Node;
 use crate::types::Wait;
 use bruit_os::random::random;
 use bruit_os::{clock, spawn};
 use bruit_proto::application::{App, AppNode, Letter};
-use bruit_proto::engine::Sending;
+use bruit_proto::config::Config;
+use bruit_proto::crdt::batch::Write;
+use bruit_proto::crdt::entry_view::DataEntry;
+use bruit_proto::crdt::replica::Kind;
+use bruit_proto::engine::{Claim, Sending};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::message::{ALL_TOPICS, Body, Manner, ToAll};
+use bruit_proto::replication::peers::Copies;
 use bruit_proto::rng::Rng;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now};
@@ -35,7 +45,23 @@ enum Input<A> {
     Message(Message),
     Reply(u64, Result<Body>),
     Call(Call<A>),
+    /// A collection, a log or a lock may have something to report.
+    Poll,
     End,
+}
+
+/// Keeps at most one [`Input::Poll`] in the queue.
+struct PollWaker<A> {
+    inputs: Sender<Input<A>>,
+    is_queued: AtomicBool,
+}
+
+impl<A: App> Wake for PollWaker<A> {
+    fn wake(self: Arc<Self>) {
+        if !self.is_queued.swap(true, SeqCst) {
+            let _ = self.inputs.send(Input::Poll);
+        }
+    }
 }
 
 impl Node {
@@ -52,7 +78,10 @@ impl Node {
         let messages = inputs.clone();
         let on_message = move |message: &Message| _ = messages.send(Input::Message(message.clone()));
         running.handlers.push(self.on_message(ALL_TOPICS, Box::new(on_message))?);
+        let waker = Arc::new(PollWaker { inputs: inputs.clone(), is_queued: AtomicBool::new(false) });
         let real = RealNode {
+            data: Data::new(waker.clone().into()),
+            waker,
             node: self.clone(),
             name: self.name(),
             view: self.members()?,
@@ -106,17 +135,20 @@ fn work<A: App>(mut app: A, mut node: RealNode<A>, inputs: &Receiver<Input<A>>) 
     loop {
         let now = clock::mono();
         let due = node.timers.iter().min_by_key(|&(&timer, &at)| (at, timer)).map(|(&timer, &at)| (timer, at));
-        let input = match due {
-            Some((timer, at)) if at <= now => {
+        let poll_in = node.data.deadline.map(|at| at.saturating_duration_since(std::time::Instant::now()));
+        let patience = due.map(|(_, at)| at.since(now)).into_iter().chain(poll_in).min();
+        let input = match (due, patience) {
+            (Some((timer, at)), _) if at <= now => {
                 node.timers.remove(&timer);
                 app.on_timer(&mut node, timer);
                 continue;
             }
-            Some((_, at)) => match inputs.recv_timeout(at.since(now)) {
+            (_, Some(Duration::ZERO)) => Some(Input::Poll),
+            (_, Some(patience)) => match inputs.recv_timeout(patience) {
                 Err(RecvTimeoutError::Timeout) => continue,
                 input => input.ok(),
             },
-            None => inputs.recv().ok(),
+            (_, None) => inputs.recv().ok(),
         };
         match input {
             Some(Input::Event(event)) => app.on_event(&mut node, &event),
@@ -126,6 +158,10 @@ fn work<A: App>(mut app: A, mut node: RealNode<A>, inputs: &Receiver<Input<A>>) 
                 app.on_reply(&mut node, number, reply);
             }
             Some(Input::Call(f)) => f(&mut app, &mut node),
+            Some(Input::Poll) => {
+                node.waker.is_queued.store(false, SeqCst);
+                node.data.poll().into_iter().for_each(|notice| notice.deliver(&mut app, &mut node));
+            }
             Some(Input::End) | None => return app,
         }
     }
@@ -153,6 +189,8 @@ struct RealNode<A> {
     timers: SortedMap<u64, Instant>,
     requests: u64,
     rng: Rng,
+    data: Data,
+    waker: Arc<PollWaker<A>>,
 }
 
 impl<A: App> AppNode for RealNode<A> {
@@ -195,5 +233,45 @@ impl<A: App> AppNode for RealNode<A> {
 
     fn stop_timer(&mut self, timer: u64) {
         self.timers.remove(&timer);
+    }
+
+    fn open_collection(&mut self, kind: Kind, name: &str) -> Result<()> {
+        self.data.open_collection(&self.node, kind, name)
+    }
+
+    fn write(&mut self, collection: &str, writes: &[Write<'_>]) -> Result<u64> {
+        self.data.opened.collection(collection)?.0.write_all(writes)
+    }
+
+    fn get(&mut self, collection: &str, key: &[u8]) -> Result<Option<DataEntry>> {
+        self.data.opened.collection(collection)?.0.get(key)
+    }
+
+    fn list(&mut self, collection: &str, prefix: &[u8]) -> Result<Vec<DataEntry>> {
+        self.data.opened.collection(collection)?.0.list(prefix)
+    }
+
+    fn open_log(&mut self, name: &str, options: Option<&Config>) -> Result<()> {
+        self.data.open_log(&self.node, name, options)
+    }
+
+    fn append(&mut self, log: &str, events: &[(&str, &[u8])]) -> Result<u64> {
+        self.data.opened.log(log)?.0.append_all(events)
+    }
+
+    fn wait(&mut self, name: &str, write: u64, copies: Copies, timeout: Duration) -> Result<u64> {
+        self.data.wait(name, write, copies, timeout)
+    }
+
+    fn lock(&mut self, name: &str, how: Claim) -> Result<u64> {
+        self.data.lock(&self.node, name, how)
+    }
+
+    fn check_lock(&mut self, lock: u64) -> Result<u64> {
+        self.data.check_lock(lock)
+    }
+
+    fn unlock(&mut self, lock: u64) -> Result<()> {
+        self.data.unlock(lock)
     }
 }

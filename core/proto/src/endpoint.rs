@@ -13,12 +13,13 @@
 //! ```
 //!
 //! This file handles time, datagrams and the engine's output. `links` has the byte streams, `calls` the
-//! application's operations, `events` the events, and `data` the collections and logs.
+//! application's operations, `events` the events, `locks` the locks, and `data` the collections and logs.
 
 mod calls;
 mod data;
 mod events;
 mod links;
+mod locks;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -38,6 +39,7 @@ use self::events::Unread;
 pub use self::events::{EndpointEvent, IncomingMessage};
 pub use self::links::LinkId;
 use self::links::Links;
+use crate::application::claims::Claims;
 use crate::config::{Config, Transport};
 use crate::engine::{Counters, Engine, Identity, Inbound, Input};
 use crate::error::{Code, Error, Result};
@@ -81,6 +83,7 @@ pub struct Endpoint {
     links: Links,
     transmits: Transmits,
     unread: Unread,
+    claims: Claims,
     /// `None` unless the endpoint comes from [`Endpoint::with_data`].
     data: Option<Box<Data>>,
     /// When the engine wants its next tick, and when that was decided.
@@ -179,6 +182,7 @@ impl Endpoint {
             links: Links::new(&config),
             transmits: Transmits::default(),
             unread: Unread::new(config.inbox_capacity),
+            claims: Claims::default(),
             data: None,
             tick_at: None,
             tick_set: now.mono,

@@ -4,17 +4,25 @@
 //! reports it. An application does not run while its machine is paused and is dropped when the machine goes down. A
 //! restart creates a new instance.
 
+mod data;
+
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use self::data::Data;
 use crate::world::{NodeIndex, World};
-use bruit_proto::application::{App, AppNode, Letter};
-use bruit_proto::engine::Sending;
+use bruit_proto::application::{App, AppNode, Letter, Notice, claims};
+use bruit_proto::config::Config;
+use bruit_proto::crdt::batch::Write;
+use bruit_proto::crdt::entry_view::DataEntry;
+use bruit_proto::crdt::replica::Kind;
+use bruit_proto::engine::{Claim, Sending};
 use bruit_proto::error::Result;
 use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Body, Delivery, Manner};
 use bruit_proto::outbox::Completion;
+use bruit_proto::replication::peers::Copies;
 use bruit_proto::rng::{Rng, mix};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now};
@@ -37,6 +45,7 @@ struct Place<A> {
     app: Option<A>,
     run: RunId,
     rng: Rng,
+    data: Data,
     /// The end of each timer.
     timers: SortedMap<u64, Instant>,
 }
@@ -119,7 +128,7 @@ impl<A: App> Apps<A> {
             }
             let app = (self.make)(self.world.name(i));
             let rng = Rng::new(mix(self.world.seed() ^ run.get()));
-            let place = Place { app: Some(app), run, rng, timers: SortedMap::new() };
+            let place = Place { app: Some(app), run, rng, data: Data::default(), timers: SortedMap::new() };
             match self.places.get_mut(i) {
                 Some(old) => *old = place,
                 None => self.places.push(place),
@@ -147,7 +156,13 @@ impl<A: App> Apps<A> {
         while self.world.is_running(i) && i < self.places.len() {
             let (events, messages) = (self.world.take_events(i), self.world.take_messages(i));
             let completions = self.world.take_completions(i);
-            if events.is_empty() && messages.is_empty() && completions.is_empty() {
+            let notices = self.notices(i, &completions);
+            if events.is_empty()
+                && messages.is_empty()
+                && completions.is_empty()
+                && notices.is_empty()
+                && !self.world.has_news(i)
+            {
                 return;
             }
             for (_, event) in events {
@@ -163,7 +178,25 @@ impl<A: App> Apps<A> {
                     });
                 }
             }
+            for notice in notices {
+                self.act(i, |app, node| notice.deliver(app, node));
+            }
         }
+    }
+
+    fn notices(&mut self, i: NodeIndex, completions: &[Completion]) -> Vec<Notice> {
+        let Place { data, run, .. } = &mut self.places[i];
+        if *run != self.world.run_id(i) {
+            // A scheduled action has just restarted the node.
+            *data = Data::default();
+        }
+        let mut notices = data.poll(&mut self.world, i);
+        for completion in completions {
+            if let Completion::Agreed(agreed) = completion {
+                notices.extend(data.claims.on_agreed(agreed).map(|(lock, fence)| Notice::Locked(lock, fence)));
+            }
+        }
+        notices
     }
 
     fn give(&mut self, i: NodeIndex, message: &Delivery) {
@@ -231,5 +264,52 @@ impl<A: App> AppNode for SimulatedNode<'_, A> {
 
     fn stop_timer(&mut self, timer: u64) {
         self.place.timers.remove(&timer);
+    }
+
+    fn open_collection(&mut self, kind: Kind, name: &str) -> Result<()> {
+        self.place.data.open_collection(self.world, self.i, kind, name)
+    }
+
+    fn write(&mut self, collection: &str, writes: &[Write<'_>]) -> Result<u64> {
+        self.world.write(self.i, *self.place.data.opened.collection(collection)?, writes)
+    }
+
+    fn get(&mut self, collection: &str, key: &[u8]) -> Result<Option<DataEntry>> {
+        let id = *self.place.data.opened.collection(collection)?;
+        Ok(self.world.entries(self.i, id, key, |found| found == key, 1)?.pop())
+    }
+
+    fn list(&mut self, collection: &str, prefix: &[u8]) -> Result<Vec<DataEntry>> {
+        let id = *self.place.data.opened.collection(collection)?;
+        self.world.entries(self.i, id, prefix, |key| key.starts_with(prefix), usize::MAX)
+    }
+
+    fn open_log(&mut self, name: &str, options: Option<&Config>) -> Result<()> {
+        self.place.data.open_log(self.world, self.i, name, options)
+    }
+
+    fn append(&mut self, log: &str, events: &[(&str, &[u8])]) -> Result<u64> {
+        Ok(self.world.append_once(self.i, self.place.data.opened.log(log)?.0, events, None)?.0)
+    }
+
+    fn wait(&mut self, name: &str, write: u64, copies: Copies, timeout: Duration) -> Result<u64> {
+        self.place.data.wait(self.world, self.i, name, (write, copies, timeout))
+    }
+
+    fn lock(&mut self, name: &str, how: Claim) -> Result<u64> {
+        let key = claims::prefix(name)?;
+        let lock = self.world.call(self.i, |engine, now, out| engine.claim(now, &key, how, out))?;
+        self.place.data.claims.add(lock);
+        Ok(lock)
+    }
+
+    fn check_lock(&mut self, lock: u64) -> Result<u64> {
+        self.place.data.claims.check(self.world.engine(self.i), self.now(), lock)
+    }
+
+    fn unlock(&mut self, lock: u64) -> Result<()> {
+        self.place.data.claims.remove(lock)?;
+        self.world.call(self.i, |engine, now, out| engine.release(now, lock, out));
+        Ok(())
     }
 }

@@ -36,6 +36,7 @@ pub use self::packets::PendingPacket;
 use self::prefetch::Prefetcher;
 pub use self::replicas::{FlushHook, Inheritance, Lockers, Told, small_sizes};
 pub use self::seen::{Fates, KINDS, Traffic};
+use crate::disk::Disk;
 use crate::faulty_network::{Loss, Network, Paths};
 use crate::queue::Queue;
 use crate::scenario::Topology;
@@ -96,6 +97,9 @@ pub type Doorkeeper = fn(&Member) -> Option<(core::result::Result<(), &'static s
 pub struct World {
     /// The clocks of machines that are added from now on.
     pub clock: Clock,
+    /// Whether machines that are added from now on have a disk, which acts as their `data_dir`. It survives a restart, but
+    /// [`World::power_off`] can lose what was not fsynced.
+    pub has_disks: bool,
     /// Whether nodes that start from now on seal their packets with the real envelope.
     pub sealed: bool,
     /// Whether nodes that start from now on send the frames of a possible later version.
@@ -138,6 +142,7 @@ pub struct World {
     free: Vec<u32>,
     plans: Vec<Option<Plan>>,
     nodes: Vec<Node>,
+    disks: SortedMap<NodeIndex, Disk>,
     /// Nodes that have another address than the one that belongs to their index.
     moved: SortedMap<SocketAddr, NodeIndex>,
     labels: Vec<(String, Option<[u8; 32]>)>,
@@ -177,6 +182,7 @@ impl World {
     pub fn new(seed: u64) -> World {
         World {
             clock: Clock::default(),
+            has_disks: false,
             sealed: false,
             later: false,
             names: BTreeMap::new(),
@@ -201,6 +207,7 @@ impl World {
             free: Vec::new(),
             plans: Vec::new(),
             nodes: Vec::new(),
+            disks: SortedMap::new(),
             moved: SortedMap::new(),
             labels: Vec::new(),
             paths: Paths::new(),

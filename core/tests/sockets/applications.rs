@@ -1,5 +1,7 @@
 //! One application, on simulated nodes and on real ones.
 
+mod data;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

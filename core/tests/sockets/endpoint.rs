@@ -1,6 +1,7 @@
 //! A member that its program drives: in virtual time with lost datagrams, and on sockets beside a real node.
 
 mod data;
+mod locks;
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};

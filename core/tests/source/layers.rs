@@ -20,7 +20,6 @@ const PROTO: Layers = &[
     "wire",
     "view",
     "vector_clock",
-    "application",
     "outbox",
     "link",
     "cx",
@@ -35,6 +34,7 @@ const PROTO: Layers = &[
     "consensus",
     "engine",
     "executor",
+    "application",
     "endpoint",
 ];
 

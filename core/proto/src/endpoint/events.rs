@@ -35,6 +35,11 @@ pub enum EndpointEvent {
         wait: u64,
         result: Result<()>,
     },
+    /// The voters have granted a lock with this fencing token, or refused it. `lock` is the ID that [`Endpoint::lock`] returned.
+    Locked {
+        lock: u64,
+        fence: Result<u64>,
+    },
 }
 
 /// A message from a member, or a request that [`Endpoint::reply`] answers.
@@ -82,7 +87,10 @@ impl Unread {
         let is_limited = match &event {
             EndpointEvent::Cluster(_) => true,
             EndpointEvent::Message(message) => message.manner() == Manner::BestEffort,
-            EndpointEvent::Reply { .. } | EndpointEvent::Data { .. } | EndpointEvent::Confirmed { .. } => false,
+            EndpointEvent::Reply { .. }
+            | EndpointEvent::Data { .. }
+            | EndpointEvent::Confirmed { .. }
+            | EndpointEvent::Locked { .. } => false,
         };
         if is_limited && self.events.len() >= self.max {
             self.dropped += 1;
@@ -128,6 +136,10 @@ impl Endpoint {
             // Other completions are also reported as events, or belong to calls that an endpoint lacks.
             if let Completion::Replied { id, answer } = completion {
                 self.unread.add(EndpointEvent::Reply { request: id, reply: answer });
+            } else if let Completion::Agreed(agreed) = completion
+                && let Some((lock, fence)) = self.claims.on_agreed(&agreed)
+            {
+                self.unread.add(EndpointEvent::Locked { lock, fence });
             }
         }
     }

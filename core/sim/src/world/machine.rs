@@ -13,6 +13,7 @@ use super::packets::Unsent;
 use super::replicas::Replicas;
 use super::voter_store::VoterWriter;
 use super::{BIRTH, NodeIndex, World, address};
+use crate::disk::Disk;
 use crate::faulty_network::chance;
 use bruit_proto::config::Config;
 use bruit_proto::engine::{Engine, Identity};
@@ -128,6 +129,7 @@ impl World {
             }
         }
         self.end(i);
+        self.disks.get(&i).into_iter().for_each(Disk::kill_program);
     }
 
     fn end(&mut self, i: NodeIndex) {
@@ -147,9 +149,10 @@ impl World {
     pub fn power_off(&mut self, i: NodeIndex) {
         self.end(i);
         self.nodes[i].dark = true;
+        self.disks.get(&i).into_iter().for_each(Disk::lose_power);
     }
 
-    /// Starts a new run with the same name and no state, at a new address if you pass one.
+    /// Starts a new run with the same name and no state except its disk, at a new address if you pass one.
     pub fn restart(&mut self, i: NodeIndex, addr: Option<SocketAddr>) {
         self.renew_node(i, addr);
         self.begin(i);
@@ -161,6 +164,10 @@ impl World {
             topics.into_iter().for_each(|topics| engine.validate(now, topics, out));
             engine.start(now, out);
         });
+        if let Some(disk) = self.disks.get(&i).cloned() {
+            self.attach_disk(i, &disk);
+            self.host(i);
+        }
     }
 
     /// Moves the machine to an unused address without notifying the node.
@@ -233,6 +240,9 @@ impl World {
         let same = self.nodes.last().map(|node| node.config.clone()).filter(|last| **last == config);
         let node = self.new_node(name, addr, same.unwrap_or_else(|| Arc::new(config)), self.clock);
         self.nodes.push(node);
+        if self.has_disks {
+            self.disks.insert(i, Disk::new(mix(self.seed ^ mix(i as u64))));
+        }
         self.settle_at(i, addr);
         i
     }

@@ -1,6 +1,7 @@
 //! The collections and logs of simulated nodes. They run on the same [`executor`] as those of real nodes.
 
 mod host;
+mod hosting;
 mod lockers;
 
 use alloc::format;

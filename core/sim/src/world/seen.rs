@@ -159,6 +159,10 @@ impl World {
         self.nodes[i].up && self.nodes[i].state == Machine::Running
     }
 
+    pub fn is_paused(&self, i: NodeIndex) -> bool {
+        self.nodes[i].up && self.nodes[i].state == Machine::Paused
+    }
+
     pub fn name(&self, i: NodeIndex) -> &NodeName {
         &self.nodes[i].name
     }

@@ -106,6 +106,9 @@ impl World {
         } else {
             out.data.clear();
         }
+        if let Some(unread) = &mut replicas.unread {
+            unread.is_any |= !(out.events.is_empty() && out.messages.is_empty() && out.completions.is_empty());
+        }
         for event in out.events.drain(..) {
             self.trace = mix(self.trace ^ event.kind as u64 ^ event.view.rotate_left(17) ^ self.now.as_nanos());
             if let Some(watcher) = &mut self.watcher {

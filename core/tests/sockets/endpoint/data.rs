@@ -22,7 +22,7 @@ fn in_memory(config: &Config, address: SocketAddr, now: Now, seed: [u8; 32]) -> 
 type Replica = (usize, ReplicaId);
 
 impl Net {
-    fn cluster<const N: usize>(&mut self, names: [&str; N], options: &[(&str, &str)]) -> [usize; N] {
+    pub(super) fn cluster<const N: usize>(&mut self, names: [&str; N], options: &[(&str, &str)]) -> [usize; N] {
         let all = names.map(|name| {
             let mut config = config(name, &[]);
             options.iter().for_each(|(key, value)| set(&mut config, key, value));

@@ -48,7 +48,23 @@ pub(in crate::world) struct Replicas {
     pub(super) told: Told,
     pub(super) flush_hook: Option<FlushHook>,
     hand_overs: HandOvers,
-    is_leaving: bool,
+    pub(super) is_leaving: bool,
+    /// `None` unless the node [hosts](crate::World::host) an application.
+    pub unread: Option<Unread>,
+}
+
+/// What a hosted application has yet to look at.
+#[derive(Default)]
+pub(in crate::world) struct Unread {
+    pub is_any: bool,
+    pub changed: Vec<(CollectionId, Blob)>,
+}
+
+impl Unread {
+    pub fn add(&mut self, id: CollectionId, keys: Vec<Blob>) {
+        self.is_any = true;
+        self.changed.extend(keys.into_iter().map(|key| (id, key)));
+    }
 }
 
 pub(super) struct Collection {
@@ -146,8 +162,14 @@ impl Replicas {
         out: &mut Outbox,
         work: impl FnOnce(&Member<'_>) -> T,
     ) -> T {
-        let Replicas { collections, logs, disk, told, flush_hook, hand_overs, .. } = self;
-        let app = Application { now, disk, told: RefCell::new(told), flush_hook: RefCell::new(flush_hook) };
+        let Replicas { collections, logs, disk, told, flush_hook, hand_overs, unread, .. } = self;
+        let app = Application {
+            now,
+            disk,
+            told: RefCell::new(told),
+            unread: RefCell::new(unread),
+            flush_hook: RefCell::new(flush_hook),
+        };
         let locked_collections: Vec<_> =
             collections.iter_mut().map(|(&id, open)| LockedCollection::new(id, open, &app)).collect();
         let locked_logs: Vec<_> = logs
@@ -183,6 +205,7 @@ struct Application<'a> {
     now: Now,
     disk: &'a Option<(Disk, u64)>,
     told: RefCell<&'a mut Told>,
+    unread: RefCell<&'a mut Option<Unread>>,
     flush_hook: RefCell<&'a mut Option<FlushHook>>,
 }
 
@@ -197,6 +220,11 @@ impl Application<'_> {
     /// Returns the deadline of a flush, if it has moved.
     fn take_news(&self, id: CollectionId, session: &mut Session<dyn Replicated>) -> Option<Instant> {
         let news = session.take_news()?;
+        if let Some(unread) = &mut **self.unread.borrow_mut()
+            && (news.is_readable || news.is_complete || !news.changed.is_empty() || !news.confirmed.is_empty())
+        {
+            unread.add(id, news.changed);
+        }
         self.tell(|told| {
             told.confirmed.extend(news.confirmed.iter().map(|&wait| (id, wait)));
             told.exchanged.extend(news.exchanged);

@@ -1,0 +1,35 @@
+//! Locks on an endpoint. They exclude the locks of the same name on nodes, in every language.
+
+use super::Endpoint;
+use crate::application::claims::prefix;
+use crate::engine::Claim;
+use crate::error::Result;
+use crate::time::Now;
+
+impl Endpoint {
+    /// Asks the voters for a lock, and returns the ID of the [`Locked`](super::EndpointEvent::Locked) event that follows. Pass
+    /// every ID to [`Endpoint::unlock`], even after a refusal or a loss.
+    ///
+    /// Returns `E_STATE` if no members vote, and `E_INVALID` unless the name is 1 to 255 bytes without control characters.
+    pub fn lock(&mut self, now: Now, name: &str, how: Claim) -> Result<u64> {
+        self.out.clear();
+        // The only voter grants within this turn.
+        let lock = self.engine.claim(now, &prefix(name)?, how, &mut self.out).inspect(|&lock| self.claims.add(lock));
+        self.end_turn(now);
+        self.finish(now);
+        lock
+    }
+
+    /// Returns the lock's fencing token, `E_BUSY` before the grant, or `E_LOST` once its lease has expired. No event reports a
+    /// loss, so call this before each use, and pass the token to the resource that you protect.
+    pub fn check_lock(&self, now: Now, lock: u64) -> Result<u64> {
+        self.claims.check(&self.engine, now, lock)
+    }
+
+    /// Releases a lock, or stops waiting for it. Returns `E_STATE` for an unknown ID.
+    pub fn unlock(&mut self, now: Now, lock: u64) -> Result<()> {
+        self.claims.remove(lock)?;
+        self.call(now, |engine, out| engine.release(now, lock, out));
+        Ok(())
+    }
+}
