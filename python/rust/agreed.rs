@@ -48,7 +48,7 @@ impl Agreed {
 }
 
 /// (key, value or None, version, writer, holders with their fencing tokens, `is_old`)
-type RawEntry = (Vec<u8>, Option<Vec<u8>>, u64, Option<String>, Vec<(String, u64)>, bool);
+pub type RawEntry = (Vec<u8>, Option<Vec<u8>>, u64, Option<String>, Vec<(String, u64)>, bool);
 
 fn raw(entry: AgreedEntry) -> RawEntry {
     let writer = entry.writer.as_ref().map(ToString::to_string);

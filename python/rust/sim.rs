@@ -2,6 +2,13 @@
 //!
 //! Python passes a scenario as text for the core to parse and validate, and builds its report objects from the JSON that the core
 //! returns. Simulations run without the GIL, and a signal interrupts them.
+//!
+//! The submodules are the non-blocking calls behind `bruit.sim.Node`.
+
+mod agreed;
+mod node;
+mod process;
+mod replica;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +25,10 @@ use pyo3::exceptions::PyIndexError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
+pub use self::agreed::SimAgreed;
+pub use self::node::SimNode;
+use self::process::Process;
+pub use self::replica::{SimReader, SimReplica};
 use crate::errors::{OrRaise, error};
 use crate::members::Members;
 use crate::message::payload;
@@ -112,7 +123,7 @@ pub fn sim_compare(runs: Vec<(String, Bound<'_, SimReport>)>) -> (String, String
 }
 
 #[pyclass(frozen, module = "bruit._native")]
-pub struct SimWorld(Mutex<bruit_sim::World>);
+pub struct SimWorld(Arc<Mutex<bruit_sim::World>>);
 
 impl SimWorld {
     /// Calls a function with the world, releasing the GIL before it takes the world's lock.
@@ -194,10 +205,36 @@ fn config(options: &[(String, String)], seeds: Vec<String>) -> PyResult<Config> 
 #[pymethods]
 impl SimWorld {
     #[new]
-    fn new(seed: u64, sealed: bool) -> SimWorld {
+    fn new(seed: u64, sealed: bool, disks: bool) -> SimWorld {
         let mut world = bruit_sim::World::new(seed);
-        world.sealed = sealed;
-        SimWorld(Mutex::new(world))
+        (world.sealed, world.has_disks) = (sealed, disks);
+        SimWorld(Arc::new(Mutex::new(world)))
+    }
+
+    /// Hands the current run of a node to an application, which gets what happens from now on.
+    fn host(&self, py: Python<'_>, i: usize) -> PyResult<SimNode> {
+        self.at(py, i, |world, i| {
+            world.keeps_requests = true;
+            world.host(i);
+            world.take_messages(i);
+            SimNode {
+                process: Process { world: self.0.clone(), i, run: world.run_id(i) },
+                events: world.events(i).len(),
+            }
+        })
+    }
+
+    /// Runs towards `until`, in nanoseconds, but stops as soon as nodes have news, and after a few steps so that Ctrl-C works.
+    /// Returns the time and those nodes.
+    fn advance(&self, until: u64) -> (u64, Vec<usize>) {
+        let mut world = self.lock();
+        let with_news = |world: &bruit_sim::World| Vec::from_iter((0..world.len()).filter(|&i| world.has_news(i)));
+        for _ in 0..STEPS {
+            if !with_news(&world).is_empty() || world.step(bruit_core::time::Instant::from_nanos(until)).is_none() {
+                break;
+            }
+        }
+        (world.now().mono.as_nanos(), with_news(&world))
     }
 
     fn add(&self, py: Python<'_>, name: &str, options: Vec<(String, String)>, seeds: Vec<usize>) -> PyResult<usize> {

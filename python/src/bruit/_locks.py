@@ -61,12 +61,13 @@ class Refusal(NamedTuple):
 
 
 class Deadline:
-    def __init__(self, patience: Optional[float]) -> None:
-        self._at = None if patience is None else time.monotonic() + patience
+    def __init__(self, patience: Optional[float], now: Callable[[], float] = time.monotonic) -> None:
+        self._now = now
+        self._at = None if patience is None else now() + patience
 
     def left(self, at_least: float = 0.0) -> Optional[float]:
         """Return the remaining seconds, or None if there is no deadline."""
-        return None if self._at is None else max(at_least, self._at - time.monotonic())
+        return None if self._at is None else max(at_least, self._at - self._now())
 
 
 class Acquisition:

@@ -52,7 +52,8 @@ class LoopWaker:
 def of(loop: asyncio.AbstractEventLoop) -> LoopWaker:
     """Return the `LoopWaker` of `loop`; call it from that loop. Raises `IoError` if file descriptors are exhausted."""
     with _lock:
-        found = _of.get(loop)
+        # The simulator's loop has its own.
+        found: Optional[LoopWaker] = _of.get(loop) or getattr(loop, "bruit_waker", None)
         if found is None:
             found = _of[loop] = LoopWaker(loop)
         return found

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Optional
+from typing import TYPE_CHECKING, Any, Callable, Optional
 
 from bruit import _native
 from bruit._convert import Duration, seconds
@@ -69,24 +69,26 @@ class Consumer(Stream[Job]):
         super().__init__(node, timeout)
 
     def __next__(self) -> Job:
-        job = self._ready() or next(filter(None, map(self._next, self._timeouts())), None)
+        job = self._ready() or next(filter(None, map(self._next, self._timeouts(time.monotonic))), None)
         if job is None:
             raise StopIteration
         return job
 
     async def __anext__(self) -> Job:
-        for timeout in self._timeouts():
+        import asyncio
+
+        for timeout in self._timeouts(asyncio.get_running_loop().time):
             if job := await self.anext(timeout):
                 return job
         raise StopAsyncIteration
 
-    def _timeouts(self) -> Iterator[Optional[float]]:
+    def _timeouts(self, now: Callable[[], float]) -> Iterator[Optional[float]]:
         """Yield until one wait has had a coordinator, because only that shows that there is no job."""
         timeout = None if self._timeout is None else max(self._timeout, RETRY)
-        deadline = time.monotonic() + (timeout or 0) + FAILOVER
+        deadline = now() + (timeout or 0) + FAILOVER
         while not self.ended:
             was_stalled = self._native.is_stalled
-            if was_stalled and timeout is not None and time.monotonic() > deadline:
+            if was_stalled and timeout is not None and now() > deadline:
                 raise TimeoutError(f"log {self._log.name!r}: the group has no coordinator; check the seeds and the voters")
             yield RETRY if was_stalled else timeout
             if not was_stalled and not self._native.is_stalled:

@@ -1,4 +1,4 @@
-"""A pytest plugin that provides the `bruit_cluster` fixture. pytest loads it automatically when bruit is installed."""
+"""A pytest plugin that provides the `bruit_cluster` and `bruit_run` fixtures. pytest loads it when bruit is installed."""
 
 from __future__ import annotations
 
@@ -20,3 +20,13 @@ def bruit_cluster() -> Iterator[Callable[..., Cluster]]:
             return stack.enter_context(cluster(n, **options))
 
         yield make
+
+
+@pytest.fixture(params=["real", "simulated"])
+def bruit_run(request: pytest.FixtureRequest) -> Callable[..., object]:
+    """Run the test twice: as `bruit.aio.testing.run`, which here ignores `seeds` and `network`, and as `simulate`."""
+    from bruit.aio.testing import run, simulate
+
+    if request.param == "simulated":
+        return simulate
+    return lambda *args, seeds=(), network=None, **options: [run(*args, **options)]

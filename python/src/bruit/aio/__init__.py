@@ -103,10 +103,16 @@ class Node(NodeBase):
     an exception or a cancellation. After a `KeyboardInterrupt` it stops immediately.
     """
 
+    # `bruit.sim.Node` replaces these.
+    _Map, _Set, _Counter, _EventLog = Map, Set, Counter, EventLog
+
     def _make(self) -> None:
         super()._make()
         # The native node may be rebuilt before the start. Handlers and their streams carry over.
-        self._handlers: set[Subscription] = getattr(self, "_handlers", set())
+        self._handlers: dict[Subscription, None] = getattr(self, "_handlers", {})
+
+    def _on_handler_error(self, error: BaseException) -> None:
+        """Called with a handler's exception, after it is logged. The nodes of a test fail that test."""
 
     def _check_function(self, what: str, fn: Callable[..., object]) -> None:
         """Accept coroutine functions too: they run in the node's event loop."""
@@ -275,7 +281,7 @@ class Node(NodeBase):
         return group
 
     def _subscribed(self, subscription: Subscription) -> Subscription:
-        self._handlers.add(subscription)
+        self._handlers[subscription] = None
         try:
             asyncio.get_running_loop()
         except RuntimeError:
@@ -501,7 +507,7 @@ class Node(NodeBase):
 
     def map(self, name: str) -> Map:
         """See `bruit.Node.map`."""
-        return Map(self._collection(MAP, name), self)
+        return self._Map(self._collection(MAP, name), self)
 
     @overload
     def set(self, key: str) -> Set: ...
@@ -510,7 +516,7 @@ class Node(NodeBase):
     def set(self, key: str, value: Any = _MISSING) -> Optional[Set]:
         """See `bruit.Node.set`: ``set(name)`` opens a replicated set, and ``set(key, value)`` changes an option."""
         if value is _MISSING:
-            return Set(self._collection(SET, key), self)
+            return self._Set(self._collection(SET, key), self)
         self._set_option(key, value)
         return None
 
@@ -520,7 +526,7 @@ class Node(NodeBase):
 
     def counter(self, name: str) -> Counter:
         """See `bruit.Node.counter`."""
-        return Counter(self._collection(COUNTER, name), self)
+        return self._Counter(self._collection(COUNTER, name), self)
 
     def register(self, name: str) -> Register:
         """See `bruit.Node.register`."""
@@ -551,7 +557,7 @@ class Node(NodeBase):
             "keep_of_topic": keep_of_topic,
             "keep_of_member": keep_of_member,
         }
-        return EventLog(self._event_log(name, {**keep, "one_order": one_order}, rules, store), self)
+        return self._EventLog(self._event_log(name, {**keep, "one_order": one_order}, rules, store), self)
 
     @overload
     def map_of(self, name: str, kind: Literal["set"]) -> MapOf[Set]: ...

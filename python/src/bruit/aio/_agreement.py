@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import time
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, cast, overload
@@ -237,7 +236,8 @@ class Lock(LockBase):
             return super()._caller()
 
     async def _attempt(self, waits: bool, patience: Optional[float]) -> Union[Acquisition, Refusal]:
-        deadline, woken = Deadline(patience), asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        deadline, woken = Deadline(patience, loop.time), loop.create_future()
         with self._acquiring() as acquisition:
             # As in `granted`, only a timer keeps the task alive.
             acquisition.wake = functools.partial(_resolve_from_any_thread, weakref.ref(woken))
@@ -251,7 +251,7 @@ class Lock(LockBase):
 
     async def _acquire_unless_taken(self) -> Optional[int]:
         """See the blocking version."""
-        deadline = Deadline(seconds(self._timeout, "timeout"))
+        deadline = Deadline(seconds(self._timeout, "timeout"), asyncio.get_running_loop().time)
         while isinstance(outcome := await self._attempt(False, deadline.left(ASKING)), Refusal) and outcome.is_premature:
             await asyncio.sleep(RETRY)
         if isinstance(outcome, Refusal) and deadline.left() != 0:
@@ -306,16 +306,16 @@ class Election(ElectionBase):
 
     async def watch(self, *, timeout: Optional[Duration] = None) -> AsyncIterator[Leadership]:
         """See `bruit.Election.watch`."""
-        patience = seconds(timeout, "timeout")
+        patience, now = seconds(timeout, "timeout"), asyncio.get_running_loop().time
         with KeyChanges[object](self._node, self._native.watch(self._key), None) as news:
-            last, since = None, time.monotonic()
+            last, since = None, now()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:
                     last = state
                     yield state
-                    since = time.monotonic()
+                    since = now()
                     continue
-                left = LOOK if patience is None else since + patience - time.monotonic()
+                left = LOOK if patience is None else since + patience - now()
                 if left <= 0:
                     return
                 await news.anext(min(left, LOOK))

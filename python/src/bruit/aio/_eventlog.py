@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Callable, Optional, cast, overload
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, cast, overload
 
 from bruit import _native
 from bruit._collections import Others, others_number
@@ -21,6 +21,8 @@ from bruit.aio._handlers import Subscription
 
 if TYPE_CHECKING:
     from bruit.aio import Node
+
+T = TypeVar("T")
 
 
 class Appended:
@@ -68,7 +70,8 @@ class EventLog(EventLogBase):
         Concurrent appends from several coroutines are written together (group commit).
         """
         if idempotency_key is not None:
-            return Appended(self._log, *await asyncio.to_thread(self._log.append, list(events), key_bytes(idempotency_key)))
+            append = functools.partial(self._log.append, list(events), key_bytes(idempotency_key))
+            return Appended(self._log, *await self._when_current(append))
         with expecting() as (waker, token, reply):
             self._log.append_start(list(events), waker, token)
             outcome = await reply
@@ -78,7 +81,11 @@ class EventLog(EventLogBase):
 
     async def purge(self) -> None:
         """See `bruit.EventLog.purge`. A cancelled call may still purge."""
-        await asyncio.to_thread(self._log.purge)
+        await self._when_current(self._log.purge)
+
+    async def _when_current(self, call: Callable[[], T]) -> T:
+        """Make a native call that blocks until this replica has caught up."""
+        return await asyncio.to_thread(call)
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """See `bruit.EventLog.exchange`."""

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from typing import Any, Callable, Optional, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, cast
 
 from bruit import _native
 from bruit._groups import EVENTS, GroupBase
 from bruit._iterators import Stream
 from bruit.aio._handlers import Subscription
+
+if TYPE_CHECKING:
+    from bruit.aio import Node
 
 T = TypeVar("T")
 
@@ -50,6 +53,7 @@ class Group(GroupBase[T]):
                     self._keep(kind, member, await made if inspect.isawaitable(made) else made)
                 except Exception as error:
                     self._failed(kind, member, error)
+                    cast("Node", self._node)._on_handler_error(error)
 
     def close(self) -> None:
         """Stop calling handlers, and cancel any that is running. The group's contents remain readable."""

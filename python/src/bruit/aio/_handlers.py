@@ -17,7 +17,7 @@ from bruit._iterators import MessageStream, Stream, resolve
 from bruit._message import Message
 from bruit._node_base import NodeBase
 from bruit.aio._bytestream import ByteStream
-from bruit.errors import InvalidError, Refuse
+from bruit.errors import BusyError, InvalidError, Refuse
 from bruit.events import Event
 
 if TYPE_CHECKING:
@@ -66,11 +66,11 @@ class Subscription:
         self._stream.close()
         self._abort()
 
-    def _begin(self) -> None:
-        """Start the task in the current event loop, where the handler will run."""
+    def _begin(self, loop: Optional[asyncio.AbstractEventLoop] = None) -> None:
+        """Start the task in `loop` or the current event loop, where the handler will run."""
         if self._task is None and not self._is_over:
             # Raises without registering anything if there is no event loop or no free file descriptor.
-            loop = asyncio.get_running_loop()
+            loop = loop or asyncio.get_running_loop()
             self._stream._bind(loop)
             self._task = loop.create_task(self._run())
 
@@ -81,7 +81,8 @@ class Subscription:
         """Return all tasks but the current one. From within a call, also omit the reader, which outlives its calls."""
         if self._task is None:
             return set()
-        this = asyncio.current_task()
+        # A simulated node's handler can be cancelled while its loop is not running.
+        this = asyncio.current_task() if self._task.get_loop().is_running() else None
         return self._tasks() - ({this, self._task} if this in self._calls else {this})
 
     def _abort(self) -> None:
@@ -90,7 +91,7 @@ class Subscription:
         for task in self._other_tasks():
             task.cancel()
         if self._task is None:
-            self._registry.discard(self)
+            self._registry.pop(self, None)
 
     def _has_messages(self, loop: asyncio.AbstractEventLoop) -> bool:
         """Return True if this subscription handles messages in `loop`."""
@@ -152,7 +153,7 @@ class Subscription:
             self._is_over = True
             self._fail_queued()
             self._stream.close()
-            self._registry.discard(self)
+            self._registry.pop(self, None)
 
     async def _one_ends(self) -> None:
         """Wait until one call of the handler ends."""
@@ -201,7 +202,7 @@ class Subscription:
     async def _call(self, what: Union[Event, Message, ByteStream], outcome: Awaitable[object]) -> None:
         try:
             self._done(what, await outcome)
-        except (KeyboardInterrupt, SystemExit):
+        except (GeneratorExit, KeyboardInterrupt, SystemExit):
             raise
         except BaseException as error:
             if isinstance(error, asyncio.CancelledError) and (self._is_aborted or _is_cancelled(asyncio.current_task())):
@@ -216,6 +217,9 @@ class Subscription:
 
     def _failed(self, what: Union[Event, Message, ByteStream], error: BaseException) -> None:
         _logging.say(logging.ERROR, "handler %r failed on %r", self._fn, what, error=error)
+        # A request handler raises `BusyError` to ask for a retry.
+        if not (isinstance(error, BusyError) and isinstance(what, Message) and what.is_request):
+            cast("Node", self._stream._node)._on_handler_error(error)
         if isinstance(what, Message):
             _message.fail(what, error)
         elif isinstance(what, ByteStream):

@@ -16,7 +16,8 @@ with the same seed are identical.
     print(report.measures["kill: all know"].p99, "ms")
 
 `compare` shows reports side by side, and `bruit.sim.plot` draws them (``pip install bruit[plot]``). Use a `World` to advance the
-clock and inject faults step by step.
+clock and inject faults step by step. `World.node` runs your own asyncio code on a simulated node, and `bruit.aio.testing`
+runs the same test on real and simulated nodes.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ from __future__ import annotations
 import json
 import math
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Callable, Optional, Union
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
 
 from bruit import _native
 from bruit._convert import OPTIONS, Duration, MetaValue, OptionValue, meta_value, option, seconds
@@ -35,6 +36,8 @@ from bruit._message import Data
 from bruit._native import Members
 from bruit.errors import InvalidError, TimeoutError
 from bruit.events import Event, from_raw
+from bruit.sim._node import Node
+from bruit.sim._runner import Runner, SimulationError
 
 if TYPE_CHECKING:
     from bruit.sim import plot
@@ -53,6 +56,7 @@ __all__ = [
     "Comparison",
     "Detection",
     "Kind",
+    "Node",
     "Packets",
     "Passed",
     "PendingPacket",
@@ -60,6 +64,7 @@ __all__ = [
     "Report",
     "Row",
     "Scenario",
+    "SimulationError",
     "Spread",
     "Staleness",
     "Tell",
@@ -71,6 +76,8 @@ __all__ = [
 
 Value = Union[OptionValue, Iterable[object]]
 """A scenario setting: a number, a duration, a string as in a scenario file, or a sequence of these."""
+
+_T = TypeVar("_T")
 
 _DURATIONS = ("form", "sample", "for")
 
@@ -520,22 +527,62 @@ def compare(reports: Mapping[str, Report]) -> Comparison:
 
 
 class World:
-    """Simulated nodes, identified by index, and a clock that advances only in `run_for` and `run_until`.
+    """Simulated nodes, identified by index, and a clock that advances only in `run`, `run_for` and `run_until`.
 
     sealed: encrypt and authenticate packets like a real node.
+    disks: give each node a simulated `data_dir`, which survives a restart. `power_off` can lose what was not fsynced.
     options: default options for all nodes, which `add` can override.
     """
 
-    def __init__(self, seed: int = 1, *, sealed: bool = False, **options: OptionValue) -> None:
-        self._native = _native.SimWorld(seed, sealed)
+    def __init__(self, seed: int = 1, *, sealed: bool = False, disks: bool = False, **options: OptionValue) -> None:
+        self._native = _native.SimWorld(seed, sealed, disks)
+        self._seed = seed
         self._options = options
+        self._runner: Optional[Runner] = None
+
+    def node(self, i: int) -> Node:
+        """Return the current run of a node, which is a `bruit.aio.Node`. Use the world in a ``with`` block, or `close` it."""
+        self.name(i)  # Raises `IndexError`.
+        return self._hosting().nodes[i]
+
+    def run(self, coroutine: Coroutine[Any, Any, _T], limit: Duration = 600.0) -> _T:
+        """Run a coroutine in virtual time, and return its result. It belongs to no node, so it can inject faults.
+
+        Raises `SimulationError` if it, a task or a handler raises, on a deadlock, and after `limit` of virtual time.
+        """
+        return self._hosting().run(coroutine, _span(limit, "limit"))
+
+    def close(self) -> None:
+        """If the world has run your code, kill its nodes and cancel all tasks, including those of crashed nodes."""
+        if self._runner is not None:
+            self._runner.close()
+
+    def __enter__(self) -> World:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _hosting(self) -> Runner:
+        if self._runner is None:
+            self._runner = Runner(self._native, self._seed)
+        return self._runner
+
+    def _added(self, indexes: _T) -> _T:
+        if self._runner is not None:
+            self._runner.host_new()
+        return indexes
+
+    def _changed(self, i: int) -> None:
+        if self._runner is not None:
+            self._runner.review(i)
 
     def add(self, name: Optional[str] = None, *, seeds: Sequence[int] = (), **options: OptionValue) -> int:
         """Start a node with the given nodes as its seeds, and return its index."""
         return self._add(name, seeds, options)
 
     def _add(self, name: Optional[str], seeds: Sequence[int], options: Mapping[str, OptionValue]) -> int:
-        return self._native.add(name or f"n{len(self)}", self._lines(options), list(seeds))
+        return self._added(self._native.add(name or f"n{len(self)}", self._lines(options), list(seeds)))
 
     def _lines(self, options: Mapping[str, OptionValue]) -> list[tuple[str, str]]:
         return [(key, option(key, value)) for key, value in {**self._options, **options}.items()]
@@ -547,31 +594,39 @@ class World:
             ``"full"``, every node already lists all others.
         """
         names = [f"n{len(self) + i}" for i in range(n)]
-        return self._native.cluster(names, self._lines(options), topology)
+        return self._added(self._native.cluster(names, self._lines(options), topology))
 
     def kill(self, i: int) -> None:
         """Kill a node's process. It loses its state, and its machine rejects packets addressed to it."""
         self._native.kill(i)
+        self._changed(i)
 
     def power_off(self, i: int) -> None:
         """Power off a node's machine, so that packets addressed to it get no response at all."""
         self._native.power_off(i)
+        self._changed(i)
 
     def restart(self, i: int) -> None:
-        """Restart a node as a new instance with the same name and no state."""
+        """Restart a node as a new instance with the same name and no state except its disk."""
+        self.kill(i)
         self._native.restart(i)
+        if self._runner is not None:
+            self._runner.host(i)
 
     def pause(self, i: int) -> None:
         """Pause a node, like SIGSTOP. Time passes, and its incoming packets queue up."""
         self._native.pause(i)
+        self._changed(i)
 
     def block(self, i: int) -> None:
         """Block a node's network I/O. Its sends and receives hang, but its timers keep running."""
         self._native.block(i)
+        self._changed(i)
 
     def resume(self, i: int) -> None:
         """End a `pause` or a `block`."""
         self._native.resume(i)
+        self._changed(i)
 
     def slow(self, i: int, service: Duration) -> None:
         """Make a node spend `service` on each input. 0 restores normal speed."""
@@ -643,7 +698,7 @@ class World:
 
     def run_for(self, time: Duration) -> None:
         """Advance virtual time by `time`."""
-        self._native.run_for(_span(time, "time"))
+        (self._runner or self._native).run_for(_span(time, "time"))
 
     def run_until(self, condition: Callable[[World], object], timeout: Duration, *, step: Duration = 0.01) -> float:
         """Run until `condition(world)` is true, checking after every `step`, and return the elapsed virtual seconds.
@@ -665,6 +720,8 @@ class World:
 
         Raises `TimeoutError` if it does not converge within `timeout`.
         """
+        if self._runner is not None:
+            return self.run_until(World.agree, timeout)
         span = _span(timeout, "timeout")
         took = self._native.run_until_agree(span)
         if took is None:

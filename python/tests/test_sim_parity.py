@@ -1,0 +1,259 @@
+"""Each test runs unchanged on real nodes and on simulated ones."""
+
+from __future__ import annotations
+
+import asyncio
+
+import bruit
+import bruit.aio
+import pytest
+
+VOTERS = {"quorum": "n0,n1,n2", "quorum_lease": "2s"}
+LONG = 60
+
+
+def on_both(**options):
+    def decorate(scenario):
+        def test(bruit_run):
+            bruit_run(scenario, seeds=[1], **options)
+
+        return test
+
+    return decorate
+
+
+@on_both()
+async def test_messages_reach_handlers_and_streams(cluster):
+    a, b, c = cluster.nodes
+    got, stream = [], c.messages("news")
+    b.on_message("direct", lambda message: got.append((message.sender, message.data)))
+    for data in (b"1", bytearray(b"2")):
+        await a.send("n1", data, topic="direct", reliable=True)
+    number = await a.broadcast(b"hello", topic="news")
+    message = await stream.anext(LONG)
+    assert isinstance(message, bruit.Message) and isinstance(a, bruit.aio.Node)
+    assert (message.data, message.number, message.is_request) == (b"hello", number, False)
+    await cluster.until(lambda: got == [("n0", b"1"), ("n0", b"2")])
+    with pytest.raises(bruit.NotFoundError):
+        await a.send("nobody", b"")
+    with pytest.raises(TypeError, match="encode"):
+        await a.send("n1", "text")
+
+
+@on_both()
+async def test_requests_get_replies_or_errors(cluster):
+    a, b, _ = cluster.nodes
+
+    @b.on_message("upper")
+    async def upper(message):
+        if not message.data:
+            raise bruit.BusyError("later")
+        return message.data.upper()
+
+    b.on_message("silent", lambda message: None)
+    b.on_message("fail", lambda message: message.fail("no"))
+    assert await a.request("n1", b"a", topic="upper", timeout=LONG) == bruit.Reply(b"A", "n1", "upper")
+    errors = {"upper": bruit.BusyError, "silent": bruit.NoReplyError, "fail": bruit.RemoteError, "none": bruit.NoHandlerError}
+    for topic, error in errors.items():
+        with pytest.raises(error):
+            await a.request("n1", b"", topic=topic, timeout=LONG)
+    cluster.partition([0], [1])
+    with pytest.raises(bruit.TimeoutError):
+        await a.request("n1", b"a", topic="upper", timeout=0.05)
+
+
+@on_both()
+async def test_maps_replicate_and_report_changes(cluster):
+    a, b, c = [await node.map("flags").settled(LONG) for node in cluster.nodes]
+    watch = b.watch("user/")
+    a["other"] = b"0"
+    await a.put("user/1", "ann", ttl=3600).wait(2, LONG, durable=True)
+    assert isinstance(c, bruit.aio.Map) and c == {"other": b"0", "user/1": b"ann"}
+    assert await watch.anext(LONG) == c.entry("user/1") and 0 < c.ttl("user/1") <= 3601
+    assert c.scan(after="other") == dict(c.range("p")) == c.snapshot("u") == {"user/1": b"ann"}
+    with pytest.raises(bruit.ChangedError):
+        c.put("other", "1", if_local_version=0)
+    del c["user/1"]
+    assert (await watch.anext(LONG)).value is None
+    cluster.partition([0], [1, 2])
+    with pytest.raises(bruit.TimeoutError, match="n1"):
+        await a.put("k", "v").wait("majority", 0.05)
+    b.close()
+    assert await watch.anext() is None
+    with pytest.raises(bruit.StateError):
+        b["other"]
+
+
+@on_both()
+async def test_sets_counters_registers_and_flags_converge(cluster):
+    a, b, _ = cluster.nodes
+    for node in (a, b):
+        node.set("names").add(node.name)
+        node.counter("hits").add(2)
+    a.register("motd").put("hi")
+    a.flag("on").enable()
+    await cluster.until(lambda: b.set("names") == {"n0", "n1"} and b.counter("hits").value == 4)
+    await cluster.until(lambda: b.register("motd").value == b"hi" and b.flag("on"))
+    assert b.set("names") & {"n0"} == {"n0"}
+
+
+@on_both(**VOTERS)
+async def test_locks_exclude_and_fence(cluster):
+    a, b, c = cluster.nodes
+    first, keys = a.lock("job"), b.agreed("state")
+    fence = await first.acquire()
+    with pytest.raises(bruit.TimeoutError, match="n0"):
+        await b.lock("job", timeout=0).acquire()
+    assert await c.lock("job").holder(LONG) == "n0"
+    cluster.partition([0], [1, 2])
+    async with b.lock("job") as second:
+        assert second.fence > fence
+        with pytest.raises(bruit.LostError):
+            first.check()
+        with pytest.raises(bruit.LostError):
+            await keys.put("k", "old", while_holding=second.grant(fence), timeout=LONG)
+        version = await keys.put("k", "new", while_holding=second, timeout=LONG)
+    with pytest.raises(bruit.ChangedError):
+        await keys.transact(when=[keys.value("k") != "new"], then=[bruit.Delete("k")], timeout=LONG)
+    assert (await c.agreed("state").refresh(LONG)).entry("k") == bruit.AgreedEntry("k", b"new", version, "n1")
+    with pytest.raises(bruit.NoQuorumError):
+        await a.lock("other", timeout=0.05).acquire()
+
+
+@on_both(**VOTERS)
+async def test_an_election_replaces_a_crashed_leader(cluster):
+    terms = []
+
+    async def campaign(node):
+        node.meta["role"] = "scheduler"
+        async with node.election("scheduler", tags="role=scheduler") as election:
+            async for state in election.watch():
+                if state.is_me:
+                    terms.append((state.fence, cluster.nodes.index(node)))
+
+    cluster.serve(campaign)
+    await cluster.until(lambda: terms)
+    fence, leader = terms[-1]
+    await cluster.kill(leader)
+    await cluster.until(lambda: terms[-1][1] != leader)
+    assert terms[-1][0] > fence
+
+
+@on_both()
+async def test_logs_replicate_and_named_readers_resume(cluster):
+    a, b, _ = [node.log("orders") for node in cluster.nodes]
+    await a.append_all([("paid", b"1"), ("sent", b"1")])
+    once, twice = [await a.append(b"2", "paid", idempotency_key="2") for _ in range(2)]
+    assert (once.is_duplicate, twice.is_duplicate) == (False, True)
+    await twice.wait(2, LONG)
+    assert [(event.member, event.data) async for event in b.read("paid")] == [("n0", b"1"), ("n0", b"2")]
+    (await b.follow("billing").anext(LONG)).done()
+    await cluster.nodes[1].stop(LONG)
+    topics = []
+    (await cluster.restart(1)).log("orders").on_event(lambda event: topics.append(event.topic), reader="billing")
+    await a.append(b"", "last")
+    await cluster.until(lambda: topics == ["sent", "paid", "last"])
+
+
+@on_both(**VOTERS)
+async def test_an_ordered_log_has_one_order(cluster):
+    logs = [node.log("ledger", one_order=True) for node in cluster.nodes]
+    await asyncio.gather(*(log.append(bytes([i])) for i, log in enumerate(logs)))
+    read = [(await reader.anext(LONG)).data for reader in [log.follow() for log in logs] for _ in logs]
+    assert read == read[:3] * 3 and sorted(read[:3]) == [b"\0", b"\1", b"\2"]
+
+
+@on_both(nodes=1)
+async def test_a_reader_is_told_what_it_has_missed(cluster):
+    log = cluster.nodes[0].log("l")
+    await log.append_all([("", b"old")] * 3)
+    first = await log.follow().anext(LONG)
+    await log.purge()
+    await log.append(b"new")
+    assert [(event.data, event.missing) async for event in log.read(position=first.position)] == [(b"new", 2)]
+
+
+@on_both()
+async def test_a_queue_redelivers_the_jobs_of_a_crashed_worker(cluster):
+    a, b, c = [node.log("jobs") for node in cluster.nodes]
+    await (await a.append(b"job")).wait(2, LONG)
+    held = await b.consume("workers").anext(LONG)
+    assert (held.data, held.attempt) == (b"job", 1)
+    await cluster.kill(1)
+    jobs = c.consume("workers")
+    (job := await jobs.anext(LONG)).retry()
+    (again := await jobs.anext(LONG)).reject()
+    assert (again.id, again.attempt) == (held.id, job.attempt + 1)
+    assert (await a.follow(topic="dead-letter/").anext(LONG)).data == b"job"
+
+
+@on_both(**VOTERS)
+async def test_acknowledged_data_survives_a_power_loss_of_all(cluster):
+    node = cluster.nodes[0]
+    await node.agreed("config").put("k", "v", timeout=LONG)
+    await node.map("m").put("k", "v").wait(0, LONG, durable=True)
+    await node.log("l").append(b"v")
+    for fault in (cluster.power_off, cluster.restart):
+        for i in range(3):
+            await fault(i)
+    node = cluster.nodes[0]
+    assert await node.agreed("config").get("k", consistent=True, timeout=LONG) == b"v"
+    assert node.map("m")["k"] == (await node.log("l").follow().anext(LONG)).data == b"v"
+
+
+@on_both()
+async def test_a_leave_is_reported(cluster):
+    a, b, _ = cluster.nodes
+    events, group = a.events(kinds=bruit.MemberLeft), await a.group()
+    async with b:
+        b.on_message(lambda message: None)
+    assert (await events.anext(LONG)).member.name == "n1" and b.state == "stopped"
+    await cluster.until(lambda: "n1" not in group)
+
+
+@on_both()
+async def test_a_crash_may_interrupt_the_wait_for_a_failed_task(cluster):
+    async def program(node):
+        tasks.extend(map(asyncio.create_task, [node.request("nobody", b""), asyncio.sleep(3600)]))
+        await asyncio.wait(tasks)
+
+    tasks = []
+    cluster.spawn(0, program(cluster.nodes[0]))
+    await cluster.until(lambda: tasks and tasks[0].done())
+    await cluster.kill(0)
+    return tasks
+
+
+@on_both()
+async def test_programs_restart_with_their_nodes_under_chaos(cluster):
+    started = []
+
+    async def program(node):
+        started.append(node)
+
+    cluster.serve(program)
+    await cluster.chaos(4, longest=0.02)
+    await cluster.until(lambda: all(node in started and len(node.members().alive) == 3 for node in cluster.nodes))
+
+
+@pytest.mark.parametrize("place", ["test", "spawn", "task", "callback", "handler"])
+def test_an_exception_fails_the_test(bruit_run, place):
+    async def fail(*_):
+        raise AssertionError("planted")
+
+    async def scenario(cluster):
+        if place == "task":
+            return await cluster.until(asyncio.create_task(fail()).done)
+        if place == "test":
+            await fail()
+        elif place == "spawn":
+            cluster.spawn(0, fail())
+        elif place == "callback":
+            asyncio.get_running_loop().call_soon(fail().send, None)
+        else:
+            cluster.nodes[0].on_message(fail)
+            await cluster.nodes[0].send("n0", b"")
+        await asyncio.Event().wait()
+
+    with pytest.raises(AssertionError, match="planted"):
+        bruit_run(scenario, 1)
