@@ -31,6 +31,7 @@
 //! | [`membership`] [`messaging`] [`broadcast`] [`consensus`] | SWIM and HyParView; ordered lanes, requests and streams; Plumtree; Raft, leases and locks. None calls another |
 //! | [`engine`] | the only place where protocols meet |
 //! | [`executor`] | carries out the sessions' actions, for the runtime, the simulator and the endpoint |
+//! | [`application`] | the `App` traits, which run on a real node and in the simulator |
 //! | [`endpoint`] | the public sans-I/O member |
 //!
 //! | `bruit-core` | |

@@ -25,7 +25,7 @@ use crate::log_event::{RawEvent, raw_event};
 use crate::log_reader::LogReader;
 use crate::log_store::OwnStore;
 use crate::loop_waker::{LoopWaker, Wakeups};
-use crate::message::payload;
+use crate::message::text_payload;
 use crate::node::Node;
 use crate::owner::Owner;
 use crate::subscription::Subscription;
@@ -80,7 +80,7 @@ type RawStats = (u64, u64, u64, Option<f64>, Option<f64>);
 type RawReader = (String, u64, Option<u64>, String, u64, u64);
 
 fn read<'py>(events: &Events<'py>) -> PyResult<Vec<(String, Bound<'py, PyBytes>)>> {
-    events.iter().map(|(topic, data)| Ok((topic.to_string(), payload(data)?))).collect()
+    events.iter().map(|(topic, data)| Ok((topic.to_string(), text_payload(data)?))).collect()
 }
 
 #[pymethods]

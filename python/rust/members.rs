@@ -335,9 +335,10 @@ impl Members {
         self.0.position(name).map(|at| Member::in_view(&self.0, at))
     }
 
-    /// Return the alive or suspect members that have `tag`, given as ``key`` or ``key=value``.
-    fn tagged(&self, tag: &str) -> Vec<Member> {
-        self.which(|m| m.state <= MemberState::Suspect && m.has(tag))
+    /// Return the alive or suspect members that have `tag`, given as ``key``, ``key=value`` or ``key*=substring``.
+    fn tagged(&self, tag: &str) -> PyResult<Vec<Member>> {
+        let filter = view::Filter::new(&[tag]).or_raise()?;
+        Ok(self.which(|m| filter.matches(m)))
     }
 
     /// Return a member's index. Raises `ValueError` if it is not in this snapshot.

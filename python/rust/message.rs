@@ -147,7 +147,7 @@ impl Message {
     /// Raises `StateError` if the message is not a request or is already answered. Other errors are as for `Node.send`.
     fn reply(&self, py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<()> {
         self.owner.check()?;
-        let data = payload(data)?;
+        let data = self.owner.payload(data)?;
         let data = data.as_bytes();
         py.detach(|| self.inner().reply(data)).or_raise()
     }
@@ -203,6 +203,11 @@ pub fn payload<'py>(data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
             Err(_) => Err(no_bytes(data)),
         },
     }
+}
+
+/// Like [`payload`], and encodes a `str` as maps do.
+pub fn text_payload<'py>(data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+    if data.is_instance_of::<PyString>() { crate::collection::key_bytes(data) } else { payload(data) }
 }
 
 fn no_bytes(data: &Bound<'_, PyAny>) -> PyErr {

@@ -122,7 +122,7 @@ impl Node {
         let node =
             runtime::Node::new_with(&config, runtime, Adopt { udp: sockets.0, tcp: sockets.1 }, sink).or_raise()?;
         *name.lock().expect("no thread panics under this lock") = node.name().to_string();
-        Ok(Node { node: Some(node), owner: Arc::default(), handlers_capacity, name })
+        Ok(Node { node: Some(node), owner: Arc::new(Owner::new(config.str_payloads)), handlers_capacity, name })
     }
 
     /// Starts the node on a thread, because `bind` may be a host name that has to be resolved.
@@ -477,7 +477,7 @@ impl Node {
         receipt: bool,
         timeout: Option<f64>,
     ) -> PyResult<Option<u64>> {
-        let (node, data) = (self.node()?, payload(data)?);
+        let (node, data) = (self.node()?, self.owner.payload(data)?);
         let data = data.as_bytes();
         patiently(py, timeout, |wait| node.send(to, topic, data, sending(reliable, receipt), wait))
     }
@@ -494,7 +494,7 @@ impl Node {
         reliable: bool,
         receipt: bool,
     ) -> PyResult<Vec<SentRaw<'py>>> {
-        let (node, data) = (self.node()?, payload(data)?);
+        let (node, data) = (self.node()?, self.owner.payload(data)?);
         let body = Body::new(topic, data.as_bytes()).or_raise()?;
         let names: Vec<&str> = members.iter().flatten().map(String::as_str).collect();
         let to = tag.as_deref().map_or(To::Members(&names), To::Holders);
@@ -523,7 +523,7 @@ impl Node {
         acks: bool,
         loopback: bool,
     ) -> PyResult<Query> {
-        let (node, data) = (self.node()?, payload(data)?);
+        let (node, data) = (self.node()?, self.owner.payload(data)?);
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
         let (data, timeout) = (data.as_bytes(), seconds(timeout)?);
@@ -544,7 +544,7 @@ impl Node {
         exclude: Vec<String>,
         timeout: Option<f64>,
     ) -> PyResult<u64> {
-        let (node, data) = (self.node()?, payload(data)?);
+        let (node, data) = (self.node()?, self.owner.payload(data)?);
         let (data, how) = (data.as_bytes(), ToAll { loopback, ordered });
         let exclude: Vec<&str> = exclude.iter().map(String::as_str).collect();
         patiently(py, timeout, |wait| match exclude.is_empty() {
@@ -562,7 +562,8 @@ impl Node {
         ordered: bool,
         timeout: Option<f64>,
     ) -> PyResult<Vec<u64>> {
-        let (node, messages) = (self.node()?, messages.iter().map(|data| payload(data)).collect::<PyResult<Vec<_>>>()?);
+        let (node, messages) =
+            (self.node()?, messages.iter().map(|data| self.owner.payload(data)).collect::<PyResult<Vec<_>>>()?);
         let messages = Vec::from_iter(messages.iter().map(|data| (topic, data.as_bytes())));
         patiently(py, timeout, |wait| node.broadcast_many(&messages, ToAll { loopback, ordered }, wait))
     }
@@ -579,7 +580,7 @@ impl Node {
         exclude: Vec<String>,
         timeout: Option<f64>,
     ) -> PyResult<Pending> {
-        let (node, data, wait) = (self.node()?.clone(), payload(data)?.as_bytes().to_vec(), wait(timeout)?);
+        let (node, data, wait) = (self.node()?.clone(), self.owner.payload(data)?.as_bytes().to_vec(), wait(timeout)?);
         Ok(Pending::begin(py, async move {
             let exclude: Vec<&str> = exclude.iter().map(String::as_str).collect();
             let reach = node.broadcast_task(&topic, &data, ToAll { loopback, ordered }, &exclude, wait).await?;
@@ -596,7 +597,7 @@ impl Node {
         topic: &str,
         timeout: Option<f64>,
     ) -> PyResult<Bound<'py, PyBytes>> {
-        let (node, data) = (self.node()?, payload(data)?);
+        let (node, data) = (self.node()?, self.owner.payload(data)?);
         message::request(py, node, (to, topic, data.as_bytes()), seconds(timeout)?)
     }
 
@@ -612,7 +613,7 @@ impl Node {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
-        let (node, data, timeout) = (self.node()?, payload(data)?, seconds(timeout)?);
+        let (node, data, timeout) = (self.node()?, self.owner.payload(data)?, seconds(timeout)?);
         let (data, wakeups) = (data.as_bytes(), waker.get().wakeups().clone());
         let on_answer = move |answer| wakeups.push(token, Some(answer));
         py.detach(|| message::ask(node, (to, topic, data), timeout, on_answer)).or_raise()

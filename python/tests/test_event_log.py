@@ -172,7 +172,7 @@ def test_bad_input_adds_nothing(node):
     with pytest.raises(bruit.TooBigError):
         orders.append_all([("", b"1"), ("", bytes((256 << 10) + 1))])
     with pytest.raises(TypeError, match="write text.encode"):
-        orders.append("text")
+        orders.append(5)
     with pytest.raises(TypeError, match="expected a str"):
         node.log(7)
     with pytest.raises(bruit.InvalidError, match="log name"):

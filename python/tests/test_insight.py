@@ -124,3 +124,13 @@ def test_a_live_member_refutes_a_reported_failure():
         a.shuffle()
         until(lambda: a.neighbours == [b.name])
         assert a.refusal() is None
+
+
+def test_a_coroutine_can_broadcast_a_batch_at_each_tick():
+    async def main():
+        async with bruit.aio.Node(bind="127.0.0.1:0") as node:
+            inbox = node.messages()
+            with node.on_tick(lambda: node.broadcast_many([b"1", b"2"], loopback=True)):
+                assert [(await inbox.anext(30)).data for _ in range(4)] == [b"1", b"2"] * 2
+
+    asyncio.run(main())

@@ -257,3 +257,21 @@ def test_an_exception_fails_the_test(bruit_run, place):
 
     with pytest.raises(AssertionError, match="planted"):
         bruit_run(scenario, 1)
+
+
+@on_both(str_payloads=True)
+async def test_text_is_sent_as_utf_8(cluster):
+    a, b, _ = cluster.nodes
+    b.on_message("upper", lambda message: message.data.decode().upper())
+    assert (await a.request("n1", "é", topic="upper", timeout=LONG)).data == "É".encode()
+    await a.log("notes").append("é")
+    assert (await b.log("notes").follow().anext(LONG)).data == "é".encode()
+
+
+@on_both(**VOTERS)
+async def test_one_member_completes_a_job_after_a_failed_attempt(cluster):
+    jobs, fences = [node.agreed("jobs") for node in cluster.nodes], []
+    with pytest.raises(ZeroDivisionError):
+        await jobs[0].run_once("day", lambda fence: fence / 0, timeout=LONG)
+    ran = await asyncio.gather(*(keys.run_once("day", fences.append, timeout=LONG) for keys in jobs))
+    assert (sorted(ran), len(fences)) == ([False, False, True], 1)

@@ -32,7 +32,7 @@ def echo(a, b, *payloads):
 @pytest.mark.parametrize("has_identity", [False, True])
 def test_members_with_different_ciphers_share_a_cluster(has_identity, tmp_path):
     with cluster(0, keys=[bruit.generate_key()]) as nodes:
-        a, b, c = (nodes.add(cipher=name, identity=str(tmp_path / name) if has_identity else "") for name in (AES, CHACHA, "auto"))
+        a, b, c = (nodes.add(cipher=it, identity=str(tmp_path / it) if has_identity else "") for it in (AES, CHACHA, "auto"))
         nodes.wait(30)
         for other in b, c:
             echo(a, other, b"", os.urandom(3 << 20), *(bytes(size) for size in range(1_250, 1_400)))

@@ -46,7 +46,7 @@ use crate::error::{Code, Error, Result};
 use crate::id::{Epoch, NodeName, RunId};
 use crate::outbox::{Outbox, Packet, Via};
 use crate::time::{Duration, Instant, Now, earliest};
-use crate::wire::envelope::{Envelope, HEADER, Keyring, Limits, Opened, Reject, Replies, Sessions, TAG};
+use crate::wire::envelope::{Envelope, HEADER, Keyring, Limits, Opened, Reject, Replies, Sessions, TAG, datagram_max};
 
 /// How many datagrams may wait for [`Endpoint::poll_transmit`]. Further ones are dropped and counted, and the protocols
 /// repeat them. Chosen: far more than one call produces.
@@ -168,6 +168,7 @@ impl Endpoint {
         let run = RunId::new(number("run").max(1)).expect("at least one");
         let limits = Limits { max_sessions: config.max_sessions, derive_rate: config.derive_rate };
         let mut envelope = Envelope::new(&config.cluster, &[], run, random("envelope"), limits);
+        envelope.select_cipher(&config, false);
         let (keys, plaintext) = (config.take_keys(), config.plaintext);
         envelope.set_keyring(Keyring { keys, plaintext, changed: 0, is_private: false });
 
@@ -178,7 +179,7 @@ impl Endpoint {
             sessions: envelope.sessions(),
             envelope,
             replies: Replies::default(),
-            out: Outbox::new(config.max_datagram),
+            out: Outbox::new(datagram_max(&config)),
             links: Links::new(&config),
             transmits: Transmits::default(),
             unread: Unread::new(config.inbox_capacity),
@@ -321,7 +322,7 @@ impl Endpoint {
                 self.links.outgoing.push(Packet { to, buf: bytes });
                 continue;
             }
-            let space = self.config.max_datagram.saturating_sub(bytes.len() + TAG);
+            let space = datagram_max(&self.config).saturating_sub(bytes.len() + TAG);
             let handshake = match to.run {
                 Some(run) => self.replies.take(run, space),
                 None => self.envelope.hello(now),

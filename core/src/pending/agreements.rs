@@ -8,6 +8,7 @@ use crate::delivery::notifier::Notifier;
 use crate::delivery::oneshot::Sender;
 use crate::delivery::watch::{Note, WatchQueue};
 use bruit_os::lock::Mutex;
+pub(crate) use bruit_proto::application::claims::refused;
 use bruit_proto::blob::Blob;
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
@@ -299,35 +300,4 @@ impl Drop for Agreements {
         self.copies.values().flat_map(|copy| &copy.watches).for_each(|queue| queue.close());
         self.lookups.values().flat_map(|reader| &reader.queue).for_each(|queue| queue.close());
     }
-}
-
-/// Converts a rejection by the voters into an error.
-pub(crate) fn refused(answer: Answer) -> Error {
-    let (code, text) = match answer {
-        Answer::Taken => (Code::Busy, "others hold the key".to_owned()),
-        Answer::Lost => (Code::Lost, "the claim had already ended; nothing changed".to_owned()),
-        Answer::Changed { at, version } => (
-            Code::Changed,
-            format!("write {at}: the key has version {version}, not the expected one; nothing was written"),
-        ),
-        Answer::Refused(Refusal::Full) => {
-            (Code::Limit, "the voters' store is full: delete keys, release claims, or raise quorum_max_keys or quorum_max_bytes; nothing changed".to_owned())
-        }
-        Answer::Refused(Refusal::Unsupported) => (Code::Unsupported, "a present or proposed voter runs a release that lacks this operation: upgrade it (`bruit doctor` names it); nothing changed".to_owned()),
-        Answer::Refused(Refusal::Permits) => (
-            Code::Invalid,
-            "other claims of the key have a different number of permits; nothing was claimed".to_owned(),
-        ),
-        Answer::Refused(Refusal::NoCandidate) => {
-            (Code::NotFound, "that member is not waiting for the key; nothing changed".to_owned())
-        }
-        Answer::Refused(Refusal::Resting) => (
-            Code::Busy,
-            "the voters grant nothing until the leases of an earlier Raft group have expired; try again".to_owned(),
-        ),
-        Answer::Granted(_) | Answer::Waits | Answer::Ended | Answer::Written(_) => {
-            (Code::Remote, format!("unexpected response from the voters: {answer:?}"))
-        }
-    };
-    Error::new(code, text)
 }

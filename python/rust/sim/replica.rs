@@ -19,7 +19,7 @@ use super::process::Process;
 use crate::collection::copies;
 use crate::errors::{OrRaise, error};
 use crate::log_event::{RawEvent, raw_event};
-use crate::message::payload;
+use crate::message::text_payload;
 use crate::subscription::{Next, converted};
 use crate::wait::seconds;
 use crate::watch::{RawEntry, raw_entry};
@@ -191,7 +191,7 @@ impl SimReplica {
     }
 
     fn append(&self, events: Vec<(String, Bound<'_, PyAny>)>, key: Option<&[u8]>) -> PyResult<(u64, bool)> {
-        let data = events.iter().map(|(_, data)| payload(data)).collect::<PyResult<Vec<_>>>()?;
+        let data = events.iter().map(|(_, data)| text_payload(data)).collect::<PyResult<Vec<_>>>()?;
         let events: Vec<_> = events.iter().zip(&data).map(|((topic, _), data)| (&**topic, data.as_bytes())).collect();
         self.process.act(|world, i| world.append_once(i, self.id, &events, key))
     }

@@ -11,9 +11,10 @@ from __future__ import annotations
 
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, overload
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, overload
 
 from bruit import _native
+from bruit._callbacks import check_is_function, check_outcome
 from bruit._claims import Grant, KeyChanges, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
@@ -334,6 +335,22 @@ class AgreedKeys(Agreed):
         """
         name, keys = f"{self._name}/{key!r}", delayed(self._native, delay)
         return Lock(self._node, name, keys, timeout, permits, as_bytes(key, "key"), priority)
+
+    def run_once(self, key: Key, job: Callable[[int], object], *, timeout: Optional[Duration] = None) -> bool:
+        """Call ``job(fence)`` under the lock `key`, unless a member has completed it. Returns whether it ran here.
+
+        Success gives the key a value; delete it to run the job again. If the job raises, or its member dies or loses the lock,
+        the next caller runs it. `timeout` and errors are as for `lock`. `LostError`, `TimeoutError` and `NoQuorumError` can also
+        follow the job, whose completion may then be unrecorded.
+        """
+        check_is_function("run_once", job)
+        with self.lock(key, timeout=timeout) as lock:
+            if self.get(key, consistent=True) is not None:
+                return False
+            lock.check()
+            check_outcome(job(lock.fence))
+            self.put(key, b"done", while_holding=lock)
+        return True
 
     def election(
         self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None, delay: Duration = 0

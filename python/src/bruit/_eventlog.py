@@ -11,7 +11,7 @@ from bruit._collections import Others, others_number
 from bruit._convert import Duration, seconds
 from bruit._logquery import IdempotencyKey, LogStats, ReaderStats, Time, event_id, key_bytes, selection, whole
 from bruit._logreader import EventHandler, LogEvent, LogReader
-from bruit._message import Data, check_handler
+from bruit._message import Payload, check_handler
 from bruit._workqueue import Consumer
 from bruit.errors import InvalidError
 
@@ -272,7 +272,7 @@ class EventLog(EventLogBase):
     event once, in causal order: never before an event that its writer had read.
     """
 
-    def append(self, data: Data, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
+    def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """Append an event. On return it is in this member's store, and fsynced if the node has a `data_dir`.
 
         idempotency_key: append nothing if this member has a recent event with the same key. The call first waits until this
@@ -290,7 +290,7 @@ class EventLog(EventLogBase):
         """
         return Appended(self._log, *self._log.append([(topic, data)], key_bytes(idempotency_key)))
 
-    def append_all(self, events: Iterable[tuple[str, Data]], *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
+    def append_all(self, events: Iterable[tuple[str, Payload]], *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """Append a batch of ``(topic, data)`` events in order: ``orders.append_all([("paid", b"17"), ("sent", b"17")])``.
 
         This is much faster than separate appends. If one event is rejected, none is appended. Errors are as for `append`.

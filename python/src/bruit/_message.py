@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -25,6 +26,8 @@ from bruit.errors import (
 __all__ = ["Data", "Gathered", "Message", "Reach", "Reply", "Sent", "Synced"]
 
 Data = Union[bytes, bytearray, memoryview]
+Payload = Union[Data, str]
+"""The data of a message or event. For a message, a ``str`` needs the option ``str_payloads``."""
 """A message payload. Any object that supports the buffer protocol also works."""
 
 ALL_TOPICS = "*"
@@ -130,7 +133,7 @@ def answer(message: Message, outcome: object) -> None:
     """Process a handler's return value. Bytes become the reply to a request that is still unanswered."""
     if not message.is_request:
         return
-    if isinstance(outcome, (bytes, bytearray, memoryview)):
+    if isinstance(outcome, (bytes, bytearray, memoryview, str)):
         if not message.is_answered:
             try:
                 message.reply(outcome)
@@ -140,8 +143,8 @@ def answer(message: Message, outcome: object) -> None:
             except (BusyError, TooBigError) as failed:
                 # Forward the same error code, so that the requester can tell it from a handler failure.
                 _fail(message, f"could not send the reply: {failed}", failed.code)
-    elif isinstance(outcome, str):
-        raise TypeError("the request handler returned str; expected bytes or None; write return text.encode()")
+            except TypeError:
+                raise TypeError("the request handler returned str; expected bytes or None; write return text.encode()") from None
 
 
 def fail(message: Message, error: BaseException) -> None:
@@ -211,7 +214,7 @@ def _fail(message: Message, text: str, code: Optional[int] = None) -> None:
         _logging.say(logging.DEBUG, "could not send an error reply to %r: %s", message, failed)
 
 
-def batch(messages: Iterable[Data]) -> list[Data]:
+def batch(messages: Iterable[Payload]) -> list[Payload]:
     if isinstance(messages, (str, bytes, bytearray, memoryview)):
         raise TypeError("messages: expected several payloads, not one; write [data], or call broadcast")
     return list(messages)

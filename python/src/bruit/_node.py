@@ -24,7 +24,7 @@ from bruit._keys import MemberKeys
 from bruit._locks import Lock
 from bruit._logstore import LogRules, LogStore
 from bruit._mapof import MapOf
-from bruit._message import Data, Message, Reach, Reply, Synced
+from bruit._message import Message, Payload, Reach, Reply, Synced
 from bruit._native import Member, Members
 from bruit._node_base import NodeBase
 from bruit._text import Text
@@ -346,7 +346,7 @@ class Node(NodeBase):
     def send(
         self,
         to: str,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         reliable: bool = False,
@@ -376,7 +376,7 @@ class Node(NodeBase):
     @overload
     def broadcast(
         self,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         loopback: bool = False,
@@ -388,7 +388,7 @@ class Node(NodeBase):
     @overload
     def broadcast(
         self,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         loopback: bool = False,
@@ -399,7 +399,7 @@ class Node(NodeBase):
     ) -> Reach: ...
     def broadcast(
         self,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         loopback: bool = False,
@@ -432,7 +432,7 @@ class Node(NodeBase):
 
     def broadcast_many(
         self,
-        messages: Iterable[Data],
+        messages: Iterable[Payload],
         *,
         topic: str = "",
         loopback: bool = False,
@@ -441,8 +441,8 @@ class Node(NodeBase):
     ) -> list[int]:
         """Broadcast several messages in shared packets, all or none, and return their sequence numbers.
 
-        Receivers get them one by one. Arguments and errors are as for `broadcast`. `TooBigError` also means more than 16,384 messages,
-        or more bytes than a quarter of `link_queue` or half of `broadcast_window`.
+        Receivers get them one by one. Arguments and errors are as for `broadcast`. `TooBigError` also means more than 16,384
+        messages, or more bytes than a quarter of `link_queue` or half of `broadcast_window`.
         """
         return self._native.broadcast_many(_message.batch(messages), topic, loopback, ordered, _convert.patience(timeout))
 
@@ -469,7 +469,7 @@ class Node(NodeBase):
         name = None if member is None else _convert.member_name(member, "member")
         return Synced(*self._native.sync(name, seconds(timeout, "timeout")).wait_result())
 
-    def request(self, to: str, data: Data, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
+    def request(self, to: str, data: Payload, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
         """Send a request to a member and block until it replies: ``node.request("b", b"2+3", topic="sum").data``.
 
         timeout: how long to wait for the reply. None waits until the member replies, dies or leaves.
@@ -816,7 +816,7 @@ class Node(NodeBase):
         `Lock`.
 
         This gives mutual exclusion, not run-once semantics: a member that calls later runs the function again.
-        ``examples/python/run_once.py`` shows how to record completion.
+        `AgreedKeys.run_once` records completion.
         """
         return lambda fn: _locks.only_one(lambda: self.lock(name, timeout=timeout), fn)
 

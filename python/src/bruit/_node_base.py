@@ -24,7 +24,7 @@ from bruit._groups import GroupBase
 from bruit._insight import About, DeltaWatch, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query, Stream
 from bruit._logstore import LogRules, LogStore
-from bruit._message import ALL_TOPICS, Data, Message, Sent
+from bruit._message import ALL_TOPICS, Data, Message, Payload, Sent
 from bruit._metadata import Meta, MetaWatch
 from bruit._native import Member, Members, Rate, Ring
 from bruit._options import AllOptions, Options
@@ -542,8 +542,8 @@ class NodeBase:
     def suspect(self, name: str) -> None:
         """Report a member as failed, which starts a suspicion at once. A live member refutes it, and any other is declared dead.
 
-        With ``membership="partial"`` it starts a probe. Raises `NotFoundError` if the member is not listed, `InvalidError` for this
-        node, `StateError` while this node is paused, or `BusyError` while flap damping keeps it from accusing others.
+        With ``membership="partial"`` it starts a probe. Raises `NotFoundError` if the member is not listed, `InvalidError` for
+        this node, `StateError` while this node is paused, or `BusyError` while flap damping keeps it from accusing others.
         """
         self._native.suspect(_convert.member_name(name, "name"))
 
@@ -639,7 +639,7 @@ class NodeBase:
 
     def query(
         self,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         names: Iterable[str] = (),
@@ -673,7 +673,7 @@ class NodeBase:
 
     def send_each(
         self,
-        data: Data,
+        data: Payload,
         *,
         to: Optional[Iterable[str]] = None,
         tag: Optional[str] = None,

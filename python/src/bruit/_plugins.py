@@ -16,8 +16,8 @@ Serve = Callable[[str, bytes, int], bytes]
 class Compressor(Protocol):
     """Your own packet compressor: ``bruit.Node(compressor="zstd", compress_with=Zstd(), compress_min=256)``.
 
-    The node's network thread waits up to 100 ms for each call, so the methods must be quick and must not use the node. If one raises
-    or is late, an outgoing packet is sent uncompressed, and an incoming one is dropped and counted in ``packed_bad``.
+    The node's network thread waits up to 100 ms for each call, so the methods must be quick and must not use the node. If one
+    raises or is late, an outgoing packet is sent uncompressed, and an incoming one is dropped and counted in ``packed_bad``.
     """
 
     def compress(self, data: bytes, /) -> bytes:

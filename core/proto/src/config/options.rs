@@ -336,6 +336,8 @@ group "Metadata" {
 group "Messages" {
     /// The maximum message size, excluding the topic.
     max_message: usize as Size = "4MiB", in "1KiB" to "1GiB", from "gRPC's default";
+    /// In Python, accept `str` as the data of messages and replies, and encode it as UTF-8, as maps and logs do. Receivers get `bytes`.
+    str_payloads: bool as Bool = false, from "earlier releases raise TypeError";
     /// Compress packets of at least this size, if that shrinks them and the receiver also enables compression. 0 disables it. See docs/guides/messaging.md.
     compress_min: usize as Size = "0", in "0" to "1MiB", from "costs CPU, and leaks information through packet sizes";
     /// The algorithm for `compress_min`: `lz4`, `snappy`, or the name of your own. Packets are compressed only between members with the same name.

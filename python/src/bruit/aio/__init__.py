@@ -32,12 +32,13 @@ from bruit._claims import delayed
 from bruit._collections import COUNTER, MAP, SET
 from bruit._convert import Duration, Key, OptionValue, Tags, seconds
 from bruit._groups import States
+from bruit._insight import Ticks
 from bruit._iterators import EventStream, MessageStream
 from bruit._keys import MemberKeys
 from bruit._logstore import LogRules, LogStore
 from bruit._loop_waker import expecting, finished
 from bruit._mapof import number_of
-from bruit._message import Data, Message, Reach, Reply, Synced
+from bruit._message import Message, Payload, Reach, Reply, Synced
 from bruit._native import Member, Members
 from bruit._node import MessageHandler
 from bruit._node_base import NodeBase
@@ -299,7 +300,7 @@ class Node(NodeBase):
     async def send(
         self,
         to: str,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         reliable: bool = False,
@@ -313,7 +314,7 @@ class Node(NodeBase):
     @overload
     async def broadcast(
         self,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         loopback: bool = False,
@@ -325,7 +326,7 @@ class Node(NodeBase):
     @overload
     async def broadcast(
         self,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         loopback: bool = False,
@@ -336,7 +337,7 @@ class Node(NodeBase):
     ) -> Reach: ...
     async def broadcast(
         self,
-        data: Data,
+        data: Payload,
         *,
         topic: str = "",
         loopback: bool = False,
@@ -356,6 +357,19 @@ class Node(NodeBase):
         return await self._when_writable(
             lambda: self._native.broadcast(data, topic, loopback, ordered, names, 0.0), timeout
         )
+
+    async def broadcast_many(
+        self,
+        messages: Iterable[Payload],
+        *,
+        topic: str = "",
+        loopback: bool = False,
+        ordered: bool = False,
+        timeout: Optional[Duration] = None,
+    ) -> list[int]:
+        """See `bruit.Node.broadcast_many`. If the call is cancelled while it waits for queue space, nothing is sent."""
+        batch = _message.batch(messages)
+        return await self._when_writable(lambda: self._native.broadcast_many(batch, topic, loopback, ordered, 0.0), timeout)
 
     async def _when_writable(self, now: Callable[[], T], timeout: Optional[Duration]) -> T:
         """Retry `now` until it stops raising `BusyError` or the timeout expires."""
@@ -388,7 +402,7 @@ class Node(NodeBase):
         name = None if member is None else _convert.member_name(member, "member")
         return Synced(*await finished(self._native.sync(name, seconds(timeout, "timeout"))))
 
-    async def request(self, to: str, data: Data, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
+    async def request(self, to: str, data: Payload, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
         """See `bruit.Node.request`. Cancelling the call cancels the request, but the member may still act on it."""
         patience = seconds(timeout, "timeout")
         _convert.member_name(to, "to")
@@ -461,6 +475,11 @@ class Node(NodeBase):
         if handler is None:
             return lambda given: self.on_validate(given, topic=topic, concurrency=concurrency)
         return self._subscribed(ValidationSubscription(self, handler, BroadcastsToValidate(self, topic), concurrency))
+
+    def on_tick(self, fn: Callable[[], object]) -> Subscription:
+        """Like `bruit.Node.on_tick`, but runs the handler in this event loop and awaits it if it is a coroutine function."""
+        _message.check_nullary("on_tick", fn)
+        return self._subscribed(Subscription(self, lambda _: fn(), Ticks(self, None), 1))
 
     def on_join(self, fn: JoinHandler) -> Subscription:
         """Like `bruit.Node.on_join`, but runs the handler in this event loop and awaits its decision if it is awaitable.

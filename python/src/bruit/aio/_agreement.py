@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import inspect
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, cast, overload
@@ -174,6 +175,17 @@ class AgreedKeys(Agreed):
         """See `bruit.AgreedKeys.lock`."""
         name, keys = f"{self._name}/{key!r}", delayed(self._native, delay)
         return Lock(self._node, name, keys, timeout, permits, as_bytes(key, "key"), priority)
+
+    async def run_once(self, key: Key, job: Callable[[int], object], *, timeout: Optional[Duration] = None) -> bool:
+        """See `bruit.AgreedKeys.run_once`. The job may be a coroutine function."""
+        async with self.lock(key, timeout=timeout) as lock:
+            if await self.get(key, consistent=True) is not None:
+                return False
+            lock.check()
+            if inspect.isawaitable(outcome := job(lock.fence)):
+                await outcome
+            await self.put(key, b"done", while_holding=lock)
+        return True
 
     def election(
         self, key: Key, *, priority: int = 0, tags: Tags = (), may_lead: Optional[MayLead] = None, delay: Duration = 0

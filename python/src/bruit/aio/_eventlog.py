@@ -15,7 +15,7 @@ from bruit._exchange import Exchange
 from bruit._logquery import IdempotencyKey, key_bytes
 from bruit._logreader import EventHandler
 from bruit._loop_waker import expecting
-from bruit._message import Data, check_handler
+from bruit._message import Payload, check_handler
 from bruit.aio._collections import confirmed, exchanged
 from bruit.aio._handlers import Subscription
 
@@ -58,12 +58,12 @@ class EventLog(EventLogBase):
             event.done()
     """
 
-    async def append(self, data: Data, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
+    async def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """See `bruit.EventLog.append`. A cancelled call may still append the event."""
         return await self.append_all([(topic, data)], idempotency_key=idempotency_key)
 
     async def append_all(
-        self, events: Iterable[tuple[str, Data]], *, idempotency_key: Optional[IdempotencyKey] = None
+        self, events: Iterable[tuple[str, Payload]], *, idempotency_key: Optional[IdempotencyKey] = None
     ) -> Appended:
         """See `bruit.EventLog.append_all`. A cancelled call may still append the events.
 

@@ -133,15 +133,15 @@ class Backend(Process, StandIn):
         return Queue(self, ("message", topic))
 
     def send(self, to: str, data: Data, topic: str, reliable: bool, receipt: bool, _timeout: float) -> Optional[int]:
-        return self.native.send(to, data, topic, reliable, receipt)
+        return self.native.send(to, self.payload(data), topic, reliable, receipt)
 
     def broadcast(self, data: Data, topic: str, loopback: bool, ordered: bool, exclude: list[str], _timeout: float) -> int:
         if exclude:
             raise unsupported("a broadcast with exclude")
-        return self.native.broadcast(data, topic, loopback, ordered)
+        return self.native.broadcast(self.payload(data), topic, loopback, ordered)
 
     def request_start(self, to: str, data: Data, topic: str, timeout: Optional[float], _waker: object, token: int) -> int:
-        request = self.native.request(to, data, topic, timeout)
+        request = self.native.request(to, self.payload(data), topic, timeout)
         self.wake_at_result(("reply", request), token)
         return request
 

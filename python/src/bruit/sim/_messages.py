@@ -39,7 +39,7 @@ class Message(StandIn):
         return self._request is not None
 
     def reply(self, data: Data) -> None:
-        self._answer(data, None)
+        self._answer(self._process.payload(data), None)
 
     def fail(self, text: str = "", *, code: int = RemoteError.code) -> None:
         self._answer(b"", (code, text))

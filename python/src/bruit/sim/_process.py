@@ -14,6 +14,7 @@ from typing import Any, Callable, ClassVar, Optional
 
 from bruit import _native
 from bruit._loop_waker import TIMER_MAX
+from bruit._message import Data
 from bruit.errors import BruitError, CanceledError, UnsupportedError
 from bruit.sim._loop import Loop, Owner
 
@@ -80,6 +81,13 @@ class Process(Owner):
         tokens, self._tokens = self._tokens, {}
         for token in tokens:
             self.loop.call_unowned(self.loop.bruit_waker.wake, token)
+
+    def payload(self, data: Data) -> Data:
+        """Apply the option ``str_payloads``."""
+        given: object = data
+        if isinstance(given, str) and self.native.get("str_payloads") == "true":
+            return given.encode("utf-8", "surrogateescape")
+        return data
 
     def clean_up(self, call: Callable[..., object], *args: object, later: bool = False) -> None:
         """Make a native call that must not fail: once the process is not paused, and never if it has ended."""
