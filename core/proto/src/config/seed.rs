@@ -6,6 +6,8 @@
 //! | `srv+_name._proto.domain` | the targets of these SRV records |
 //! | `mdns+name` | the addresses that answer multicast DNS |
 //! | `wss://host[:port][/path]`, `ws://…` | the member that accepts WebSockets there |
+//! | `https://host[:port][/path]`, `http://…` | the same, by POST requests if the path allows no WebSocket |
+//! | `srv+https://_name._proto.domain[/path]`, or another of these schemes | that URL at each target of the SRV records |
 //! | `file:PATH` | the seeds in a file, one per line |
 //! | `exec:COMMAND` | the seeds that a command prints, one per line |
 
@@ -25,11 +27,11 @@ const DOMAIN_MAX: usize = 253;
 pub enum Seed<'a> {
     /// [`contact`] splits it.
     Address(&'a str),
-    /// The whole name of the service, such as `_shop._tcp.example.com`.
+    /// The whole name of the service, such as `_shop._tcp.example.com`, or a URL with that name as its host.
     Service(&'a str),
     /// The mDNS service name.
     Link(&'a str),
-    /// A WebSocket URL.
+    /// A `ws`, `wss`, `http` or `https` URL.
     WebSocket(&'a str),
     File(&'a str),
     /// A shell command.
@@ -42,7 +44,17 @@ impl<'a> Seed<'a> {
         let text = line::trim(text);
         let refuse = |expected: &str| Err(Error::new(Code::Address, format!("seed {text:?}: expected {expected}")));
         if let Some(name) = after(text, "srv+") {
-            if !is_service(name) {
+            if websocket::is_url(name) {
+                // The records supply the ports, so the whole authority must be the name.
+                if websocket::split(name).is_none() || !name.split('/').nth(2).is_some_and(is_service) {
+                    return refuse(
+                        "srv+https://_name._proto.domain[/path] without a port, or the same with http, wss or ws",
+                    );
+                }
+                if !cfg!(feature = "websocket") {
+                    return Err(websocket::unsupported(&format!("seed {text:?}")));
+                }
+            } else if !is_service(name) {
                 return refuse("srv+_name._proto.domain, such as srv+_shop._tcp.example.com");
             }
             return discovered(text, Seed::Service(name));
@@ -153,6 +165,8 @@ mod tests {
             (":7000", Seed::Address(":7000")),
             ("srv+_shop._tcp.example.com", Seed::Service("_shop._tcp.example.com")),
             ("SRV+_shop._udp.pods.", Seed::Service("_shop._udp.pods.")),
+            ("srv+wss://_shop._tcp.example.com/a", Seed::Service("wss://_shop._tcp.example.com/a")),
+            ("https://example.com/a", Seed::WebSocket("https://example.com/a")),
             ("mdns+my-shop2", Seed::Link("my-shop2")),
             ("file:/etc/shop/seeds, old", Seed::File("/etc/shop/seeds, old")),
             ("file:///etc/shop/seeds", Seed::File("///etc/shop/seeds")),
@@ -175,6 +189,8 @@ mod tests {
             ("srv+_shop.tcp.example.com", "srv+_name._proto.domain"),
             ("srv+_shop._tcp.example..com", "srv+_name._proto.domain"),
             ("srv+_shop._tcp.example.com:7000", "srv+_name._proto.domain"),
+            ("srv+https://example.com/a", "srv+https://_name._proto.domain"),
+            ("srv+https://_shop._tcp.example.com:443/a", "without a port"),
             ("mdns+", "mdns+name"),
             ("mdns+a.b", "mdns+name"),
             ("mdns+a-name-that-is-too-long", "mdns+name"),

@@ -1,4 +1,4 @@
-//! WebSocket URLs (`wss://host[:port][/path]`, or `ws://…` without TLS) and the `websocket` options.
+//! Seed URLs (`wss://host[:port][/path]`, `ws://…`, `https://…` and `http://…`) and the `websocket` options.
 
 use alloc::format;
 use alloc::string::String;
@@ -12,8 +12,7 @@ use crate::error::{Code, Error, Result};
 const PATH_MAX: usize = 1024;
 
 /// The expected syntax, for error messages.
-pub(crate) const EXPECTED: &str =
-    "wss://host[:port][/path] or ws://host[:port][/path], such as wss://gossip.example/bruit";
+pub(crate) const EXPECTED: &str = "wss://host[:port][/path] or ws://host[:port][/path], or the same with https or http, such as wss://gossip.example/bruit";
 
 /// A parsed WebSocket URL (RFC 6455 §3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +27,7 @@ pub struct WebSocketUrl<'a> {
     pub path: &'a str,
 }
 
-/// Whether the text has a WebSocket scheme. It may still be malformed.
+/// Whether the text has one of these schemes. It may still be malformed.
 pub(crate) fn is_url(text: &str) -> bool {
     after_scheme(text).is_some()
 }
@@ -43,6 +42,12 @@ pub fn split(text: &str) -> Option<WebSocketUrl<'_>> {
     let host = host.unwrap_or("localhost");
     let port = port.unwrap_or(if is_secure { 443 } else { 80 });
     (port > 0 && !host.contains('%')).then_some(WebSocketUrl { is_secure, host, port, path })
+}
+
+/// Whether a link to this URL may fall back to POST requests.
+#[doc(hidden)]
+pub fn allows_post(url: &str) -> bool {
+    url.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("http"))
 }
 
 /// The error for a build without WebSockets.
@@ -73,8 +78,9 @@ impl Config {
 
 fn after_scheme(text: &str) -> Option<(bool, &str)> {
     let (scheme, rest) = text.split_once("://")?;
-    let is_secure = scheme.eq_ignore_ascii_case("wss");
-    (is_secure || scheme.eq_ignore_ascii_case("ws")).then_some((is_secure, rest))
+    let is = |name| scheme.eq_ignore_ascii_case(name);
+    let is_secure = is("wss") || is("https");
+    (is_secure || is("ws") || is("http")).then_some((is_secure, rest))
 }
 
 /// Whether this can be the path in an HTTP request.
@@ -154,6 +160,8 @@ mod tests {
         assert_eq!(parts("wss://a.example"), Some((true, "a.example", 443, "/")));
         assert_eq!(parts("WS://a.example/x?y=1"), Some((false, "a.example", 80, "/x?y=1")));
         assert_eq!(parts("ws://[::1]:8080/x"), Some((false, "::1", 8080, "/x")));
+        assert_eq!(parts("https://a.example"), Some((true, "a.example", 443, "/")));
+        assert_eq!(parts("HTTP://a.example/x"), Some((false, "a.example", 80, "/x")));
         assert_eq!(parts("ws://:8080"), Some((false, "localhost", 8080, "/")));
     }
 
@@ -174,6 +182,6 @@ mod tests {
         ] {
             assert!(is_url(text) && split(text).is_none(), "{text:?}");
         }
-        assert!(!is_url("http://a/") && !is_url("ws:8080") && split("a:80").is_none());
+        assert!(!is_url("ftp://a/") && !is_url("ws:8080") && split("a:80").is_none());
     }
 }

@@ -1,7 +1,7 @@
 //! `srv+…` seeds: the targets of DNS SRV records.
 //!
 //! A response is cached for its TTL. Targets with the lowest priority value are contacted first, and those with the
-//! next value only if the node is still alone.
+//! next value only if the node is still alone. In a seed with a URL, each target replaces the URL's host and port.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,6 +11,7 @@ use super::lists::some_of;
 use super::search::Search;
 use crate::discovery::dns::{self, Answer};
 use bruit_os::lock::Mutex;
+use bruit_proto::config::websocket::split;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
 
@@ -43,7 +44,9 @@ impl Services {
         known.insert(name.into(), (Instant::now() + lifetime, answer.clone()));
     }
 
-    pub fn query<N: SeedHost>(&self, node: &Arc<N>, search: &Arc<Search<N>>, name: &str) {
+    /// `seed` is the name of the service, or a URL with that host.
+    pub fn query<N: SeedHost>(&self, node: &Arc<N>, search: &Arc<Search<N>>, seed: &str) {
+        let (name, url) = split(seed).map_or((seed, None), |url| (url.host, Some(seed)));
         let known = self.0.lock().get(name).cloned();
         let answer = match known {
             Some((until, answer)) if Instant::now() < until => answer,
@@ -63,10 +66,10 @@ impl Services {
                 }
             }
         };
-        Self::contact_by_priority(node, search, answer);
+        Self::contact_by_priority(node, search, answer, url);
     }
 
-    fn contact_by_priority<N: SeedHost>(node: &Arc<N>, search: &Arc<Search<N>>, answer: Answer) {
+    fn contact_by_priority<N: SeedHost>(node: &Arc<N>, search: &Arc<Search<N>>, answer: Answer, url: Option<&str>) {
         let is_alone = || node.with_engine(|engine| engine.is_alone()).unwrap_or(false);
         // A node that has peers is healing partitions, so it contacts every priority.
         let was_alone = is_alone();
@@ -86,14 +89,54 @@ impl Services {
             }
             some_of(&mut group, TARGETS_MAX);
             for service in group {
-                match service.ips.is_empty() {
-                    true => {
+                match url.map(|url| target_url(url, &service.host, service.port)) {
+                    Some(Some((url, name))) => {
+                        search.found(vec![node.dialer().websockets.address_of_target(&url, Some(name), service.ips)]);
+                    }
+                    Some(None) => search.failed(&format!("the target {:?} is not a host name", service.host)),
+                    None if service.ips.is_empty() => {
                         let text = format!("{}:{}", service.host, service.port);
                         search.clone().resolve(node, &text, service.host, service.port);
                     }
-                    false => search.found(service.ips.iter().map(|&ip| (ip, service.port).into()).collect()),
+                    None => search.found(service.ips.iter().map(|&ip| (ip, service.port).into()).collect()),
                 }
             }
         }
+    }
+}
+
+/// Returns the URL of a target and the name that its certificate must have, or `None` if `host` is not a host name.
+///
+/// DNS is not authenticated, so a record must not be able to name an arbitrary server as the recipient of the token. A target
+/// outside the seed's domain must therefore have a certificate for that domain. A single label may be a top-level domain, so
+/// no target counts as inside it.
+fn target_url<'a>(seed: &'a str, host: &'a str, port: u16) -> Option<(String, &'a str)> {
+    let (service, (scheme, _)) = (split(seed)?, seed.split_once("://")?);
+    let host = host.trim_end_matches('.');
+    let url = format!("{scheme}://{host}:{port}{}", service.path);
+    split(&url).filter(|target| target.host == host)?;
+    let domain = service.host.splitn(3, '.').nth(2)?.trim_end_matches('.');
+    let suffix = format!(".{}", domain.to_ascii_lowercase());
+    let is_inside = domain.contains('.') && host.to_ascii_lowercase().ends_with(&suffix);
+    Some((url, if is_inside || !service.is_secure { host } else { domain }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_cannot_choose_a_certificate_outside_the_domain_of_the_seed() {
+        for (seed, host, name) in [
+            ("https://_a._tcp.shop.test./x", "web.Shop.test", Some("web.Shop.test")),
+            ("https://_a._tcp.shop.test/x", "evilshop.test", Some("shop.test")),
+            ("wss://_a._tcp.shop.test/x", "shop.test.evil.test", Some("shop.test")),
+            ("https://_a._tcp.test/x", "evil.test", Some("test")),
+            ("http://_a._tcp.shop.test/x", "other.test", Some("other.test")),
+            ("https://_a._tcp.shop.test/x", "evil.test/.shop.test", None),
+        ] {
+            assert_eq!(target_url(seed, host, 7).map(|(_, name)| name), name, "{host}");
+        }
+        assert_eq!(target_url("wss://_a._tcp.b/x?y", "c.", 7).unwrap().0, "wss://c:7/x?y");
     }
 }

@@ -37,6 +37,11 @@ impl HttpLinks {
         stand_in(0)
     }
 
+    #[cfg(feature = "discovery")]
+    pub fn address_of_target(&self, _: &str, _: Option<&str>, _: Vec<std::net::IpAddr>) -> SocketAddr {
+        stand_in(0)
+    }
+
     pub fn url_at(&self, _: SocketAddr) -> Option<String> {
         None
     }

@@ -1,4 +1,4 @@
-//! The WebSocket transport: the node's listener, and connections to `ws://` and `wss://` seeds.
+//! The WebSocket transport: the node's listener, and connections to `ws(s)://` and `http(s)://` seeds.
 //!
 //! The engine identifies seeds by IP address, so each URL gets a placeholder address. The node remembers which member
 //! responded at the URL, and reconnects to it the same way, because its advertised address may be unreachable.
@@ -20,7 +20,7 @@ use crate::net::bind::resolve_option;
 use crate::net::dial::{Attempt, Dialing};
 use crate::net::proxy::Greeting;
 use crate::net::tcp;
-use crate::net::websocket::{self, Certificate, Dial, Done, Listener, WebSockets};
+use crate::net::websocket::{self, Certificate, Dial, Done, Greet, Listener, WebSockets};
 use crate::stats::Tally;
 use bruit_os::clock;
 use bruit_proto::config::websocket::split;
@@ -60,6 +60,9 @@ struct Url {
     addr: SocketAddr,
     /// The member that has answered there.
     run: Option<RunId>,
+    /// For the target of an SRV record: the server's name in TLS and HTTP, and the addresses that came with the record.
+    name: Option<String>,
+    ips: Vec<IpAddr>,
 }
 
 impl Urls {
@@ -103,8 +106,14 @@ impl HttpLinks {
 
     /// The address by which the engine knows a URL.
     pub fn address_of_url(&self, text: &str) -> SocketAddr {
+        self.address_of_target(text, None, Vec::new())
+    }
+
+    /// The same for a URL whose server has another `name` than its host, or whose host is known to have `ips`.
+    pub fn address_of_target(&self, text: &str, name: Option<&str>, ips: Vec<IpAddr>) -> SocketAddr {
         let mut urls = self.urls.lock();
-        if let Some(url) = urls.known.iter().find(|url| url.text == text) {
+        if let Some(url) = urls.known.iter_mut().find(|url| url.text == text && url.name.as_deref() == name) {
+            url.ips = ips;
             return url.addr;
         }
         if urls.known.len() == URLS_MAX {
@@ -112,7 +121,7 @@ impl HttpLinks {
         }
         let addr = stand_in(FIRST + urls.count);
         urls.count += 1;
-        urls.known.push_back(Url { text: text.into(), addr, run: None });
+        urls.known.push_back(Url { text: text.into(), addr, run: None, name: name.map(Into::into), ips });
         self.any.store(true, Release);
         addr
     }
@@ -149,6 +158,8 @@ impl HttpLinks {
 
     /// The event loop calls this, so it never blocks.
     pub fn dial(node: &Arc<impl DialHost>, url: String, attempt: Attempt) -> io::Result<Dialing> {
+        let known = node.dialer().websockets.urls.lock().at(attempt.to).map(|url| (url.name.clone(), url.ips.clone()));
+        let (name, ips) = known.ok_or(io::ErrorKind::NotFound)?;
         let (finders, node) = (&node.callbacks().finders, node.clone());
         finders.dials.run(move || {
             if attempt.is_over() {
@@ -157,16 +168,15 @@ impl HttpLinks {
             let (host, config): (Arc<dyn websocket::Host>, _) = (node.clone(), node.config());
             // Fail before the event loop times out, so that it learns the cause.
             let timeout = config.link_timeout * 7 / 8;
-            match Self::connect_to_host(&node, &url, Clock::now() + timeout) {
-                Ok(socket) => {
+            match Self::connect_to_host(&node, &url, &ips, Clock::now() + timeout) {
+                Ok((socket, greet)) => {
                     let until = clock::mono() + timeout;
                     let done: Done = {
                         let (node, attempt) = (node.clone(), attempt.clone());
                         Box::new(move |link| dialed(&node, attempt, link.map_err(io::Error::other)))
                     };
-                    if let Err(e) =
-                        node.dialer().websockets.sockets.dial(&host, &config, Dial { url, socket, until, done })
-                    {
+                    let dial = Dial { url, name, greet, socket, until, done };
+                    if let Err(e) = node.dialer().websockets.sockets.dial(&host, &config, dial) {
                         dialed(&node, attempt, Err::<Socket, _>(e));
                     }
                 }
@@ -177,27 +187,35 @@ impl HttpLinks {
     }
 
     /// Connects to a URL's host, through the proxy if there is one. Blocks.
-    fn connect_to_host(node: &Arc<impl Context>, url: &str, until: Clock) -> io::Result<Socket> {
+    fn connect_to_host(
+        node: &Arc<impl Context>,
+        url: &str,
+        ips: &[IpAddr],
+        until: Clock,
+    ) -> io::Result<(Socket, Option<Greet>)> {
         let target = split(url).ok_or(io::ErrorKind::InvalidInput)?;
-        let stream = match proxy(&**node).map(Arc::new) {
-            None => Self::connect(node, target.host, target.port, until)?,
+        let (stream, greet) = match proxy(&**node).map(Arc::new) {
+            None => (Self::connect(node, target.host, ips, target.port, until)?, None),
             Some(proxy) => {
                 let greeting = Greeting::new(proxy.clone(), target.host, target.port);
                 let stream =
-                    Self::connect(node, &proxy.host, proxy.port, until).map_err(|e| greeting.unreachable(&e))?;
+                    Self::connect(node, &proxy.host, &[], proxy.port, until).map_err(|e| greeting.unreachable(&e))?;
                 pass_proxy(&stream, greeting, until)?;
-                stream
+                let (host, port) = (target.host.to_owned(), target.port);
+                let greet: Greet = Box::new(move || Greeting::new(proxy.clone(), &host, port));
+                (stream, Some(greet))
             }
         };
         // Only an optimisation.
         let _ = stream.set_nodelay(true);
         stream.set_nonblocking(true)?;
-        Ok(stream.into())
+        Ok((stream.into(), greet))
     }
 
-    fn connect(node: &Arc<impl Context>, host: &str, port: u16, until: Clock) -> io::Result<TcpStream> {
+    fn connect(node: &Arc<impl Context>, host: &str, ips: &[IpAddr], port: u16, until: Clock) -> io::Result<TcpStream> {
         let addrs = match host.parse::<IpAddr>() {
             Ok(ip) => vec![SocketAddr::new(ip, port)],
+            Err(_) if !ips.is_empty() => ips.iter().map(|&ip| SocketAddr::new(ip, port)).collect(),
             Err(_) => {
                 let (tx, rx) = bounded(1);
                 node.look_up(host.into(), port, Box::new(move |found| _ = tx.try_send(found)));
@@ -248,7 +266,7 @@ fn pass_proxy(mut stream: &TcpStream, mut greeting: Greeting, until: Clock) -> i
 
 impl<N: DialHost> websocket::Host for N {
     fn accepted(self: Arc<Self>, link: Socket, from: SocketAddr) {
-        Context::log(&self, level::DEBUG, TARGET, || format!("a WebSocket from {from} is open"));
+        Context::log(&self, level::DEBUG, TARGET, || format!("a WebSocket or tunnel from {from} is open"));
         // `from` may be a reverse proxy, so it does not identify the member.
         self.dialer().accepted(&self, link);
     }
@@ -259,5 +277,9 @@ impl<N: DialHost> websocket::Host for N {
 
     fn log(self: Arc<Self>, level: i32, text: String) {
         Context::log(&self, level, TARGET, || text);
+    }
+
+    fn warn(self: Arc<Self>, text: String) {
+        Context::warn(&self, text);
     }
 }

@@ -5,6 +5,8 @@
 //! refused ───┴────────────────────────────────────────────────────────────────▲
 //! ```
 //!
+//! A tunnel's request leads from `Opening` to `Post` instead, and with keep-alive back again.
+//!
 //! The node has one end of a pair of sockets, as if it were a TCP connection, and this file has the other. The binary
 //! messages of the WebSocket carry the same bytes. Their borders have no meaning. Bytes wait in the sockets only: what
 //! one side does not take is not read from the other.
@@ -14,16 +16,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use socket2::{Domain, Socket, Type};
+use socket2::Socket;
 use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Bytes, Error, Message, WebSocket};
 
 use super::Host;
 use super::http::{Answer, Asked, Door, HEAD_MAX};
 use super::tls::{Wire, cause};
+use super::tunnel::{Outcome, Post, Sessions};
 use super::watched::Watched;
 use crate::delivery::logging::level;
-use bruit_os::fork::Listed;
 use bruit_os::poll::Poller;
 use bruit_proto::time::{Duration, Instant};
 
@@ -53,6 +55,9 @@ pub(super) struct Context<'a> {
     pub host: &'a Arc<dyn Host>,
     pub poller: &'a Arc<Poller>,
     pub scratch: &'a mut [u8],
+    pub sessions: &'a mut Sessions,
+    /// The next unused number for the poller's keys.
+    pub next: &'a mut usize,
 }
 
 pub(super) struct Connection {
@@ -68,6 +73,7 @@ pub(super) struct Connection {
 enum Stage {
     Opening(Opening),
     Open(Box<Open>),
+    Post(Box<Post>),
     /// The other side gets the last bytes. What it sends is dropped.
     Parting(Wire),
 }
@@ -80,7 +86,7 @@ struct Opening {
 }
 
 enum Side {
-    Server { from: SocketAddr },
+    Server { from: SocketAddr, is_reused: bool },
     Client { asked: Asked, is_connecting: bool, done: Done },
 }
 
@@ -116,7 +122,7 @@ enum End {
 impl Connection {
     /// `socket` was accepted by the listener.
     pub(super) fn accepted(id: usize, wire: Wire, from: SocketAddr, until: Instant) -> Connection {
-        let opening = Opening { wire, side: Side::Server { from }, head: Vec::new() };
+        let opening = Opening { wire, side: Side::Server { from, is_reused: false }, head: Vec::new() };
         Connection { id, stage: Stage::Opening(opening), deadline: until, has_more: false }
     }
 
@@ -128,7 +134,7 @@ impl Connection {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        matches!(self.stage, Stage::Open(_))
+        matches!(self.stage, Stage::Open(_)) || matches!(&self.stage, Stage::Post(post) if post.is_held())
     }
 
     /// A stranger has not finished the opening yet, or a connection is ending.
@@ -136,6 +142,7 @@ impl Connection {
         match &self.stage {
             Stage::Opening(opening) => matches!(opening.side, Side::Server { .. }),
             Stage::Open(_) => false,
+            Stage::Post(post) => !post.is_held(),
             Stage::Parting(_) => true,
         }
     }
@@ -151,8 +158,17 @@ impl Connection {
                     self.stage = Stage::Open(open);
                     return self.advance(cx);
                 }
+                stage @ Stage::Post(_) => {
+                    self.stage = stage;
+                    return self.advance(cx);
+                }
                 stage => stage,
             },
+            Stage::Post(post) => {
+                let (stage, deadline) = advance_post(post, self.id, cx)?;
+                self.deadline = deadline;
+                stage
+            }
             Stage::Open(mut open) => match open.advance(cx) {
                 Ok(pass) => {
                     self.has_more = matches!(pass, Pass::HasMore);
@@ -199,6 +215,7 @@ impl Connection {
         let open = match &mut self.stage {
             Stage::Open(open) if !open.is_closing => open,
             Stage::Opening(_) => return self.time_out(cx),
+            Stage::Post(_) => return self.advance(cx),
             _ => return None,
         };
         let silent = cx.now.since(open.heard);
@@ -220,11 +237,12 @@ impl Connection {
     fn time_out(self, cx: &Context<'_>) -> Option<Connection> {
         let Stage::Opening(opening) = self.stage else { return None };
         match opening.side {
+            _ if opening.is_idle() => {}
             Side::Client { done, is_connecting, .. } => {
                 let what = if is_connecting { "no connection" } else { "no answer to the HTTP request" };
                 done(Err(format!("{what} in time")));
             }
-            Side::Server { from } => fail(cx, from, "no complete request in time"),
+            Side::Server { from, .. } => fail(cx, from, "no complete request in time"),
         }
         None
     }
@@ -238,9 +256,12 @@ impl Connection {
 
     /// Closes a connection of a stranger to admit another one.
     pub(super) fn displace(self, cx: &Context<'_>) {
-        if let Stage::Opening(Opening { side: Side::Server { from }, .. }) = &self.stage {
-            fail(cx, *from, "evicted to make room for newer connections");
-        }
+        let from = match &self.stage {
+            Stage::Opening(opening @ Opening { side: Side::Server { from, .. }, .. }) if !opening.is_idle() => *from,
+            Stage::Post(post) => post.from,
+            _ => return,
+        };
+        fail(cx, from, "evicted to make room for newer connections");
     }
 
     /// Tells the poller what the connection waits for.
@@ -260,12 +281,38 @@ impl Connection {
                 open.link.want(!open.is_full, open.is_stuck)?;
                 open.socket.get_mut().socket.want(!open.is_stuck, is_full)
             }
+            Stage::Post(_) => Ok(()),
             Stage::Parting(wire) => wire.socket.want(true, false),
         }
     }
 }
 
+/// Returns the next stage with its deadline, or `None` if the connection is over.
+fn advance_post(mut post: Box<Post>, id: usize, cx: &mut Context<'_>) -> Option<(Stage, Instant)> {
+    let outcome = post.advance(cx.now, id, cx.sessions, cx.next, cx.scratch);
+    let (from, deadline) = (post.from, post.deadline);
+    match outcome {
+        Outcome::Pending => Some((Stage::Post(post), deadline)),
+        Outcome::Answered { keeps_alive: true } => {
+            let opening = Opening { wire: post.wire, side: Side::Server { from, is_reused: true }, head: Vec::new() };
+            Some((Stage::Opening(opening), cx.now + KEEPALIVE))
+        }
+        Outcome::Answered { keeps_alive: false } => Some((Stage::Parting(post.wire), deadline)),
+        Outcome::Refused(refusal) => Some((refuse(cx, post.wire, from, &refusal.response(), refusal.why), deadline)),
+        Outcome::Failed(why) => {
+            fail(cx, from, &why);
+            None
+        }
+        Outcome::Abandoned => None,
+    }
+}
+
 impl Opening {
+    /// Whether the connection is between two requests, where its end is no failure.
+    fn is_idle(&self) -> bool {
+        matches!(self.side, Side::Server { is_reused: true, .. }) && self.head.is_empty()
+    }
+
     fn advance(mut self, id: usize, cx: &mut Context<'_>) -> Option<Stage> {
         if let Side::Client { asked, is_connecting: is_connecting @ true, .. } = &mut self.side {
             match self.wire.socket.take_error() {
@@ -295,19 +342,20 @@ impl Opening {
             let is_text = |b: &u8| (b' '..=b'~').contains(b) || *b == b'\r';
             if !cx.scratch[..n].iter().all(is_text) || self.head.len() >= HEAD_MAX {
                 let head = match &self.side {
-                    Side::Server { from } => match cx.door.answer(&self.head) {
+                    Side::Server { from, .. } => match cx.door.answer(&self.head) {
                         Answer::Incomplete => continue,
                         Answer::Opened { text, head } => say(&mut self.wire, &text).ok().map(|()| head)?,
                         Answer::Page(text) => {
                             let _ = say(&mut self.wire, &text);
                             return Some(Stage::Parting(self.wire));
                         }
-                        Answer::Refused { text, why } => {
-                            cx.host.tally().websockets_refused.fetch_add(1, Relaxed);
-                            log(cx, || format!("refused an HTTP request from {from}: {why}"));
-                            let _ = say(&mut self.wire, &text);
-                            return Some(Stage::Parting(self.wire));
+                        Answer::Post { body, keeps_alive, expects_continue } => {
+                            if expects_continue {
+                                say(&mut self.wire, "HTTP/1.1 100 Continue\r\n\r\n").ok()?;
+                            }
+                            return Some(Stage::Post(Box::new(Post::new(cx.now, self.wire, *from, body, keeps_alive))));
                         }
+                        Answer::Refused { text, why } => return Some(refuse(cx, self.wire, *from, &text, why)),
                     },
                     Side::Client { asked, .. } => match asked.check(&self.head) {
                         Ok(None) => continue,
@@ -323,12 +371,7 @@ impl Opening {
     /// The first `head` bytes are read. The node gets its end of the link.
     fn open(self, id: usize, head: usize, cx: &Context<'_>) -> Option<Stage> {
         let Opening { wire, side, head: received } = self;
-        let pair = Socket::pair(Domain::UNIX, Type::STREAM, None).and_then(|(ours, theirs)| {
-            ours.set_nonblocking(true)?;
-            theirs.set_nonblocking(true)?;
-            Ok((ours, theirs))
-        });
-        let (ours, theirs) = match pair {
+        let (link, theirs) = match Watched::pair(cx.poller, 2 * id + 1) {
             Ok(pair) => pair,
             Err(e) => {
                 if let Side::Client { done, .. } = side {
@@ -338,7 +381,7 @@ impl Opening {
             }
         };
         let role = match side {
-            Side::Server { from } => {
+            Side::Server { from, .. } => {
                 cx.host.tally().websockets_accepted.fetch_add(1, Relaxed);
                 cx.host.clone().accepted(theirs, from);
                 Role::Server
@@ -355,7 +398,7 @@ impl Opening {
             .max_frame_size(Some(MESSAGE_MAX));
         Some(Stage::Open(Box::new(Open {
             socket: WebSocket::from_partially_read(wire, received[head..].to_vec(), role, Some(config)),
-            link: Watched::new(Listed::new(ours), cx.poller, 2 * id + 1),
+            link,
             message: Bytes::new(),
             passed: 0,
             is_full: false,
@@ -368,7 +411,9 @@ impl Opening {
 
     /// The server's side counts what went wrong with the connection itself.
     fn give_up_with(self, cx: &Context<'_>, e: &io::Error) -> Option<Stage> {
-        if let Side::Server { from } = self.side {
+        if let Side::Server { from, .. } = self.side
+            && !self.is_idle()
+        {
             fail(cx, from, &cause(e));
         }
         self.give_up(e)
@@ -462,7 +507,7 @@ fn broken(e: Error) -> End {
     })
 }
 
-/// Writes a head, or a short answer. The socket is new, so its buffer takes all of it.
+/// Writes a head, or a short answer. The socket is idle, so its buffer takes all of it.
 fn say(wire: &mut Wire, text: &str) -> io::Result<()> {
     if wire.write(text.as_bytes())? < text.len() {
         return Err(io::Error::other("the socket did not accept a short write"));
@@ -471,6 +516,13 @@ fn say(wire: &mut Wire, text: &str) -> io::Result<()> {
         Err(e) if e.kind() != io::ErrorKind::WouldBlock => Err(e),
         _ => Ok(()),
     }
+}
+
+fn refuse(cx: &Context<'_>, mut wire: Wire, from: SocketAddr, response: &str, why: &str) -> Stage {
+    cx.host.tally().websockets_refused.fetch_add(1, Relaxed);
+    log(cx, || format!("refused an HTTP request from {from}: {why}"));
+    let _ = say(&mut wire, response);
+    Stage::Parting(wire)
 }
 
 /// A stranger's connection has failed before it had a complete request.

@@ -1,4 +1,4 @@
-//! The WebSocket opening handshake (RFC 6455 §4), without I/O.
+//! The WebSocket opening handshake (RFC 6455 §4) and the admission of POST requests, without I/O.
 //!
 //! The listener may face the Internet directly, so the request head is bounded, and every request gets a short,
 //! complete response.
@@ -10,12 +10,16 @@ use base64::engine::general_purpose::STANDARD;
 use httparse::{EMPTY_HEADER, Header, Request, Response, Status};
 use ring::{digest, hmac};
 
+use super::body::{Body, BodyError};
 use bruit_proto::config::websocket::WebSocketUrl;
 
 /// The longest head of a request or an answer. Chosen: nginx accepts 8 KiB for each line.
 pub(super) const HEAD_MAX: usize = 16 << 10;
 
-const HEADERS_MAX: usize = 100;
+pub(super) const HEADERS_MAX: usize = 100;
+
+/// The content type of a tunnel's messages. A web page cannot send it without a CORS preflight, which the listener refuses.
+pub(super) const TUNNEL_TYPE: &str = "application/octet-stream";
 
 /// How much of a text from the other side an error may show.
 const SHOWN: usize = 100;
@@ -47,12 +51,25 @@ pub(super) enum Answer {
         text: String,
         head: usize,
     },
+    /// The request belongs to a tunnel. `body` has what has arrived with the head.
+    Post {
+        body: Body,
+        keeps_alive: bool,
+        expects_continue: bool,
+    },
     /// The request came from a browser or a health check.
     Page(String),
     Refused {
         text: String,
         why: &'static str,
     },
+}
+
+/// Why a POST request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub status: &'static str,
+    pub why: &'static str,
 }
 
 impl Door {
@@ -76,12 +93,13 @@ impl Door {
         };
         let (method, headers) = (request.method.unwrap_or(""), &*request.headers);
         let path = request.path.unwrap_or("").split('?').next().unwrap_or("");
-        if method != "GET" && method != "HEAD" {
-            return refuse("405 Method Not Allowed", "Allow: GET, HEAD\r\n", "only GET is supported");
+        let is_post = method == "POST" && lists(headers, "Content-Type", TUNNEL_TYPE);
+        if method != "GET" && method != "HEAD" && !is_post {
+            return refuse("405 Method Not Allowed", "Allow: GET, HEAD\r\n", "only members may use other methods");
         }
         let wants_websocket = lists(headers, "Upgrade", "websocket") && lists(headers, "Connection", "upgrade");
         // nginx removes `Upgrade` from a member's request unless its configuration says otherwise.
-        let is_from_member = wants_websocket || value(headers, "Sec-WebSocket-Key").is_some();
+        let is_from_member = is_post || wants_websocket || value(headers, "Sec-WebSocket-Key").is_some();
         if path == "/" && !is_from_member {
             let text = "This is a member of a bruit cluster. Other members connect here by WebSocket.\n";
             return Answer::Page(response("200 OK", "", text, method == "HEAD"));
@@ -89,11 +107,14 @@ impl Door {
         if path != self.path {
             return refuse("404 Not Found", "", "there is nothing at this path");
         }
-        if !wants_websocket {
+        if !wants_websocket && !is_post {
             return refuse("426 Upgrade Required", "Upgrade: websocket\r\n", "only WebSockets are supported");
         }
         if self.token.as_ref().is_some_and(|token| !token.is_in(headers)) {
             return refuse("401 Unauthorized", "WWW-Authenticate: Bearer\r\n", "the token is missing or invalid");
+        }
+        if is_post {
+            return post(&request, &received[head..]).unwrap_or_else(|Refusal { status, why }| refuse(status, "", why));
         }
         if value(headers, "Sec-WebSocket-Version") != Some(b"13") {
             let version = "Sec-WebSocket-Version: 13\r\n";
@@ -121,6 +142,31 @@ impl Token {
     }
 }
 
+impl Refusal {
+    pub(super) fn response(self) -> String {
+        response(self.status, "", &format!("{}\n", self.why), false)
+    }
+}
+
+impl From<BodyError> for Refusal {
+    fn from(e: BodyError) -> Refusal {
+        match e {
+            BodyError::TooLarge => Refusal { status: "413 Content Too Large", why: "the request body is too large" },
+            BodyError::Malformed => Refusal { status: "400 Bad Request", why: "the request body is malformed" },
+        }
+    }
+}
+
+fn post(request: &Request<'_, '_>, received: &[u8]) -> Result<Answer, Refusal> {
+    let mut body = Body::new(request.headers)?;
+    if body.ends_with_connection() {
+        return Err(Refusal { status: "411 Length Required", why: "the request has no Content-Length" });
+    }
+    body.feed(received)?;
+    let expects_continue = request.version == Some(1) && lists(request.headers, "Expect", "100-continue");
+    Ok(Answer::Post { body, keeps_alive: keeps_alive(request.version, request.headers), expects_continue })
+}
+
 fn refuse(status: &str, header: &str, why: &'static str) -> Answer {
     Answer::Refused { text: response(status, header, &format!("{why}\n"), false), why }
 }
@@ -146,20 +192,10 @@ impl Asked {
     /// `random` is this request's own, so that no cache can answer it.
     pub(super) fn new(url: &WebSocketUrl<'_>, token: &str, random: [u8; 16]) -> Asked {
         let key = STANDARD.encode(random);
-        let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.into() };
-        let port = match (url.is_secure, url.port) {
-            (true, 443) | (false, 80) => String::new(),
-            (_, port) => format!(":{port}"),
-        };
-        let mut request = format!(
-            "GET {} HTTP/1.1\r\nHost: {host}{port}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nUser-Agent: bruit\r\n",
-            url.path
+        let request = format!(
+            "{}Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\n\r\n",
+            request_head("GET", url, token)
         );
-        if !token.is_empty() {
-            let _ = write!(request, "Authorization: Bearer {token}\r\n");
-        }
-        request += "\r\n";
         Asked { request, accept: accept_of(&key) }
     }
 
@@ -180,9 +216,7 @@ impl Asked {
         };
         let (code, headers) = (response.code.unwrap_or(0), &*response.headers);
         if code != 101 {
-            let reason = shown(response.reason.unwrap_or("").as_bytes());
-            let to = value(headers, "Location").map(|to| format!(" to {}", shown(to))).unwrap_or_default();
-            return Err(format!("HTTP {code} {reason}{to}: {}", cause_of(code)));
+            return Err(format!("{}: {}", status_of(&response), cause_of(code)));
         }
         if !lists(headers, "Upgrade", "websocket")
             || value(headers, "Sec-WebSocket-Accept") != Some(self.accept.as_bytes())
@@ -195,8 +229,29 @@ impl Asked {
     }
 }
 
+/// The request line, and the headers that every request of a member has.
+pub(super) fn request_head(method: &str, url: &WebSocketUrl<'_>, token: &str) -> String {
+    let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.into() };
+    let port = match (url.is_secure, url.port) {
+        (true, 443) | (false, 80) => String::new(),
+        (_, port) => format!(":{port}"),
+    };
+    let mut head = format!("{method} {} HTTP/1.1\r\nHost: {host}{port}\r\nUser-Agent: bruit\r\n", url.path);
+    if !token.is_empty() {
+        let _ = write!(head, "Authorization: Bearer {token}\r\n");
+    }
+    head
+}
+
+/// The status of a response, for an error message.
+pub(super) fn status_of(response: &Response<'_, '_>) -> String {
+    let reason = shown(response.reason.unwrap_or("").as_bytes());
+    let to = value(response.headers, "Location").map(|to| format!(" to {}", shown(to))).unwrap_or_default();
+    format!("HTTP {} {reason}{to}", response.code.unwrap_or(0))
+}
+
 /// What a status usually means for a member that wants to connect.
-fn cause_of(code: u16) -> &'static str {
+pub(super) fn cause_of(code: u16) -> &'static str {
     match code {
         200..=299 => "a page came instead of a WebSocket, so another server or a proxy answers there",
         300..=399 => "the server redirects; use the address that it names",
@@ -210,6 +265,11 @@ fn cause_of(code: u16) -> &'static str {
 }
 
 // --- both sides ---
+
+/// Whether the connection stays open after this message (RFC 9112 §9.3). `version` is the minor one.
+pub(super) fn keeps_alive(version: Option<u8>, headers: &[Header<'_>]) -> bool {
+    version == Some(1) && !lists(headers, "Connection", "close")
+}
 
 fn value<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a [u8]> {
     headers.iter().find(|header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value.trim_ascii())
@@ -232,12 +292,17 @@ fn accept_of(key: &str) -> String {
     STANDARD.encode(sum)
 }
 
-/// For `fuzz/`: any bytes as a request, and as an answer.
+/// For `fuzz/`: any bytes as a request, as an answer, and as a body.
 #[cfg(feature = "testing")]
 pub fn fuzz(bytes: &[u8]) {
-    if let Answer::Opened { head, .. } = Door::new("/bruit", "token").answer(bytes) {
-        assert!(bytes[..head].windows(5).any(|word| word == b"token"));
+    let has_token = |head: &[u8]| head.windows(5).any(|word| word == b"token");
+    match Door::new("/bruit", "token").answer(bytes) {
+        Answer::Opened { head, .. } => assert!(has_token(&bytes[..head])),
+        Answer::Post { .. } => assert!(has_token(bytes)),
+        _ => {}
     }
+    super::body::fuzz(bytes);
+    super::tunnel::fuzz(bytes);
     let asked = Asked { request: String::new(), accept: "accept".into() };
     match asked.check(bytes) {
         Ok(head) => assert!(head.is_none_or(|head| head <= bytes.len())),
@@ -258,7 +323,7 @@ mod tests {
 
     fn status(answer: &Answer) -> &str {
         match answer {
-            Answer::Incomplete => "",
+            Answer::Incomplete | Answer::Post { .. } => "",
             Answer::Opened { text, .. } | Answer::Page(text) | Answer::Refused { text, .. } => &text[9..12],
         }
     }
@@ -349,6 +414,8 @@ mod tests {
         #[test]
         fn any_bytes_get_an_answer(bytes: Vec<u8>, start in 0usize..40) {
             let head = &b"GET / HTTP/1.1\r\nUpgrade: websocket\r\n\r\n"[..start.min(38)];
+            fuzz(&bytes);
+            fuzz(&[&b"HTTP/1.1 200 OK\r\n\r\n\x01"[..], &bytes].concat());
             let _ = Door::new("/", "a").answer(&[head, &bytes].concat());
             let head = &b"HTTP/1.1 101 A\r\nUpgrade: websocket\r\n\r\n"[..start.min(38)];
             let _ = asked("ws://a", "").check(&[head, &bytes].concat());

@@ -8,12 +8,16 @@
 //! | `mod` | the handle, and the thread with its listener |
 //! | `connection` | one connection, from its opening to its end |
 //! | `http` | the request that opens a WebSocket, and its answer |
+//! | `body` | the body of an HTTP message |
+//! | `tunnel` | links over POST requests, where the path allows no WebSocket |
 //! | `tls` | certificates, and the bytes of a connection with or without TLS |
 //! | `watched` | a socket that the poller watches |
 
+mod body;
 mod connection;
 pub(crate) mod http;
 mod tls;
+mod tunnel;
 mod watched;
 
 use std::io;
@@ -33,19 +37,25 @@ use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::poll::{Events, Poller};
 use bruit_os::{clock, spawn};
 use bruit_proto::config::Config;
-use bruit_proto::config::websocket::split;
+use bruit_proto::config::websocket::{WebSocketUrl, allows_post, split};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 use connection::{Connection, Context, LINGER, MESSAGE_MAX};
-use http::{Asked, Door};
+use http::{Asked, Door, request_head};
+use tunnel::{Failure, Origin, Sessions, Tunnel};
 use watched::Watched;
 
 pub(crate) use connection::Done;
 pub(crate) use tls::Certificate;
+pub(crate) use tunnel::Greet;
 
 /// How many connections may be without a link, because their request is not complete or they are ending. A further one
 /// closes the oldest. As many as the TCP port has.
 const STRANGERS_MAX: usize = bruit_proto::link::STRANGERS_MAX;
+
+/// How many tunnels the listener serves beyond `max_links`: those of strangers, and those that are ending. Further ones are
+/// refused. Not derived.
+const SPARE_SESSIONS: usize = 4 * STRANGERS_MAX;
 
 /// How often files of certificates are checked for changes, and how often the same warning is logged.
 const REFRESH: Duration = Duration::from_secs(60);
@@ -64,6 +74,8 @@ pub(crate) trait Host: Send + Sync {
     fn accepted(self: Arc<Self>, link: Socket, from: SocketAddr);
     fn tally(&self) -> &Tally;
     fn log(self: Arc<Self>, level: i32, text: String);
+    /// Reports a WARNING event.
+    fn warn(self: Arc<Self>, text: String);
 }
 
 /// Where a node accepts WebSockets.
@@ -72,11 +84,15 @@ pub(crate) struct Listener {
     pub certificate: Option<Certificate>,
 }
 
-/// A WebSocket to open.
+/// A link to open.
 pub(crate) struct Dial {
-    /// A valid address with the scheme `ws` or `wss`.
+    /// A valid address with the scheme `ws`, `wss`, `http` or `https`.
     pub url: String,
-    /// It leads to the host of `url`. It may still be connecting, and does not block.
+    /// Replaces the host of `url` in the request and in the check of the certificate.
+    pub name: Option<String>,
+    /// Set if `socket` leads through a forward proxy.
+    pub greet: Option<Greet>,
+    /// It leads to the host of `url`. It is connected, and does not block.
     pub socket: Socket,
     pub until: Instant,
     pub done: Done,
@@ -103,6 +119,13 @@ struct State {
 enum Command {
     Listen(Listener),
     Dial(Dial),
+    /// The upgrade has failed, and the URL allows POST requests instead.
+    Tunnel {
+        url: String,
+        origin: Origin,
+        until: Instant,
+        done: Done,
+    },
 }
 
 impl WebSockets {
@@ -173,6 +196,12 @@ struct Thread {
     /// Whom this node trusts, and when that was read.
     client: Option<(Instant, Arc<ClientConfig>)>,
     connections: SortedMap<usize, Connection>,
+    /// The tunnels that this node has accepted, and those that it has dialed, with their URLs. They share the numbers of
+    /// the connections.
+    sessions: Sessions,
+    tunnels: SortedMap<usize, (String, Box<Tunnel>)>,
+    /// When a broken tunnel was logged last.
+    tunnel_warned: Option<Instant>,
     next: usize,
     /// Connections that can go on without an event.
     busy: Vec<usize>,
@@ -192,8 +221,8 @@ impl Drop for Ending {
         self.0.ended.notify_all();
         drop(state);
         for command in left {
-            if let Command::Dial(dial) = command {
-                (dial.done)(Err("the node has stopped".into()));
+            if let Command::Dial(Dial { done, .. }) | Command::Tunnel { done, .. } = command {
+                done(Err("the node has stopped".into()));
             }
         }
     }
@@ -202,6 +231,9 @@ impl Drop for Ending {
 impl Thread {
     fn new(inner: Arc<Inner>, host: Arc<dyn Host>, config: &Config, poller: Arc<Poller>) -> Thread {
         Thread {
+            sessions: Sessions::new(host.clone(), poller.clone(), config.max_links + SPARE_SESSIONS),
+            tunnels: SortedMap::new(),
+            tunnel_warned: None,
             inner,
             host,
             poller,
@@ -236,7 +268,7 @@ impl Thread {
         let mut events = Events::new();
         let mut end_at = None;
         // The node closes its links when it stops. Their last bytes still leave.
-        while end_at.is_none_or(|at| clock::mono() < at && self.connections.values().any(Connection::is_open)) {
+        while end_at.is_none_or(|at| clock::mono() < at && self.has_links()) {
             let look_in = self.look_at.since(clock::mono());
             let timeout = if self.busy.is_empty() { look_in } else { Duration::ZERO };
             if self.poller.wait(&mut events, Some(timeout)).is_err() {
@@ -248,8 +280,11 @@ impl Thread {
                 (std::mem::take(&mut state.commands), state.closed)
             };
             if is_closed && end_at.is_none() {
-                (end_at, self.listener, self.rests_until) = (Some(clock::mono() + LINGER), None, None);
-                self.look_at = Instant::ZERO;
+                (end_at, self.look_at) = (Some(clock::mono() + LINGER), Instant::ZERO);
+            }
+            // A tunnel's client may need a new connection to fetch the last bytes.
+            if is_closed && self.sessions.is_empty() {
+                (self.listener, self.rests_until) = (None, None);
             }
             commands.into_iter().for_each(|command| self.obey(command));
             for id in std::mem::take(&mut self.busy) {
@@ -262,8 +297,16 @@ impl Thread {
                 }
             }
             self.look(end_at);
+            self.busy.extend(self.sessions.take_woken());
         }
         std::mem::take(&mut self.connections).into_values().for_each(Connection::cancel);
+        std::mem::take(&mut self.tunnels).into_values().for_each(|(_, tunnel)| tunnel.cancel("the node has stopped"));
+    }
+
+    fn has_links(&self) -> bool {
+        self.connections.values().any(Connection::is_open)
+            || !self.sessions.is_empty()
+            || self.tunnels.values().any(|(_, tunnel)| tunnel.is_open())
     }
 
     /// Ends or pings connections that were silent for too long, and finds the next deadline.
@@ -278,13 +321,42 @@ impl Thread {
         }
         let due: Vec<usize> = self.connections.iter().filter(|(_, it)| it.deadline <= now).map(|(&id, _)| id).collect();
         due.into_iter().for_each(|id| self.with(id, Connection::expire));
+        let is_due = |tunnel: &Tunnel| tunnel.deadline().is_some_and(|at| at <= now);
+        let due: Vec<usize> = self.tunnels.iter().filter(|(_, (_, it))| is_due(it)).map(|(&id, _)| id).collect();
+        due.into_iter().for_each(|id| self.advance_tunnel(id));
+        let of_tunnels = self.tunnels.values().filter_map(|(_, it)| it.deadline()).chain(self.sessions.expire(now));
         // Another clock may begin at any time, so the wait has a limit.
         let deadlines = self.connections.values().map(|it| it.deadline).chain(end_at).chain(self.rests_until);
-        self.look_at = deadlines.fold(now + REFRESH, Instant::min);
+        self.look_at = deadlines.chain(of_tunnels).fold(now + REFRESH, Instant::min);
     }
 
+    /// `id` belongs to a connection, a session or a tunnel, or to one that has ended.
     fn advance(&mut self, id: usize) {
         self.with(id, Connection::advance);
+        self.sessions.advance(id);
+        self.advance_tunnel(id);
+    }
+
+    fn advance_tunnel(&mut self, id: usize) {
+        let Some((url, mut tunnel)) = self.tunnels.remove(&id) else { return };
+        let now = clock::mono();
+        match tunnel.advance(now, &mut self.scratch) {
+            Ok(true) => {
+                self.look_at = tunnel.deadline().map_or(self.look_at, |at| at.min(self.look_at));
+                self.tunnels.insert(id, (url, tunnel));
+            }
+            Ok(false) => {}
+            Err(Failure::Transient(why) | Failure::Permanent(why)) if !tunnel.is_open() => tunnel.cancel(&why),
+            // The next tunnel may open and fail in the same way, for example at a size limit, so the dialer would never warn.
+            Err(Failure::Transient(why) | Failure::Permanent(why)) => {
+                if self.tunnel_warned.is_none_or(|at| now.since(at) >= REFRESH) {
+                    self.tunnel_warned = Some(now);
+                    // The query may contain a secret.
+                    let url = url.split('?').next().unwrap_or_default();
+                    self.host.clone().warn(format!("the tunnel to {url} has failed: {why}"));
+                }
+            }
+        }
     }
 
     fn with(&mut self, id: usize, f: impl FnOnce(Connection, &mut Context<'_>) -> Option<Connection>) {
@@ -295,6 +367,8 @@ impl Thread {
             host: &self.host,
             poller: &self.poller,
             scratch: &mut self.scratch,
+            sessions: &mut self.sessions,
+            next: &mut self.next,
         };
         if let Some(connection) = f(connection, &mut cx) {
             if connection.has_more && !self.busy.contains(&id) {
@@ -317,29 +391,60 @@ impl Thread {
                 self.watch_listener();
             }
             Command::Dial(dial) => self.dial(dial),
+            Command::Tunnel { url, origin, until, done } => {
+                let random = match random() {
+                    Ok(random) => random,
+                    Err(why) => return done(Err(why)),
+                };
+                let id = self.next;
+                self.next += 1;
+                let tunnel = Tunnel::new(origin, self.poller.clone(), 2 * id, random, self.patience, until, done);
+                self.tunnels.insert(id, (url, Box::new(tunnel)));
+                self.advance_tunnel(id);
+            }
         }
     }
 
-    fn dial(&mut self, Dial { url, socket, until, done }: Dial) {
+    fn dial(&mut self, Dial { url, name, greet, socket, mut until, mut done }: Dial) {
         let Some(target) = split(&url) else { return done(Err("malformed".into())) };
-        let mut random = [0; 16];
-        if let Err(e) = getrandom::fill(&mut random) {
-            return done(Err(format!("cannot get random bytes from the system: {e}")));
+        let target = WebSocketUrl { host: name.as_deref().unwrap_or(target.host), ..target };
+        let (random, trust) = match (random(), target.is_secure.then(|| self.trust()).transpose()) {
+            (Ok(random), Ok(trust)) => (random, trust),
+            (Err(why), _) | (_, Err(why)) => return done(Err(why)),
+        };
+        if allows_post(&url)
+            && let Some(addr) = socket.peer_addr().ok().and_then(|addr| addr.as_socket())
+        {
+            let tls = trust.clone().map(|trust| (trust, target.host.into()));
+            let origin = Origin { addr, greet, tls, head: request_head("POST", &target, &self.token) };
+            done = self.or_tunnel(url.clone(), origin, until, done);
+            // Some proxies never answer an upgrade, so half of the time is reserved for the tunnel.
+            until = until - until.since(clock::mono()) / 2;
         }
         let id = self.next;
         let socket = Watched::new(Listed::new(socket), &self.poller, 2 * id);
-        let wire = if target.is_secure {
-            let connect = |config| tls::Wire::client(socket, config, target.host).map_err(|e| e.to_string());
-            match self.trust().and_then(connect) {
+        let wire = match trust {
+            None => tls::Wire::plain(socket),
+            Some(trust) => match tls::Wire::client(socket, trust, target.host) {
                 Ok(wire) => wire,
-                Err(why) => return done(Err(why)),
-            }
-        } else {
-            tls::Wire::plain(socket)
+                Err(e) => return done(Err(e.to_string())),
+            },
         };
         self.next += 1;
         let asked = Asked::new(&target, &self.token, random);
         self.add(id, Connection::dialed(id, wire, asked, done, until));
+    }
+
+    /// Falls back to a tunnel after any failure, because proxies refuse upgrades with all kinds of statuses, or by closing.
+    fn or_tunnel(&self, url: String, origin: Origin, until: Instant, done: Done) -> Done {
+        let (inner, poller) = (self.inner.clone(), self.poller.clone());
+        Box::new(move |upgraded| match upgraded {
+            Ok(link) => done(Ok(link)),
+            Err(_) => {
+                inner.state.lock().commands.push(Command::Tunnel { url, origin, until, done });
+                poller.notify();
+            }
+        })
     }
 
     /// The authorities that this node trusts. Their files may have changed since the last connection.
@@ -422,6 +527,12 @@ impl Thread {
             self.host.clone().log(level::ERROR, format!("cannot poll the WebSocket port: {e}"));
         }
     }
+}
+
+fn random() -> Result<[u8; 16], String> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|e| format!("cannot get random bytes from the system: {e}"))?;
+    Ok(bytes)
 }
 
 #[cfg(test)]

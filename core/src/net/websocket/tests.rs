@@ -8,8 +8,8 @@ use std::thread;
 use super::connection::{KEEPALIVE, MESSAGE_MAX};
 use super::*;
 
-struct Node {
-    tally: Tally,
+pub(super) struct Node {
+    pub tally: Tally,
     links: Mutex<Sender<Socket>>,
     lines: Mutex<Vec<String>>,
 }
@@ -26,18 +26,22 @@ impl Host for Node {
     fn log(self: Arc<Self>, _: i32, text: String) {
         self.lines.lock().push(text);
     }
+
+    fn warn(self: Arc<Self>, text: String) {
+        self.lines.lock().push(text);
+    }
 }
 
 /// The WebSockets of a node, with the links that it has accepted.
-struct Side {
+pub(super) struct Side {
     sockets: WebSockets,
-    node: Arc<Node>,
+    pub node: Arc<Node>,
     config: Config,
     links: Receiver<Socket>,
 }
 
 impl Side {
-    fn new(change: impl FnOnce(&mut Config)) -> Side {
+    pub fn new(change: impl FnOnce(&mut Config)) -> Side {
         let (links, accepted) = channel();
         let node = Node { tally: Tally::default(), links: Mutex::new(links), lines: Mutex::default() };
         let mut config = Config::new();
@@ -45,7 +49,7 @@ impl Side {
         Side { sockets: WebSockets::default(), node: Arc::new(node), config, links: accepted }
     }
 
-    fn listen(&self) -> SocketAddr {
+    pub fn listen(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let at = listener.local_addr().unwrap();
@@ -58,25 +62,31 @@ impl Side {
         at
     }
 
-    fn dial(&self, url: &str, to: SocketAddr) -> Result<Socket, String> {
+    pub fn dial(&self, url: &str, to: SocketAddr) -> Result<Socket, String> {
         let socket = TcpStream::connect(to).unwrap();
         socket.set_nonblocking(true).unwrap();
         let (tell, told) = channel();
         let done: Done = Box::new(move |result| tell.send(result).unwrap());
         let until = clock::mono() + Duration::from_secs(20);
         let host: Arc<dyn Host> = self.node.clone();
-        self.sockets.dial(&host, &self.config, Dial { url: url.into(), socket: socket.into(), until, done }).unwrap();
+        self.sockets
+            .dial(
+                &host,
+                &self.config,
+                Dial { url: url.into(), name: None, greet: None, socket: socket.into(), until, done },
+            )
+            .unwrap();
         told.recv().unwrap().inspect(|link| link.set_nonblocking(false).unwrap())
     }
 
-    fn accept(&self) -> Socket {
+    pub fn accept(&self) -> Socket {
         let link = self.links.recv().unwrap();
         link.set_nonblocking(false).unwrap();
         link
     }
 
     /// Waits until a counter has this value.
-    fn wait_for(&self, count: u64, counter: impl Fn(&Tally) -> u64) {
+    pub fn wait_for(&self, count: u64, counter: impl Fn(&Tally) -> u64) {
         while counter(&self.node.tally) < count {
             thread::yield_now();
         }
@@ -101,7 +111,7 @@ fn with_certificate(config: &mut Config) {
 }
 
 /// Sends numbered words in pieces of many sizes, and reads those of the other side.
-fn exchange(a: &Socket, b: &Socket) {
+pub(super) fn exchange(a: &Socket, b: &Socket) {
     const WORDS: u32 = 1 << 20;
     let send = |mut to: &Socket| {
         let bytes: Vec<u8> = (0..WORDS).flat_map(u32::to_le_bytes).collect();
@@ -252,7 +262,8 @@ fn a_silent_connection_is_pinged_and_then_closed() {
     let (poller, door) = (Arc::new(Poller::new().unwrap()), Door::new("/", ""));
     let step = |connection: Connection, now, f: fn(Connection, &mut Context<'_>) -> Option<Connection>| {
         let scratch = &mut vec![0; MESSAGE_MAX];
-        f(connection, &mut Context { now, door: &door, host: &host, poller: &poller, scratch })
+        let (sessions, next) = (&mut Sessions::new(host.clone(), poller.clone(), 0), &mut 2);
+        f(connection, &mut Context { now, door: &door, host: &host, poller: &poller, scratch, sessions, next })
     };
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -135,6 +135,22 @@ impl Wire {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
+    /// Writes as much of `unsent` as possible, and removes that from it. Returns whether the socket is full.
+    pub(super) fn send(&mut self, unsent: &mut Vec<u8>) -> io::Result<bool> {
+        let result = loop {
+            match if unsent.is_empty() { Ok(0) } else { self.write(unsent) } {
+                // During its handshake, TLS takes only what it can buffer.
+                Ok(0) => break self.flush(),
+                Ok(n) => drop(unsent.drain(..n)),
+                Err(e) => break Err(e),
+            }
+        };
+        match result {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(true),
+            result => result.map(|()| false),
+        }
+    }
+
     /// Tells the other side that nothing more will come. Returns false if it knows already.
     pub(super) fn finish(&mut self) -> bool {
         if std::mem::replace(&mut self.is_finished, true) {

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use socket2::Socket;
+use socket2::{Domain, Socket, Type};
 
 use bruit_os::fork::Listed;
 use bruit_os::poll::{Interest, Poller};
@@ -21,6 +21,14 @@ impl Watched {
     /// The poller reports nothing yet.
     pub(super) fn new(socket: Listed<Socket>, poller: &Arc<Poller>, key: usize) -> Watched {
         Watched { socket, poller: poller.clone(), key, wanted: (false, false) }
+    }
+
+    /// Creates the sockets of a link: this thread's end, and the node's.
+    pub(super) fn pair(poller: &Arc<Poller>, key: usize) -> io::Result<(Watched, Socket)> {
+        let (ours, theirs) = Socket::pair(Domain::UNIX, Type::STREAM, None)?;
+        ours.set_nonblocking(true)?;
+        theirs.set_nonblocking(true)?;
+        Ok((Watched::new(Listed::new(ours), poller, key), theirs))
     }
 
     /// The poller also reports errors and the end of a connection, over and over, as long as anything is wanted.
