@@ -154,13 +154,7 @@ def test_a_client_sees_the_member_leave_and_joins_its_next_run(site):
     a.stop()
     until(lambda: b.member("a").state == "left", 30)
     a = site.member()
-
-    def join():
-        # On any stream transport, a join right after a link has broken can go unanswered.
-        with contextlib.suppress(bruit.TimeoutError):
-            return b.join(nginx.url, timeout=1)
-
-    until(join, 60)
+    assert b.join(nginx.url, timeout=30) == 1
     echo(a, b)
 
 

@@ -381,7 +381,17 @@ impl Contacts {
 
     /// Calls an address, unless a call to it is in progress. Returns `false` if [`CALLS_MAX`] is reached.
     pub fn call(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, join: Option<(u64, usize)>) -> bool {
-        if let Some(call) = self.calls.iter_mut().find(|c| c.addr == addr && !matches!(c.stage, Stage::Pull { .. })) {
+        let (again, until) = (cx.now.mono, cx.now.mono + cx.config.join_timeout);
+        // An earlier call may have reached a run that has exited since, so a join always sends a new HELLO.
+        let is_shared = |c: &Call| match c.stage {
+            Stage::Hello => true,
+            Stage::Join { .. } => join.is_none(),
+            Stage::Pull { .. } => false,
+        };
+        if let Some(call) = self.calls.iter_mut().find(|c| c.addr == addr && is_shared(c)) {
+            if join.is_some() {
+                (call.again, call.until) = (again, until);
+            }
             call.joins.extend(join);
             call.unless = None;
             return true;
@@ -389,7 +399,6 @@ impl Contacts {
         if self.calls.len() == CALLS_MAX {
             return false;
         }
-        let (again, until) = (cx.now.mono, cx.now.mono + cx.config.join_timeout);
         let joins = join.into_iter().collect();
         self.calls.push(Call { addr, stage: Stage::Hello, tries: 0, again, until, joins, unless: None });
         true
@@ -422,7 +431,14 @@ impl Contacts {
     /// Handles COOKIE: the peer does not know this node, and wants proof of its address.
     pub fn on_cookie(&mut self, now: Instant, from: SocketAddr, run: RunId, cookie: [u8; COOKIE_LEN]) {
         self.calls.retain(|c| c.unless != Some(run));
-        if let Some(call) = self.calls.iter_mut().find(|c| c.addr == from && matches!(c.stage, Stage::Hello)) {
+        let is_answered = |c: &Call| c.addr == from && matches!(c.stage, Stage::Hello);
+        if !self.calls.iter().any(is_answered) {
+            return;
+        }
+        let superseded = self.calls.iter().position(|c| c.addr == from && matches!(c.stage, Stage::Join { .. }));
+        let joins = superseded.map_or_else(Vec::new, |i| self.calls.swap_remove(i).joins);
+        if let Some(call) = self.calls.iter_mut().find(|c| is_answered(c)) {
+            call.joins.extend(joins);
             call.stage = Stage::Join { run, cookie };
             (call.tries, call.again) = (0, now);
         }

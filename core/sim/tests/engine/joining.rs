@@ -56,6 +56,22 @@ fn a_join_ends_when_the_whole_table_has_arrived() {
 }
 
 #[test]
+fn a_join_reaches_a_contact_that_restarted_during_an_earlier_handshake() {
+    for step in 0..40 {
+        let mut world = World::new(step);
+        let [host, guest] = ["host", "guest"].map(|name| world.add(name, Config::new()));
+        join(&mut world, guest, host);
+        world.run_for(Duration::from_micros(100 * step));
+        world.kill(host);
+        world.restart(host, None);
+        join(&mut world, guest, host);
+        let is_joined = |done: &Completion| matches!(done, Completion::Joined { id: 2, answered: 1, .. });
+        let joined = world.run_until(secs(30), |w| w.completions(guest).iter().any(is_joined));
+        assert!(joined.is_some(), "step {step}: {:?}", world.completions(guest));
+    }
+}
+
+#[test]
 fn a_join_of_two_clusters_ends_when_the_other_one_is_listed() {
     let mut world = World::new(3);
     let ours = world.cluster(5, &Config::new());
