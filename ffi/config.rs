@@ -206,7 +206,8 @@ pub unsafe extern "C" fn bruit_option_descs(count: *mut usize) -> *const bruit_o
 /// \param address one of:
 ///         - "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". The port is optional, and a host name expands to
 ///           all its addresses. ":7000" is port 7000 on this machine.
-///         - "srv+_name._proto.domain": DNS SRV records.
+///         - "https://host/path", or the same with http, wss or ws: a member behind a web proxy.
+///         - "srv+_name._proto.domain" or "srv+https://_name._proto.domain/path": DNS SRV records.
 ///         - "mdns+name": multicast DNS on the local link.
 ///         - "file:PATH": the addresses in a file.
 ///         - "exec:COMMAND": the addresses that a command prints.

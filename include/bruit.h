@@ -450,7 +450,8 @@ const bruit_option_desc *bruit_option_descs(size_t *count);
  * \param address one of:
  *         - "host:port", "10.0.0.7:18946" or "[fd00::7]:18946". The port is optional, and a host name expands to
  *           all its addresses. ":7000" is port 7000 on this machine.
- *         - "srv+_name._proto.domain": DNS SRV records.
+ *         - "https://host/path", or the same with http, wss or ws: a member behind a web proxy.
+ *         - "srv+_name._proto.domain" or "srv+https://_name._proto.domain/path": DNS SRV records.
  *         - "mdns+name": multicast DNS on the local link.
  *         - "file:PATH": the addresses in a file.
  *         - "exec:COMMAND": the addresses that a command prints.
@@ -1031,6 +1032,33 @@ int bruit_node_on_join(bruit_node *node,
  * \return BRUIT_OK.
  */
 int bruit_joiner_refuse(const bruit_joiner *joiner, const char *reason);
+
+/**
+ * Reports a member as failed, which starts a suspicion at once. A live member refutes it, and any other is declared
+ * dead when it times out. With membership = partial it starts a probe.
+ *
+ * \return BRUIT_OK, also if the member is already dead, or:
+ *         - BRUIT_E_NOT_FOUND: no such member.
+ *         - BRUIT_E_INVALID: the member is this node.
+ *         - BRUIT_E_STATE: this node is paused or not running.
+ *         - BRUIT_E_BUSY: flap damping keeps this node from accusing others.
+ */
+int bruit_node_suspect(bruit_node *node, const char *member);
+
+/**
+ * Starts a HyParView shuffle now, which refreshes the passive view. This also happens every "shuffle_interval".
+ *
+ * \return BRUIT_OK, or BRUIT_E_STATE if the node is not running or has no overlay (broadcast = rumor).
+ */
+int bruit_node_shuffle(bruit_node *node);
+
+/**
+ * Gets the reason why the cluster refuses to admit this node, or "" if it does not.
+ *
+ * \param buf, cap, len a string buffer.
+ * \return BRUIT_OK or BRUIT_E_BUFFER.
+ */
+int bruit_node_refusal(const bruit_node *node, char *buf, size_t cap, size_t *len);
 
 /* ==================================================================================================================
  * 5. Events and dispatch
@@ -1807,6 +1835,21 @@ typedef void (*bruit_query_fn)(const bruit_answer *answer, void *user);
 int bruit_node_broadcast(bruit_node *node, const char *topic, const void *data, size_t len, uint32_t flags);
 
 /**
+ * Broadcasts several messages on one topic, in shared packets. It sends all or none. Recipients get them one by one.
+ *
+ * \param topic, flags as for bruit_node_broadcast().
+ * \param data, lens the `count` payloads and their lengths.
+ * \return as for bruit_node_broadcast(). BRUIT_E_TOO_BIG also for more than 16,384 messages, or more bytes than a
+ *         quarter of the option "link_queue" or half of "broadcast_window".
+ */
+int bruit_node_broadcast_many(bruit_node *node,
+                              const char *topic,
+                              const void *const *data,
+                              const size_t *lens,
+                              size_t count,
+                              uint32_t flags);
+
+/**
  * Like bruit_node_broadcast(), but can exclude members and returns the broadcast's ID.
  *
  * \param except the names of members that do not deliver the message to their application. They still relay it, so
@@ -2272,6 +2315,14 @@ typedef struct bruit_search {
 typedef int (*bruit_search_fn)(const bruit_search *search, void *user);
 
 /**
+ * Replaces the stored addresses with these 1 to 64 strings of the form "ip:port". It runs on its own thread, and may
+ * block.
+ *
+ * \return BRUIT_OK, or an error code. On error, bruit reports a warning and retries.
+ */
+typedef int (*bruit_save_peers_fn)(const char *const *addresses, size_t count, void *user);
+
+/**
  * Connects to the member that advertises `address`, such as "10.0.0.7:7000". It runs on its own thread,
  * concurrently with other callbacks, so it may block. It may make the same calls as a bruit_event_fn.
  *
@@ -2288,6 +2339,14 @@ typedef int (*bruit_dial_fn)(const char *address, void *user);
  * It runs on its own thread, one packet at a time, so it may block. It may make the same calls as a bruit_event_fn.
  */
 typedef void (*bruit_send_fn)(const char *address, const void *packet, size_t len, void *user);
+
+/**
+ * Compresses or decompresses `len` bytes into at most `cap`. The network thread and sending threads call it
+ * concurrently. It must not block, and must not call bruit.
+ *
+ * \return the number of bytes written, or 0 on failure.
+ */
+typedef size_t (*bruit_compress_fn)(const void *input, size_t len, void *output, size_t cap, void *user);
 
 /**
  * Sets a callback that supplies seeds in addition to the configured ones, for example from a service registry.
@@ -2324,6 +2383,22 @@ int bruit_node_on_resolve(bruit_node *node, bruit_search_fn callback, void *user
  * \return BRUIT_OK, or BRUIT_E_ADDRESS if it is malformed. Other addresses are still used.
  */
 int bruit_search_add(const bruit_search *search, const char *address);
+
+/**
+ * Keeps the addresses of known members in your own storage, so that a restarted node rejoins without seeds. It takes
+ * the place of the option "remember".
+ *
+ * \param load passes each stored address to bruit_search_add(). bruit_node_start() calls it, and continues with a
+ *         warning if it fails. Required.
+ * \param save is called within two seconds of a change, and at the stop. Required.
+ * \param user, free_fn as for bruit_node_on_event().
+ * \return BRUIT_OK, or BRUIT_E_STATE if the node has started.
+ */
+int bruit_node_set_peer_store(bruit_node *node,
+                              bruit_search_fn load,
+                              bruit_save_peers_fn save,
+                              void *user,
+                              bruit_free_fn free_fn);
 
 /**
  * Sets a custom dialer, to connect to members over a Unix socket, vsock, a tunnel or a socketpair(). bruit encrypts
@@ -2376,6 +2451,21 @@ int bruit_node_on_send(bruit_node *node, bruit_send_fn callback, void *user, bru
  *         - BRUIT_E_STATE: the node is not running, or has no bruit_send_fn.
  */
 int bruit_node_deliver(bruit_node *node, const char *from, const void *packet, size_t len);
+
+/**
+ * Sets your own packet compressor. Name it in the option "compressor", and set "compress_min". Members compress only
+ * between equal names, so change the name whenever the format changes.
+ *
+ * \param compress if it fails, the packet is sent as it is. Required.
+ * \param decompress must write exactly `cap` bytes, or the packet is dropped and counted in packed_bad. Required.
+ * \param user, free_fn as for bruit_node_on_event().
+ * \return BRUIT_OK, or BRUIT_E_STATE if the node has started.
+ */
+int bruit_node_set_compressor(bruit_node *node,
+                              bruit_compress_fn compress,
+                              bruit_compress_fn decompress,
+                              void *user,
+                              bruit_free_fn free_fn);
 
 /* ==================================================================================================================
  * 11. Encryption keys and identities
@@ -2623,6 +2713,18 @@ int bruit_identity_certify(const char *authority_file,
 
 /** bruit_data_wait(): wait for the whole replica set. */
 #define BRUIT_ALL (-2)
+
+/**
+ * For bruit_data_open(): a replicated value (a multi-value register CRDT). It is the key "" of a map, so the calls for
+ * maps also apply: bruit_data_siblings() lists concurrent values, and bruit_data_write() sets a TTL.
+ */
+#define BRUIT_DATA_REGISTER 1
+
+/**
+ * For bruit_data_open(): a replicated boolean in which an enable wins over a concurrent disable. It is the element ""
+ * of a set, so the calls for sets also apply.
+ */
+#define BRUIT_DATA_FLAG 2
 
 /**
  * A handle to a replicated collection of any BRUIT_DATA_* kind. Every member that opens it holds a replica, so
@@ -3035,6 +3137,22 @@ int bruit_data_ttl(const bruit_data *data, const void *key, size_t key_len, uint
  * \return as for bruit_data_ttl() and bruit_data_put().
  */
 int bruit_data_touch(bruit_data *data, const void *key, size_t key_len, uint64_t ttl_ms);
+
+/** Writes a register. Arguments and results are as for bruit_data_put(). */
+int bruit_register_put(bruit_data *data, const void *value, size_t len);
+
+/** Reads the last writer's value of a register. Arguments and results are as for bruit_data_get(). */
+int bruit_register_get(const bruit_data *data, const bruit_entry **out);
+
+/**
+ * Enables a flag, or disables it if `enabled` is 0.
+ *
+ * \return as for bruit_data_put().
+ */
+int bruit_flag_set(bruit_data *data, int enabled);
+
+/** Returns 1 if a flag is enabled, 0 if it is not, or an error as for bruit_data_get(). */
+int bruit_flag_get(const bruit_data *data);
 
 /* ==================================================================================================================
  * 13. Collaborative text
@@ -3744,6 +3862,9 @@ typedef struct bruit_candidacy {
     bruit_may_lead_fn may_lead;
 } bruit_candidacy;
 
+/** A job for bruit_data_run_once(). It gets the lock's fencing token, and returns BRUIT_OK if it has succeeded. */
+typedef int (*bruit_once_fn)(uint64_t fence, void *user);
+
 /**
  * Acquires a distributed lock. This handle holds it until bruit_data_release() or bruit_data_close(), or until the
  * lease expires because the node has been cut off from the voters for the option "quorum_lease". Waiters are served
@@ -3973,6 +4094,27 @@ int bruit_node_set_voters(bruit_node *node, const char *names, int timeout_ms);
  *         - BRUIT_E_TIMEOUT: not all the new voters have agreed. They may still do so within a minute.
  */
 int bruit_node_reset_voters(bruit_node *node, const char *names, int timeout_ms);
+
+/**
+ * Runs a job on this thread under the lock `key`, unless a member has completed it.
+ *
+ * Success gives the key a value; delete it to run the job again. If the job fails, or its member dies or loses the
+ * lock, the next caller runs it, so make its effects idempotent or guard them with the fencing token.
+ *
+ * \param data a BRUIT_DATA_AGREED collection.
+ * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+ * \param timeout_ms how long to wait for the lock, as for bruit_data_claim(). Stopping the node ends the wait.
+ * \param callback required.
+ * \return 1 if the job has run here, 0 if it was already done, BRUIT_E_CANCELED if it failed, or an error of
+ *         bruit_data_claim(). BRUIT_E_LOST, BRUIT_E_TIMEOUT and BRUIT_E_NO_QUORUM can also follow the job, whose
+ *         completion may then be unrecorded.
+ */
+int bruit_data_run_once(bruit_data *data,
+                        const void *key,
+                        size_t key_len,
+                        int timeout_ms,
+                        bruit_once_fn callback,
+                        void *user);
 
 /* ==================================================================================================================
  * 18. Transactions and revisions
@@ -4553,6 +4695,12 @@ int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
  * Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
  * ================================================================================================================== */
 
+/** bruit_about.cipher: ChaCha20-Poly1305. */
+#define BRUIT_CIPHER_CHACHA20_POLY1305 1
+
+/** AES-256-GCM. */
+#define BRUIT_CIPHER_AES_256_GCM 2
+
 /**
  * bruit_gossip.kind: this node sent a gossip round of membership updates. Updates piggybacked on other packets are
  * not reported.
@@ -4564,6 +4712,27 @@ int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
 
 /** The callback fell behind and missed `count` reports. */
 #define BRUIT_GOSSIP_MISSED 3
+
+/** A "gossip_interval" has passed, whether or not there was news. A slow callback or a paused node skips ticks. */
+#define BRUIT_GOSSIP_TICK 4
+
+/** A packet to or from `members[0]` described its sender's member table. Either `sent` or `received` is 1. */
+#define BRUIT_GOSSIP_DIGEST 5
+
+/**
+ * A packet to or from `members[0]` carried updates about the further `members`. Either `sent` or `received` is their
+ * number.
+ */
+#define BRUIT_GOSSIP_DELTA 6
+
+/** For bruit_node_on_gossip_with(): selects BRUIT_GOSSIP_ROUND and BRUIT_GOSSIP_EXCHANGE. */
+#define BRUIT_TRACE_ROUNDS 1
+
+/** Selects BRUIT_GOSSIP_TICK. */
+#define BRUIT_TRACE_TICKS 2
+
+/** Selects BRUIT_GOSSIP_DIGEST and BRUIT_GOSSIP_DELTA. */
+#define BRUIT_TRACE_DELTAS 4
 
 /** A counter and its value. */
 typedef struct bruit_counter {
@@ -4799,6 +4968,13 @@ typedef struct bruit_about {
     uint64_t messages_queued;
     /** The size of their topics and payloads. */
     uint64_t bytes_queued;
+    /**
+     * The BRUIT_CIPHER_* of this node's packets to the member, or 0 for plaintext. With cipher = auto, small packets
+     * use ChaCha20-Poly1305 regardless.
+     */
+    uint32_t cipher;
+    /** 1 if this node compresses large packets to the member, because both have the same "compressor". */
+    uint32_t is_compressed;
 } bruit_about;
 
 /** A report from bruit_node_on_gossip(). It is valid only during its callback. Fields that do not apply are 0. */
@@ -4953,6 +5129,14 @@ int bruit_node_on_gossip(bruit_node *node,
                          void *user,
                          bruit_free_fn free_fn,
                          uint64_t *subscription);
+
+/** Like bruit_node_on_gossip(), for the reports that `mask` selects: any of BRUIT_TRACE_*. */
+int bruit_node_on_gossip_with(bruit_node *node,
+                              uint32_t mask,
+                              bruit_gossip_fn callback,
+                              void *user,
+                              bruit_free_fn free_fn,
+                              uint64_t *subscription);
 
 /* ==================================================================================================================
  * 22. Fault injection

@@ -83,7 +83,7 @@
 //! | `futures-io` | `AsyncRead` and `AsyncWrite` for [`Stream`] |
 //! | `json` | `objects`: typed JSON messages |
 //! | `sim` | `sim`: deterministic simulation of whole clusters in virtual time |
-//! | `websocket` | the WebSocket transport: `wss://` seeds and the `websocket` option |
+//! | `websocket` | the WebSocket transport: `wss://` and `https://` seeds, and the `websocket` option |
 //!
 //! `bruit-core` and the crates that it depends on are implementation details, and can change in any release.
 

@@ -422,7 +422,7 @@ impl Config {
         Ok(())
     }
 
-    /// Adds a seed: `host[:port]`, `srv+_name._proto.domain`, `mdns+name`, `file:PATH` or `exec:COMMAND`
+    /// Adds a seed: `host[:port]`, a URL, `srv+_name._proto.domain`, `mdns+name`, `file:PATH` or `exec:COMMAND`
     /// (docs/operations/network.md). The node resolves it on every attempt. Fails with `E_ADDRESS` if it is malformed.
     pub fn add_seed(&mut self, address: &str) -> Result<()> {
         Seed::parse(address).map_err(unchanged)?;

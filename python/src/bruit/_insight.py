@@ -71,8 +71,8 @@ def about(
         Optional[str], bool,
     ],
 ) -> About:
-    reliability, heard, rtt, phi, sent, received, queued, accusers = raw[:8]
-    return About(member, reliability, heard, rtt, phi, *sent, *received, *queued, tuple(accusers), *raw[8:])
+    reliability, heard, rtt, phi, sent, received, queued, accusers, lists_differ, cipher, is_compressed = raw
+    return About(member, reliability, heard, rtt, phi, *sent, *received, *queued, tuple(accusers), lists_differ, cipher, is_compressed)
 
 
 def how_many(count: int, what: str) -> int:

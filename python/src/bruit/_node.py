@@ -72,7 +72,8 @@ class Node(NodeBase):
         Without keys it must be a loopback address, unless `insecure_plaintext` is set.
     advertise: the address that other members should use, if it differs from `bind`.
     seeds: addresses of existing members, which the node retries indefinitely: ``"host:port"``, ``"host"``, or ``":port"`` on this
-        machine. For discovery, use ``"srv+_name._proto.domain"`` (DNS SRV), ``"mdns+name"`` (mDNS on the local link),
+        machine, or the URL of a member behind a web proxy (``https://``, ``wss://``, ``srv+https://``).
+        For discovery, use ``"srv+_name._proto.domain"`` (DNS SRV), ``"mdns+name"`` (mDNS on the local link),
         ``"file:PATH"`` or ``"exec:COMMAND"``. You can also pass a function that returns addresses, for example from a service
         registry. It is called on its own thread each time the node contacts its seeds, may block, and is retried later if it
         raises.

@@ -19,14 +19,17 @@ class Options(TypedDict, total=False):
     broadcast_keep: Duration
     broadcast_window: Union[int, str]
     buddy: Union[bool, str]
+    cipher: str
     collection_bytes: Union[int, str]
     collection_own_bytes: Union[int, str]
     compress_min: Union[int, str]
+    compressor: str
     data_dir: Union[str, PathLike[str]]
     derive_rate: Union[int, str]
     detector: str
     dns_server: str
     exact_resume: Union[bool, str]
+    fanout_mult: Union[float, str]
     flap_half_life: Duration
     forget_dead: Duration
     forget_left: Duration
@@ -54,6 +57,7 @@ class Options(TypedDict, total=False):
     keep_of_topic: Union[int, str]
     keep_time: Duration
     lane_window: Union[int, str]
+    lazy_push: Union[float, str]
     leave_fanout: Union[int, str]
     link_idle: Duration
     link_queue: Union[int, str]
@@ -120,6 +124,7 @@ class Options(TypedDict, total=False):
     shuffle_interval: Duration
     stall_patience: Union[float, str]
     stall_threshold: Duration
+    str_payloads: Union[bool, str]
     stream_ping: Union[bool, str]
     stream_window: Union[int, str]
     suspicion_confirmations: Union[int, str]

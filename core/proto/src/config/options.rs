@@ -422,13 +422,13 @@ group "WebSocket links" {
     websocket: String as WebSocketListen = "", from "opt-in";
     /// The only URL path that the listener accepts.
     websocket_path: String as UrlPath = "/", from "the root";
-    /// A bearer token required of WebSocket clients, in addition to the cluster key. Must match on all members. It is sent unencrypted to `ws://` seeds.
+    /// A bearer token required of WebSocket and HTTP clients, in addition to the cluster key. Must match on all members. It is sent unencrypted to `ws://` and `http://` seeds.
     websocket_token: String as Token = "", from "RFC 6750";
     /// The listener's PEM certificate chain, reloaded within a minute of a change. Empty disables TLS, for use behind a TLS-terminating proxy.
     websocket_cert: String as Path = "", from "opt-in";
     /// The PEM private key file for `websocket_cert`.
     websocket_key: String as Path = "", from "opt-in";
-    /// A PEM file of CA certificates to trust for `wss://` seeds. Empty uses the system trust store.
+    /// A PEM file of CA certificates to trust for `wss://` and `https://` seeds. Empty uses the system trust store.
     websocket_ca: String as Path = "", from "networks that inspect TLS add their CA there";
 }
 
