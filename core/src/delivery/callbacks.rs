@@ -82,6 +82,8 @@ pub(crate) struct Handler {
     broadcasts_from: AtomicU64,
     call: Mutex<Option<Call>>,
     gone: AtomicBool,
+    /// Another thread is removing it, and drops it before its own call returns.
+    is_awaited: AtomicBool,
 }
 
 /// All handlers of a node in the order of registration, with an index by topic.
@@ -337,8 +339,15 @@ impl Callbacks {
         }
         let id = self.next.fetch_add(1, Relaxed);
         let broadcasts_from = AtomicU64::new(if is_late { u64::MAX } else { 0 });
-        let handler =
-            Handler { id, wants, from, broadcasts_from, call: Mutex::new(Some(call)), gone: AtomicBool::new(false) };
+        let handler = Handler {
+            id,
+            wants,
+            from,
+            broadcasts_from,
+            call: Mutex::new(Some(call)),
+            gone: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
+        };
         self.mask.fetch_or(handler.mask(), AcqRel);
         self.handlers.lock().add(handler);
         Some(id)
@@ -354,9 +363,11 @@ impl Callbacks {
             }
             handler
         };
-        handler.gone.store(true, Release);
         // If the handler removes itself, its box is still in use: the thread that runs it drops it on return.
-        if !is_inside(|&at| at == (self.node, id)) {
+        let is_awaited = !is_inside(|&at| at == (self.node, id));
+        handler.is_awaited.store(is_awaited, Release);
+        handler.gone.store(true, Release);
+        if is_awaited {
             let f = handler.call.lock().take();
             self.drop_box(id, f);
         }
@@ -621,7 +632,7 @@ impl Pass<'_> {
             panicked = catch_unwind(AssertUnwindSafe(|| run(call))).err().map(|panic| panic_text(&*panic));
         }
         // The handler has removed itself.
-        if handler.gone.load(Acquire) {
+        if handler.gone.load(Acquire) && !handler.is_awaited.load(Acquire) {
             let f = call.take();
             drop(call);
             self.0.drop_box(handler.id, f);
