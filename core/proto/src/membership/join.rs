@@ -431,16 +431,22 @@ impl Contacts {
     /// Handles COOKIE: the peer does not know this node, and wants proof of its address.
     pub fn on_cookie(&mut self, now: Instant, from: SocketAddr, run: RunId, cookie: [u8; COOKIE_LEN]) {
         self.calls.retain(|c| c.unless != Some(run));
-        let is_answered = |c: &Call| c.addr == from && matches!(c.stage, Stage::Hello);
-        if !self.calls.iter().any(is_answered) {
-            return;
-        }
-        let superseded = self.calls.iter().position(|c| c.addr == from && matches!(c.stage, Stage::Join { .. }));
-        let joins = superseded.map_or_else(Vec::new, |i| self.calls.swap_remove(i).joins);
-        if let Some(call) = self.calls.iter_mut().find(|c| is_answered(c)) {
+        // The cookie of a run that has exited since may have arrived first.
+        let is_answered = |c: &Call| match c.stage {
+            Stage::Hello => true,
+            Stage::Join { run: earlier, .. } => earlier != run,
+            Stage::Pull { .. } => false,
+        };
+        let Some(i) = self.calls.iter().position(|c| c.addr == from && is_answered(c)) else { return };
+        let call = &mut self.calls[i];
+        (call.stage, call.tries, call.again) = (Stage::Join { run, cookie }, 0, now);
+        let is_twin = |(at, c): (usize, &Call)| at != i && c.addr == from && !matches!(c.stage, Stage::Pull { .. });
+        if let Some(twin) = self.calls.iter().enumerate().position(is_twin) {
+            let (joins, until) = (core::mem::take(&mut self.calls[twin].joins), self.calls[twin].until);
+            let call = &mut self.calls[i];
             call.joins.extend(joins);
-            call.stage = Stage::Join { run, cookie };
-            (call.tries, call.again) = (0, now);
+            (call.until, call.unless) = (call.until.max(until), None);
+            self.calls.swap_remove(twin);
         }
     }
 
