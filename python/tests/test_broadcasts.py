@@ -181,3 +181,12 @@ def test_a_batch_is_sent_whole_or_not_at_all():
         assert a.broadcast_many([]) == []
         assert a.broadcast_many(iter(batch), topic="t", ordered=True) == list(range(1, len(batch) + 1))
         assert [next(inbox).data for _ in batch] == batch
+
+
+def test_a_node_that_broadcasts_and_leaves_at_once_is_heard():
+    with alone() as service:
+        inbox = service.messages(timeout=30)
+        for number in range(20):
+            with alone(seeds=[service.address]) as script:
+                script.broadcast_many([b"%d" % number])
+            assert next(inbox).data == b"%d" % number

@@ -215,7 +215,7 @@ impl Engine {
             || !self.messaging.receipts.is_empty()
             || self.messaging.lanes.has(|item| is_owed(item) || is_deposit(item));
         let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send();
-        if now.mono < until && (waits || self.is_handing_over()) {
+        if now.mono < until && (waits || self.is_handing_over() || self.has_unheard_broadcasts(now, out)) {
             return;
         }
         let lost = self.messaging.lanes.count(is_owed);
@@ -224,6 +224,13 @@ impl Engine {
         self.counters.leave_requests_failed += self.leave.unanswered() as u64;
         self.leave.closing = None;
         self.begin_farewell(now, end, out);
+    }
+
+    /// Whether this node has broadcast before its first join, which is still under way.
+    fn has_unheard_broadcasts(&mut self, now: Now, out: &mut Outbox) -> bool {
+        self.is_alone()
+            && !self.joining.contacts.is_first_round_over()
+            && !self.unconfirmed_broadcasts(now, out).is_empty()
     }
 
     /// The address refuses connections, so a leave stops waiting for that member's acknowledgements.
