@@ -12,11 +12,12 @@ use bruit_core::crdt::messages::KEY_MAX;
 use bruit_core::crdt::nested;
 use bruit_core::error::{Code, Error};
 use bruit_core::runtime::{self, Blob, Change, CollectionKind, Copies, DataEntry, EntryView, Operation, Wait, Write};
-use pyo3::exceptions::{PyKeyError, PyTypeError};
+use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PyInt, PyList, PyMemoryView, PyString, PyTuple};
+use pyo3::types::{PyBytes, PyDict, PyInt, PyList, PyString, PyTuple};
 
 use crate::activity::{RawExchange, choice, exchange, tell};
+use crate::bytes::{key_bytes, written};
 use crate::errors::{OrRaise, error};
 use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::owner::Owner;
@@ -535,42 +536,6 @@ impl Counters {
         let number = this.as_super().get().read(key, |entry| entry.number)?;
         Ok(number.map(|number| PyInt::new(this.py(), number).into_any()).or(default))
     }
-}
-
-/// Converts a `str` or `bytes` key to bytes.
-pub fn key_bytes<'py>(key: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
-    if let Ok(text) = key.cast::<PyString>() {
-        return text.encode_utf8().or_else(|_| surrogates_encoded(text));
-    }
-    key.cast::<PyBytes>().cloned().map_err(|_| no_text(key, "key"))
-}
-
-/// Converts a `str`, `bytes` or other buffer to bytes.
-fn written<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
-    if let Ok(bytes) = value.cast::<PyBytes>() {
-        return Ok(bytes.clone());
-    }
-    if let Ok(text) = value.cast::<PyString>() {
-        return text.encode_utf8().or_else(|_| surrogates_encoded(text));
-    }
-    match PyMemoryView::from(value) {
-        Ok(view) => Ok(view.call_method0("tobytes")?.cast_into()?),
-        Err(_) => Err(no_text(value, "value")),
-    }
-}
-
-fn surrogates_encoded<'py>(text: &Bound<'py, PyString>) -> PyResult<Bound<'py, PyBytes>> {
-    Ok(text.call_method1("encode", ("utf-8", "surrogateescape"))?.cast_into()?)
-}
-
-fn no_text(given: &Bound<'_, PyAny>, what: &str) -> PyErr {
-    let hint = match (what, given.is_none()) {
-        ("value", true) => "; use del to delete a key".into(),
-        _ if given.is_instance_of::<PyInt>() => format!("; write {what}=\"{given}\""),
-        _ => String::new(),
-    };
-    let kind = given.get_type().name().map_or_else(|_| "this".into(), |name| name.to_string());
-    PyTypeError::new_err(format!("{what}: expected str or bytes, not {kind}{hint}; nothing changed"))
 }
 
 pub fn copies(others: i64) -> Copies {

@@ -19,13 +19,13 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 
 use crate::activity::{RawExchange, choice, exchange, tell};
+use crate::bytes::text_payload;
 use crate::collection::{Waiter, copies};
 use crate::errors::{OrRaise, error};
 use crate::log_event::{RawEvent, raw_event};
 use crate::log_reader::LogReader;
 use crate::log_store::OwnStore;
 use crate::loop_waker::{LoopWaker, Wakeups};
-use crate::message::text_payload;
 use crate::node::Node;
 use crate::owner::Owner;
 use crate::subscription::Subscription;

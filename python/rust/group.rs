@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyFunction;
 
-use crate::collection::key_bytes;
+use crate::bytes::key_bytes;
 use crate::errors::{OrRaise, error};
 use crate::members::{Member, Members, state_named};
 

@@ -11,6 +11,7 @@
 
 mod activity;
 mod agreed;
+mod bytes;
 mod collection;
 mod dialing;
 mod errors;

@@ -7,9 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::message::{Body, Manner, Verdict};
 use bruit_core::runtime;
-use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyMemoryView, PyString};
+use pyo3::types::PyBytes;
 
 use crate::errors::{OrRaise, error};
 use crate::owner::Owner;
@@ -192,28 +191,6 @@ impl Message {
 
 fn timestamp(time: SystemTime) -> f64 {
     time.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64())
-}
-
-/// Converts any buffer, such as a `bytearray` or `memoryview`, to bytes. `bytes` objects are not copied.
-pub fn payload<'py>(data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
-    match data.cast::<PyBytes>() {
-        Ok(bytes) => Ok(bytes.clone()),
-        Err(_) => match PyMemoryView::from(data) {
-            Ok(view) => Ok(view.call_method0("tobytes")?.cast_into()?),
-            Err(_) => Err(no_bytes(data)),
-        },
-    }
-}
-
-/// Like [`payload`], and encodes a `str` as maps do.
-pub fn text_payload<'py>(data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
-    if data.is_instance_of::<PyString>() { crate::collection::key_bytes(data) } else { payload(data) }
-}
-
-fn no_bytes(data: &Bound<'_, PyAny>) -> PyErr {
-    let hint = if data.is_instance_of::<PyString>() { "; write text.encode()" } else { "" };
-    let kind = data.get_type().name().map_or_else(|_| "this".into(), |name| name.to_string());
-    PyTypeError::new_err(format!("data: expected bytes or a bytes-like object, not {kind}{hint}"))
 }
 
 /// Calls a function exactly once: with the reply, or with `E_CANCELED` if the node drops the request as it stops.

@@ -19,6 +19,7 @@ use pyo3::types::{PyBytes, PyDict, PyString};
 
 use self::plugins::PluginCalls;
 use crate::agreed::{Agreed, Work};
+use crate::bytes::payload;
 use crate::collection::Collection;
 use crate::dialing::{Dials, duplicate};
 use crate::errors::{OrRaise, exception};
@@ -27,7 +28,7 @@ use crate::keys;
 use crate::log::LogRing;
 use crate::loop_waker::LoopWaker;
 use crate::members::{Member, Members};
-use crate::message::{self, Message, payload};
+use crate::message::{self, Message};
 use crate::owner::Owner;
 use crate::packets::Packets;
 use crate::pending::Pending;

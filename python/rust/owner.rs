@@ -7,8 +7,8 @@ use bruit_core::runtime::Born;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
+use crate::bytes::{payload, text_payload};
 use crate::errors::error;
-use crate::message::{payload, text_payload};
 
 /// The process that started a node. Before the start there is none.
 #[derive(Default)]

@@ -3,7 +3,8 @@
 use bruit_core::error::Code;
 use pyo3::prelude::*;
 
-use crate::collection::{Collection, key_bytes};
+use crate::bytes::key_bytes;
+use crate::collection::Collection;
 use crate::errors::{OrRaise, error};
 
 /// A cluster-wide sliding-window counter, for rate limiting: ``requests = node.rate("api", window=1.0)``.

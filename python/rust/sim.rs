@@ -29,9 +29,9 @@ pub use self::agreed::SimAgreed;
 pub use self::node::SimNode;
 use self::process::Process;
 pub use self::replica::{SimReader, SimReplica};
+use crate::bytes::payload;
 use crate::errors::{OrRaise, error};
 use crate::members::Members;
-use crate::message::payload;
 use crate::queue::{Raw, raw};
 use crate::wait::{SLICE, seconds};
 

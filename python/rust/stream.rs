@@ -7,8 +7,8 @@ use bruit_core::runtime::{self, Wait};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
+use crate::bytes::payload;
 use crate::errors::OrRaise;
-use crate::message::payload;
 use crate::wait::{SLICE, seconds};
 
 /// The largest buffer for one read. The library sends a stream in parts that are not larger.

@@ -13,8 +13,8 @@ use pyo3::prelude::*;
 use super::agreed::SimAgreed;
 use super::process::Process;
 use super::replica::SimReplica;
+use crate::bytes::payload;
 use crate::errors::{OrRaise, error, exception};
-use crate::message::payload;
 use crate::queue::raw;
 use crate::wait::seconds;
 

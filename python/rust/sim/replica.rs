@@ -16,10 +16,10 @@ use bruit_core::runtime::{
 use pyo3::prelude::*;
 
 use super::process::Process;
+use crate::bytes::text_payload;
 use crate::collection::copies;
 use crate::errors::{OrRaise, error};
 use crate::log_event::{RawEvent, raw_event};
-use crate::message::text_payload;
 use crate::subscription::{Next, converted};
 use crate::wait::seconds;
 use crate::watch::{RawEntry, raw_entry};
