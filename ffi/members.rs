@@ -212,6 +212,15 @@ pub unsafe extern "C" fn bruit_members_find(members: *const bruit_members, name:
     })
 }
 
+/// Checks a tag, for the calls that return a count: "key", "key=value" or "key*=substring".
+///
+/// \return BRUIT_OK or BRUIT_E_INVALID.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_tag_check(tag: *const c_char) -> c_int {
+    // SAFETY: NULL or a string, as the caller promises.
+    guard(|| Filter::new(&[unsafe { text("tag", tag) }?]).map(|_| 0))
+}
+
 /// Finds the alive and suspect members that match a tag, in name order.
 ///
 /// \param key_or_key_value "role" matches members that have this metadata key; "role=db" also requires the value.

@@ -926,6 +926,13 @@ const bruit_member *bruit_members_at(const bruit_members *members, size_t index)
 const bruit_member *bruit_members_find(const bruit_members *members, const char *name);
 
 /**
+ * Checks a tag, for the calls that return a count: "key", "key=value" or "key*=substring".
+ *
+ * \return BRUIT_OK or BRUIT_E_INVALID.
+ */
+int bruit_tag_check(const char *tag);
+
+/**
  * Finds the alive and suspect members that match a tag, in name order.
  *
  * \param key_or_key_value "role" matches members that have this metadata key; "role=db" also requires the value.

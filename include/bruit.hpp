@@ -465,6 +465,7 @@ public:
     }
     /// Returns the alive or suspected members whose metadata matches "key" or "key=value".
     std::vector<member> with(const std::string &key_or_key_value) const {
+        detail::check(bruit_tag_check(key_or_key_value.c_str()));
         std::vector<const bruit_member *> found(size());
         found.resize(bruit_members_with(raw_.get(), key_or_key_value.c_str(), found.data(), found.size()));
         return std::vector<member>(found.begin(), found.end());
@@ -475,6 +476,8 @@ public:
     std::vector<member> random(std::size_t count, const std::vector<std::string> &tags = {}) const {
         std::vector<const char *> pointers = detail::pointers(tags);
         std::vector<const bruit_member *> found(std::min(count, size()));
+        for (const char *tag : pointers)
+            detail::check(bruit_tag_check(tag));
         found.resize(bruit_members_random(raw_.get(), pointers.data(), pointers.size(), found.data(), found.size()));
         return std::vector<member>(found.begin(), found.end());
     }

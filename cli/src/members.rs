@@ -116,6 +116,14 @@ struct Filter {
     tags: Vec<(String, Regex)>,
 }
 
+/// Checks the keys of `--tag`. Its values may be patterns.
+pub fn check_tags(args: &Args) -> Result<()> {
+    match args.all("tag").find(|tag| matches!(tag.split('=').next(), Some("" | "*"))) {
+        Some(tag) => Err(Failure::new(WRONG, format!("--tag {tag:?}: expected KEY, KEY=REGEX or KEY*=TEXT"))),
+        None => Ok(()),
+    }
+}
+
 impl Filter {
     fn new(args: &Args) -> Result<Filter> {
         let whole = |text: &str| {
@@ -129,6 +137,7 @@ impl Filter {
             },
             None => Ok((tag.to_owned(), whole(".*")?)),
         };
+        check_tags(args)?;
         let mut tags = args.all("tag").map(tag).collect::<Result<Vec<_>>>()?;
         tags.extend(args.get("role").map(whole).transpose()?.map(|role| ("role".into(), role)));
         Ok(Filter {

@@ -153,6 +153,7 @@ pub fn query(args: &Args) -> Result<u8> {
 fn asked(args: &Args, program: &mut Program) -> Result<Option<(Vec<String>, Vec<String>)>> {
     let names: Vec<String> = args.all("node").map(str::to_owned).collect();
     let (mut tags, mut patterns) = (Vec::new(), Vec::new());
+    crate::members::check_tags(args)?;
     for tag in args.all("tag") {
         match tag.split_once('=').filter(|(key, value)| {
             !key.ends_with('*') && value.contains(['*', '+', '?', '|', '[', '(', '{', '^', '$', '\\'])

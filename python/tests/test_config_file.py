@@ -32,3 +32,9 @@ def test_an_error_names_the_file_and_the_line(tmp_path):
     path.write_text("name = a\nprobe_interval = soon\n")
     with pytest.raises(bruit.InvalidError, match=r"node\.conf: line 2: probe_interval"):
         bruit.Node(config_file=path)
+
+
+def test_an_empty_list_overrides_the_file(tmp_path):
+    (tmp_path / "node.conf").write_text(f"bind = 127.0.0.1:0\nkey = {bruit.generate_key()}\n")
+    with bruit.Node(config_file=tmp_path / "node.conf", keys=[]) as node:
+        assert not node.keys()[0].keys

@@ -171,7 +171,7 @@ def test_bad_input_adds_nothing(node):
         orders.append(b"", topic="a\n")
     with pytest.raises(bruit.TooBigError):
         orders.append_all([("", b"1"), ("", bytes((256 << 10) + 1))])
-    with pytest.raises(TypeError, match="write text.encode"):
+    with pytest.raises(TypeError, match="not int"):
         orders.append(5)
     with pytest.raises(TypeError, match="expected a str"):
         node.log(7)

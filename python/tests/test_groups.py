@@ -238,3 +238,9 @@ def test_a_tag_means_the_same_in_every_call():
             for malformed in "=eu", "*=eu":
                 with pytest.raises(bruit.InvalidError):
                     call(malformed)
+
+
+@pytest.mark.parametrize(("value", "text"), [(True, "true"), (b"db", "db"), (1e16, "1e16"), (5, "5")])
+def test_a_typed_tag_matches_its_text_form(value, text):
+    with bruit.Node(bind="127.0.0.1:0", meta={"t": text}) as node:
+        assert len(node.ring(tags={"t": value})) == 1

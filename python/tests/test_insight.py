@@ -130,7 +130,7 @@ def test_a_coroutine_can_broadcast_a_batch_at_each_tick():
     async def main():
         async with bruit.aio.Node(bind="127.0.0.1:0") as node:
             inbox = node.messages()
-            with node.on_tick(lambda: node.broadcast_many([b"1", b"2"], loopback=True)):
-                assert [(await inbox.anext(30)).data for _ in range(4)] == [b"1", b"2"] * 2
+            node.on_tick(lambda: node.broadcast_many([b"1", b"2"], loopback=True))
+            assert [(await inbox.anext(30)).data for _ in range(4)] == [b"1", b"2"] * 2
 
     asyncio.run(main())

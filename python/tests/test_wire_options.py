@@ -26,7 +26,7 @@ class Deflate:
 def echo(a, b, *payloads):
     with b.on_message("echo", lambda message: message.data):
         for data in payloads:
-            assert a.request(b.name, data, topic="echo", timeout=30) == data
+            assert a.request(b.name, data, topic="echo", timeout=30).data == data
 
 
 @pytest.mark.parametrize("has_identity", [False, True])

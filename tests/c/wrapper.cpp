@@ -1365,7 +1365,8 @@ static void a_program_supplies_its_compressor_and_peer_store() {
     bruit::node a(compressing("a")), b(compressing("b"));
     a.set_compressor(shrink, expand);
     b.set_compressor(shrink, expand);
-    b.set_peer_store([&] { return std::vector<std::string>{a.address()}; }, [&](const auto &addresses) { saved = addresses; });
+    b.set_peer_store([&] { return std::vector<std::string>{a.address(), "127.0.0.1:1"}; },
+                     [&](const auto &addresses) { saved = addresses; });
     a.on_tick([&] { ticks.add(); });
     a.on_gossip_with(BRUIT_TRACE_DELTAS, [&](const bruit_gossip &gossip) {
         if (gossip.kind == BRUIT_GOSSIP_DELTA && gossip.sent + gossip.received + 1 == gossip.member_count)
@@ -1380,6 +1381,8 @@ static void a_program_supplies_its_compressor_and_peer_store() {
     b.start();
     b.settled(60s);
     deltas.reach(1);
+    CHECK(code_of([&] { b.members().with("=x"); }) == BRUIT_E_INVALID);
+    CHECK(code_of([&] { b.members().random(1, {"*=x"}); }) == BRUIT_E_INVALID);
     b.shuffle();
     b.broadcast_many("t", {text, text});
     received.reach(2);

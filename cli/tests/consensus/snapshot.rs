@@ -47,7 +47,7 @@ fn other_voters_start_from_the_latest_snapshot_without_its_sessions() {
     let _held = keys.lock(b"", PATIENCE).unwrap();
     keys.write(&[AgreedWrite::new(b"here", Some(b"a")).lifetime(Lifetime::Ephemeral)], PATIENCE).unwrap();
     keys.put(b"k", b"saved", PATIENCE).unwrap();
-    assert_eq!(save("latest")["keys"], 22);
+    assert_eq!(save("latest")["keys"], 21);
     assert_eq!(fs::metadata(folder.0.join("latest")).unwrap().permissions().mode() & 0o777, 0o600);
     let last = keys.put(b"k", b"unsaved", PATIENCE).unwrap();
 

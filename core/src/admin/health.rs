@@ -22,7 +22,7 @@ impl Node {
             name: shared.name(),
             cluster: config.cluster.clone(),
             cipher: if is_encrypting { config.cipher.to_string() } else { "none".into() },
-            compressor: if config.compress_min > 0 { config.compressor.clone() } else { "none".into() },
+            compressor: if config.compress_min > 0 { config.compressor.to_ascii_lowercase() } else { "none".into() },
             is_healthy: trouble(shared).is_none(),
             overview,
             stats,

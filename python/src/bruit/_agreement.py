@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, overload
 
 from bruit import _native
-from bruit._callbacks import check_is_function, check_outcome
+from bruit._callbacks import check_is_function, check_is_no_generator, check_outcome
 from bruit._claims import Grant, KeyChanges, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
@@ -344,9 +344,12 @@ class AgreedKeys(Agreed):
         follow the job, whose completion may then be unrecorded.
         """
         check_is_function("run_once", job)
+        check_is_no_generator(job)
         with self.lock(key, timeout=timeout) as lock:
             if self.get(key, consistent=True) is not None:
                 return False
+            # Voters that cannot record the completion refuse this too.
+            self.delete(key, while_holding=lock)
             lock.check()
             check_outcome(job(lock.fence))
             self.put(key, b"done", while_holding=lock)

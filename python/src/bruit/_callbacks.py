@@ -145,6 +145,11 @@ class OwnThread(Subscription):
             self._callbacks._own_threads.discard(self)
 
 
+def check_is_no_generator(job: Callable[..., object]) -> None:
+    if inspect.isgeneratorfunction(job) or inspect.isasyncgenfunction(job):
+        raise TypeError(f"job: {job!r} is a generator function, so calling it does no work; remove the yield")
+
+
 def check_is_function(call: str, fn: Callable[..., object]) -> None:
     """Raise `TypeError` for a coroutine function, because the handler thread has no event loop."""
     if inspect.iscoroutinefunction(fn) or inspect.iscoroutinefunction(type(fn).__call__):

@@ -226,12 +226,18 @@ Tags = Union[str, Iterable[str], Mapping[str, Optional[str]]]
 """A metadata filter: ``"role"``, ``"role=db"``, a list of these, or ``{"role": "db"}``."""
 
 
+def _tag_value(value: object) -> object:
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value).decode()
+    return to_meta(value) if isinstance(value, (bool, float, datetime, dict, list)) else value
+
+
 def tags(given: Tags, what: str) -> list[str]:
     if isinstance(given, str):
         return [given]
     if isinstance(given, Mapping):
         # None matches any value.
-        found = [key if value is None else f"{key}={value}" for key, value in given.items()]
+        found = [key if value is None else f"{key}={_tag_value(value)}" for key, value in given.items()]
     else:
         found = list(_listed(given, what, "'key=value', a list of tags, or a dict"))
     for tag in found:

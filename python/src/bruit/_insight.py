@@ -72,7 +72,8 @@ def about(
     ],
 ) -> About:
     reliability, heard, rtt, phi, sent, received, queued, accusers, lists_differ, cipher, is_compressed = raw
-    return About(member, reliability, heard, rtt, phi, *sent, *received, *queued, tuple(accusers), lists_differ, cipher, is_compressed)
+    amounts = (*sent, *received, *queued)
+    return About(member, reliability, heard, rtt, phi, *amounts, tuple(accusers), lists_differ, cipher, is_compressed)
 
 
 def how_many(count: int, what: str) -> int:

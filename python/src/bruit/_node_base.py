@@ -62,15 +62,15 @@ class _Made(NamedTuple):
     runtime: Optional[_native.Runtime]
     sockets: tuple[Optional[int], Optional[int]]
 
-    def over_file(self, path: Union[str, os.PathLike[str]]) -> _Made:
+    def over_file(self, path: Union[str, os.PathLike[str]], *, has_seeds: bool, has_keys: bool) -> _Made:
         """Add a configuration file, which these arguments override."""
         options, seeds, keys, meta, warning = _native.Node.read_config(path)
         if warning is not None:
             _logging.say(logging.WARNING, "%s", warning)
         return self._replace(
             options=options + self.options,
-            seeds=self.seeds or seeds,
-            keys=self.keys or [*keys],
+            seeds=self.seeds if has_seeds else seeds,
+            keys=self.keys if has_keys else [*keys],
             meta=list(dict(meta + self.meta).items()),
         )
 
@@ -142,7 +142,7 @@ class NodeBase:
             self._adopted.descriptors,
         )
         if config_file is not None:
-            self._made = self._made.over_file(config_file)
+            self._made = self._made.over_file(config_file, has_seeds=seeds != (), has_keys=keys != ())
         self._log_level = _logging.native_level(_convert.level(log_level))
         self._make()
 

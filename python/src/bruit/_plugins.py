@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 from collections.abc import Iterable
 from functools import partial
 from typing import Callable, Optional, Protocol
 
 from bruit import _convert, _logging, _native, _threads
-from bruit._callbacks import check_is_function
 
 Serve = Callable[[str, bytes, int], bytes]
 
@@ -67,7 +67,8 @@ def _check(what: str, plugin: object, *methods: str) -> None:
     for name in () if plugin is None else methods:
         if not callable(method := getattr(plugin, name, None)):
             raise TypeError(f"{what}: expected an object with the methods {' and '.join(methods)}, not {plugin!r}")
-        check_is_function(what, method)
+        if inspect.iscoroutinefunction(method):
+            raise TypeError(f"{what}: its methods run on a thread, also with asyncio; use a plain def")
 
 
 def _code(compressor: Compressor, method: str, data: bytes, size: int) -> bytes:
@@ -76,7 +77,7 @@ def _code(compressor: Compressor, method: str, data: bytes, size: int) -> bytes:
 
 def _store(store: PeerStore, method: str, data: bytes, _: int) -> bytes:
     if method == "load":
-        return "\n".join(_convert.addresses(store.load(), "load")).encode()
+        return "\n".join(_convert.addresses(store.load() or (), "load")).encode()
     store.save(data.decode().splitlines())
     return b""
 

@@ -265,6 +265,8 @@ fn only_live_options_change_while_running() {
         "max_streams",
         "max_member_streams",
         "shuffle_interval",
+        "fanout_mult",
+        "lazy_push",
         "broadcast_window",
         "broadcast_keep",
         "validation_timeout",

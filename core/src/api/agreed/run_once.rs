@@ -29,6 +29,8 @@ impl AgreedKeys {
         if self.get_consistent(key, RECORD_TIMEOUT)?.is_some_and(|entry| entry.value.is_some()) {
             return Ok(None);
         }
+        // Voters that cannot record the completion refuse this too.
+        self.transact(Transaction::new().while_holding(&lock).delete(key), RECORD_TIMEOUT)?;
         lock.check()?;
         let result = job(&lock)?;
         self.transact(Transaction::new().while_holding(&lock).put(key, b"done"), RECORD_TIMEOUT)?;

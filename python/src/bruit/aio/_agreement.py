@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Uni
 
 from bruit import _loop_waker, _native
 from bruit._agreement import Agreed, AgreedEntry, made, value_or
+from bruit._callbacks import check_is_no_generator
 from bruit._claims import Grant, KeyChanges, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
@@ -178,9 +179,12 @@ class AgreedKeys(Agreed):
 
     async def run_once(self, key: Key, job: Callable[[int], object], *, timeout: Optional[Duration] = None) -> bool:
         """See `bruit.AgreedKeys.run_once`. The job may be a coroutine function."""
+        check_is_no_generator(job)
         async with self.lock(key, timeout=timeout) as lock:
             if await self.get(key, consistent=True) is not None:
                 return False
+            # Voters that cannot record the completion refuse this too.
+            await self.delete(key, while_holding=lock)
             lock.check()
             if inspect.isawaitable(outcome := job(lock.fence)):
                 await outcome
