@@ -277,6 +277,24 @@ inline void certify(const std::string &authority_file, const std::string &member
     detail::check(bruit_identity_certify(authority_file.c_str(), member_file.c_str(), cluster.c_str(), name.c_str(),
                                          static_cast<std::uint64_t>(lifetime.count())));
 }
+/// Returns a certificate for a public key. See bruit_certificate_issue().
+inline std::string issue_certificate(const std::string &authority_file, const std::string &public_key, const std::string &cluster,
+                                     const std::string &name, const std::string &role, std::chrono::milliseconds lifetime = now) {
+    return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
+        return bruit_certificate_issue(authority_file.c_str(), public_key.c_str(), cluster.c_str(), name.c_str(), role.c_str(),
+                                       static_cast<std::uint64_t>(lifetime.count()), buffer, cap, len);
+    });
+}
+/// Stores a certificate in an existing identity file.
+inline void install_certificate(const std::string &file, const std::string &certificate) {
+    detail::check(bruit_certificate_install(file.c_str(), certificate.c_str()));
+}
+/// Returns the revocation of a public key, for node::revoke().
+inline std::string issue_revocation(const std::string &authority_file, const std::string &public_key, const std::string &cluster) {
+    return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
+        return bruit_revocation_issue(authority_file.c_str(), public_key.c_str(), cluster.c_str(), buffer, cap, len);
+    });
+}
 
 /// Describes all configuration options.
 inline table<bruit_option_desc> options() {
@@ -1136,6 +1154,8 @@ public:
     }
     /// Removes a dead or departed member from every member list immediately.
     void forget(const std::string &member) { detail::check(bruit_node_forget(raw_, member.c_str())); }
+    /// Excludes an identity permanently. See bruit_node_revoke().
+    void revoke(const std::string &revocation) { detail::check(bruit_node_revoke(raw_, revocation.c_str())); }
     /// Reports a member as failed, which starts a suspicion. See bruit_node_suspect().
     void suspect(const std::string &member) { detail::check(bruit_node_suspect(raw_, member.c_str())); }
     /// Starts a HyParView shuffle now. See bruit_node_shuffle().

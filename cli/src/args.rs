@@ -52,6 +52,7 @@ pub const COMMON: &[Opt] = &[
         about: "Node to connect to (env: BRUIT_ADDRESS; default: 127.0.0.1:18946)",
     },
     opt("key-file", "FILE", "File with the cluster keys, one per line (env: BRUIT_KEY_FILE)"),
+    opt("identity", "FILE", "Identity file to authenticate with (env: BRUIT_IDENTITY)"),
     opt("cluster", "LABEL", "Cluster label (env: BRUIT_CLUSTER)"),
     opt("config", "FILE", "The node's configuration file, which supplies the address, keys and label"),
     opt("format", "text|json", "Output format (default: text)"),

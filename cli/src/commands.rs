@@ -251,6 +251,24 @@ pub const COMMANDS: &[Command] = &[
         run: keys::keys,
     },
     Command {
+        name: "identity",
+        also: "",
+        words: "new|show|certify|install|revoke FILE|KEY [CERTIFICATE]",
+        about: "Create, show, certify or revoke an identity",
+        options: &[
+            opt("authority", "FILE", "With certify or revoke: the authority's identity file"),
+            opt("name", "NAME", "With certify: the holder's name. With revoke: a listed member, instead of its key"),
+            opt("role", "ROLE", "With certify: admin, voter, member or read-only (default: member)"),
+            opt(
+                "lifetime",
+                "TIME",
+                "With certify: how long the certificate is valid, such as 720h (default: no limit)",
+            ),
+        ],
+        example: "bruit identity new authority.identity",
+        run: crate::identity::identity,
+    },
+    Command {
         name: "forget",
         also: "force-leave",
         words: "MEMBER",

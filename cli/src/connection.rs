@@ -10,6 +10,8 @@
 //! The CLI sends one HELLO per key, because the node may know only some of them, and uses the key of the first
 //! response. A node that knows none of them stays silent.
 
+mod login;
+
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -22,13 +24,14 @@ use bruit_core::runtime::tools::Request;
 use bruit_core::sorted::SortedMap;
 use bruit_core::time::Instant;
 use bruit_core::wire::cursor::Writer;
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Keyring, Limits, Opened, Sessions};
+use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Keyring, Limits, Opened, Sessions, run_key};
 use bruit_core::wire::frame::{Frame, Frames};
 use bruit_core::wire::stream::{StreamReader, write_record};
 use bruit_core::wire::tools::{ASK_MAX, Item, Tool};
 use bruit_core::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 use serde_json::Value;
 
+pub use self::login::Login;
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, UNREACHABLE};
 
@@ -78,6 +81,8 @@ pub struct Program {
     answers: SortedMap<u64, Answer>,
     last: u64,
     signed: Clock,
+    /// What the node has issued for this connection, if the CLI has authenticated.
+    token: Option<String>,
 }
 
 #[derive(Default)]
@@ -96,6 +101,8 @@ struct Answer {
 
 /// Encrypts and decrypts packets with one key.
 struct Seal {
+    /// The CLI's own run, and its public key.
+    run: (RunId, [u8; 32]),
     envelope: Envelope,
     sessions: Sessions,
     /// The challenge that the node must echo, and the handshake data that the CLI must echo.
@@ -114,16 +121,16 @@ impl Seal {
                 .map(|()| bytes)
                 .map_err(|e| Failure::new(NO, format!("cannot read random bytes from the operating system: {e}")))
         };
-        let (number, secret) = (random()?, random()?);
-        let run = u64::from_le_bytes(*number.first_chunk().expect("32 bytes"));
-        let run = RunId::new(run.max(1)).expect("at least one");
+        let (run_secret, secret) = (random()?, random()?);
+        let (run, public) = run_key(&run_secret);
         let limits = Limits { max_sessions: 4, derive_rate: 64 };
         let mut envelope = Envelope::new(&settings.cluster, &[], run, secret, limits);
+        envelope.begin_pairs(run_secret);
         let mut keys = KeyMemory::copied(&settings.keys);
         keys.rotate_left(first);
         envelope.set_keyring(Keyring { keys, ..envelope.keyring().clone() });
         let (sessions, challenge) = (envelope.sessions(), envelope.link_challenge());
-        Ok(Seal { envelope, sessions, challenge, owed: Handshake::default(), begun: Clock::now() })
+        Ok(Seal { run: (run, public), envelope, sessions, challenge, owed: Handshake::default(), begun: Clock::now() })
     }
 
     fn now(&self) -> Instant {
@@ -166,6 +173,7 @@ impl Seal {
         let now = self.now();
         let opened = self.envelope.open_record(&mut self.sessions, now, (from, self.challenge), record);
         let Opened { from: run, stranger, frames, reply, keyring, .. } = opened.ok()?;
+        self.sessions.met.drain(..).for_each(|met| self.envelope.meet(&met));
         if let Some(keyring) = keyring {
             self.envelope.catch_up_keys(*keyring);
         }
@@ -186,7 +194,10 @@ impl Program {
         let mut failed = None;
         for address in &settings.addresses {
             match TcpStream::connect_timeout(address, PATIENCE) {
-                Ok(stream) => return Program::greet(settings, *address, stream),
+                Ok(stream) => {
+                    let mut program = Program::greet(settings, *address, stream)?;
+                    return program.log_in(settings).map(|()| program);
+                }
                 Err(e) => failed = Some(e),
             }
         }
@@ -246,6 +257,7 @@ impl Program {
                 answers: SortedMap::new(),
                 last: 0,
                 signed: Clock::now(),
+                token: None,
                 place,
             });
         }
@@ -280,7 +292,9 @@ impl Program {
 
     /// Starts a request; [`Program::next`] returns its response item by item. Several can be in flight.
     pub fn begin(&mut self, request: &Request, data: &[u8]) -> Result<u64> {
-        let question = serde_json::to_string(request).expect("questions have a JSON form");
+        let mut question = serde_json::json!(request);
+        self.token.iter().for_each(|token| question["token"] = token.as_str().into());
+        let question = question.to_string();
         if question.len() + data.len() > ASK_MAX {
             return Err(Failure::new(NO, "the request exceeds the CLI's limit of 512 KiB; send a smaller payload"));
         }
@@ -394,8 +408,13 @@ impl Program {
         };
         let (seal, answers, address, mut broken) = (&mut self.seal, &mut self.answers, self.address, None);
         let pushed = self.reader.push(&mut bytes[..n], |record| {
-            let Some((_, frames)) = seal.open(address, record) else { return false };
-            for frame in Frames::parse(frames).into_iter().flatten() {
+            let Some((_, frames)) = seal.open(address, record).filter(|(run, _)| *run == self.run) else {
+                return false;
+            };
+            // The first packets under the pairwise key have waited for the answer to a challenge.
+            let held =
+                Vec::from_iter(std::iter::from_fn(|| seal.sessions.next_held()).filter(|held| held.run == self.run));
+            for frame in held.iter().map(|held| &*held.frames).chain([frames]).flat_map(Frames::parse).flatten() {
                 let Frame::Tool { body } = frame else { continue };
                 if let Ok(Tool::Part { id, at, is_last, bytes }) = Tool::read(body)
                     && let Some(answer) = answers.get_mut(&id)
@@ -423,6 +442,10 @@ impl Program {
 impl Answer {
     fn add(&mut self, at: u64, is_last: bool, bytes: &[u8]) -> std::result::Result<(), &'static str> {
         self.has_begun = true;
+        if at == 0 && is_last {
+            // A refusal can cut a response short.
+            (self.bytes, self.come, self.told) = Default::default();
+        }
         if at != self.come {
             return Err("part of the response was lost");
         }

@@ -10,6 +10,7 @@
 //! | `output` | columns, JSON, times |
 //! | `members`, `messages`, `shared`, `keys` | commands that one node answers |
 //! | `consensus` | commands that go to the voters: `agreed`, `locks`, `voters`, `snapshot` |
+//! | `identity` | identities, certificates and revocations |
 //! | `store` | inspects, verifies, backs up and restores a `data_dir` |
 //! | `lock` | runs a command under a lock |
 //! | `why`, `doctor`, `report`, `top` | diagnostics that combine responses from several members |
@@ -23,6 +24,7 @@ mod completion;
 mod connection;
 mod consensus;
 mod doctor;
+mod identity;
 mod keys;
 mod lock;
 mod log;

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use bruit_core::{Config, config};
 
 use crate::args::Args;
+use crate::connection::Login;
 use crate::{Failure, Result, UNREACHABLE, WRONG};
 
 /// Everything needed to connect to a node.
@@ -16,6 +17,7 @@ pub struct Settings {
     pub addresses: Vec<SocketAddr>,
     pub keys: Vec<[u8; 32]>,
     pub cluster: String,
+    pub login: Login,
 }
 
 impl Settings {
@@ -36,8 +38,17 @@ impl Settings {
             Some(place) => place,
             None => own_address(&config, file)?,
         };
+        let login = Login::new(from("identity", "BRUIT_IDENTITY"), &config);
         let cluster = from("cluster", "BRUIT_CLUSTER").unwrap_or(config.cluster);
-        Ok(Settings { addresses: resolve(&place)?, place, keys: config.keys, cluster })
+        Ok(Settings { addresses: resolve(&place)?, place, keys: config.keys, cluster, login })
+    }
+
+    /// The cluster label alone, for a command that contacts no node.
+    pub fn label(args: &Args) -> Result<String> {
+        let mut config = Config::new();
+        args.get("config").map(|file| config.load_file(file)).transpose().map_err(Failure::wrong)?;
+        let from_environment = env::var("BRUIT_CLUSTER").ok().filter(|label| !label.is_empty());
+        Ok(args.get("cluster").map(str::to_owned).or(from_environment).unwrap_or(config.cluster))
     }
 
     /// These settings with the address of another member.

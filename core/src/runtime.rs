@@ -36,6 +36,7 @@ pub use crate::delivery::message::Message;
 pub use crate::delivery::stream::{FAIL_TEXT_MAX, Stream};
 #[doc(hidden)]
 pub use crate::delivery::task;
+pub use crate::files::certificates::{install_certificate, issue_certificate, issue_revocation};
 pub use crate::files::identity::{certify, identity};
 #[cfg(feature = "testing")]
 pub use crate::fuzzing;
@@ -65,4 +66,5 @@ pub use bruit_proto::replication::partners::Choice;
 pub use bruit_proto::replication::peers::Copies;
 pub use bruit_proto::view::about::GossipEvent;
 pub use bruit_proto::wire::agreement::Compare;
+pub use bruit_proto::wire::certificate::Role;
 pub use bruit_store as store;

@@ -14,7 +14,9 @@ use bruit_core::time::Wall;
 use bruit_core::vector_clock::VectorClock;
 use bruit_core::view::{MetaValue, meta_value};
 use bruit_core::wire::agreement::{Command, Entry, Reply, Request};
+use bruit_core::wire::certificate::{Credential, Revocation, Role};
 use bruit_core::wire::cursor::{Read, Reader, Writer};
+use bruit_core::wire::envelope::run_key;
 use bruit_core::wire::envelope::{ENVELOPE_MAX, Keyring, sender_of};
 use bruit_core::wire::fragments::Fragment;
 use bruit_core::wire::frame::{Frame, Frames, StateEntry, SummaryEntry};
@@ -282,12 +284,17 @@ fn questions(bytes: &[u8]) {
 
 fn proofs(bytes: &[u8]) {
     static PUBLIC: LazyLock<[u8; 32]> = LazyLock::new(|| Identity::new(&AUTHORITY, None).public());
-    let (mut verifier, mut first, mut second) = (Verifier::new("label", Some(*PUBLIC), true), Vec::new(), Vec::new());
+    let (mut verifier, mut first, mut second) = (Verifier::new("label", &[*PUBLIC], true), Vec::new(), Vec::new());
     // Each signature takes long, and two records reach all code.
     let bytes = &bytes[..bytes.len().min(700)];
-    verifier.find_unproven(Wall(2_000), bytes, &mut first);
-    verifier.find_unproven(Wall(2_000), bytes, &mut second);
+    verifier.find_unproven(bytes, &mut first);
+    verifier.find_unproven(bytes, &mut second);
     assert_eq!(first, second, "what the verifier remembers changes no verdict");
+    static RUN: LazyLock<RunId> = LazyLock::new(|| run_key(&[2; 32]).0);
+    if let Some(credential) = Credential::verify(bytes, "label", *RUN, *RUN) {
+        assert!(credential.certified(&[*PUBLIC], "label").is_none_or(|certificate| certificate.role() == Role::Member));
+    }
+    assert!(bytes.first_chunk().is_none_or(|bytes| !Revocation(*bytes).is_from(&[*PUBLIC], "label")));
 }
 
 fn clocks(bytes: &[u8]) {

@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 
 use bruit_core::id::RunId;
 use bruit_core::time::{Duration, Instant};
+use bruit_core::wire::certificate::Role;
 use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, Sessions, run_key};
 use bruit_core::wire::stream::{StreamReader, write_record};
 
@@ -104,7 +105,8 @@ impl World {
     fn begin_pairs(&mut self) {
         let lists = |envelope: &mut Envelope, i: usize| {
             let met = envelope.agree(RUNS[i].0, &RUNS[i].1).expect("the key is that of the run");
-            envelope.meet(&met, true);
+            envelope.meet(&met);
+            envelope.set_role(met.run, Some(Role::Admin));
         };
         self.me.begin_pairs(secret(0));
         lists(&mut self.me, 1);
@@ -203,7 +205,7 @@ impl World {
                 acts.push(u64::from_le_bytes(number));
             }
         }
-        self.sessions.met.drain(..).for_each(|met| self.me.meet(&met, false));
+        self.sessions.met.drain(..).for_each(|met| self.me.meet(&met));
         while let Some(held) = self.sessions.next_held() {
             let number = held.frames.first_chunk().filter(|_| held.run != run_id(LIAR));
             acts.extend(number.copied().map(u64::from_le_bytes));

@@ -12,8 +12,9 @@ use std::{env, fs};
 
 use bruit_core::Config;
 use bruit_core::rng::Rng;
+use bruit_core::wire::certificate::{Certificate, Role};
 use bruit_core::wire::envelope::run_key;
-use bruit_core::wire::frame::{Frame, Record, Traits};
+use bruit_core::wire::frame::{Frame, Record, SIGNS_KEY, Traits};
 use bruit_core::wire::identity::Identity;
 use bruit_fuzz::decoders::{AUTHORITY, DECODERS};
 use bruit_fuzz::{TARGETS, Target, corpus, member};
@@ -166,9 +167,16 @@ fn valid_messages(stock: &Stock) -> Vec<(&'static str, Vec<u8>)> {
 /// The record of a member whose identity the authority has certified.
 fn proven_record() -> Vec<u8> {
     let (mut identity, (run, key)) = (Identity::new(&[1; 32], None), run_key(&[2; 32]));
-    identity.certificate = Some(Identity::new(&AUTHORITY, None).certify("label", "a", &identity.public(), 1));
-    let record = Record { run, traits: Traits::default(), ..member::record(1, "a") };
-    let (extension, proof) = (&identity.state("label", &record, 1, 1), &identity.proof(&key));
+    identity.certificate = Some(Certificate::issue(
+        &Identity::new(&AUTHORITY, None),
+        "label",
+        "a",
+        &identity.public(),
+        Role::Member,
+        None,
+    ));
+    let record = Record { run, traits: Traits { flags: SIGNS_KEY, ..Traits::default() }, ..member::record(1, "a") };
+    let (extension, proof) = (&identity.state("label", &record, 1, 1), &identity.proof("label", "a", &key));
     encoded(&Frame::Record(Record { traits: Traits { extension, proof, ..record.traits }, ..record }))
 }
 

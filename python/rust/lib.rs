@@ -97,6 +97,9 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<vector_clock::VectorClock>()?;
     module.add_class::<text::Text>()?;
     module.add_function(wrap_pyfunction!(identity::certify, module)?)?;
+    module.add_function(wrap_pyfunction!(identity::install_certificate, module)?)?;
+    module.add_function(wrap_pyfunction!(identity::issue_certificate, module)?)?;
+    module.add_function(wrap_pyfunction!(identity::issue_revocation, module)?)?;
     module.add_function(wrap_pyfunction!(identity::identity, module)?)?;
     module.add_function(wrap_pyfunction!(log_store::check_store, module)?)?;
     module.add_function(wrap_pyfunction!(sim::sim_check, module)?)?;

@@ -298,6 +298,11 @@ impl Node {
         py.detach(|| node.forget(member)).or_raise()
     }
 
+    fn revoke(&self, py: Python<'_>, revocation: &str) -> PyResult<()> {
+        let node = self.node()?;
+        py.detach(|| node.revoke(revocation)).or_raise()
+    }
+
     fn suspect(&self, py: Python<'_>, member: &str) -> PyResult<()> {
         let node = self.node()?;
         py.detach(|| node.suspect(member)).or_raise()

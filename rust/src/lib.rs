@@ -101,8 +101,8 @@ pub use bruit_core::runtime::applications::RunningApp;
 // Members.
 pub use bruit_core::id::{Epoch, Incarnation, NodeName, RunId};
 pub use bruit_core::runtime::{
-    GossipEvent, GossipWatch, KeyId, KeyReport, KeyScope, MemberKeys, MetaChange, MetaWatch, RuntimeCounters, StatDesc,
-    Stats, Synced, certify, identity, testing,
+    GossipEvent, GossipWatch, KeyId, KeyReport, KeyScope, MemberKeys, MetaChange, MetaWatch, Role, RuntimeCounters,
+    StatDesc, Stats, Synced, certify, identity, install_certificate, issue_certificate, issue_revocation, testing,
 };
 pub use bruit_core::view::{
     About, Event, EventKind, Filter, Group, GroupChange, Listed, Member, MemberState, Meta, MetaValue, Ring, Traffic,

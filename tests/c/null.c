@@ -350,6 +350,10 @@ void test_null_pointers(void) {
     ROW(bruit_identity_certify("", NULL, "", "a", 0), BRUIT_E_INVALID);
     ROW(bruit_identity_certify("", "", NULL, "a", 0), BRUIT_E_INVALID);
     ROW(bruit_identity_certify("", "", "", NULL, 0), BRUIT_E_INVALID);
+    ROW(bruit_certificate_issue(NULL, NULL, NULL, NULL, NULL, 0, NULL, 0, NULL), BRUIT_E_INVALID);
+    ROW(bruit_certificate_install(NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_revocation_issue(NULL, NULL, NULL, NULL, 0, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_revoke(NULL, ""), BRUIT_E_HANDLE);
     ROW(bruit_keys_install(NULL, secret, sizeof secret, 0, 0, &keys), BRUIT_E_HANDLE);
     ROW(bruit_keys_install(node, NULL, sizeof secret, 0, 0, &keys), BRUIT_E_INVALID);
     OK(bruit_keys_install(node, secret, sizeof secret, 0, 0, NULL));

@@ -307,7 +307,8 @@ pub const SEATS_MAX: usize = 9;
 
 impl Config {
     /// The members that `quorum` names.
-    pub(crate) fn seats(&self) -> impl Iterator<Item = NodeName> + '_ {
+    #[doc(hidden)]
+    pub fn seats(&self) -> impl Iterator<Item = NodeName> + '_ {
         // A directly assigned field may be invalid.
         text::names(&self.quorum).filter_map(|name| NodeName::new(name).ok()).take(SEATS_MAX)
     }
@@ -422,6 +423,13 @@ impl Config {
         Ok(())
     }
 
+    /// The keys in `identity_authority`, or none if one is malformed.
+    #[doc(hidden)]
+    pub fn authorities(&self) -> Vec<[u8; 32]> {
+        let keys = self.identity_authority.split([',', ' ']).filter(|key| !key.is_empty());
+        keys.map(crate::hex::unhex).collect::<Option<_>>().unwrap_or_default()
+    }
+
     /// Adds a seed: `host[:port]`, a URL, `srv+_name._proto.domain`, `mdns+name`, `file:PATH` or `exec:COMMAND`
     /// (docs/operations/network.md). The node resolves it on every attempt. Fails with `E_ADDRESS` if it is malformed.
     pub fn add_seed(&mut self, address: &str) -> Result<()> {
@@ -517,8 +525,10 @@ impl Config {
             return Err(Error::new(Code::Auth, text));
         }
         let authority = &self.identity_authority;
-        if !authority.is_empty() && (authority.len() != 64 || !authority.bytes().all(|b| b.is_ascii_hexdigit())) {
-            let text = format!("identity_authority = {authority:?}: expected a public key of 64 hexadecimal digits");
+        if !authority.is_empty() && self.authorities().is_empty() {
+            let text = format!(
+                "identity_authority = {authority:?}: expected a public key of 64 hexadecimal digits, or up to three with commas between them"
+            );
             return Err(Error::new(Code::Invalid, text));
         }
         if !self.identity.is_empty() && self.max_datagram < IDENTITY_DATAGRAM {

@@ -19,6 +19,7 @@ pub mod endpoint;
 pub mod engine;
 pub mod error;
 pub mod executor;
+pub mod hex;
 pub mod id;
 #[allow(unsafe_code)]
 pub mod key_memory;

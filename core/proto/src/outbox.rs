@@ -148,7 +148,7 @@ pub enum Streamed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToolNews {
     /// The body of a TOOL, and where the answer goes.
-    Frame { from: Destination, body: Vec<u8> },
+    Frame { from: Destination, is_member: bool, body: Vec<u8> },
     /// The last link to that run has ended, and it is no member.
     Gone(RunId),
 }
@@ -168,6 +168,8 @@ pub struct Outbox {
     pub data: Vec<Delivery>,
     /// The time that [`Engine::wake_at`](crate::engine::Engine::wake_at) set has come.
     pub wake: bool,
+    /// There are new [revocations](crate::engine::Engine::revocations) to store.
+    pub revocations: bool,
     /// Broadcasts that wait for a verdict: [`Engine::validated`](crate::engine::Engine::validated).
     pub questions: Vec<Delivery>,
     /// Joiners that wait for a verdict: [`Engine::judged_joiner`](crate::engine::Engine::judged_joiner).
@@ -210,6 +212,7 @@ impl Outbox {
             messages: Vec::new(),
             data: Vec::new(),
             wake: false,
+            revocations: false,
             questions: Vec::new(),
             joiners: Vec::new(),
             completions: Vec::new(),
@@ -234,6 +237,7 @@ impl Outbox {
         self.ridden = 0;
         self.dropped = 0;
         self.wake = false;
+        self.revocations = false;
         self.interfaces = false;
         empty(&mut self.events);
         empty(&mut self.messages);
@@ -266,7 +270,7 @@ impl Outbox {
     /// Whether there is anything for the application, besides the data of collections.
     pub fn has_news(&self) -> bool {
         let direct = self.events.is_empty() && self.messages.is_empty() && self.completions.is_empty();
-        !(direct && self.streams.is_empty() && self.questions.is_empty() && self.joiners.is_empty())
+        self.revocations || !(direct && self.streams.is_empty() && self.questions.is_empty() && self.joiners.is_empty())
     }
 
     /// Appends a frame to the open packet for `to`, or to a new one. A frame that is too large for a datagram goes by

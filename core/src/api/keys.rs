@@ -17,6 +17,7 @@ use bruit_proto::engine::Question;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::MemberState;
+use bruit_proto::wire::certificate::Role;
 use bruit_proto::wire::envelope::{KEYS_MAX, KEYS_TOPIC, Keyring};
 
 /// The nodes whose keyring a call reads or changes.
@@ -170,6 +171,7 @@ impl Node {
             drop(envelope);
             return Ok(self.own_keys(&sockets));
         };
+        self.shared().peek(|live| live.engine.require(Role::MANAGER, "change the cluster's keys")).transpose()?;
         let old = sockets.envelope().keyring().clone();
         if !old.seals() {
             let text = "members send in clear, which would expose the key: install and use it locally on each member; nothing changed";

@@ -225,6 +225,10 @@ impl EventLog {
         logs::purge(&Member(&self.0.node), &*self.0.log)
     }
 
+    pub(crate) fn access(&self) -> Option<Access> {
+        self.0.log.lock(|log| log.log().access().cloned())
+    }
+
     /// Waits until `copies` members have stored `event` and all earlier events of this node. Pass 0 for all of its
     /// events, including those from before the log was reopened. Fails like
     /// [`Collection::wait`](crate::runtime::Collection::wait).

@@ -13,7 +13,7 @@
 //! | `requests`, `queries`, `streams` | request and reply; scatter-gather and acknowledged broadcasts; byte streams |
 //! | `collection`, `log` | CRDT maps, sets, counters and texts; the event log |
 //! | `agreed` | Raft-backed keys, locks, elections and voters |
-//! | `keys` | encryption keys and their rotation |
+//! | `keys`, `revocation` | encryption keys and their rotation; revoking identities |
 //! | `transport` | custom dialers, packet transports, compressors and peer stores |
 //! | `stats` | counters |
 //! | `testing` | network partitions, for an application's tests |
@@ -35,6 +35,7 @@ pub(crate) mod metadata;
 pub(crate) mod queries;
 pub(crate) mod queues;
 pub(crate) mod requests;
+mod revocation;
 mod stats;
 mod streams;
 pub mod testing;

@@ -4,7 +4,8 @@
 //! # The identity of a member of a bruit cluster. Who has this file can speak as that member.
 //! secret = 64 hexadecimal digits
 //! start = in ms since 1970: when the last run began
-//! certificate = until when (seconds since 1970, or 0), a blank, 128 hexadecimal digits
+//! certificate = its terms as a number, a blank, 128 hexadecimal digits
+//! subject = whom it names (`certificates::Subject`); optional
 //! ```
 //!
 //! A node makes the file if there is none. Each start writes it anew, as a whole, unless it is read-only. Any identity can be the
@@ -13,25 +14,33 @@
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
 use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
+use super::certificates::{Subject, install_certificate, issue_certificate};
 use bruit_os::random::random;
 use bruit_os::{clock, durable};
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::hex::{hex, unhex};
 use bruit_proto::id::NodeName;
 use bruit_proto::time::Duration;
-use bruit_proto::wire::identity::{Certificate, Identity};
+use bruit_proto::wire::certificate::{Certificate, Role};
+use bruit_proto::wire::identity::Identity;
+
+/// Twenty times the size of a file with the longest name and label.
+const FILE_MAX: u64 = 32 << 10;
 
 /// The contents of an identity file.
-pub(crate) struct IdentityFile {
+pub struct IdentityFile {
     path: PathBuf,
     secret: Zeroizing<[u8; 32]>,
     start: u64,
-    certificate: Option<Certificate>,
+    pub certificate: Option<Certificate>,
+    /// Unknown if release 0d3d937 has written the file.
+    pub subject: Option<Subject>,
 }
 
 /// Returns the public key of an identity file as 64 hexadecimal digits, creating the file if it does not exist.
@@ -49,7 +58,8 @@ pub fn identity(path: impl AsRef<Path>) -> Result<String> {
 /// the file `authority`, and writes it to `member`. A node with `identity_authority` accepts only members certified by
 /// that authority.
 ///
-/// `cluster` is the value of the `cluster` option. The member can join for `lifetime`, or indefinitely with `None`.
+/// `cluster` is the value of the `cluster` option. The member can join for `lifetime`, or indefinitely with `None`. It creates
+/// missing files, and the certificate has no role; prefer [`issue_certificate`].
 ///
 /// Fails like [`identity`], and with `E_INVALID` for an invalid member name. A failed call changes nothing.
 pub fn certify(
@@ -60,42 +70,46 @@ pub fn certify(
     lifetime: Option<Duration>,
 ) -> Result<()> {
     NodeName::new(name)?;
-    let (authority, mut member) = (IdentityFile::open(authority.as_ref())?, IdentityFile::open(member.as_ref())?);
-    let until = lifetime.map_or(0, |lifetime| clock::wall().0 / 1000 + lifetime.as_secs().max(1));
-    member.certificate = Some(authority.identity().certify(cluster, name, &member.identity().public(), until));
-    member.write()
+    identity(&authority)?;
+    install_certificate(
+        &member,
+        &issue_certificate(authority, &identity(&member)?, cluster, name, Role::Unspecified, lifetime)?,
+    )
 }
 
 impl IdentityFile {
     /// Reads the file, or makes one.
     pub(crate) fn open(path: &Path) -> Result<IdentityFile> {
-        match OpenOptions::new().read(true).open(path) {
-            Ok(mut file) => {
-                let failed = |e| Error::io(format!("cannot read identity {}", path.display()), &e);
-                let mode = file.metadata().map_err(failed)?.mode();
-                if mode & 0o077 != 0 {
-                    let text = format!(
-                        "identity {}: other users may read or change it (mode {:o}): chmod 600",
-                        path.display(),
-                        mode & 0o777
-                    );
-                    return Err(Error::new(Code::Auth, text));
-                }
-                let text = Zeroizing::new(io::read_to_string(&mut file).map_err(failed)?);
-                IdentityFile::read(path, &text)
-            }
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                let secret = Zeroizing::new(random()?);
-                let new = IdentityFile { path: path.into(), secret, start: 0, certificate: None };
-                new.write()?;
-                Ok(new)
-            }
-            Err(e) => Err(Error::io(format!("cannot read identity {}", path.display()), &e)),
+        if !matches!(path.try_exists(), Ok(false)) {
+            return IdentityFile::open_existing(path);
         }
+        let secret = Zeroizing::new(random()?);
+        let new = IdentityFile { path: path.into(), secret, start: 0, certificate: None, subject: None };
+        new.write().map(|()| new)
+    }
+
+    pub fn open_existing(path: &Path) -> Result<IdentityFile> {
+        let failed = |e| Error::io(format!("cannot read identity {}", path.display()), &e);
+        let file = fs::File::open(path).map_err(failed)?;
+        let mode = file.metadata().map_err(failed)?.mode() & 0o777;
+        // Kubernetes and systemd make secrets readable for a group.
+        if mode & 0o037 != 0 {
+            let text =
+                format!("identity {}: other users may read or change it (mode {mode:o}): chmod 600", path.display());
+            return Err(Error::new(Code::Auth, text));
+        }
+        let text = Zeroizing::new(io::read_to_string(file.take(FILE_MAX + 1)).map_err(failed)?);
+        if text.len() as u64 > FILE_MAX {
+            return Err(Error::new(
+                Code::Invalid,
+                format!("identity {}: it exceeds 32 KiB; check the path", path.display()),
+            ));
+        }
+        IdentityFile::read(path, &text)
     }
 
     fn read(path: &Path, text: &str) -> Result<IdentityFile> {
-        let (mut secret, mut start, mut certificate) = (None, 0, None);
+        let (mut secret, mut start, mut certificate, mut subject) = (None, 0, None, None);
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
         for (number, line) in lines.enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
             let (key, value) = line.split_once('=').map_or((line, ""), |(key, value)| (key.trim(), value.trim()));
@@ -104,9 +118,10 @@ impl IdentityFile {
                 "start" => value.parse().map(|at| start = at).is_ok(),
                 "certificate" => value
                     .split_once(' ')
-                    .and_then(|(until, signature)| Some((until.parse().ok()?, unhex(signature.trim())?)))
-                    .map(|(until, signature)| certificate = Some(Certificate { until, signature }))
+                    .and_then(|(terms, signature)| Some((terms.parse().ok()?, unhex(signature.trim())?)))
+                    .map(|(terms, signature)| certificate = Some(Certificate { terms, signature }))
                     .is_some(),
+                "subject" => Subject::parse(value).map(|parsed| subject = Some(parsed)).is_some(),
                 // Of a later version.
                 _ => true,
             };
@@ -120,11 +135,11 @@ impl IdentityFile {
             let text = format!("identity {}: expected a line with secret = 64 hexadecimal digits", path.display());
             return Err(Error::new(Code::Invalid, text));
         };
-        Ok(IdentityFile { path: path.into(), secret, start, certificate })
+        Ok(IdentityFile { path: path.into(), secret, start, certificate, subject })
     }
 
     /// A new file replaces the old one.
-    fn write(&self) -> Result<()> {
+    pub(super) fn write(&self) -> Result<()> {
         self.replace().map_err(|e| self.unwritten(&e))
     }
 
@@ -138,21 +153,14 @@ impl IdentityFile {
         ));
         let secret = Zeroizing::new(hex(&*self.secret));
         let _ = writeln!(text, "secret = {}\nstart = {}", &*secret, self.start);
-        if let Some(Certificate { until, signature }) = &self.certificate {
-            let _ = writeln!(text, "certificate = {until} {}", hex(signature));
+        if let Some(Certificate { terms, signature }) = &self.certificate {
+            let _ = writeln!(text, "certificate = {terms} {}", hex(signature));
         }
-        let mut new = self.path.clone().into_os_string();
-        new.push(format!(".new-{}", std::process::id()));
-        let written = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
-        let written = written.and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            durable::rename(new.as_ref(), &self.path)
-        });
-        written.inspect_err(|_| _ = fs::remove_file(&new))
+        self.subject.iter().for_each(|subject| _ = writeln!(text, "subject = {subject}"));
+        replace_private(&self.path, &text)
     }
 
-    pub(crate) fn identity(&self) -> Identity {
+    pub fn identity(&self) -> Identity {
         Identity::new(&self.secret, self.certificate)
     }
 
@@ -160,6 +168,10 @@ impl IdentityFile {
     /// If the file cannot be changed, as the secrets of a container cannot, the clock alone decides.
     pub(crate) fn begin_run(&mut self) -> Result<u64> {
         self.start = clock::wall().0.max(self.start.saturating_add(1));
+        // A rename would replace a file that is meant to be read-only.
+        if fs::metadata(&self.path).is_ok_and(|file| file.mode() & 0o240 == 0o040) {
+            return Ok(self.start);
+        }
         let is_fixed = |kind| matches!(kind, PermissionDenied | ReadOnlyFilesystem | ResourceBusy);
         match self.replace() {
             Err(e) if !is_fixed(e.kind()) => Err(self.unwritten(&e)),
@@ -168,23 +180,17 @@ impl IdentityFile {
     }
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-/// Reads hexadecimal digits, exactly as many as needed.
-pub(crate) fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    if text.len() != 2 * N || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (i, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * i..2 * i + 2], 16).ok()?;
-    }
-    Some(bytes)
+/// Atomically replaces a file with one that only its owner can read.
+pub(super) fn replace_private(path: &Path, text: &str) -> io::Result<()> {
+    let mut new = path.as_os_str().to_owned();
+    new.push(format!(".new-{}", std::process::id()));
+    let written = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
+    let written = written.and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        durable::rename(new.as_ref(), path)
+    });
+    written.inspect_err(|_| _ = fs::remove_file(&new))
 }
 
 /// For `fuzz/`: any bytes as the file.
@@ -212,7 +218,7 @@ mod tests {
         let file = IdentityFile::read(Path::new("a"), &text).unwrap();
         assert_eq!(hex(&file.identity().public()), "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a");
         assert_eq!(file.start, 1_798_000_000_000);
-        assert_eq!(file.certificate, Some(Certificate { until: 7, signature: [0xab; 64] }));
+        assert_eq!(file.certificate, Some(Certificate { terms: 7, signature: [0xab; 64] }));
     }
 
     #[test]

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::data_dir::Ownership;
-use super::identity::hex;
 use crate::context::Context;
 use crate::delivery::logging::level;
 use bruit_os::{durable, spawn};
 use bruit_proto::error::Result;
+use bruit_proto::hex::hex;
 use bruit_proto::wire::agreement::Entry;
 
 /// Saves the entries on a new thread, because the caller may be the event loop. That thread calls `share` to keep the directory

@@ -16,6 +16,7 @@ use bruit_os::lock::Mutex;
 use bruit_os::poll::Poller;
 use bruit_os::udp::Called;
 use bruit_proto::engine::{Engine, Inbound};
+use bruit_proto::id::RunId;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Instant, Now};
 use bruit_proto::wire::envelope::{Keyring, Reject, Replies};
@@ -57,7 +58,7 @@ pub(crate) trait Driven: Context {
     fn reject(self: &Arc<Self>, now: Instant, from: SocketAddr, reject: Reject);
 
     /// Another member has newer keys.
-    fn catch_up_keys(self: &Arc<Self>, sockets: &Sockets, keyring: Keyring);
+    fn catch_up_keys(self: &Arc<Self>, sockets: &Sockets, from: RunId, keyring: Keyring);
 
     /// Runs at most `max` callbacks. Returns whether more are waiting.
     fn run_callbacks(self: &Arc<Self>, max: usize) -> bool;

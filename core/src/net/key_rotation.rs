@@ -8,6 +8,7 @@ use crate::delivery::logging::level;
 use bruit_os::clock;
 use bruit_proto::config::Config;
 use bruit_proto::engine::Engine;
+use bruit_proto::id::RunId;
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::message::{Manner, Read};
 use bruit_proto::outbox::Outbox;
@@ -21,8 +22,8 @@ pub(crate) fn adopt(node: &Arc<impl Context>, sockets: &Sockets, ring: Keyring) 
 }
 
 /// Applies the newer keys of another member.
-pub(crate) fn catch_up(node: &Arc<impl Context>, sockets: &Sockets, ring: Keyring) {
-    let is_new = sockets.envelope_mut().catch_up_keys(ring);
+pub(crate) fn catch_up(node: &Arc<impl Context>, sockets: &Sockets, from: RunId, ring: Keyring) {
+    let is_new = sockets.envelope_mut().offer_keys(from, ring);
     log_change(node, sockets, is_new);
 }
 
@@ -60,7 +61,7 @@ pub(crate) fn answer_queries(
         let message = out.messages.remove(place);
         engine.consumed(now, &Read::from(&message), out);
         let Manner::Query(query) = message.manner else { continue };
-        if let Some(ring) = Keyring::in_query(message.body.data()) {
+        if let Some(ring) = Keyring::in_query(message.body.data()).filter(|_| engine.permits_key_change(&message)) {
             adopt(node, sockets, ring);
         }
         let answer = sockets.envelope().answer_about_keys();

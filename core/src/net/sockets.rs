@@ -9,7 +9,7 @@ use socket2::Socket;
 
 use super::cuts::Cuts;
 use super::packing::Packing;
-use super::pairing::Pairing;
+use super::pairing::{Pairing, RunKey};
 use crate::delivery::carrier::{Carrier, Kind};
 use crate::net::tcp::Lent;
 use crate::stats::Tally;
@@ -76,15 +76,14 @@ impl Sockets {
         self.envelope.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn learn_key(&self, run: RunId, key: Option<[u8; 32]>) {
+    /// Pairs with a member or a tool, or withdraws its rights.
+    pub(crate) fn learn_key(&self, run: RunId, key: Option<RunKey>) {
         let envelope = self.envelope.read().unwrap_or_else(PoisonError::into_inner);
-        let met = key.and_then(|key| envelope.agree(run, &key));
+        let met = key.and_then(|(key, _)| envelope.agree(run, &key));
         drop(envelope);
         let mut envelope = self.envelope_mut();
-        match met {
-            Some(met) => envelope.meet(&met, true),
-            None => envelope.set_listed(run, key.is_some()),
-        }
+        met.iter().for_each(|met| envelope.meet(met));
+        envelope.set_role(run, key.map(|(_, role)| role));
     }
 
     /// Passes the runs that have introduced themselves to the envelope.
@@ -94,7 +93,7 @@ impl Sockets {
             tally.identities_unproven.store(sessions.unproven, Relaxed);
             if !sessions.met.is_empty() {
                 let mut envelope = self.envelope_mut();
-                sessions.met.drain(..).for_each(|met| envelope.meet(&met, false));
+                sessions.met.drain(..).for_each(|met| envelope.meet(&met));
             }
         }
     }

@@ -54,6 +54,7 @@ use crate::delivery::router::Router;
 use crate::discovery::remembered::Remembered;
 use crate::discovery::seeds::Seeds;
 use crate::files::data_dir::DataDir;
+use crate::files::revocations::RevocationFile;
 use crate::files::voter_store::VoterWriter;
 use crate::net::bind::bound_at;
 use crate::net::dialer::Dialer;
@@ -127,6 +128,7 @@ pub(crate) struct Services {
     pub dialer: Dialer,
     pub throughput: Throughput,
     pub admin: Box<dyn Admin>,
+    pub revocations: RevocationFile,
     remembered: Remembered,
     voter: VoterWriter,
     foreign: ForeignPackets,
@@ -202,6 +204,7 @@ impl Shared {
                 dialer: Dialer::default(),
                 throughput: Throughput::default(),
                 admin,
+                revocations: Default::default(),
                 remembered: Remembered::default(),
                 voter: VoterWriter::default(),
                 foreign: ForeignPackets::default(),

@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::Shared;
 use crate::files::data_dir::list_stores;
-use crate::files::identity::{self, IdentityFile};
+use crate::files::identity::IdentityFile;
 use crate::net::bind::{Bound, bind_sockets, resolve_option};
 use crate::net::cuts::Cuts;
 use crate::net::packing::Packing;
@@ -29,6 +29,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::{Epoch, NodeName};
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::link::LinkLimits;
+use bruit_proto::wire::certificate::Role;
 use bruit_proto::wire::envelope::{Envelope, Keyring, Limits, datagram_max, run_key};
 use bruit_proto::wire::identity::Verifier;
 
@@ -101,8 +102,11 @@ pub(super) fn open(
     if identity.is_some() {
         envelope.begin_pairs(*secret);
     }
-    let authority = identity::unhex(&config.identity_authority);
-    let pairing = || Pairing::new(Verifier::new(&config.cluster, authority, config.identity_required));
+    let authorities = config.authorities();
+    if !authorities.is_empty() {
+        envelope.require_certificates();
+    }
+    let pairing = || Pairing::new(Verifier::new(&config.cluster, &authorities, config.identity_required));
     let sockets = Sockets {
         pairing: identity.as_ref().map(|_| pairing()),
         envelope: RwLock::new(envelope),
@@ -128,8 +132,13 @@ pub(super) fn open(
         engine.set_process(marker.process());
     }
     if let Some(identity) = identity.map(|file| file.identity()) {
-        let proof = identity.proof(&run_key);
+        let proof = identity.proof(&config.cluster, name, &run_key);
         engine.prove_identity(identity, start, &proof);
+        engine.trust(authorities);
+        engine.restore_revocations(node.services.revocations.load(config)?);
+        if config.seats().any(|seat| seat == *name) {
+            engine.require(Role::Voter, "be named in the option quorum")?;
+        }
     }
     Ok(Opened { sockets, engine, address, open_to_all: openness })
 }

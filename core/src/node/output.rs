@@ -39,6 +39,9 @@ impl Shared {
             router.joiners.add(out.joiners.drain(..));
             wakes.push(Wake::Admission);
         }
+        if std::mem::take(&mut out.revocations) {
+            wakes.push(Wake::Revocations(live.engine.revocations().copied().collect()));
+        }
         let opened = live.pending.streams.deliver(self, &live.engine, router, out, wakes);
         answers || opened || !out.events.is_empty() || !out.messages.is_empty() || !out.questions.is_empty()
     }
@@ -140,6 +143,9 @@ impl Shared {
                 Wake::Stream(pipe) => pipe.announce(),
                 Wake::VoterStore => self.services.voter.wake(self, || self.services.data_dir.share()),
                 Wake::Witness(run, process) => self.witness(run, process),
+                Wake::Revocations(all) => {
+                    self.services.revocations.store_later(self, self.services.data_dir.share().ok(), all)
+                }
                 Wake::SetAside(generation, entries) => {
                     set_aside::save(self, |node| node.services.data_dir.share(), generation, entries)
                 }

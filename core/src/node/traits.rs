@@ -199,8 +199,8 @@ impl Driven for Shared {
         self.services.foreign.on_reject(self, now, from, reject);
     }
 
-    fn catch_up_keys(self: &Arc<Self>, sockets: &Sockets, keyring: Keyring) {
-        key_rotation::catch_up(self, sockets, keyring);
+    fn catch_up_keys(self: &Arc<Self>, sockets: &Sockets, from: RunId, keyring: Keyring) {
+        key_rotation::catch_up(self, sockets, from, keyring);
     }
 
     fn run_callbacks(self: &Arc<Self>, max: usize) -> bool {

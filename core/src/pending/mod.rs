@@ -40,6 +40,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::message::Body;
 use bruit_proto::wire::agreement::Entry;
 use bruit_proto::wire::announcement::Process;
+use bruit_proto::wire::certificate::Revocation;
 
 #[derive(Default)]
 pub(crate) struct Pending {
@@ -79,4 +80,6 @@ pub(crate) enum Wake {
     Witness(RunId, Process),
     /// Save the keys of a Raft group that lost a merge.
     SetAside(u32, Vec<Entry>),
+    /// Store all revocations, because there are new ones.
+    Revocations(Vec<Revocation>),
 }

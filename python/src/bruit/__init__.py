@@ -40,7 +40,7 @@ from bruit._elections import Election, Leadership
 from bruit._eventlog import Appended, EventLog
 from bruit._exchange import ActivityLost, EventCreated, EventReceived, Exchange, LogActivity
 from bruit._groups import Group
-from bruit._identity import certify, identity
+from bruit._identity import certify, identity, install_certificate, issue_certificate, issue_revocation
 from bruit._insight import About, DeltaWatch, GossipDelta, GossipDigest, GossipExchange, GossipRound, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query
 from bruit._keys import MemberKeys
@@ -271,6 +271,9 @@ __all__ = [
     "from_meta",
     "generate_key",
     "identity",
+    "install_certificate",
+    "issue_certificate",
+    "issue_revocation",
     "options",
     "projections",
     "sim",

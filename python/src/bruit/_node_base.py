@@ -528,6 +528,14 @@ class NodeBase:
         """True between `pause` and `resume`."""
         return self._native.is_paused
 
+    def revoke(self, revocation: str) -> None:
+        """Store and spread a revocation from `issue_revocation`. All members then exclude that identity permanently.
+
+        Raises `AuthError` if it is not from an `identity_authority` of this node, or is for another cluster. After `IoError` it
+        applies and spreads, but this node has not stored it.
+        """
+        self._native.revoke(revocation)
+
     def forget(self, name: str) -> None:
         """Remove a dead or departed member from every membership list now, instead of after `forget_dead`.
 

@@ -170,7 +170,7 @@ group "Identity and addresses" {
     identity: String as Path = "", from "opt-in";
     /// Reject members without an identity. Enable it once every member has one.
     identity_required: bool as Bool = false, from "allows a rolling migration";
-    /// The certificate authority's public key, as 64 hex digits. The node rejects members that it has not certified.
+    /// The certificate authority's public key, as 64 hex digits, or up to three with commas between them. Members and tools need a certificate from one of them.
     identity_authority: String as Name = "", from "trust on first use";
     /// How a node with a key treats unencrypted packets: `refused` rejects them, `opened` accepts them, and `sent` also sends them. To encrypt a running cluster, roll out the key with `sent`, then `opened`, then `refused`, finishing each step on all members. Anyone can forge packets until the last step.
     plaintext: Plaintext as Plaintext = "refused", from "memberlist's GossipVerifyIncoming and GossipVerifyOutgoing", live;
@@ -455,7 +455,7 @@ group "Limits and resources" {
     dispatch: Dispatch as Dispatch = "thread", from "needs no event loop";
     /// How often to log traffic statistics; 0 disables this. See docs/operations/monitoring.md.
     log_stats: Duration as Time = "0", in "0" to "24h", from "opt-in, after gossip.cr", live;
-    /// What the `bruit` CLI may do through this node: everything the node can, read only, or nothing. It needs the cluster key. If the node accepts plaintext or has an identity, non-local clients are read-only. See docs/reference/cli.md.
+    /// What the `bruit` CLI may do through this node: everything the node can, read only, or nothing. It needs the cluster key. Plaintext, an identity and an authority restrict it further: see docs/reference/cli.md#access-control.
     tools: Tools as Tools = "all", from "a key holder could join and do the same", live;
     /// The address that serves metrics, members and the status page. A bare port such as `9100` is loopback only; `0.0.0.0:9100` is public. Empty starts no server thread. See docs/operations/monitoring.md.
     http: String as HttpAddress = "", from "opt-in";

@@ -465,6 +465,23 @@ pub fn is_deposit(bytes: &[u8]) -> bool {
         && matches!(Message::read(bytes), Ok(Some(Message::Succession(notice))) if notice.is_deposit())
 }
 
+/// The part of a message that changes no data at its receiver, if there is one.
+pub fn as_read_only(bytes: &[u8]) -> Option<Vec<u8>> {
+    use crate::log::messages::{FETCH, SEEK};
+    if let PULL | LIST | LISTED | FETCH | SEEK = *bytes.get(8)? {
+        return Some(bytes.into());
+    }
+    match Message::read(bytes).ok()?? {
+        Message::Fragment(fragment) if fragment.is_request() => Some(bytes.into()),
+        // The receiver would adopt the vector, or pull what it lacks of it.
+        Message::Compare(Compare { wants: Wants::Recent | Wants::Whole, .. }) => {
+            let known = Outline::whole(&VersionVector::default());
+            Some(compare(collection(bytes)?, &Compare { known, entries: 0, wants: Wants::Whole }))
+        }
+        _ => None,
+    }
+}
+
 /// Whether it is a delta.
 pub fn is_delta(bytes: &[u8]) -> bool {
     bytes.get(8) == Some(&DELTA)

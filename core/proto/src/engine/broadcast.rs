@@ -21,6 +21,7 @@ use crate::message::{Body, DATA_TOPIC, Delivery, Listener, Manner, ToAll, Valida
 use crate::outbox::{Destination, Outbox, Via};
 use crate::time::{Instant, Now};
 use crate::view::{Event, EventKind};
+use crate::wire::certificate::Role;
 use crate::wire::frame::{Frame, Record};
 use crate::wire::query_terms::{Except, TERMS_MAX, Terms, Texts};
 
@@ -72,6 +73,7 @@ impl Engine {
     pub fn broadcast(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> Result<u64> {
         // Writes that were accepted before a leave began are still sent.
         self.must_be_member().or_else(|e| if body.is_under(DATA_TOPIC) { self.must_be_there() } else { Err(e) })?;
+        self.require(Role::Member, "broadcast")?;
         self.check_broadcast_size(&body)?;
         self.must_have_sent_parts(large::is_large(&body))?;
         self.must_not_be_busy(now, limit(&self.config), body.topic())?;
@@ -86,6 +88,7 @@ impl Engine {
     /// could never be sent at once.
     pub fn broadcast_many(&mut self, now: Now, bodies: Vec<Body>, how: ToAll, out: &mut Outbox) -> Result<Vec<u64>> {
         self.must_be_member()?;
+        self.require(Role::Member, "broadcast")?;
         bodies.iter().try_for_each(|body| self.check_broadcast_size(body))?;
         let Some((last, others)) = bodies.split_last() else { return Ok(Vec::new()) };
         // The last one must still fit while the others are in flight.

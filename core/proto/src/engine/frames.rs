@@ -271,6 +271,7 @@ impl Engine {
             Frame::Forget { run, incarnation, left } => {
                 self.on_forget(now, by, (run, incarnation), Duration::from_secs(left), out);
             }
+            Frame::Revoked { body } if allowance.has(out) => self.on_revoked(now, by.back, body, out),
             Frame::State { run, base, to, reset, entries } => {
                 let to = to.credible(self.known_version(run));
                 self.apply_metadata(now, by, run, to, out, |state| state.apply(now.mono, base, to, reset, entries));
@@ -302,7 +303,7 @@ impl Engine {
 
             // Tools connect, because a datagram may be lost.
             Frame::Tool { body } if via == Via::Stream => {
-                out.tools.push(ToolNews::Frame { from: by.back, body: body.into() });
+                out.tools.push(ToolNews::Frame { from: by.back, is_member: by.route.is_some(), body: body.into() });
             }
             Frame::Tool { .. } => self.counters.unexpected += 1,
 

@@ -241,6 +241,11 @@ pub(super) fn load_collection(
         replica.acks_mut().expect_syncs();
         host.peek(|engine| engine.note_store());
     }
+    if host.peek(|engine| engine.is_read_only()) == Some(true) {
+        replica.acks_mut().is_read_only = true;
+        // It must not even delete expired values.
+        replica.retire();
+    }
     replica.on_opened(host.now(), host.peek(|engine| engine.alone_since()).flatten());
     parked.into_iter().for_each(|parked| parking::unpark(host, &parked, replica));
     session.descriptor =
@@ -339,6 +344,7 @@ pub fn open_log(
         log.peers.acks.replicas.store_before_sending();
         host.peek(|engine| engine.note_store());
     }
+    log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
     log.limit_access(access);
     announce_logs(host, Some((log.id(), log.writer())))?;
     Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))

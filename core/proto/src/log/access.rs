@@ -101,7 +101,8 @@ impl Access {
     }
 
     /// One topic for each rule that applies to some topics with this prefix.
-    pub(super) fn samples<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    #[doc(hidden)]
+    pub fn samples<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         self.rules.iter().map(|rule| &*rule.topic).filter(move |topic| topic.starts_with(prefix)).chain([prefix])
     }
 

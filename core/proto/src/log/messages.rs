@@ -19,9 +19,9 @@ use crate::replication::version_vector::{Dot, VersionVector};
 use crate::wire::cursor::{Read, Reader, Writer as Bytes};
 
 const EVENTS: u8 = 7;
-const FETCH: u8 = 8;
+pub(crate) const FETCH: u8 = 8;
 const EVENTS_PAGE: u8 = 9;
-const SEEK: u8 = 10;
+pub(crate) const SEEK: u8 = 10;
 const FOUND: u8 = 11;
 pub(super) const GROUP: u8 = 37;
 

@@ -113,8 +113,8 @@ impl SparseMetadata {
         if traits != self.traits() {
             let content = self.0.get_or_insert_default();
             (content.protocol_min, content.flags) = (traits.protocol_min, traits.flags);
-            // Older versions omit the proof.
-            if !traits.proof.is_empty() {
+            // Older versions omit the proof, or its end.
+            if !content.proof.starts_with(traits.proof) {
                 content.proof = traits.proof.into();
             }
             (content.max_message, content.extension) = (traits.max_message, traits.extension.into());

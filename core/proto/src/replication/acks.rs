@@ -43,6 +43,8 @@ pub struct Acks {
     floor: u64,
     /// The floor may still rise, so no write counts as copied.
     is_suspended: bool,
+    /// The member may not write, and its copy counts for nobody.
+    pub is_read_only: bool,
     disk: Option<Disk>,
     /// Set if a hand-over without another replica may park the data.
     pub parking: Option<Parking>,
@@ -132,6 +134,7 @@ impl Acks {
             origin: Some(Dot { writer, seq: 0 }),
             floor: 0,
             is_suspended: false,
+            is_read_only: false,
             disk: None,
             parking: None,
             patience,

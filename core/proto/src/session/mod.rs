@@ -36,6 +36,7 @@ use crate::replication::census::Census;
 use crate::replication::exchange::{EXCHANGES_MAX, Ended};
 use crate::replication::peers::{Copies, Demand, Peers};
 use crate::time::{Duration, Instant, Now, earliest};
+use crate::wire::certificate::Role;
 
 /// How long a change of a collection waits for more, so that they share one fsync.
 const FLUSH_DELAY: Duration = Duration::from_millis(200);
@@ -262,8 +263,11 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// Call it under the lock before each local write, so that none follows the last flush.
     #[inline]
     pub fn check_open(&self) -> Result<()> {
-        if self.phase == Phase::Open && !self.replica.is_retired() {
+        if self.phase == Phase::Open && !self.replica.is_retired() && !self.acks().is_read_only {
             return Ok(());
+        }
+        if self.acks().is_read_only {
+            return Role::ReadOnly.require(Role::Member, "this node", &format!("change the {}", self.label));
         }
         let what = if self.is_log() { "log" } else { "collection" };
         Err(Error::new(Code::State, format!("the {what} is closed; nothing changed")))

@@ -64,6 +64,7 @@ mod counters;
 mod evictions;
 #[cfg(feature = "testing")]
 mod fuzzing;
+mod guard;
 mod handshake;
 mod header;
 mod key_changes;
@@ -214,6 +215,8 @@ pub struct Envelope {
     is_aes_only: bool,
     /// The pairwise keys, if this node has an identity.
     pairs: Option<KeyBox<Pairs>>,
+    /// Set under an authority.
+    guard: Option<guard::Guard>,
 }
 
 impl Envelope {
@@ -241,6 +244,7 @@ impl Envelope {
             aes_offers: Offers::default(),
             is_aes_only: false,
             pairs: None,
+            guard: None,
         }
     }
 
@@ -258,15 +262,10 @@ impl Envelope {
     }
 
     /// Starts sealing packets to that run with the pairwise key.
-    pub fn meet(&mut self, met: &Met, is_listed: bool) {
+    pub fn meet(&mut self, met: &Met) {
         if let (Some(pairs), Some((_, session))) = (&mut self.pairs, &self.ring.own) {
-            pairs.add(met, session, is_listed);
+            pairs.add(met, session);
         }
-    }
-
-    /// Pins or unpins a pair. Pairs with listed members are kept; of the others, only the most recent are.
-    pub fn set_listed(&mut self, run: RunId, is_listed: bool) {
-        self.pairs.iter_mut().for_each(|pairs| pairs.list(run, is_listed));
     }
 
     /// Offers and accepts AES, because this processor accelerates it. The extra byte never makes a datagram exceed
@@ -369,6 +368,7 @@ impl Envelope {
         let is_young = handshake.answer != 0 && age.is_some_and(|periods| periods <= 1);
         let since = if is_young { handshake::YOUNG } else { self.past[0][lane as usize].load(Ordering::Relaxed) };
         let Keyring { keys, changed, .. } = &self.ring.from;
+        let keys = if handshake.sends_keys && to.and_then(|to| self.role_of(to)).is_some() { &keys[..] } else { &[] };
         let offers_aes = handshake.offers_aes || lane == Lane::Record && self.suits_aes(lane, AES_MIN);
         handshake.write(since, *changed, keys, offers_aes, to.is_none(), buf);
         self.seal_in(lane, to, Some(handshake), buf);
@@ -623,6 +623,13 @@ impl Envelope {
         let mut keyring = None;
         if !head.plain && (head.handshake || !self.ring.is_own(&key)) {
             keyring = self.compare_keys(&head, &key, &fields, counts, &mut reply);
+        }
+        if self.guard.is_some() && head.more & PAIR == 0 {
+            (frames, keyring) = (guard::greeting(frames, !counts), None);
+        }
+        if frames.is_empty() && self.role_of(head.run).is_none() {
+            // It would get no keys and ask again, forever.
+            (reply.sends_keys, reply.requests_keys) = (false, false);
         }
         if !counts && !head.stranger {
             sessions.held.hold(WaitingPacket {

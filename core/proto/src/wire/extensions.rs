@@ -18,6 +18,9 @@ pub const RECEIPTS: u32 = 2;
 /// In a broadcast: the members whose applications do not get it, as [`Except`](super::query_terms::Except) says.
 pub const EXCEPT: u32 = 3;
 
+/// In a broadcast that changes the cluster's keys: the signature of the origin's identity.
+pub const KEYRING_SIGNATURE: u32 = 4;
+
 /// Appends an extension.
 pub fn push(buf: &mut Vec<u8>, kind: u32, body: impl FnOnce(&mut Writer<'_>)) {
     let mut w = Writer(buf);

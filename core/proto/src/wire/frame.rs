@@ -25,6 +25,7 @@
 //! | 20 | LEFT | the member left | run (8 B) · incarnation · age · signature of the member's [identity](super::identity), or missing |
 //! | 21 | STALLED | the member got no CPU for a while: give it more time | run (8 B) · for how many seconds |
 //! | 22 | FORGET | an application removes a dead member from the list | run (8 B) · incarnation in which it died · for how many seconds no member may list it again |
+//! | 23 | REVOKED | between members under an authority: compares and spreads revocations | a message of `engine/membership/revocation.rs` |
 //! | 24 | STATE | changes of a member's metadata | run (8 B) · version before · version after · 1 if the entries replace all earlier ones · state entries |
 //! | 25 | STATE_NEWS | a member's metadata changed, by too much for a rumor | run (8 B) · version |
 //! | 26 | STATE_PULL | asks for the changes of a member's metadata | run (8 B) · version that the sender has |
@@ -176,6 +177,9 @@ pub const STREAMS_ONLY: u64 = 2;
 
 /// A flag in [`Traits`]: the member answers LIST (`crdt::messages`).
 pub const LISTS_REPLICAS: u64 = 4;
+
+/// A flag in [`Traits`]: the member's identity signs its run's key and its changes of the cluster's keys. It understands REVOKED.
+pub const SIGNS_KEY: u64 = 8;
 
 /// log2 of the maximum number of buckets in a DIGEST. That many 4-byte sums still fit in the smallest datagram.
 pub const BUCKET_BITS_MAX: u32 = 7;
@@ -374,6 +378,9 @@ pub enum Frame<'a> {
     },
     Relayed {
         packet: &'a [u8],
+    },
+    Revoked {
+        body: &'a [u8],
     },
     Tool {
         body: &'a [u8],

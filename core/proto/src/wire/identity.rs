@@ -23,9 +23,11 @@
 //!
 //! ```text
 //!   32  public key of the run: see `envelope::pairs`
-//!    8  until when the certificate is valid, in seconds since 1970; 0: for ever. This and the next field may be missing
-//!   64  certificate: signature of the authority over "bruit name" ‖ label ‖ name ‖ public key of the identity ‖ until
+//!   72  the `certificate`, or nothing
 //! ```
+//!
+//! With the flag `SIGNS_KEY`, the *binding* follows as a field of its own, which release 0d3d937 does not forward: a signature over
+//! "bruit key" ‖ label ‖ name ‖ run id ‖ public key of the run. `Traits::proof` includes that field with its length byte.
 //!
 //! Strings are signed with a 2-byte length prefix, and a record's fields in their wire encoding.
 //!
@@ -38,13 +40,13 @@ use alloc::vec::Vec;
 use ring::digest;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
+use super::certificate::Certificate;
 use super::cursor::Writer;
 use super::envelope::run_of;
 use super::extensions;
-use super::frame::{Frame, Frames, Record, Traits};
+use super::frame::{Frame, Frames, Record, SIGNS_KEY, Traits};
 use crate::id::RunId;
 use crate::sorted::SortedMap;
-use crate::time::Wall;
 
 /// The maximum size of a record's proof.
 pub const PROOF_MAX: usize = 32 + 8 + 64;
@@ -53,6 +55,10 @@ pub const PROOF_MAX: usize = 32 + 8 + 64;
 const CHECKED_MAX: usize = 16 << 10;
 
 pub type Signature = [u8; 64];
+pub type PublicKey = [u8; 32];
+
+/// The size of a binding, with its length byte.
+pub const BINDING: usize = 1 + size_of::<Signature>();
 
 /// What a run signs besides its record.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +66,9 @@ pub enum Claim<'a> {
     Left,
     /// The version of the metadata, and its entries.
     Metadata(&'a [u8]),
+    RunKey(&'a [u8; 32]),
+    /// The data of a query that changes the cluster's keys.
+    Keyring(&'a [u8]),
 }
 
 impl Claim<'_> {
@@ -67,6 +76,8 @@ impl Claim<'_> {
         let (kind, content) = match self {
             Claim::Left => ("bruit left", &[][..]),
             Claim::Metadata(content) => ("bruit state", content),
+            Claim::RunKey(key) => ("bruit key", &key[..]),
+            Claim::Keyring(keys) => ("bruit keyring", keys),
         };
         message(kind, label, name, &[&run.get().to_le_bytes(), content].concat())
     }
@@ -76,14 +87,6 @@ impl Claim<'_> {
 pub struct Identity {
     pair: Ed25519KeyPair,
     pub certificate: Option<Certificate>,
-}
-
-/// The authority's confirmation that a name belongs to an identity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Certificate {
-    /// In seconds since 1970; 0: for ever.
-    pub until: u64,
-    pub signature: Signature,
 }
 
 impl Identity {
@@ -110,26 +113,19 @@ impl Identity {
     }
 
     /// The proof for the record of a run with that public key.
-    pub fn proof(&self, run_key: &[u8; 32]) -> Vec<u8> {
+    pub fn proof(&self, label: &str, name: &str, run_key: &[u8; 32]) -> Vec<u8> {
         let mut proof = run_key.to_vec();
-        if let Some(Certificate { until, signature }) = &self.certificate {
-            proof.extend_from_slice(&until.to_le_bytes());
-            proof.extend_from_slice(signature);
-        }
+        self.certificate.iter().for_each(|certificate| certificate.write(&mut proof));
+        Writer(&mut proof).bytes(&self.sign_claim(label, name, run_of(run_key), Claim::RunKey(run_key)));
         proof
     }
 
-    /// Acts as the authority, and certifies that the name belongs to this public key.
-    pub fn certify(&self, label: &str, name: &str, public: &[u8; 32], until: u64) -> Certificate {
-        Certificate { until, signature: self.sign(&certificate_message(label, name, public, until)) }
-    }
-
-    fn sign(&self, message: &[u8]) -> Signature {
+    pub(super) fn sign(&self, message: &[u8]) -> Signature {
         self.pair.sign(message).as_ref().try_into().expect("an Ed25519 signature has 64 bytes")
     }
 }
 
-fn is_signed(public: &[u8; 32], message: &[u8], signature: &[u8]) -> bool {
+pub(super) fn is_signed(public: &[u8; 32], message: &[u8], signature: &[u8]) -> bool {
     UnparsedPublicKey::new(&ED25519, public).verify(message, signature).is_ok()
 }
 
@@ -151,11 +147,7 @@ fn record_message(label: &str, record: &Record<'_>, start: u64, serial: u32) -> 
     message("bruit run", label, record.name, &rest)
 }
 
-fn certificate_message(label: &str, name: &str, public: &[u8; 32], until: u64) -> Vec<u8> {
-    message("bruit name", label, name, &[&public[..], &until.to_le_bytes()].concat())
-}
-
-fn message(kind: &str, label: &str, name: &str, rest: &[u8]) -> Vec<u8> {
+pub(super) fn message(kind: &str, label: &str, name: &str, rest: &[u8]) -> Vec<u8> {
     let mut message = kind.as_bytes().to_vec();
     for text in [label, name] {
         message.extend_from_slice(&(text.len() as u16).to_le_bytes());
@@ -197,33 +189,23 @@ pub fn run_key<'a>(traits: &Traits<'a>) -> Option<&'a [u8; 32]> {
 /// Verifies the signatures in records, and caches the results.
 pub struct Verifier {
     label: String,
-    /// The public key of the authority. If there is one, each member needs its certificate.
-    authority: Option<[u8; 32]>,
+    /// If there are any, each member needs the certificate of one.
+    authorities: Vec<PublicKey>,
     /// Members without an identity are refused.
     is_required: bool,
     checked: SortedMap<RunId, [u8; 32]>,
 }
 
 impl Verifier {
-    pub fn new(label: &str, authority: Option<[u8; 32]>, is_required: bool) -> Verifier {
-        let is_required = is_required || authority.is_some();
-        Verifier { label: label.into(), authority, is_required, checked: SortedMap::new() }
+    pub fn new(label: &str, authorities: &[PublicKey], is_required: bool) -> Verifier {
+        let is_required = is_required || !authorities.is_empty();
+        Verifier { label: label.into(), authorities: authorities.into(), is_required, checked: SortedMap::new() }
     }
 
     /// Collects the runs whose records in these frames fail verification. The engine must ignore those records.
-    pub fn find_unproven(&mut self, now: Wall, frames: &[u8], unproven: &mut Vec<RunId>) {
-        for frame in Frames::parse(frames).into_iter().flatten() {
-            let (record, joins) = match frame {
-                Frame::Join { record, .. } => (Some(record), true),
-                Frame::Record(record) => (Some(record), false),
-                Frame::Neighbor { record, .. } | Frame::NeighborReply { record, .. } => (record, false),
-                _ => (None, false),
-            };
-            let Some(record) = record else { continue };
-            if !self.is_proven(&record) || joins && !self.is_valid_now(&record, now) {
-                unproven.push(record.run);
-            }
-        }
+    pub fn find_unproven(&mut self, frames: &[u8], unproven: &mut Vec<RunId>) {
+        let records = Frames::parse(frames).into_iter().flatten().filter_map(|frame| record_in(&frame));
+        unproven.extend(records.filter(|record| !self.is_proven(record)).map(|record| record.run));
     }
 
     fn is_proven(&mut self, record: &Record<'_>) -> bool {
@@ -235,14 +217,15 @@ impl Verifier {
         if self.checked.get(&record.run) == Some(&hash) {
             return true;
         }
+        let (label, Record { name, run, traits, .. }) = (&self.label, *record);
+        let is_bound = |key| {
+            binding(&traits).is_none_or(|binding| statement.has_signed(label, name, run, Claim::RunKey(key), binding))
+        };
+        let is_certified =
+            |certificate: Certificate| certificate.is_from(&self.authorities, label, name, statement.public);
         let is_proven = is_signed(statement.public, &message, statement.signature)
-            && run_key(&record.traits).is_none_or(|key| run_of(key) == record.run)
-            && self.authority.is_none_or(|authority| {
-                certificate(&record.traits).is_some_and(|Certificate { until, signature }| {
-                    let message = certificate_message(&self.label, record.name, statement.public, until);
-                    is_signed(&authority, &message, &signature)
-                })
-            });
+            && run_key(&traits).map_or(traits.flags & SIGNS_KEY == 0, |key| run_of(key) == run && is_bound(key))
+            && (self.authorities.is_empty() || certificate(&traits).is_some_and(is_certified));
         if is_proven {
             if self.checked.len() >= CHECKED_MAX {
                 self.checked.clear();
@@ -251,15 +234,74 @@ impl Verifier {
         }
         is_proven
     }
+}
 
-    /// Checked only on join: a member stays in the cluster when its certificate expires.
-    fn is_valid_now(&self, record: &Record<'_>, now: Wall) -> bool {
-        self.authority.is_none()
-            || certificate(&record.traits).is_some_and(|c| c.until == 0 || c.until.saturating_mul(1000) > now.0)
+pub fn record_in<'a>(frame: &Frame<'a>) -> Option<Record<'a>> {
+    match *frame {
+        Frame::Record(record) | Frame::Join { record, .. } => Some(record),
+        Frame::Neighbor { record, .. } | Frame::NeighborReply { record, .. } => record,
+        _ => None,
     }
 }
 
-fn certificate(traits: &Traits<'_>) -> Option<Certificate> {
-    let (until, signature) = traits.proof.get(32..)?.split_first_chunk()?;
-    Some(Certificate { until: u64::from_le_bytes(*until), signature: *signature.first_chunk()? })
+pub fn certificate(traits: &Traits<'_>) -> Option<Certificate> {
+    Certificate::read(traits.proof.get(32..PROOF_MAX)?)
+}
+
+/// The signature over the run's key.
+pub fn binding<'a>(traits: &Traits<'a>) -> Option<&'a Signature> {
+    let (before, field) = traits.proof.split_last_chunk::<BINDING>()?;
+    field.last_chunk().filter(|_| binding_follows(traits.flags, before, field))
+}
+
+/// Whether the bytes after a record's proof begin with a binding.
+pub(super) fn binding_follows(flags: u64, proof: &[u8], rest: &[u8]) -> bool {
+    flags & SIGNS_KEY != 0
+        && matches!(proof.len(), 32 | PROOF_MAX)
+        && rest.len() >= BINDING
+        && usize::from(rest[0]) == BINDING - 1
+}
+
+/// Whether the owner has signed its run's key, and that signature is missing.
+pub fn lacks_binding(traits: &Traits<'_>) -> bool {
+    traits.flags & SIGNS_KEY != 0 && binding(traits).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{Epoch, Incarnation, Version};
+    use crate::wire::frame::Entries;
+
+    #[test]
+    fn a_record_needs_its_run_key_and_a_true_binding() {
+        let (identity, (run, key)) = (Identity::new(&[1; 32], None), crate::wire::envelope::run_key(&[2; 32]));
+        let (addr, traits) = ("127.0.0.1:1".parse().unwrap(), Traits { flags: SIGNS_KEY, ..Traits::default() });
+        let (epoch, incarnation, version, state) = (Epoch(1), Incarnation(0), Version(0), Entries(&[]));
+        let record = Record {
+            name: "a",
+            run,
+            epoch,
+            incarnation,
+            addr,
+            protocol: 3,
+            traits,
+            app_version: 0,
+            version,
+            age: 0,
+            state,
+        };
+        let (extension, whole) = (&identity.state("", &record, 1, 1), identity.proof("", "a", &key));
+        let foreign = Identity::new(&[3; 32], None).proof("", "a", &key);
+        for (proof, is_proven, is_bound) in
+            [(&*whole, true, true), (&key, true, false), (&[], false, false), (&foreign, false, true)]
+        {
+            let (traits, mut bytes, mut unproven) = (Traits { extension, proof, ..traits }, Vec::new(), Vec::new());
+            let frame = Frame::Record(Record { traits, ..record });
+            frame.write(&mut bytes);
+            assert_eq!(Frames::parse(&bytes).unwrap().next(), Some(frame));
+            Verifier::new("", &[], false).find_unproven(&bytes, &mut unproven);
+            assert_eq!((unproven.is_empty(), !lacks_binding(&traits)), (is_proven, is_bound));
+        }
+    }
 }

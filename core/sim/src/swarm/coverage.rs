@@ -90,6 +90,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("frame KEPT", "no listener here wants a history; core/sim/tests/engine/late_listeners.rs has some"),
     ("frame RELAY", "the driver wraps packets for relays; core/tests/sockets/unreachable_members.rs tests it"),
     ("frame RELAYED", "as RELAY"),
+    ("frame REVOKED", "it needs an authority; python/tests/test_authority.py has its tests"),
     ("frame TOOL", "only command-line tools send it; cli/tests has its tests"),
     ("counter packets_relayed", "as RELAY"),
     ("counter packets_unrelayed", "as RELAY"),

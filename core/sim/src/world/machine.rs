@@ -288,7 +288,7 @@ impl World {
             let secret = digest(&SHA256, [&config.identity, "/", &name].concat().as_bytes());
             let secret = secret.as_ref().try_into().expect("SHA-256 has 32 bytes");
             engine.prove_identity(identity::Identity::new(secret, None), self.runs, &[]);
-            Box::new(Verifier::new(&config.cluster, None, config.identity_required))
+            Box::new(Verifier::new(&config.cluster, &[], config.identity_required))
         });
         Node {
             engine,

@@ -403,7 +403,7 @@ impl World {
     pub(super) fn give_to_engine(&mut self, i: NodeIndex, packet: Inbound<'_>) {
         let (node, mut unproven) = (&mut self.nodes[i], Vec::new());
         if let Some(verifier) = &mut node.verifier {
-            verifier.find_unproven(node.clock.now(self.now).wall, packet.frames, &mut unproven);
+            verifier.find_unproven(packet.frames, &mut unproven);
         }
         self.turn(i, |engine, now, out| engine.handle_checked(now, packet, &unproven, out));
     }

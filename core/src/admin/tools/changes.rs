@@ -58,6 +58,7 @@ pub(super) fn answer(node: &Node, job: &mut Job, request: Request, data: &[u8]) 
             };
             keys(job, &report?)
         }
+        Request::Revoke {} => node.revoke(&String::from_utf8_lossy(data)),
         Request::Forget { member } => node.forget(&member),
         _ => Err(Error::new(Code::Unsupported, "unsupported request")),
     }

@@ -71,7 +71,9 @@ pub(super) fn answer(node: &Node, relays: &Relays, job: &mut Job, request: Reque
         }
         Request::Log { log, call } => logs::answer(&node.log(&log)?, job, call, data),
         Request::LogAppend { log, topic } => {
-            let number = node.log(&log)?.append(&topic, data)?;
+            let log = node.log(&log)?;
+            logs::Rights::of(&log, job).check_write(&topic)?;
+            let number = log.append(&topic, data)?;
             job.item(&json!({ "number": number }))
         }
         _ => unreachable!("the others have returned"),

@@ -6,6 +6,7 @@ use std::time::Instant as Clock;
 use serde::Serialize;
 use serde_json::json;
 
+use super::callers::Caller;
 use crate::node::Shared;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_proto::error::{Code, Error, Result};
@@ -77,6 +78,7 @@ impl Flow {
 }
 
 pub(super) struct Job {
+    pub caller: Caller,
     node: Arc<Shared>,
     to: Destination,
     id: u64,
@@ -91,8 +93,8 @@ fn over() -> Error {
 }
 
 impl Job {
-    pub fn new(node: &Arc<Shared>, to: Destination, id: u64, flow: Arc<Flow>) -> Job {
-        Job { node: node.clone(), to, id, flow, waiting: Vec::new(), sent: 0 }
+    pub fn new(node: &Arc<Shared>, caller: Caller, to: Destination, id: u64, flow: Arc<Flow>) -> Job {
+        Job { caller, node: node.clone(), to, id, flow, waiting: Vec::new(), sent: 0 }
     }
 
     pub fn flow(&self) -> Arc<Flow> {

@@ -3,10 +3,11 @@
 //! The engine forwards TOOL frames unparsed. Each request runs on its own thread and uses the public API, so a tool
 //! cannot delay a protocol or a handler. `wire/tools.rs` defines the framing.
 //!
-//! This file manages those threads and authorizes requests. `request` lists the requests, `job` streams the responses,
+//! This file manages those threads. `callers` authenticates and authorizes, `request` lists the requests, `job` streams the responses,
 //! `relay` forwards to another member, and the other files are the handlers.
 
 mod answers;
+mod callers;
 mod changes;
 mod consensus;
 mod data;
@@ -21,32 +22,40 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant as Clock};
 
+use self::callers::{Caller, Sessions};
 use self::job::{Flow, Job, error_text, send_frame};
 use self::relay::Relays;
 use crate::delivery::callbacks::panic_text;
+use crate::delivery::logging::level;
 use crate::node::Shared;
 use crate::node::handle::InternalHandle;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::spawn;
-use bruit_proto::config::{Plaintext, Tools as Allowed};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Destination, ToolNews};
 use bruit_proto::sorted::SortedMap;
+use bruit_proto::wire::cursor::cut;
 use bruit_proto::wire::tools::{Item, Tool};
 
 pub use self::request::{ConsensusCall, KeyChange, LogCall, Request};
+pub use crate::files::identity::IdentityFile;
 pub use crate::files::snapshot::{Snapshot, SnapshotWriter};
 pub use crate::files::{backup, inventory};
+pub use bruit_proto::hex;
 
 /// The maximum number of concurrent requests. Further ones are refused.
 const JOBS_MAX: usize = 32;
+
+/// How many bytes of a request are logged. Its data, which may be a key, never are.
+const AUDIT_MAX: usize = 512;
 
 #[derive(Default)]
 pub(super) struct CommandServer {
     work: Mutex<Work>,
     ended: Condvar,
     relays: Relays,
+    sessions: Sessions,
 }
 
 #[derive(Default)]
@@ -63,8 +72,11 @@ impl CommandServer {
     pub fn on_input(self: &Arc<Self>, node: &Arc<Shared>, input: Vec<ToolNews>) {
         for input in input {
             match input {
-                ToolNews::Gone(run) => self.end_all_of(run),
-                ToolNews::Frame { from, body } => self.on_frame(node, from, &body),
+                ToolNews::Gone(run) => {
+                    self.end_all_of(run);
+                    self.sessions.end(node, run);
+                }
+                ToolNews::Frame { from, is_member, body } => self.on_frame(node, from, is_member, &body),
             }
         }
     }
@@ -99,20 +111,25 @@ impl CommandServer {
         true
     }
 
-    fn on_frame(self: &Arc<Self>, node: &Arc<Shared>, from: Destination, body: &[u8]) {
+    fn on_frame(self: &Arc<Self>, node: &Arc<Shared>, from: Destination, is_member: bool, body: &[u8]) {
         let (Some(run), Ok(tool)) = (from.run, Tool::read(body)) else {
             node.tally.tools_refused.fetch_add(1, Relaxed);
             return;
         };
         match tool {
             Tool::Ask { id, question, data } => {
-                if let Err(e) = self.begin_answer(node, from, (run, id), question, data) {
+                if let Err(e) = self.begin_answer(node, (from, is_member), (run, id), question, data) {
                     node.tally.tools_refused.fetch_add(1, Relaxed);
                     refuse(node, from, id, &e);
                 }
             }
             Tool::Read { id, upto } => {
-                self.job((run, id)).into_iter().for_each(|flow| flow.on_read(upto));
+                let Some(flow) = self.job((run, id)) else { return };
+                if !is_member && let Err(e) = self.sessions.recheck(node, run, upto > 0) {
+                    flow.give_up();
+                    return refuse(node, from, id, &e);
+                }
+                flow.on_read(upto);
             }
             Tool::End { id } => self.job((run, id)).into_iter().for_each(|flow| flow.end()),
             Tool::Part { id, at, is_last, bytes } => self.relays.on_part(&node.tally, run, id, (at, is_last), bytes),
@@ -122,7 +139,7 @@ impl CommandServer {
     fn begin_answer(
         self: &Arc<Self>,
         node: &Arc<Shared>,
-        from: Destination,
+        (from, is_member): (Destination, bool),
         job: (RunId, u64),
         question: &str,
         data: &[u8],
@@ -145,8 +162,8 @@ impl CommandServer {
         let (question, data) = (question.to_owned(), data.to_owned());
         work.jobs.insert(job, flow.clone());
         let thread = spawn::spawn("bruit-tool", move || {
-            let mut answer = Job::new(&node, from, job.1, flow);
-            let answered = catch_unwind(AssertUnwindSafe(|| server.answer(&node, &mut answer, from, &question, &data)));
+            let mut answer = Job::new(&node, Caller::new(job.0, from.addr, is_member), from, job.1, flow);
+            let answered = catch_unwind(AssertUnwindSafe(|| server.answer(&node, &mut answer, &question, &data)));
             let panicked =
                 |panic: Box<dyn std::any::Any + Send>| Err(Error::new(Code::Panic, panic_text(&*panic).as_str()));
             answer.end(answered.unwrap_or_else(panicked));
@@ -166,19 +183,25 @@ impl CommandServer {
         Ok(())
     }
 
-    fn answer(
-        &self,
-        shared: &Arc<Shared>,
-        job: &mut Job,
-        from: Destination,
-        question: &str,
-        data: &[u8],
-    ) -> Result<()> {
-        let request: Request = serde_json::from_str(question).map_err(|e| {
+    fn answer(&self, shared: &Arc<Shared>, job: &mut Job, question: &str, data: &[u8]) -> Result<()> {
+        let unsupported = |e| {
             let text = format!("version {} of bruit does not support this request: {e}", env!("CARGO_PKG_VERSION"));
             Error::new(Code::Unsupported, text)
-        })?;
-        authorize(shared, from, &request)?;
+        };
+        let request: Request = serde_json::from_str(question).map_err(unsupported)?;
+        if let Request::Authenticate {} = request {
+            return self.sessions.authenticate(shared, job, data);
+        }
+        let identified =
+            self.sessions.identify(shared, &mut job.caller, serde_json::from_str(question).map_err(unsupported)?);
+        let permitted = identified.and_then(|()| job.caller.authorize(shared, &request));
+        if request.changes() {
+            let verb = if permitted.is_ok() { "requests" } else { "was refused" };
+            shared.log(level::INFO, "bruit::node", || {
+                format!("{} {verb} {}", job.caller, cut(&format!("{request:?}"), AUDIT_MAX))
+            });
+        }
+        permitted?;
         shared.tally.tools_answered.fetch_add(1, Relaxed);
         let node = InternalHandle::new(shared);
         let request = match request {
@@ -190,6 +213,7 @@ impl CommandServer {
             Request::Consensus { call, timeout_ms } => {
                 consensus::answer(&node, job, call, Duration::from_millis(timeout_ms), data)
             }
+            Request::Identity { member } => callers::describe_identity(&node, job, &member),
             request if request.is_about_data() => data::answer(&node, &self.relays, job, request, data),
             request if request.changes() => changes::answer(&node, job, request, data),
             request => answers::answer(&node, job, request),
@@ -212,37 +236,4 @@ fn refuse(node: &Arc<Shared>, to: Destination, id: u64, e: &Error) {
     let mut bytes = Vec::new();
     Item { text: &error_text(e), data: &[] }.write(&mut bytes);
     send_frame(node, to, &Tool::Part { id, at: 0, is_last: true, bytes: &bytes });
-}
-
-/// A tool that has the key could join and do all of this as a member, so it is trusted. Without a key, only this machine may make
-/// changes. The same holds if the node has an identity, because no other machine may then act in its name.
-fn authorize(node: &Arc<Shared>, from: Destination, request: &Request) -> Result<()> {
-    let (allowed, has_identity) = {
-        let config = node.config.lock();
-        (config.tools, !config.identity.is_empty())
-    };
-    let refused = |text: &str| Err(Error::new(Code::Refused, format!("{}: {text}", node.name())));
-    match allowed {
-        Allowed::None => return refused("the program does not answer tools (tools = none)"),
-        _ if !request.changes() => return Ok(()),
-        Allowed::Read => return refused("tools have read-only access (tools = read)"),
-        Allowed::All => {}
-    }
-    if from.addr.ip().to_canonical().is_loopback() {
-        return Ok(());
-    }
-    let is_open = node.peek(|live| {
-        let envelope = live.sockets.envelope();
-        let keyring = envelope.keyring();
-        keyring.keys.is_empty() || keyring.plaintext != Plaintext::Refused
-    });
-    if is_open.unwrap_or(true) {
-        return refused("members accept plaintext, so only tools on the same machine may make changes");
-    }
-    // A member passes on what it could write itself.
-    let is_member = || from.run.and_then(|run| node.peek(|live| live.engine.name_of(run))?).is_some();
-    if has_identity && !(request.is_about_data() && is_member()) {
-        return refused("the member has an identity, so only tools on the same machine may act in its name");
-    }
-    Ok(())
 }

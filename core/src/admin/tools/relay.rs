@@ -82,7 +82,10 @@ impl Relays {
         if matches!(request, Request::Relay { .. }) {
             return Err(Error::new(Code::Invalid, "a relayed request cannot be relayed again"));
         }
-        let question = serde_json::to_string(request).expect("it was read from such a text");
+        job.caller.authorize_relay(node.shared(), request)?;
+        let mut question = serde_json::json!(request);
+        question["origin"] = serde_json::json!(job.caller.tool);
+        let question = question.to_string();
         if question.len() + data.len() > ASK_MAX {
             return Err(Error::new(Code::TooBig, "the request is larger than 512 KiB"));
         }

@@ -148,6 +148,15 @@ pub enum Request {
         timeout_ms: u64,
     },
 
+    /// The data are a revocation, as text.
+    Revoke {},
+    /// One item: the public key of a member's identity.
+    Identity {
+        member: String,
+    },
+    /// The data are the tool's credential. One item with a `token` for later requests, and the node's credential as data. Without data,
+    /// the item may name the node's `identity` file.
+    Authenticate {},
     /// Asks another member, and passes its answer on.
     Relay {
         member: String,
@@ -245,7 +254,8 @@ impl Request {
             Keys {} | MapGet { .. } | MapList { .. } | LogRead { .. } | Agreed { .. } => false,
             MapPut { .. } | MapDelete { .. } | LogAppend { .. } | Lock { .. } => true,
             Send { .. } | Ask { .. } | Broadcast { .. } | Query { .. } | Tags { .. } => true,
-            ChangeKeys { .. } | Forget { .. } => true,
+            ChangeKeys { .. } | Forget { .. } | Revoke {} => true,
+            Identity { .. } | Authenticate {} => false,
             Log { call, .. } => matches!(call, LogCall::AppendOnce { .. } | LogCall::Purge {}),
             Consensus { call, .. } => call.changes(),
             Relay { request, .. } => request.changes(),

@@ -113,7 +113,9 @@ impl EventLog {
         self.0.check()?;
         self.0
             .log
-            .lock(|log| log.session.replica.consume(clock::mono(), group, options))
+            .lock(|log| {
+                log.session.check_open().and_then(|()| log.session.replica.consume(clock::mono(), group, options))
+            })
             .inspect(|_| self.0.log.wake_worker())
     }
 

@@ -74,7 +74,7 @@ impl<N: Driven> Io<N> {
         self.sockets.greet(self.node.tally(), &mut self.sessions);
         let mut unproven = Vec::new();
         if let Some(pairing) = &self.sockets.pairing {
-            opened.iter().flatten().for_each(|packet| pairing.find_unproven(now.wall, packet.frames, &mut unproven));
+            opened.iter().flatten().for_each(|packet| pairing.find_unproven(packet.frames, &mut unproven));
         }
         let called = &called[..callers];
         if opened[0].is_none() {
@@ -122,7 +122,7 @@ impl<N: Driven> Io<N> {
         let opened = self.sockets.envelope().open(&mut self.sessions, now.mono, from, bytes);
         match opened {
             Ok(Opened { from: run, stranger, frames, reply, keyring, .. }) => {
-                keyring.into_iter().for_each(|keyring| self.node.catch_up_keys(&self.sockets, *keyring));
+                keyring.into_iter().for_each(|keyring| self.node.catch_up_keys(&self.sockets, run, *keyring));
                 self.sockets.learn_zone(from);
                 replies.note(run, from, reply, stranger);
                 Some(Inbound { from, run, stranger, via: Via::Datagram, frames })
@@ -220,7 +220,7 @@ impl<N: Driven> Driver<N> {
             io.node.log_received(&packet);
             let mut unproven = Vec::new();
             if let Some(pairing) = &io.sockets.pairing {
-                pairing.find_unproven(now.wall, packet.frames, &mut unproven);
+                pairing.find_unproven(packet.frames, &mut unproven);
             }
             self.turn(slot, now, |engine, out| engine.handle_checked(now, packet, &unproven, out));
         }

@@ -41,7 +41,7 @@ impl<N: Driven> Io<N> {
         let none = (&[][..], &mut Replies::default());
         let mut unproven = Vec::new();
         if let Some(pairing) = &self.sockets.pairing {
-            pairing.find_unproven(now.wall, packet.frames, &mut unproven);
+            pairing.find_unproven(packet.frames, &mut unproven);
         }
         self.turn(writes, slot, now, none, |engine, out| engine.handle_checked(now, packet, &unproven, out));
     }
@@ -551,7 +551,7 @@ impl<N: Driven> Driver<N> {
             }
             (is_valid, proves) = (true, proves | proves_link);
             owed = if reply.is_empty() { owed } else { reply };
-            keyring.into_iter().for_each(|keyring| io.node.catch_up_keys(&io.sockets, *keyring));
+            keyring.into_iter().for_each(|keyring| io.node.catch_up_keys(&io.sockets, run, *keyring));
             io.sockets.greet(io.node.tally(), &mut io.sessions);
             // These packets came earlier, and had to wait for this one.
             while let Some(held) = io.sessions.next_held() {

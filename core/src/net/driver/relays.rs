@@ -51,7 +51,7 @@ impl<N: Driven> Io<N> {
                     continue;
                 }
             };
-            keyring.into_iter().for_each(|keyring| self.node.catch_up_keys(&self.sockets, *keyring));
+            keyring.into_iter().for_each(|keyring| self.node.catch_up_keys(&self.sockets, run, *keyring));
             self.sockets.greet(self.node.tally(), &mut self.sessions);
             self.relay_replies.note(run, from, reply, stranger);
             while let Some(held) = self.sessions.next_held() {

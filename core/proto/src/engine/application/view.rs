@@ -25,6 +25,7 @@ pub(in crate::engine) enum Warning {
     Address,
     Refused,
     Held,
+    Revoked,
     /// No seed accepts this node.
     Alone,
     /// The option `quorum` conflicts with the cluster.

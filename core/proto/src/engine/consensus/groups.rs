@@ -25,6 +25,7 @@ use crate::membership::table::Entry;
 use crate::outbox::{Agreed, Outbox};
 use crate::time::Now;
 use crate::wire::announcement::{Announcement, Role, Status};
+use crate::wire::certificate;
 use crate::wire::quorum::{Generation, Message, Roster};
 use crate::wire::voter_trailer::StoreMark;
 
@@ -123,7 +124,8 @@ impl Engine {
             let Announcement { roster, status } = announcement(entry)?;
             Some(Sighting { roster: roster?, status, state: entry.status })
         };
-        announcers.iter().filter_map(|&peer| sighting(members.get(peer)?)).collect()
+        let announcers = self.agreement.groups.announcers.0.iter().filter_map(|&peer| members.get(peer));
+        announcers.filter(|entry| self.role_in(entry) >= certificate::Role::Voter).filter_map(sighting).collect()
     }
 
     /// A member founds a group only after it has heard from its seeds, and only if it knows of no working one.

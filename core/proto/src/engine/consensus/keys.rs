@@ -12,6 +12,7 @@ use crate::wire::agreement::{
     Bytes, Condition, Entry, FEEDS_MAX, LARGE_STORE, LIST_MAX, Lookup, WATCHES_MAX, WATCHES_MAX_V2, WRITE_MAX_V2,
     Write, size_of_write,
 };
+use crate::wire::certificate::Role;
 
 impl Engine {
     /// Writes keys, all or none. An `Agreed::Done` with the returned number follows. The errors are those of
@@ -43,6 +44,7 @@ impl Engine {
             );
             return Err(Error::new(Code::Busy, text));
         }
+        self.require(Role::Member, "write")?;
         self.must_agree(&keys)?;
         let number = self.agreement.client.transact(now.mono, conditions, writes);
         self.flush_client(now, out);

@@ -56,6 +56,7 @@ use crate::wire::agreement::{
     Act, Bytes, CLAIMS_MAX, Entry, KEY_MAX, LARGE_STORE, LIST_MAX, Reply, Request, Settings, WRITE_MAX_V2,
 };
 use crate::wire::announcement::Process;
+use crate::wire::certificate::Role;
 use crate::wire::cursor::{Reader, Writer};
 use crate::wire::frame::Frame;
 use crate::wire::quorum::{Call, Message, Voter};
@@ -253,6 +254,7 @@ impl Engine {
         if permits == 0 {
             return Err(Error::new(Code::Invalid, "a claim with 0 permits: expected 1 or more; nothing was claimed"));
         }
+        self.require(Role::Member, "take locks")?;
         self.must_agree(&[key])?;
         let most = if self.agreement.has_old_voter() { LIST_MAX } else { CLAIMS_MAX };
         if self.agreement.client.len() >= most {

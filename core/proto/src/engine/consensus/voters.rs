@@ -16,6 +16,7 @@ use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, RunId};
 use crate::outbox::{Agreed, Outbox};
 use crate::time::{Instant, Now};
+use crate::wire::certificate::Role;
 use crate::wire::quorum::{Generation, Roster, Voter};
 
 /// For how many election timeouts a reset asks the voters: 2 s by default. Chosen: enough to try five voters, or for two elections.
@@ -120,6 +121,7 @@ impl Engine {
     }
 
     fn seats(&self, names: &[&str]) -> Result<Vec<NodeName>> {
+        self.require(Role::MANAGER, "change the voters")?;
         let mut seats: Vec<NodeName> = Vec::new();
         for name in names {
             let seat = NodeName::new(name)?;
@@ -131,6 +133,7 @@ impl Engine {
                 let text = format!("{name:?} cannot vote: no live member has that name; nothing changed");
                 return Err(Error::new(Code::NotFound, text));
             }
+            entry.map_or(Ok(()), |entry| self.role_in(entry).require(Role::Voter, name, "vote"))?;
             seats.push(seat);
         }
         if !(1..=SEATS_MAX).contains(&seats.len()) {
@@ -167,10 +170,12 @@ impl Engine {
     }
 
     pub(in crate::engine) fn find_holders(&mut self, now: Instant) {
+        let seats = self.agreement.seats();
+        let named = seats.iter().filter_map(|seat| self.members.get(self.members.find_name(seat)?));
+        let entitled = Vec::from_iter(named.filter(|entry| self.role_in(entry) >= Role::Voter));
         let agreement = &mut self.agreement;
-        let seats = agreement.seats();
         agreement.holders.retain(|(voter, _)| seats.contains(&voter.seat));
-        for entry in seats.iter().filter_map(|seat| self.members.get(self.members.find_name(seat)?)) {
+        for entry in entitled {
             let (seat, version) = (entry.name.clone(), entry.protocol.into());
             let voter = Voter { seat, run: entry.run, epoch: entry.epoch, version };
             match agreement.holders.iter_mut().find(|(holder, _)| holder.seat == voter.seat) {

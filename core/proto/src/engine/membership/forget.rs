@@ -21,6 +21,7 @@ use crate::membership::table::Entry;
 use crate::outbox::{Destination, Outbox};
 use crate::time::{Duration, Instant, Now};
 use crate::view::{Event, EventKind, MemberState};
+use crate::wire::certificate::Role;
 use crate::wire::frame::Frame;
 
 /// The minimum interval between sweeps for expired entries.
@@ -41,6 +42,7 @@ impl Engine {
     /// the member is alive or suspect.
     pub fn forget(&mut self, now: Now, name: &str, out: &mut Outbox) -> Result<()> {
         self.must_be_member()?;
+        self.require(Role::MANAGER, "forget members")?;
         let Some(peer) = self.members.find_name(name) else {
             return Err(Error::new(Code::NotFound, format!("no member {name:?} is listed; nothing changed")));
         };
@@ -62,6 +64,10 @@ impl Engine {
             // this.
             let left = term.max(self.out_of_touch(now));
             self.mark_forgotten(now, run, incarnation, left);
+            // Gossip would end at these.
+            for (_, member) in self.members.live().filter(|(_, member)| self.role_in(member) < Role::MANAGER) {
+                out.send(member.to(), &Frame::Forget { run, incarnation, left: left.as_secs() });
+            }
         }
         self.remove_member(peer, out);
         self.finish(now, out);
@@ -105,12 +111,17 @@ impl Engine {
         if let NoteResult::News { number, dropped } = self.departed.forgotten.note(now.mono, run, incarnation, left) {
             self.counters.forgets += 1;
             self.counters.forgets_dropped += u64::from(dropped);
-            self.dissemination.rumors.start(now.mono, &self.config, Rumor::of_forgotten(number));
+            if self.role_in(self.members.local()) >= Role::MANAGER {
+                self.dissemination.rumors.start(now.mono, &self.config, Rumor::of_forgotten(number));
+            }
         }
     }
 
     /// A member compares its table with ours, or pulls it. It also gets some of the removals, which it may have missed.
     pub(in crate::engine) fn send_removals(&mut self, now: Now, to: Destination, out: &mut Outbox) {
+        if self.role_in(self.members.local()) < Role::MANAGER {
+            return;
+        }
         for mark in self.departed.forgotten.some(now.mono, &mut self.rng) {
             out.send(to, &forget_frame(now, mark));
         }

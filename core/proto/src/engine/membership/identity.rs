@@ -11,6 +11,7 @@
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
+use super::revocation::Revocations;
 use crate::engine::frames::REFUSED_IDENTITY;
 use crate::engine::{Engine, Inbound, Input};
 use crate::id::{Peer, RunId};
@@ -19,14 +20,22 @@ use crate::membership::entry_frames;
 use crate::membership::metadata::{ApplyResult, Metadata};
 use crate::membership::table::Entry;
 use crate::outbox::{Destination, Outbox};
-use crate::time::Now;
-use crate::wire::frame::{Entries, Frame, Frames, Record, Traits};
-use crate::wire::identity::{Claim, Identity, Statement, run_key, signed_fields};
+use crate::time::{Now, Wall};
+use crate::wire::certificate::Role;
+use crate::wire::frame::{Entries, Frame, Frames, Record, SIGNS_KEY, Traits};
+use crate::wire::identity::{
+    Claim, Identity, PublicKey, Statement, certificate, lacks_binding, record_in, run_key, signed_fields,
+};
+
+/// The first protocol whose members forward the signature over a run's key.
+const FORWARDS_BINDING: u32 = 3;
 
 /// What a node with the option `identity` knows.
 #[derive(Default)]
 pub(in crate::engine) struct Identities {
     own: Option<KeyBox<OwnIdentity>>,
+    pub(super) authorities: Vec<PublicKey>,
+    pub(super) revocations: Revocations,
     /// Runs whose records in the present packet prove nothing.
     unproven: Vec<RunId>,
     /// The present packet had a wrong signature. Its further ones are not checked, because it may have thousands.
@@ -46,14 +55,22 @@ struct OwnIdentity {
 enum Objection {
     /// It does not prove that it comes from the identity that owns the name.
     Unproven,
+    Expired,
+    Revoked,
     /// The listed member is a later start of the same identity.
-    Replaced { by: Peer },
+    Replaced {
+        by: Peer,
+    },
 }
 
 impl Identities {
     /// The node has an identity, and so checks those of others.
     pub fn is_on(&self) -> bool {
         self.own.is_some()
+    }
+
+    pub(super) fn own(&self) -> Option<&Identity> {
+        self.own.as_ref().map(|own| &own.identity)
     }
 
     /// Whether this node believes a claim in the name of that member.
@@ -82,6 +99,7 @@ impl Engine {
         self.identities.own = Some(KeyMemory::boxed(OwnIdentity { identity, start, serial: 0, fields: Vec::new() }));
         self.change(self.members.me(), |e| {
             let Traits { protocol_min, flags, max_message, .. } = e.metadata.traits();
+            let flags = if proof.is_empty() { flags } else { flags | SIGNS_KEY };
             e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof });
         });
     }
@@ -169,7 +187,7 @@ impl Engine {
         run_key(&entry.metadata.traits()).copied()
     }
 
-    /// The frames of a packet without records that must not have their names. `None`: there are no such records.
+    /// The frames of a packet without invalid records, and without what its sender may not do. `None` if all frames count.
     #[cold]
     pub(in crate::engine) fn without_refused(
         &mut self,
@@ -180,28 +198,84 @@ impl Engine {
         self.identities.has_forgery = false;
         let frames = Frames::parse(packet.frames).ok()?;
         let back = Destination { addr: packet.from, run: Some(packet.run), via: packet.via };
-        let (mut trusted, mut all) = (Vec::new(), true);
-        for frame in frames {
-            if self.trusts(now, back, &frame, out) {
-                frame.write(&mut trusted);
-            } else {
-                all = false;
+        let (role, mut refused, mut is_probe) =
+            (self.role_of_sender(now, packet.run, frames.clone()), Vec::new(), false);
+        for (at, frame) in frames.clone().enumerate() {
+            is_probe |= matches!(frame, Frame::Ping { .. } | Frame::Heartbeats { .. });
+            if !self.trusts(now, back, &frame, out) {
+                refused.push(at);
+            } else if !self.authorities().is_empty() && !self.permits(packet.run, role, &frame) {
+                self.counters.frames_forbidden += 1;
+                refused.push(at);
             }
         }
-        (!all).then_some(trusted)
+        if is_probe && !packet.stranger {
+            self.compare_identities(packet.run, back, role, out);
+        }
+        (!refused.is_empty()).then(|| {
+            let mut trusted = Vec::new();
+            frames
+                .enumerate()
+                .filter(|(at, _)| refused.binary_search(at).is_err())
+                .for_each(|(_, frame)| frame.write(&mut trusted));
+            trusted
+        })
+    }
+
+    /// An unlisted sender has a role if the packet has its valid record.
+    fn role_of_sender(&self, now: Now, run: RunId, mut frames: Frames<'_>) -> Option<Role> {
+        self.role_of(run).or_else(|| {
+            let own = |frame| record_in(&frame).filter(|record| record.run == run).map(|record| (frame, record));
+            let (_, record) =
+                frames.find_map(own).filter(|(frame, record)| self.objection(now, run, frame, record).is_none())?;
+            Some(certificate(&record.traits)?.role())
+        })
+    }
+
+    /// Asks the sender of a probe for its record if that is missing or incomplete, and offers it the revocations.
+    fn compare_identities(&mut self, run: RunId, back: Destination, role: Option<Role>, out: &mut Outbox) {
+        let traits =
+            self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.metadata.traits());
+        if traits.map_or(role.is_none() && !self.authorities().is_empty(), |traits| lacks_binding(&traits)) {
+            out.send(back, &Frame::Want { runs: self.entry_frames.runs(core::iter::once(run)) });
+        }
+        self.offer_revocations(run, back, out);
+    }
+
+    pub(in crate::engine) fn offer_revocations(&self, run: RunId, to: Destination, out: &mut Outbox) {
+        let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
+        if entry.is_some_and(|entry| entry.metadata.traits().flags & SIGNS_KEY != 0) {
+            self.identities.revocations.send_digest(to, out);
+        }
+    }
+
+    /// Adds the binding to an entry whose record came through an earlier release.
+    fn complete_proof(&mut self, record: &Record<'_>) {
+        let is_incomplete = |e: &Entry| lacks_binding(&e.metadata.traits()) && e.metadata.traits().says(&record.traits);
+        if let Some(peer) =
+            self.members.find(record.run).filter(|&peer| self.members.get(peer).is_some_and(is_incomplete))
+        {
+            self.members.update(peer, |entry| entry.metadata.set_traits(record.traits));
+        }
     }
 
     fn trusts(&mut self, now: Now, back: Destination, frame: &Frame<'_>, out: &mut Outbox) -> bool {
-        let record = match frame {
-            Frame::Record(record) | Frame::Join { record, .. } => record,
-            Frame::Neighbor { record: Some(record), .. } | Frame::NeighborReply { record: Some(record), .. } => record,
-            _ => return true,
+        let Some((record, from)) = record_in(frame).zip(back.run) else { return true };
+        let Some(objection) = self.objection(now, from, frame, &record) else {
+            self.complete_proof(&record);
+            return true;
         };
-        let Some(objection) = self.objection(frame, record) else { return true };
         self.counters.identities_refused += 1;
         if let Frame::Join { .. } = frame {
             self.counters.joins_refused += 1;
             let text = match objection {
+                Objection::Unproven
+                    if !self.authorities().is_empty() && self.identities.unproven.contains(&record.run) =>
+                {
+                    "this identity has no certificate for its name and cluster from a trusted authority"
+                }
+                Objection::Expired => "the certificate of this identity has expired: renew it",
+                Objection::Revoked => "this identity is revoked: use a new identity and certificate",
                 Objection::Unproven => "the name belongs to another identity, or this one proves nothing",
                 Objection::Replaced { .. } => "name in use: a later start of this identity has replaced this run",
             };
@@ -225,10 +299,37 @@ impl Engine {
         (*me.name == *record.name && its.public == own.public).then(|| its.start.cmp(&own.start))
     }
 
+    /// Whether a record lacks its binding, and no earlier release can have dropped that.
+    fn is_stripped(&self, record: &Record<'_>) -> bool {
+        lacks_binding(&record.traits)
+            && match self.run_key(record.run) {
+                Some(known) => run_key(&record.traits) != Some(&known),
+                None => self.members.iter().all(|(_, entry)| u32::from(entry.protocol) >= FORWARDS_BINDING),
+            }
+    }
+
+    /// A run may outlive its certificate. It can backdate its start, though, so another member must then vouch for it. A node that lists
+    /// nobody takes its seed's word, or no member could be renewed once all certificates have expired.
+    fn has_expired(&self, now: Now, from: RunId, record: &Record<'_>, start: u64) -> bool {
+        let is_seed =
+            || self.members.iter().nth(1).is_none() && self.joining.contacts.joining().any(|to| to.run == Some(from));
+        let is_vouched = || from != record.run || self.is_member(from) || is_seed();
+        certificate(&record.traits)
+            .is_some_and(|c| c.has_expired(Wall(start)) || c.has_expired(now.wall) && !is_vouched())
+    }
+
     /// Why the record in a frame must not have its name. `None`: it may.
-    fn objection(&self, frame: &Frame<'_>, record: &Record<'_>) -> Option<Objection> {
-        if self.identities.unproven.contains(&record.run) {
+    fn objection(&self, now: Now, from: RunId, frame: &Frame<'_>, record: &Record<'_>) -> Option<Objection> {
+        if self.identities.unproven.contains(&record.run) || self.is_stripped(record) {
             return Some(Objection::Unproven);
+        }
+        if let Some(statement) = Statement::of(&record.traits).filter(|_| !self.authorities().is_empty()) {
+            if self.is_revoked(statement.public) {
+                return Some(Objection::Revoked);
+            }
+            if self.has_expired(now, from, record, statement.start) {
+                return Some(Objection::Expired);
+            }
         }
         if matches!(frame, Frame::Record(_)) && self.order_of_own_runs(record) == Some(Ordering::Less) {
             // Others refuse this node while they list its earlier run with a higher epoch, so it has to learn of that.

@@ -9,10 +9,11 @@
 //! | `ping_and_sync`, `pause` | pings and syncs on demand, and pausing the protocols |
 //! | `leave`, `forget` | graceful leave, and removal of departed members |
 //! | `partial_view` | where `membership = partial` differs from `full` |
-//! | `identity` | signed records and name ownership |
+//! | `identity`, `access`, `revocation` | signed records and name ownership; roles and revocations under an authority |
 //! | `relay` | members that cannot accept connections |
 //! | `metadata_ttl` | expiry of local metadata |
 
+mod access;
 mod address;
 mod admission;
 mod credibility;
@@ -29,5 +30,6 @@ pub(super) mod partial_view;
 mod pause;
 pub(super) mod ping_and_sync;
 pub(super) mod relay;
+mod revocation;
 pub(super) mod suspicion_history;
 pub(super) mod updates;

@@ -142,6 +142,7 @@ impl Engine {
                 let (live, fingerprint) = (self.members.live_len() as u64, self.members.fingerprint());
                 out.send(by.back, &Frame::Welcome { known_epoch: known, live, fingerprint });
                 self.send_member(now, by.back, self.members.local().run, out);
+                self.offer_revocations(by.run, by.back, out);
             }
             Membership::Partial => {
                 let (live, fingerprint) = (self.members.live_len() as u64, self.component_root().get());

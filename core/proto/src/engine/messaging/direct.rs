@@ -21,6 +21,7 @@ use crate::messaging::query::receipt::Receipt;
 use crate::outbox::{Completion, Destination, Outbox};
 use crate::time::{Duration, Now};
 use crate::view::{Event, EventKind, Traffic};
+use crate::wire::certificate::Role;
 use crate::wire::frame::{Frame, Item, ItemKind, Lane};
 
 /// How many bytes a message in a datagram takes besides its topic and its data: envelope, frame header, lengths.
@@ -289,6 +290,7 @@ impl Engine {
 
     fn listed_receiver(&self, name: &str, body: &Body) -> Result<(Peer, Destination)> {
         self.must_be_member()?;
+        self.require(Role::Member, "send")?;
         self.check_size(body)?;
         let listed = self.members.find_name(name).and_then(|peer| Some((peer, self.members.get(peer)?)));
         let Some((peer, entry)) = listed else {
@@ -335,6 +337,10 @@ impl Engine {
 
     /// Delivers a message to the application. `receipt`: the number of the receipt that its sender wants, or 0.
     fn deliver(&mut self, now: Now, run: RunId, (manner, receipt): (Manner, u64), body: Body, out: &mut Outbox) {
+        let Some(body) = (if self.authorities().is_empty() { Some(body) } else { self.permitted_message(run, body) })
+        else {
+            return;
+        };
         let Some(entry) = self.members.find(run).and_then(|peer| self.members.note(peer)) else { return };
         if manner == Manner::BestEffort {
             entry.metadata.count_by_datagram().received += Traffic::of(1, body.len());

@@ -68,7 +68,7 @@ impl Engine {
         }
         let timeout = question.timeout.unwrap_or_else(|| self.query_timeout());
         let id = self.messaging.requests.number();
-        let mut body = put(question, id, timeout)?;
+        let mut body = self.sign_key_change(put(question, id, timeout)?);
         let me = self.members.local().run;
         let terms = terms_of(&body);
         let asked: SortedSet<RunId> = self

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use super::{Engine, Life, cx};
 use crate::config::Membership;
-use crate::crdt::messages::CollectionId;
+use crate::crdt::messages::{CollectionId, as_read_only};
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::cx::Cx;
 use crate::error::{Code, Error, Result};
@@ -26,6 +26,7 @@ use crate::replication::version_vector::Writer;
 use crate::sorted::sort_by;
 use crate::time::{Instant, Now, Wall};
 use crate::wire::announcement::Process;
+use crate::wire::certificate::Role;
 use crate::wire::frame::{Frame, ItemKind};
 
 /// A replica may have to send a page with a value of the largest size.
@@ -80,7 +81,11 @@ impl Engine {
         let can_open = self.config.membership == Membership::Full
             && self.config.max_message >= MESSAGE_LEAST
             && self.open.collections.len() + self.open.logs.len() < COLLECTIONS_MAX;
-        if can_open && self.is_staying() { self.config.park_bytes.saturating_sub(self.open.parked_bytes) } else { 0 }
+        if can_open && self.is_staying() && !self.is_read_only() {
+            self.config.park_bytes.saturating_sub(self.open.parked_bytes)
+        } else {
+            0
+        }
     }
 
     pub fn is_staying(&self) -> bool {
@@ -110,6 +115,8 @@ impl Engine {
         if matches!(self.life, Life::Leaving { .. } | Life::Silent) {
             return Err(Error::new(Code::State, "the node has left; nothing changed"));
         }
+        // Nobody may rely on its copies.
+        let open = if self.is_read_only() { &[] } else { open };
         let me = self.members.me();
         let process =
             self.open.process.map(|process| (process, self.open.has_store || !self.config.data_dir.is_empty()));
@@ -134,7 +141,7 @@ impl Engine {
         let me = self.members.local().run;
         let others = self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.run != me && !entry.has_left());
         let mut all: Vec<Vec<ReplicaPeer>> = alloc::vec![Vec::new(); ids.len()];
-        for entry in others.filter(|entry| entry.metadata.is_replica()) {
+        for entry in others.filter(|entry| entry.metadata.is_replica() && self.role_in(entry) > Role::ReadOnly) {
             let is_live = entry.is_live() && !self.open.exits.has(entry.run);
             for (id, writer) in entry.metadata.collections() {
                 if let Ok(at) = ids.binary_search(&id)
@@ -160,6 +167,9 @@ impl Engine {
         }
         for Outgoing { to, bytes, may_be_lost } in outgoing {
             let Some(route) = self.route_to(*to, Via::Datagram) else { continue };
+            if self.is_read_only() && as_read_only(bytes).is_none() {
+                continue;
+            }
             if *may_be_lost {
                 out.send(route, &Frame::Message { topic: DATA_TOPIC, data: bytes });
                 continue;

@@ -29,6 +29,7 @@ use super::header::AssociatedData;
 use crate::id::RunId;
 use crate::key_memory::{KeyMemory, KeyVec};
 use crate::sorted::SortedMap;
+use crate::wire::certificate::Role;
 
 /// The size of an introduction.
 pub(super) const INTRODUCTION: usize = 32 + TAG;
@@ -81,7 +82,7 @@ pub(super) struct Pair {
     #[zeroize(skip)]
     unheard: AtomicU32,
     #[zeroize(skip)]
-    is_listed: bool,
+    pub role: Option<Role>,
 }
 
 impl Pairs {
@@ -112,35 +113,28 @@ impl Pairs {
     }
 
     /// `session`: this run's session key.
-    pub fn add(&mut self, met: &Met, session: &[u8; 32], is_listed: bool) {
-        if let Some(pair) = self.of_mut(met.run) {
-            pair.is_listed |= is_listed;
-        } else {
+    pub fn add(&mut self, met: &Met, session: &[u8; 32]) {
+        if self.of(met.run).is_none() {
             let (shared, seal) = (met.shared, pair_key(&met.shared, session));
-            let unheard = AtomicU32::new(UNHEARD_MAX);
             self.index.insert(met.run, self.all.len());
-            self.all.push(Pair { run: met.run, shared, seal, unheard, is_listed });
-            if !is_listed {
-                self.met.push_back(met.run);
-            }
+            self.all.push(Pair { run: met.run, shared, seal, unheard: AtomicU32::new(UNHEARD_MAX), role: None });
+            self.met.push_back(met.run);
+            self.forget_oldest();
         }
-        self.forget_oldest();
     }
 
-    pub fn list(&mut self, run: RunId, is_listed: bool) {
-        if let Some(pair) = self.of_mut(run).filter(|pair| pair.is_listed != is_listed) {
-            pair.is_listed = is_listed;
-            if !is_listed {
-                self.met.push_back(run);
-                self.forget_oldest();
-            }
+    pub fn set_role(&mut self, run: RunId, role: Option<Role>) {
+        let before = self.of_mut(run).and_then(|pair| core::mem::replace(&mut pair.role, role));
+        if before.is_some() && role.is_none() {
+            self.met.push_back(run);
+            self.forget_oldest();
         }
     }
 
     fn forget_oldest(&mut self) {
         while self.met.len() > MET_MAX {
             let oldest = self.met.pop_front();
-            if let Some(run) = oldest.filter(|&run| self.of(run).is_some_and(|pair| !pair.is_listed)) {
+            if let Some(run) = oldest.filter(|&run| self.of(run).is_some_and(|pair| pair.role.is_none())) {
                 self.remove(run);
             }
         }

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::rng::Rng;
 use crate::time::{Duration, Now, Wall};
+use crate::wire::certificate::Role;
 
 const KEY: [u8; 32] = [3; 32];
 const OLD_KEY: [u8; 32] = [4; 32];
@@ -839,7 +840,8 @@ fn proven(number: u8) -> (Node, RunId, [u8; 32]) {
 
 fn lists(node: &mut Node, run: RunId, public: &[u8; 32]) {
     let met = node.envelope.agree(run, public).unwrap();
-    node.envelope.meet(&met, true);
+    node.envelope.meet(&met);
+    node.envelope.set_role(met.run, Some(Role::Admin));
     node.sessions.set_member(T0, run, true);
 }
 
@@ -886,7 +888,7 @@ fn a_run_that_is_not_listed_introduces_itself() {
     assert_eq!(b.open(&a.seal(run_b.get(), b"x")).unwrap().2, b"x");
     let met = b.sessions.met.pop().unwrap();
     assert_eq!(met.run, run_a);
-    b.envelope.meet(&met, false);
+    b.envelope.meet(&met);
     assert_eq!(a.open(&b.seal(run_a.get(), b"y")).unwrap().2, b"y");
     // The keys of the cluster change, and those of the pair with them.
     for keys in [&[KEY, OLD_KEY][..], &[OLD_KEY, KEY], &[OLD_KEY]] {

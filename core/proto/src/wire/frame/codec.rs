@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::super::cursor::{Malformed, Read, Reader, Writer, cut};
 use super::super::extensions;
-use super::super::identity::PROOF_MAX;
+use super::super::identity::{BINDING, PROOF_MAX, binding, binding_follows};
 use super::super::query_terms;
 use super::kind::*;
 use super::list::{Beats, Contacts, Entries, Marks, Runs, Spans, StateEntry, SummaryEntry};
@@ -192,6 +192,7 @@ impl<'a> Frame<'a> {
             | Frame::Raft { body }
             | Frame::Agree { body }
             | Frame::Agreed { body }
+            | Frame::Revoked { body }
             | Frame::Tool { body } => w.bytes(body),
             Frame::Gone { origin, upto, before, age } => {
                 w.run(origin);
@@ -330,6 +331,7 @@ impl<'a> Frame<'a> {
             PACKED => Frame::Packed { len: r.varint()?, block: r.bytes()? },
             RELAY => Frame::Relay { to: r.run()?, packet: r.bytes()? },
             RELAYED => Frame::Relayed { packet: r.bytes()? },
+            REVOKED => Frame::Revoked { body: r.bytes()? },
             TOOL => Frame::Tool { body: r.bytes()? },
             _ => return Ok(None),
         }))
@@ -456,7 +458,10 @@ impl<'a> Record<'a> {
             w.varint(self.age);
             w.bytes(self.state.0);
             if !self.traits.proof.is_empty() {
-                w.bytes(self.traits.proof);
+                let (proof, binding) =
+                    self.traits.proof.split_at(self.traits.proof.len() - binding(&self.traits).map_or(0, |_| BINDING));
+                w.bytes(proof);
+                w.0.extend_from_slice(binding);
             }
         });
     }
@@ -481,14 +486,18 @@ impl<'a> Record<'a> {
             record.age = r.counter()?;
             record.state = Entries::read::<StateEntry<'_>>(r, STATE_ENTRIES_MAX)?;
             if !r.is_empty() {
-                record.traits.proof = r.bytes()?;
-                if record.traits.proof.len() > PROOF_MAX {
-                    return Err(Malformed);
-                }
+                record.traits.proof = read_proof(r, record.traits.flags)?;
             }
             Ok(record)
         })
     }
+}
+
+#[inline(never)]
+fn read_proof<'a>(r: &mut Reader<'a>, flags: u64) -> Read<&'a [u8]> {
+    let len = r.short()? as usize;
+    let (proof, rest) = r.rest().split_at_checked(len).filter(|_| len <= PROOF_MAX).ok_or(Malformed)?;
+    r.take(if binding_follows(flags, proof, rest) { len + BINDING } else { len })
 }
 
 impl<'a> Traits<'a> {

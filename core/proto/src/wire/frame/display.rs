@@ -106,6 +106,7 @@ impl fmt::Display for Frame<'_> {
             Frame::Agreed { body } => write!(f, "AGREED {} B", body.len()),
             Frame::Relay { to, packet } => write!(f, "RELAY {} B to {to:?}", packet.len()),
             Frame::Relayed { packet } => write!(f, "RELAYED {} B", packet.len()),
+            Frame::Revoked { body } => write!(f, "REVOKED {} B", body.len()),
             Frame::Tool { body } => write!(f, "TOOL {} B", body.len()),
             Frame::Packed { len, block } => write!(f, "PACKED {len} B in {} B", block.len()),
         }

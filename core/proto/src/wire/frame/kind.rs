@@ -19,7 +19,7 @@ macro_rules! kinds {
 kinds! {
     HELLO = 1; COOKIE = 2; REFUSED = 3; JOIN = 4; WELCOME = 5;
     PING = 8; ACK = 9; PING_REQ = 10; NACK = 11; HEARTBEATS = 12;
-    RECORD = 16; ALIVE = 17; SUSPECT = 18; DEAD = 19; LEFT = 20; STALLED = 21; FORGET = 22;
+    RECORD = 16; ALIVE = 17; SUSPECT = 18; DEAD = 19; LEFT = 20; STALLED = 21; FORGET = 22; REVOKED = 23;
     STATE = 24; STATE_NEWS = 25; STATE_PULL = 26;
     DIGEST = 32; SUMMARY = 33; WANT = 34; TABLE_PULL = 35; TABLE_NEXT = 36;
     MESSAGE = 40; ITEM = 41; ITEM_ACK = 42; TOPIC = 43;
@@ -39,6 +39,11 @@ impl Frame<'_> {
     /// Whether a packet that begins with such a frame has to be unpacked.
     pub const fn is_packed(kind: u8) -> bool {
         kind == PACKED
+    }
+
+    /// Whether a run may have to send frames of that kind before it knows the receiver's public key.
+    pub const fn is_greeting(kind: u8) -> bool {
+        matches!(kind, HELLO..=WELCOME | PING | ACK | RECORD | WANT | NEIGHBOR..=DISCONNECT | SHUFFLE_REPLY)
     }
 
     /// Whether frames of that kind are pings.
@@ -65,6 +70,7 @@ impl Frame<'_> {
             Frame::Left { .. } => LEFT,
             Frame::Stalled { .. } => STALLED,
             Frame::Forget { .. } => FORGET,
+            Frame::Revoked { .. } => REVOKED,
             Frame::State { .. } => STATE,
             Frame::StateNews { .. } => STATE_NEWS,
             Frame::StatePull { .. } => STATE_PULL,
