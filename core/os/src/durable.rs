@@ -7,19 +7,26 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Creates a directory and its missing ancestors, and syncs the parent of each.
+use crate::private;
+
+/// Creates a private directory and its missing ancestors, and syncs the parent of each. The ancestors follow the umask, because
+/// other users may keep their own directories there.
 ///
 /// The parent of the deepest existing level is synced too: a process that created that level may have crashed before its sync.
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
+    create_with(path, private::create_dir)
+}
+
+fn create_with(path: &Path, create: fn(&Path) -> io::Result<()>) -> io::Result<()> {
     if path.is_dir() {
         // The directory may belong to a file system that is mounted on a read-only one.
         let _ = sync_parent(path);
         return Ok(());
     }
     if parent(path) != path {
-        create_dir_all(parent(path))?;
+        create_with(parent(path), |ancestor| fs::create_dir(ancestor))?;
     }
-    match fs::create_dir(path) {
+    match create(path) {
         Err(e) if !path.is_dir() => Err(e),
         _ => sync_parent(path),
     }

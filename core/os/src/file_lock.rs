@@ -3,13 +3,13 @@
 //! A flock belongs to the open file, which fork(2) shares with the child. So the fork handler closes the child's descriptor, and
 //! the owner unlocks explicitly instead of relying on the last close.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-use crate::durable;
 use crate::fork::{Born, Listed};
+use crate::{durable, private};
 
 /// Holds the lock until it is dropped.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl FileLock {
         born.here();
         let path = directory.join("lock");
         let is_new = !path.exists();
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
+        let file = private::file().create(true).truncate(false).open(&path);
         let file = Listed::new(file.map_err(LockError::Io)?);
         if is_new {
             durable::sync_parent(&path).map_err(LockError::Io)?;

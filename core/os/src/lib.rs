@@ -20,6 +20,7 @@
 //! | `locker` | shared memory that keeps a writer id across a crash |
 //! | `heap` | returning free memory to the system |
 //! | `random` | random bytes |
+//! | `private` | files and directories that only their owner can access |
 //! | `durable` | directories and renames that survive a power failure |
 //! | `file_lock` | an exclusive lock on a directory |
 //! | `descriptors` | guards against closed descriptors, and preallocation of the descriptor table |
@@ -51,6 +52,7 @@ pub mod lock;
 pub mod locker;
 #[allow(unsafe_code)]
 pub mod poll;
+pub mod private;
 #[allow(unsafe_code)]
 pub mod process;
 pub mod random;

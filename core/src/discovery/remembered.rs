@@ -19,7 +19,7 @@ use std::time::Instant as Clock;
 use crate::context::Context;
 use crate::delivery::finders::PeerStore;
 use bruit_os::lock::{Condvar, Mutex};
-use bruit_os::{clock, durable, spawn};
+use bruit_os::{clock, durable, private, spawn};
 use bruit_proto::config::{Config, REMEMBERED};
 use bruit_proto::storage::record_file::{self, Damage};
 use bruit_proto::time::Duration;
@@ -292,7 +292,7 @@ impl MembersFile {
         record_file::push(&mut bytes, &[&self.head()]);
         addresses.iter().for_each(|address| record_file::push(&mut bytes, &[address.to_string().as_bytes()]));
         let new = with_suffix(&self.path, ".new");
-        let mut file = File::create(&new)?;
+        let mut file = private::file().create(true).truncate(true).open(&new)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
         durable::rename(&new, &self.path)

@@ -2,9 +2,7 @@
 //!
 //! The file is `agreed-keys-GENERATION.jsonl` in `data_dir`, with one JSON object per key. bruit never reads it.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,7 +12,7 @@ use super::data_dir::Ownership;
 use super::identity::hex;
 use crate::context::Context;
 use crate::delivery::logging::level;
-use bruit_os::{durable, spawn};
+use bruit_os::{durable, private, spawn};
 use bruit_proto::error::Result;
 use bruit_proto::wire::agreement::Entry;
 
@@ -56,7 +54,7 @@ pub(crate) fn save<N: Context>(
 fn write(path: &Path, entries: &[Entry]) -> io::Result<()> {
     let text: String = entries.iter().map(|entry| line(entry).to_string() + "\n").collect();
     let unfinished = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+    let mut file = private::file().create(true).truncate(true).open(&unfinished)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     durable::rename(&unfinished, path)

@@ -1,13 +1,13 @@
 //! Snapshot files on disk: saves one atomically, verifies one, and restores one into a `data_dir`. No node is involved.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::data_dir::Ownership;
-use bruit_os::{clock, durable};
+use bruit_os::{clock, durable, private};
 use bruit_proto::consensus::durability::backup::{self, Defect};
 use bruit_proto::consensus::durability::record::FILE;
 use bruit_proto::consensus::durability::store::{SLACK, VoterStore};
@@ -36,7 +36,7 @@ impl SnapshotWriter {
         let path = std::path::absolute(path).map_err(|e| cannot_write(path, &e))?;
         let mut temporary = path.clone();
         temporary.as_mut_os_string().push(format!(".{}-{}.part", clock::wall().0, std::process::id()));
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&temporary);
+        let file = private::file().read(true).create_new(true).open(&temporary);
         Ok(SnapshotWriter { file: file.map_err(|e| cannot_write(&path, &e))?, temporary, path })
     }
 

@@ -1,11 +1,12 @@
 //! An fsynced copy of a `data_dir` under a temporary name. Each store is copied by itself, as a crash could have left it.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use super::inventory::{self, RAFT_HEADER, Role, io_error};
+use bruit_os::private;
 use bruit_proto::consensus::durability::record::NEW_FILE;
 use bruit_proto::error::{Error, Result};
 use bruit_proto::replication::store_names::JOURNAL_SUFFIX;
@@ -23,7 +24,7 @@ impl Staging {
     /// Copies the `data_dir` `from`, except for the names in `skipped`, to a new directory that only this user can enter.
     pub fn copy(from: &Path, to: PathBuf, skipped: &[&str]) -> Result<Staging> {
         let names = inventory::list(from)?;
-        DirBuilder::new().mode(0o700).create(&to).map_err(cannot("create", &to))?;
+        private::create_dir(&to).map_err(cannot("create", &to))?;
         let staging = Staging(to);
         for name in &names {
             let is_rewrite =

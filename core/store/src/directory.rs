@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bruit_os::file_lock::{FileLock, LockError};
-use bruit_os::{durable, spawn};
+use bruit_os::{durable, private, spawn};
 use bruit_proto::log::store::{StoreError, Stored};
 use bruit_proto::storage::files::{File, Files};
 
@@ -96,7 +96,7 @@ impl Files for Directory {
     fn create(&self, name: &str, len: u64) -> Stored<Arc<dyn File>> {
         let path = self.path.join(name);
         let make = || {
-            let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
+            let file = private::file().read(true).create(true).truncate(true).open(&path)?;
             let zeros = vec![0; ZEROS.min(len as usize)];
             let mut at = 0;
             while at < len {
@@ -115,7 +115,7 @@ impl Files for Directory {
 
     fn create_empty(&self, name: &str) -> Stored<Arc<dyn File>> {
         let path = self.path.join(name);
-        let make = || OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
+        let make = || private::file().read(true).create(true).truncate(true).open(&path);
         Ok(self.file(self.lock.change("make", &path, make)?, path))
     }
 

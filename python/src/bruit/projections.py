@@ -252,7 +252,7 @@ class Projection(Generic[S]):
             self._unsaved = 0
             return
         text, new = self.snapshot(), f"{self._path}.new"
-        with open(new, "w", encoding="utf-8") as file:
+        with open(new, "w", encoding="utf-8", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(text)
             file.flush()
             os.fsync(file.fileno())

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
 use super::audit::{read_head, walk};
@@ -45,11 +45,12 @@ pub fn covers(name: &str) -> bool {
         || open::is_half_made(name)
 }
 
-/// Gives `path` the original's mode, and its group and owner as far as this user may.
+/// Gives `path` the original's mode without any access for other users, and its group and owner as far as this user may.
 pub fn set_access(path: &Path, original: &fs::Metadata) -> Stored<()> {
     let _ =
         chown(path, Some(original.uid()), Some(original.gid())).or_else(|_| chown(path, None, Some(original.gid())));
-    fs::set_permissions(path, original.permissions()).map_err(|e| failed("set the permissions of", path, &e))
+    let permissions = fs::Permissions::from_mode(original.mode() & !0o007);
+    fs::set_permissions(path, permissions).map_err(|e| failed("set the permissions of", path, &e))
 }
 
 /// Returns whether the copy is complete.
