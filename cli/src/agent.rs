@@ -110,7 +110,7 @@ fn configuration(args: &Args) -> Result<Config> {
     }
     for setting in args.all("set") {
         let Some((key, value)) = setting.split_once('=') else {
-            return Err(Failure::new(WRONG, format!("--set {setting}: expected option=value")));
+            return Err(Failure::new(WRONG, "--set: expected option=value"));
         };
         config.set(key, value)?;
     }

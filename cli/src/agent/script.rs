@@ -75,7 +75,9 @@ impl Script {
 
     fn log_failure(&self, ran: Result<()>) {
         if let Err(e) = ran {
-            eprintln!("[err] handler {:?} failed: {e}", self.command);
+            // The command may contain a token.
+            let separator = if self.name.is_empty() { "" } else { ":" };
+            eprintln!("[err] handler for {}{separator}{} failed: {e}", self.event, self.name);
         }
     }
 

@@ -13,9 +13,6 @@ use crate::lock::Mutex;
 /// The maximum output. Not derived: enough for a thousand addresses, of which a node uses 64.
 const OUTPUT_MAX: usize = 64 << 10;
 
-/// The length of the reported tail of stderr. Not derived: two terminal lines.
-const ERRORS_MAX: usize = 200;
-
 /// The commands of one node.
 #[derive(Default)]
 pub struct Commands(Mutex<State>);
@@ -28,12 +25,12 @@ struct State {
 }
 
 impl Commands {
-    /// Runs a command and returns its stdout. The error explains the failure, and includes the tail of stderr.
+    /// Runs a command and returns its stdout. Its stderr is discarded, because it may repeat a secret.
     pub fn run(&self, command: &str, limit: Duration) -> Result<Vec<u8>, String> {
         let deadline = Instant::now() + limit;
         let mut shell = Command::new("/bin/sh");
         shell.arg("-c").arg(command).process_group(0);
-        shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = shell.spawn().map_err(|e| format!("cannot start /bin/sh: {e}"))?;
         let group = child.id() as libc::pid_t;
         {
@@ -53,7 +50,7 @@ impl Commands {
         }
         self.0.lock().groups.retain(|&other| other != group);
         let status = child.wait();
-        let (output, errors) = written.map_err(|stop| match stop {
+        let output = written.map_err(|stop| match stop {
             Stop::Late => format!("it ran for more than {limit:?}"),
             Stop::Long => format!("it wrote more than {} KiB", OUTPUT_MAX >> 10),
             Stop::System(e) => format!("cannot read its output: {e}"),
@@ -62,7 +59,7 @@ impl Commands {
             // The application may reap all children itself. Only the output then shows whether the command succeeded.
             Err(_) if !output.is_empty() => Ok(output),
             Ok(status) if status.success() => Ok(output),
-            status => Err(failure(status.ok(), &errors)),
+            status => Err(failure(status.ok())),
         }
     }
 
@@ -81,40 +78,32 @@ enum Stop {
     System(io::Error),
 }
 
-/// Reads stdout and stderr to their ends, keeping only the tail of stderr.
-fn read(child: &mut Child, deadline: Instant) -> Result<(Vec<u8>, Vec<u8>), Stop> {
-    let (mut stdout, mut stderr) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
-    let (mut output, mut errors) = (Vec::new(), Vec::new());
-    let watch = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
-    let mut fds = [watch(stdout.as_raw_fd()), watch(stderr.as_raw_fd())];
+/// Reads stdout to its end.
+fn read(child: &mut Child, deadline: Instant) -> Result<Vec<u8>, Stop> {
+    let (mut stdout, mut output) = (child.stdout.take().expect("piped"), Vec::new());
+    let mut fd = libc::pollfd { fd: stdout.as_raw_fd(), events: libc::POLLIN, revents: 0 };
     let mut part = [0; 4096];
-    while fds.iter().any(|fd| fd.fd >= 0) {
+    loop {
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(Stop::Late);
         }
         let millis = libc::c_int::try_from(left.as_millis()).unwrap_or(libc::c_int::MAX).saturating_add(1);
-        // SAFETY: two valid entries, and poll ignores those with a negative number.
-        if unsafe { libc::poll(fds.as_mut_ptr(), 2, millis) } < 0 {
+        // SAFETY: one valid entry.
+        if unsafe { libc::poll(&raw mut fd, 1, millis) } < 0 {
             match io::Error::last_os_error() {
                 e if e.kind() == io::ErrorKind::Interrupted => continue,
                 e => return Err(Stop::System(e)),
             }
         }
-        for (i, fd) in fds.iter_mut().enumerate().filter(|(_, fd)| fd.fd >= 0 && fd.revents != 0) {
-            let (from, to): (&mut dyn Read, _) =
-                if i == 0 { (&mut stdout, &mut output) } else { (&mut stderr, &mut errors) };
-            match from.read(&mut part).map_err(Stop::System)? {
-                0 => fd.fd = -1,
-                n => to.extend_from_slice(&part[..n]),
+        if fd.revents != 0 {
+            match stdout.read(&mut part).map_err(Stop::System)? {
+                0 => return Ok(output),
+                n if output.len() + n > OUTPUT_MAX => return Err(Stop::Long),
+                n => output.extend_from_slice(&part[..n]),
             }
         }
-        if output.len() > OUTPUT_MAX {
-            return Err(Stop::Long);
-        }
-        errors.drain(..errors.len().saturating_sub(ERRORS_MAX));
     }
-    Ok((output, errors))
 }
 
 /// Waits for a child to exit, without reaping it. `waitid` has no timeout, so this polls. The child usually exits as
@@ -144,21 +133,15 @@ fn kill(group: libc::pid_t) {
     unsafe { libc::kill(-group, libc::SIGKILL) };
 }
 
-fn failure(status: Option<ExitStatus>, errors: &[u8]) -> String {
-    let mut text = match status {
+fn failure(status: Option<ExitStatus>) -> String {
+    match status {
         None => "it wrote nothing".to_owned(),
         Some(status) => match (status.code(), status.signal()) {
+            (Some(127), _) => "exit code 127: command not found".to_owned(),
             (Some(code), _) => format!("exit code {code}"),
             (None, signal) => format!("ended by signal {}", signal.unwrap_or(0)),
         },
-    };
-    let errors = String::from_utf8_lossy(errors);
-    let words: Vec<&str> =
-        errors.split(|c: char| c.is_whitespace() || c.is_control()).filter(|w| !w.is_empty()).collect();
-    if !words.is_empty() {
-        text += &format!(": {}", words.join(" "));
     }
-    text
 }
 
 #[cfg(test)]
@@ -176,12 +159,12 @@ mod tests {
     fn a_command_gives_its_output_or_the_reason_why_not() {
         assert_eq!(run("echo a; echo b | cat; echo c >&2"), Ok("a\nb\n".into()));
         assert_eq!(run("exec true"), Ok(String::new()));
-        assert_eq!(run("echo a; echo 'no  token' >&2; exit 3"), Err("exit code 3: no token".into()));
+        assert_eq!(run("echo a; echo 'no  token' >&2; exit 3"), Err("exit code 3".into()));
         assert_eq!(run("kill -9 $$"), Err("ended by signal 9".into()));
         let missing = run("/no/such/command").unwrap_err();
         assert!(missing.starts_with("exit code 127: ") && missing.contains("not found"), "{missing}");
         let long = run("yes 'a long story about errors' | head -c 100000 >&2; exit 1").unwrap_err();
-        assert!(long.len() < 2 * ERRORS_MAX && long.starts_with("exit code 1: "), "{long}");
+        assert_eq!(long, "exit code 1");
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod open_list;
 mod options;
 #[doc(hidden)]
 pub mod proxy;
+mod redact;
 mod resources;
 mod seed;
 mod text;
@@ -25,6 +26,7 @@ pub use file::decode;
 #[cfg(feature = "std")]
 pub use file::{exposure, in_file, read};
 pub use options::Config;
+pub use redact::redact;
 pub use seed::Seed;
 
 use alloc::borrow::ToOwned;
@@ -643,7 +645,8 @@ impl fmt::Debug for Config {
             out.field(desc.key, &format_args!("{}", (access.get)(self)));
         }
         let meta: Vec<(&str, usize)> = self.meta.iter().map(|(key, value)| (&**key, value.len())).collect();
-        out.field("seeds", &self.seeds).field("keys", &self.keys.len()).field("meta", &meta).finish()
+        let seeds: Vec<String> = self.seeds.iter().map(|seed| redact(seed)).collect();
+        out.field("seeds", &seeds).field("keys", &self.keys.len()).field("meta", &meta).finish()
     }
 }
 
@@ -661,7 +664,7 @@ pub fn host_port(address: &str) -> Result<(&str, u16)> {
 }
 
 fn malformed(address: &str, usual: &str) -> Error {
-    Error::new(Code::Address, format!("address {address:?}: expected {}", address::expected(address, usual)))
+    Error::new(Code::Address, format!("address {:?}: expected {}", redact(address), address::expected(address, usual)))
 }
 
 /// Checks that a metadata key is 1 to 255 bytes, without control characters or `=`, the separator in tags.

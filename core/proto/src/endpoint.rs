@@ -149,6 +149,7 @@ impl Endpoint {
             return Err(Error::new(Code::Invalid, text));
         }
         if let Some(name) = config.seeds.iter().find(|seed| seed.parse::<SocketAddr>().is_err()) {
+            let name = crate::config::redact(name);
             let text =
                 format!("seed {name:?}: expected an IP address with a port, because an endpoint resolves no names");
             return Err(Error::new(Code::Address, text));

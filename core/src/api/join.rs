@@ -13,7 +13,7 @@ use crate::discovery::seeds;
 use crate::node::{Node, Shared};
 use crate::pending::membership::JoinResult;
 use crate::types::{NodeState, Wait};
-use bruit_proto::config::Seed;
+use bruit_proto::config::{Seed, redact};
 use bruit_proto::engine::{of_other_family, unanswered};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::outbox::Completion;
@@ -51,8 +51,7 @@ impl Node {
             if let Seed::Command(_) = Seed::parse(contact)?
                 && !shared.config.lock().join_commands
             {
-                let text =
-                    format!("{contact:?} runs a command: set join_commands = true if only you choose the contacts");
+                let text = "an exec: contact runs a command: set join_commands = true if only you choose the contacts";
                 return Err(Error::new(Code::Invalid, text));
             }
         }
@@ -93,10 +92,11 @@ impl Node {
         match answered {
             JoinResult { count: 0, refused: Some(text) } => Err(Error::new(Code::Refused, text)),
             JoinResult { count: 0, refused: None } => {
-                if let Some(error) = search.error(contacts) {
+                let at = contacts.iter().map(|contact| redact(contact)).collect::<Vec<_>>().join(", ");
+                if let Some(error) = search.error(&at) {
                     return Err(error);
                 }
-                let (at, ours) = (contacts.join(", "), shared.peek(|live| live.engine.address()));
+                let ours = shared.peek(|live| live.engine.address());
                 let is_other = |ours: &SocketAddr| known.iter().flatten().all(|addr| addr.is_ipv4() != ours.is_ipv4());
                 let other = ours.filter(|ours| known.len() == contacts.len() && is_other(ours));
                 Err(Error::new(Code::Timeout, other.map_or_else(|| unanswered(&at), |ours| of_other_family(&at, ours))))

@@ -21,7 +21,8 @@ use crate::net::dialer::DialHost;
 use bruit_os::address::Target;
 use bruit_os::command::Commands;
 use bruit_os::lock::{Condvar, Mutex};
-use bruit_proto::config::{REMEMBERED, SEED_FUNCTION, Seed};
+use bruit_proto::config::{REMEMBERED, SEED_FUNCTION, Seed, redact};
+use bruit_proto::error::{Code, Error};
 use bruit_proto::sorted::{SortedMap, SortedSet};
 
 #[cfg(not(feature = "discovery"))]
@@ -84,7 +85,7 @@ impl Seeds {
                 let search = Search::new(node, seed, Purpose::Seed);
                 match &**seed {
                     SEED_FUNCTION => lists::from_callback(node, &search),
-                    _ => self.seek(node, search, seed),
+                    _ => self.seek(node, search, seed, None),
                 }
             }
         }
@@ -102,7 +103,7 @@ impl Seeds {
         let all = Arc::new(JoinSearch::new(known, contacts.len()));
         for (at, contact) in contacts.iter().enumerate() {
             let purpose = Purpose::Join { contact: (id, known + at), all: all.clone() };
-            self.seek(node, Search::new(node, contact, purpose), contact);
+            self.seek(node, Search::new(node, contact, purpose), contact, None);
         }
         all
     }
@@ -121,12 +122,22 @@ impl Seeds {
     }
 
     /// Dispatches a seed to its source. A source that may block gets its own thread.
-    fn seek<N: SeedHost>(&self, node: &Arc<N>, search: Arc<Search<N>>, seed: &str) {
+    ///
+    /// A seed from a file or a command has a `line` number, which failures give instead of its text: that may be any secret.
+    fn seek<N: SeedHost>(&self, node: &Arc<N>, search: Arc<Search<N>>, seed: &str, line: Option<usize>) {
+        let rejected = |e: Error| match line {
+            Some(line) if e.code == Code::Address => format!("line {line}: expected one seed, such as host:port"),
+            Some(line) => format!("line {line}: {}", e.text),
+            None => e.text,
+        };
         match Seed::parse(seed) {
             Ok(Seed::Address(text)) => match Target::contact(text) {
                 Ok(Target::Literal(addr)) => search.found(vec![addr]),
-                Ok(Target::Name { host, port }) => search.resolve(node, text, host, port),
-                Err(e) => search.failed(&e.text),
+                Ok(Target::Name { host, port }) => {
+                    let shown = line.map_or_else(|| text.into(), |line| format!("line {line}: the host"));
+                    search.resolve(node, &shown, host, port);
+                }
+                Err(e) => search.failed(&rejected(e)),
             },
             Ok(Seed::WebSocket(url)) => search.found(vec![node.dialer().websockets.address_of_url(url)]),
             Ok(Seed::Link(name)) => self.links.query(node, search, name),
@@ -142,7 +153,7 @@ impl Seeds {
                     search.failed(&e.to_string());
                 }
             }
-            Err(e) => search.failed(&e.text),
+            Err(e) => search.failed(&rejected(e)),
         }
     }
 
@@ -181,7 +192,7 @@ impl Seeds {
         if last.is_empty() && seed != SEED_FUNCTION {
             let cause = cause.unwrap_or_else(|| match Seed::parse(seed) {
                 Ok(Seed::Link(_)) => format!("{seed}: no other member answers on this link"),
-                _ => format!("{seed} names no address"),
+                _ => format!("{} names no address", redact(seed)),
             });
             node.with_engine(|engine| engine.explain(seed, cause));
         }

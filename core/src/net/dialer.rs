@@ -24,6 +24,7 @@ use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_os::udp::unmapped;
 use bruit_proto::config::proxy::{Proxy, place};
+use bruit_proto::config::redact;
 use bruit_proto::link::{is_stand_in, stand_in};
 use bruit_proto::time::{Duration, Instant};
 
@@ -128,7 +129,12 @@ impl Dialer {
         *warned = Some((now, cause.clone()));
         drop(warned);
         let place_of = |to| self.stand_ins.lock().place(to).map(|(host, port)| place(&host, port));
-        let to = self.websockets.url_at(to).or_else(|| place_of(to)).unwrap_or_else(|| to.to_string());
+        let to = self
+            .websockets
+            .url_at(to)
+            .map(|url| redact(&url))
+            .or_else(|| place_of(to))
+            .unwrap_or_else(|| to.to_string());
         node.warn(format!("cannot connect to {to}: {cause}"));
     }
 

@@ -200,12 +200,9 @@ fn a_file_means_the_same_however_it_is_saved() {
         assert_eq!(guest.node.join(&[&format!("file:{path}")], LONG), Ok(1), "{how}");
     }
     for (text, expected) in [
-        ("a b", "seeds: line 1: address \"a b\""),
-        ("# none\n10.0.0.7 10.0.0.8", "seeds: line 2: address"),
-        (
-            "\n\nexec:echo 127.0.0.1",
-            "line 3: seed \"exec:echo 127.0.0.1\": a seed list cannot contain other lists or commands",
-        ),
+        ("a b", "seeds: line 1: expected one seed"),
+        ("# none\n10.0.0.7 10.0.0.8", "seeds: line 2: expected one seed"),
+        ("\n\nexec:echo 127.0.0.1", "line 3: a seed list cannot contain other lists or commands"),
         ("# nobody\n", "seeds"),
     ] {
         let path = folder.write("seeds", text);
@@ -244,7 +241,7 @@ fn a_command_lists_seeds() {
     let command = format!("exec:printf '# seeds\\n%s\\n' {}", host.address());
     let a = Witness::start(&config("a", &[&command, "exec:echo 'no token' >&2; exit 3"]));
     a.until("it joins", |a| a.alive() == 2);
-    a.until("the failure is reported", |a| !warnings(a, "exit code 3: no token").is_empty());
+    a.until("the failure is reported", |a| !warnings(a, "exec:(hidden): exit code 3").is_empty());
     let unresolved = a.stat("names_unresolved");
     a.until("it is tried again", |a| a.stat("names_unresolved") > unresolved + 1);
     assert_eq!(warnings(&a, "exit code 3").len(), 1);

@@ -13,7 +13,7 @@
 
 use alloc::format;
 
-use super::{contact, line, websocket};
+use super::{contact, line, redact, websocket};
 use crate::error::{Code, Error, Result};
 
 /// The longest path or command, in bytes.
@@ -42,7 +42,8 @@ impl<'a> Seed<'a> {
     /// `E_ADDRESS` if the text is none of these forms. `E_UNSUPPORTED`: this build lacks the feature that it needs.
     pub fn parse(text: &'a str) -> Result<Seed<'a>> {
         let text = line::trim(text);
-        let refuse = |expected: &str| Err(Error::new(Code::Address, format!("seed {text:?}: expected {expected}")));
+        let refuse =
+            |expected: &str| Err(Error::new(Code::Address, format!("seed {:?}: expected {expected}", redact(text))));
         if let Some(name) = after(text, "srv+") {
             if websocket::is_url(name) {
                 // The records supply the ports, so the whole authority must be the name.
@@ -52,7 +53,7 @@ impl<'a> Seed<'a> {
                     );
                 }
                 if !cfg!(feature = "websocket") {
-                    return Err(websocket::unsupported(&format!("seed {text:?}")));
+                    return Err(websocket::unsupported(&format!("seed {:?}", redact(text))));
                 }
             } else if !is_service(name) {
                 return refuse("srv+_name._proto.domain, such as srv+_shop._tcp.example.com");
@@ -69,7 +70,7 @@ impl<'a> Seed<'a> {
             return match websocket::split(text) {
                 None => refuse(websocket::EXPECTED),
                 Some(_) if cfg!(feature = "websocket") => Ok(Seed::WebSocket(text)),
-                Some(_) => Err(websocket::unsupported(&format!("seed {text:?}"))),
+                Some(_) => Err(websocket::unsupported(&format!("seed {:?}", redact(text)))),
             };
         }
         // `file:80` has always been port 80 of the host `file`.
@@ -148,7 +149,7 @@ fn discovered<'a>(_: &str, seed: Seed<'a>) -> Result<Seed<'a>> {
 
 #[cfg(not(feature = "discovery"))]
 fn discovered<'a>(text: &str, _: Seed<'a>) -> Result<Seed<'a>> {
-    let text = format!("seed {text:?}: bruit was built without the feature \"discovery\"");
+    let text = format!("seed {:?}: bruit was built without the feature \"discovery\"", redact(text));
     Err(Error::new(Code::Unsupported, text))
 }
 

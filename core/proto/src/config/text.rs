@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use super::{Milli, OptionKind, SEATS_MAX, address};
+use super::{Milli, OptionKind, SEATS_MAX, address, redact};
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::time::Duration;
@@ -40,7 +40,10 @@ pub(super) trait Codec {
 
     #[inline(never)]
     fn read(key: &str, text: &str, range: Option<(&str, &str)>) -> Result<Self::Value> {
-        let refuse = |expected: &str| Error::new(Self::CODE, format!("{key} = {text:?}: expected {expected}"));
+        let refuse = |expected: &str| {
+            let shown = if Self::KIND == OptionKind::Text { redact(text) } else { text.into() };
+            Error::new(Self::CODE, format!("{key} = {shown:?}: expected {expected}"))
+        };
         let value = Self::parse(text).ok_or_else(|| refuse(&Self::expected(text)))?;
         if let Some((low, high)) = range
             && let (Some(least), Some(most)) = (Self::parse(low), Self::parse(high))

@@ -28,7 +28,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::config::{Config, SEED_FUNCTION};
+use crate::config::{Config, SEED_FUNCTION, redact};
 use crate::cx::Cx;
 use crate::error::Code;
 use crate::id::RunId;
@@ -663,14 +663,15 @@ impl Contacts {
             |(seed, name): (&Seed, &String)| (seed.silence != Silence::None).then(|| (seed.clone(), name.clone()));
         let mute: Vec<(Seed, String)> = self.seeds.iter().zip(names).filter_map(mute).collect();
         let (mut silent, mut said) = (Vec::new(), Vec::new());
-        for (seed, name) in mute.iter().take(NAMED_MAX) {
+        for (seed, configured) in mute.iter().take(NAMED_MAX) {
+            let name = redact(configured);
             let is_other_family = seed.addr.is_some_and(|addr| addr.is_ipv4() != ours.is_ipv4() && !is_stand_in(addr));
             match seed.silence {
                 // A refused connection may only mean that there is no route for that address family.
-                Silence::Silent | Silence::Closed if is_other_family => said.push(of_other_family(name, ours)),
-                Silence::Silent => silent.push(name.as_str()),
+                Silence::Silent | Silence::Closed if is_other_family => said.push(of_other_family(&name, ours)),
+                Silence::Silent => silent.push(name),
                 Silence::Closed => said.push(format!("no process listens at {name}")),
-                Silence::Unresolved => said.push(match self.causes.iter().find(|(seed, _)| seed == name) {
+                Silence::Unresolved => said.push(match self.causes.iter().find(|(seed, _)| seed == configured) {
                     Some((_, cause)) => cause.clone(),
                     None if name == SEED_FUNCTION => format!("{name} returned no address"),
                     None => format!("{name} does not resolve"),

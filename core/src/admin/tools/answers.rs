@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::stats::Stats;
 use crate::types::Wait;
 use bruit_os::clock;
-use bruit_proto::config::{Config, Seed};
+use bruit_proto::config::{Config, redact};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::message::Manner;
@@ -136,18 +136,8 @@ fn options(node: &Node) -> Value {
     };
     let all = Config::descs().iter().map(|desc| (desc.key.to_owned(), value(desc.key)));
     let mut all: Map<String, Value> = all.collect();
-    // A command that asks a cloud for addresses often has a token among its words.
-    let seed = |seed: &String| match Seed::parse(seed) {
-        Ok(Seed::Command(_)) => "exec:(hidden)".into(),
-        _ => without_query(seed),
-    };
-    all.insert("seeds".into(), config.seeds.iter().map(seed).collect());
+    all.insert("seeds".into(), config.seeds.iter().map(|seed| redact(seed)).collect());
     Value::Object(all)
-}
-
-/// The query of a URL may have a token.
-fn without_query(url: &str) -> String {
-    url.split_once('?').map_or_else(|| url.into(), |(start, _)| format!("{start}?(hidden)"))
 }
 
 fn events(node: &Node, job: &mut Job, kinds: &[String], topics: &[String]) -> Result<()> {

@@ -68,10 +68,9 @@ fn take_listed<N: SeedHost>(node: &Arc<N>, search: &Arc<Search<N>>, mut listed: 
         match Seed::parse(&seed) {
             // Write access to a list must not allow running commands on this machine.
             Ok(Seed::File(_) | Seed::Command(_)) => {
-                search.failed(&format!("{place}seed {seed:?}: a seed list cannot contain other lists or commands"));
+                search.failed(&format!("{place}a seed list cannot contain other lists or commands"));
             }
-            Ok(_) => node.seeds().seek(node, search.clone(), &seed),
-            Err(e) => search.failed(&format!("{place}{}", e.text)),
+            _ => node.seeds().seek(node, search.clone(), &seed, line),
         }
     }
 }

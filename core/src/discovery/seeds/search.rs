@@ -11,7 +11,7 @@ use super::SeedHost;
 use crate::delivery::logging::level;
 use crate::net::threads::Command;
 use bruit_os::lock::Mutex;
-use bruit_proto::config::SEED_FUNCTION;
+use bruit_proto::config::{SEED_FUNCTION, redact};
 use bruit_proto::error::{Code, Error};
 
 /// The maximum number of addresses per seed. A name with more is not a list of seeds.
@@ -56,16 +56,16 @@ impl JoinSearch {
     }
 
     /// Returns the join's error if none of its `contacts` has an address yet.
-    pub fn error(&self, contacts: &[&str]) -> Option<Error> {
+    pub fn error(&self, contacts: &str) -> Option<Error> {
         if self.found.load(Acquire) > 0 {
             return None;
         }
         if self.sought.load(Acquire) > 0 {
-            let text = format!("{} did not resolve in time; the node keeps trying", contacts.join(", "));
+            let text = format!("{contacts} did not resolve in time; the node keeps trying");
             return Some(Error::new(Code::Timeout, text));
         }
         let causes = self.causes.lock().join("; ");
-        let why = if causes.is_empty() { contacts.join(", ") } else { causes };
+        let why = if causes.is_empty() { contacts } else { &causes };
         Some(Error::new(Code::Address, format!("no contact has an address: {why}")))
     }
 }
@@ -75,11 +75,15 @@ impl<N: SeedHost> Search<N> {
         Arc::new(Search { node: Arc::downgrade(node), name: name.into(), purpose, result: Mutex::default() })
     }
 
-    /// Looks up a host name as part of this search. `text` is the host as the application wrote it.
+    /// Looks up a host name as part of this search. `text` stands for the host in a failure.
     pub fn resolve(self: Arc<Self>, node: &Arc<N>, text: &str, host: String, port: u16) {
-        let text = text.to_owned();
+        let (text, hidden) = (text.to_owned(), (!text.contains(&host)).then(|| host.clone()));
         let done = move |found: std::io::Result<Vec<SocketAddr>>| match found {
             Ok(addrs) => self.found(addrs),
+            // The application's resolver may quote the host.
+            Err(e) if hidden.is_some_and(|host| e.to_string().contains(&host)) => {
+                self.failed(&format!("{text} does not resolve"));
+            }
             Err(e) => {
                 let why = e.to_string();
                 let why = why.strip_prefix("failed to lookup address information: ").unwrap_or(&why);
@@ -120,7 +124,7 @@ impl<N: SeedHost> Search<N> {
     /// Records a failed lookup.
     pub fn failed(&self, cause: &str) {
         let Some(node) = self.node.upgrade() else { return };
-        let cause = match &*self.name {
+        let cause = match &*redact(&self.name) {
             SEED_FUNCTION => format!("the function for seeds: {cause}"),
             name if cause.starts_with(name) => cause.to_owned(),
             name => format!("{name}: {cause}"),

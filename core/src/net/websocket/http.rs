@@ -11,6 +11,7 @@ use httparse::{EMPTY_HEADER, Header, Request, Response, Status};
 use ring::{digest, hmac};
 
 use super::body::{Body, BodyError};
+use bruit_proto::config::redact;
 use bruit_proto::config::websocket::WebSocketUrl;
 
 /// The longest head of a request or an answer. Chosen: nginx accepts 8 KiB for each line.
@@ -246,7 +247,9 @@ pub(super) fn request_head(method: &str, url: &WebSocketUrl<'_>, token: &str) ->
 /// The status of a response, for an error message.
 pub(super) fn status_of(response: &Response<'_, '_>) -> String {
     let reason = shown(response.reason.unwrap_or("").as_bytes());
-    let to = value(response.headers, "Location").map(|to| format!(" to {}", shown(to))).unwrap_or_default();
+    // A redirect usually repeats the query of the request.
+    let to = value(response.headers, "Location").map(|to| redact(&String::from_utf8_lossy(to)));
+    let to = to.map(|to| format!(" to {}", shown(to.as_bytes()))).unwrap_or_default();
     format!("HTTP {} {reason}{to}", response.code.unwrap_or(0))
 }
 

@@ -36,8 +36,8 @@ use bruit_os::fork::Listed;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::poll::{Events, Poller};
 use bruit_os::{clock, spawn};
-use bruit_proto::config::Config;
 use bruit_proto::config::websocket::{WebSocketUrl, allows_post, split};
+use bruit_proto::config::{Config, redact};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 use connection::{Connection, Context, LINGER, MESSAGE_MAX};
@@ -351,9 +351,7 @@ impl Thread {
             Err(Failure::Transient(why) | Failure::Permanent(why)) => {
                 if self.tunnel_warned.is_none_or(|at| now.since(at) >= REFRESH) {
                     self.tunnel_warned = Some(now);
-                    // The query may contain a secret.
-                    let url = url.split('?').next().unwrap_or_default();
-                    self.host.clone().warn(format!("the tunnel to {url} has failed: {why}"));
+                    self.host.clone().warn(format!("the tunnel to {} has failed: {why}", redact(&url)));
                 }
             }
         }

@@ -101,7 +101,8 @@ fn unreadable(option: &str, file: &str, e: &pem::Error) -> String {
     let why = match e {
         pem::Error::Io(e) => e.to_string(),
         pem::Error::NoItemsFound => "the file contains none; expected a file in PEM format".into(),
-        e => format!("{e}; expected a file in PEM format"),
+        // The parser's errors quote the file.
+        _ => "the file is malformed; expected a file in PEM format".into(),
     };
     format!("{option} = {file:?}: {why}")
 }
