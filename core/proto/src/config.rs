@@ -384,11 +384,10 @@ impl Config {
         let mut changed = self.clone();
         let mut later = Vec::new();
         for (row, (desc, access)) in DESCS.iter().zip(ACCESS).enumerate() {
-            let value = (access.get)(new);
             if desc.live {
-                (access.set)(&mut changed, &value)?;
+                (access.set)(&mut changed, &(access.get)(new))?;
                 changed.explicit[row] = new.explicit[row];
-            } else if value != (access.get)(self) {
+            } else if (access.differs)(self, new) {
                 later.push(desc.key);
             }
         }

@@ -27,6 +27,8 @@ use crate::time::Duration;
 pub(super) struct Access {
     pub set: fn(&mut Config, &str) -> Result<()>,
     pub get: fn(&Config) -> String,
+    /// Compares the values, because `get` hides secrets.
+    pub differs: fn(&Config, &Config) -> bool,
 }
 
 macro_rules! options {
@@ -97,6 +99,7 @@ macro_rules! options {
                 Ok(())
             },
             get: |config| <$codec as Codec>::print(&config.$field),
+            differs: |a, b| a.$field != b.$field,
         },)+)+];
     };
 }
