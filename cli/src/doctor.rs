@@ -241,6 +241,10 @@ fn look_at_keys(program: &mut Program, problems: &mut Vec<String>) -> Result<()>
 
 /// Checks that the seeds resolve from this machine.
 fn look_at_names(options: &Value, problems: &mut Vec<String>) {
+    // A proxy resolves the names, and a lookup from here would bypass it.
+    if options["proxy"].as_str().is_some_and(|proxy| !proxy.is_empty()) {
+        return;
+    }
     for seed in options["seeds"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         // Only the node can resolve other kinds of seeds.
         let Ok(Seed::Address(address)) = Seed::parse(seed) else { continue };

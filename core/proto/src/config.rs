@@ -538,7 +538,7 @@ impl Config {
 
         self.check_proxy()?;
         for seed in self.seeds.iter().filter(|seed| !is_from_node(seed)) {
-            Seed::parse(seed)?;
+            self.parse_seed(seed)?;
         }
         for (key, _) in &self.meta {
             check_meta_key(key)?;

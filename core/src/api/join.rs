@@ -47,9 +47,10 @@ impl Node {
         if contacts.is_empty() {
             return Err(Error::new(Code::Invalid, "no address to join; expected host:port"));
         }
+        let config = shared.config.lock().clone();
         for contact in contacts {
-            if let Seed::Command(_) = Seed::parse(contact)?
-                && !shared.config.lock().join_commands
+            if let Seed::Command(_) = config.parse_seed(contact)?
+                && !config.join_commands
             {
                 let text = "an exec: contact runs a command: set join_commands = true if only you choose the contacts";
                 return Err(Error::new(Code::Invalid, text));

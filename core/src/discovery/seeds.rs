@@ -130,7 +130,7 @@ impl Seeds {
             Some(line) => format!("line {line}: {}", e.text),
             None => e.text,
         };
-        match Seed::parse(seed) {
+        match node.config().parse_seed(seed) {
             Ok(Seed::Address(text)) => match Target::contact(text) {
                 Ok(Target::Literal(addr)) => search.found(vec![addr]),
                 Ok(Target::Name { host, port }) => {

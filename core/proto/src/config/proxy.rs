@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::address::{self, Parts};
 use super::text::Codec;
-use super::{Config, OptionKind, Transport};
+use super::{Config, OptionKind, Seed, Transport, redact};
 use crate::error::{Code, Error, Result};
 
 /// The longest user name and password (RFC 1929).
@@ -125,6 +125,21 @@ impl Config {
         self.transport == Transport::Tcp || !self.proxy.is_empty()
     }
 
+    /// Like [`Seed::parse`], but fails with `E_INVALID` if looking the seed up would bypass the proxy.
+    #[doc(hidden)]
+    pub fn parse_seed<'a>(&self, text: &'a str) -> Result<Seed<'a>> {
+        let lookup = match Seed::parse(text)? {
+            Seed::Link(_) if !self.proxy.is_empty() => "multicast DNS",
+            Seed::Service(_) if !self.proxy.is_empty() => "an SRV lookup",
+            seed => return Ok(seed),
+        };
+        let seed = redact(text);
+        let text = format!(
+            "proxy conflicts with seed {seed}: {lookup} cannot use a proxy; use a seed that the proxy can reach"
+        );
+        Err(Error::new(Code::Invalid, text))
+    }
+
     /// Rejects options that would bypass the proxy and reveal the node's address.
     pub(super) fn check_proxy(&self) -> Result<()> {
         if self.proxy.is_empty() {
@@ -138,11 +153,6 @@ impl Config {
             return refuse(
                 "proxy conflicts with transport = both: datagrams cannot use a proxy; set transport = tcp".into(),
             );
-        }
-        if let Some(seed) = self.seeds.iter().find(|seed| seed.starts_with("mdns+")) {
-            return refuse(format!(
-                "proxy conflicts with seed {seed}: multicast DNS cannot use a proxy; use a seed that the proxy can reach"
-            ));
         }
         if let Some(Parts { host: Some(host), .. }) = address::split(&self.advertise) {
             if host.eq_ignore_ascii_case(&proxy.host) {
