@@ -15,6 +15,7 @@
 //! | `bind` | binding a node's port, or adopting the application's sockets |
 //! | `sockets` | the sockets of one node: sealing and sending |
 //! | `tcp`, `proxy`, `websocket` | links that carry records: direct, through a proxy, or over HTTP |
+//! | `access` | bearer tokens and host checks for both HTTP listeners |
 //! | `outgoing` | packets for links, which wait for the driver |
 //! | `packing` | compression of packets |
 //! | `key_rotation` | changes of the cluster's keys |
@@ -22,6 +23,8 @@
 //! | `cuts` | tests of applications break the network between nodes |
 //! | `driven` | what the threads need of a node |
 
+#[cfg(any(feature = "http", feature = "websocket"))]
+pub(crate) mod access;
 pub(crate) mod bind;
 pub(crate) mod burst;
 pub(crate) mod callback_thread;

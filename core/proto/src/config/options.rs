@@ -15,7 +15,7 @@ use super::proxy::ProxyUrl;
 use super::text::{
     Advertised, Bool, Codec, Count, HttpAddress, Listen, Name, NameServer, Names, Number, Path, Ratio, Size, Time,
 };
-use super::websocket::{Token, UrlPath, WebSocketListen};
+use super::websocket::{Origins, Token, UrlPath, WebSocketListen};
 use super::{
     Broadcast, Cipher, ConfigBuilder, Detector, Dispatch, GossipOrder, Membership, Milli, OptionDesc, PhiModel,
     Plaintext, ProbeOrder, Profile, Recovery, Resources, Tools, Transport,
@@ -427,6 +427,8 @@ group "WebSocket links" {
     websocket_path: String as UrlPath = "/", from "the root";
     /// A bearer token required of WebSocket and HTTP clients, in addition to the cluster key. Must match on all members. It is sent unencrypted to `ws://` and `http://` seeds.
     websocket_token: String as Token = "", from "RFC 6750";
+    /// The origins of the web pages that may connect, such as `https://app.example`. Members send no `Origin`, and need no entry.
+    websocket_origins: String as Origins = "", from "RFC 6455 §10.2";
     /// The listener's PEM certificate chain, reloaded within a minute of a change. Empty disables TLS, for use behind a TLS-terminating proxy.
     websocket_cert: String as Path = "", from "opt-in";
     /// The PEM private key file for `websocket_cert`.

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::address::{self, Parts};
-use super::text::Codec;
+use super::text::{Codec, names};
 use super::{Config, OptionKind};
 use crate::error::{Code, Error, Result};
 
@@ -117,6 +117,24 @@ impl Codec for UrlPath {
 
     fn parse(text: &str) -> Option<String> {
         (is_path(text) && !text.contains('?')).then(|| text.into())
+    }
+
+    fn print(value: &String) -> String {
+        value.clone()
+    }
+}
+
+/// A list of web origins (RFC 6454 §6.2).
+pub(super) struct Origins;
+
+impl Codec for Origins {
+    type Value = String;
+    const KIND: OptionKind = OptionKind::Text;
+    const EXPECTED: &'static str = "origins of the form scheme://host[:port] separated by commas, or nothing";
+
+    fn parse(text: &str) -> Option<String> {
+        let is_origin = |text: &str| text.split_once("://").is_some_and(|(_, host)| address::split(host).is_some());
+        names(text).all(is_origin).then(|| text.into())
     }
 
     fn print(value: &String) -> String {

@@ -1,6 +1,6 @@
 //! What a request says, and how an answer begins (RFC 9112).
 
-use std::net::IpAddr;
+use crate::net::access::is_local;
 
 /// The largest head of a request. Chosen: twice what browsers send.
 pub(super) const HEAD_MAX: usize = 8 << 10;
@@ -49,18 +49,6 @@ impl Request {
         let path = request.path.unwrap_or("/").split(['?', '#']).next().unwrap_or("/");
         Request::Get { path: path.into(), is_head }
     }
-}
-
-/// Whether a Host field has an IP address, or a name that never leaves this machine (RFC 6761 §6.3).
-fn is_local(host: &str) -> bool {
-    let without_port = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
-        _ => host,
-    };
-    let bare = without_port.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(without_port);
-    let name = bare.trim_end_matches('.').to_ascii_lowercase();
-    let is_address = host.parse::<IpAddr>().is_ok() || bare.parse::<IpAddr>().is_ok();
-    is_address || name == "localhost" || name.ends_with(".localhost")
 }
 
 /// The head of an answer. Without a length the body ends with the connection.

@@ -8,9 +8,10 @@ use std::fmt::Write;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use httparse::{EMPTY_HEADER, Header, Request, Response, Status};
-use ring::{digest, hmac};
+use ring::digest;
 
 use super::body::{Body, BodyError};
+use crate::net::access::{Token, is_local};
 use bruit_proto::config::redact;
 use bruit_proto::config::websocket::WebSocketUrl;
 
@@ -34,12 +35,8 @@ const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 pub(super) struct Door {
     path: String,
     token: Option<Token>,
-}
-
-/// The token itself is not kept. Comparing it takes the same time for every wrong one.
-struct Token {
-    key: hmac::Key,
-    tag: hmac::Tag,
+    /// The option `websocket_origins`.
+    origins: String,
 }
 
 /// The answer to a request.
@@ -75,9 +72,12 @@ pub(super) struct Refusal {
 
 impl Door {
     pub(super) fn new(path: &str, token: &str) -> Door {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, b"bruit websocket token");
-        let token = (!token.is_empty()).then(|| Token { tag: hmac::sign(&key, token.as_bytes()), key });
-        Door { path: path.into(), token }
+        Door { path: path.into(), token: Token::new(token), origins: String::new() }
+    }
+
+    /// Also admits the web pages of these comma-separated origins.
+    pub(super) fn with_origins(self, origins: &str) -> Door {
+        Door { origins: origins.into(), ..self }
     }
 
     /// Answers the request that begins with these bytes.
@@ -111,6 +111,9 @@ impl Door {
         if !wants_websocket && !is_post {
             return refuse("426 Upgrade Required", "Upgrade: websocket\r\n", "only WebSockets are supported");
         }
+        if !self.allows_origin(headers) {
+            return refuse("403 Forbidden", "", "the Origin is not in websocket_origins");
+        }
         if self.token.as_ref().is_some_and(|token| !token.is_in(headers)) {
             return refuse("401 Unauthorized", "WWW-Authenticate: Bearer\r\n", "the token is missing or invalid");
         }
@@ -133,13 +136,17 @@ impl Door {
             _ => refuse("400 Bad Request", "", "the request has no valid Sec-WebSocket-Key"),
         }
     }
-}
 
-impl Token {
-    fn is_in(&self, headers: &[Header<'_>]) -> bool {
-        let credentials = value(headers, "Authorization").unwrap_or_default();
-        let (scheme, token) = credentials.split_at(credentials.len().min("Bearer ".len()));
-        scheme.eq_ignore_ascii_case(b"Bearer ") && hmac::verify(&self.key, token, self.tag.as_ref()).is_ok()
+    /// RFC 6455 §10.2: a browser connects for any web page, even to loopback, and names the page in `Origin`. Members send none,
+    /// and some client libraries send the listener's own address.
+    fn allows_origin(&self, headers: &[Header<'_>]) -> bool {
+        let is_own = |host: &str| is_local(host) && value(headers, "Host") == Some(host.as_bytes());
+        let is_allowed = |origin: &str| {
+            let is_listed = self.origins.split(',').any(|listed| listed.trim().eq_ignore_ascii_case(origin));
+            origin.split_once("://").is_some_and(|(_, host)| is_listed || is_own(host))
+        };
+        let mut origins = headers.iter().filter(|header| header.name.eq_ignore_ascii_case("Origin"));
+        origins.all(|origin| std::str::from_utf8(origin.value).is_ok_and(is_allowed))
     }
 }
 

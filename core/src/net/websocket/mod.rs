@@ -237,7 +237,7 @@ impl Thread {
             inner,
             host,
             poller,
-            door: Door::new(&config.websocket_path, &config.websocket_token),
+            door: Door::new(&config.websocket_path, &config.websocket_token).with_origins(&config.websocket_origins),
             token: config.websocket_token.clone(),
             authorities: config.websocket_ca.clone(),
             patience: config.link_timeout,

@@ -1,0 +1,49 @@
+//! The access checks that the WebSocket listener and the monitoring server share.
+
+use std::net::IpAddr;
+
+use httparse::Header;
+use ring::hmac;
+
+/// Verifies a token without keeping it. The comparison takes the same time for every wrong one.
+pub(crate) struct Token {
+    key: hmac::Key,
+    tag: hmac::Tag,
+}
+
+impl Token {
+    /// Returns `None` if `token` is empty.
+    pub fn new(token: &str) -> Option<Token> {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, b"bruit bearer token");
+        (!token.is_empty()).then(|| Token { tag: hmac::sign(&key, token.as_bytes()), key })
+    }
+
+    /// Whether a request has it as its bearer token (RFC 6750 §2.1).
+    pub fn is_in(&self, headers: &[Header<'_>]) -> bool {
+        credentials(headers, "Bearer").is_some_and(|token| self.matches(token))
+    }
+
+    pub fn matches(&self, token: &[u8]) -> bool {
+        hmac::verify(&self.key, token, self.tag.as_ref()).is_ok()
+    }
+}
+
+/// The credentials in the `Authorization` header, if it uses this scheme.
+pub(crate) fn credentials<'a>(headers: &[Header<'a>], scheme: &str) -> Option<&'a [u8]> {
+    let header = headers.iter().find(|header| header.name.eq_ignore_ascii_case("Authorization"))?;
+    let (used, rest) = header.value.trim_ascii().split_at_checked(scheme.len())?;
+    rest.strip_prefix(b" ").filter(|_| used.eq_ignore_ascii_case(scheme.as_bytes()))
+}
+
+/// Whether a Host field has an IP address, or a name that never leaves this machine (RFC 6761 §6.3).
+/// DNS rebinding cannot produce such a field.
+pub(crate) fn is_local(host: &str) -> bool {
+    let without_port = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let bare = without_port.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(without_port);
+    let name = bare.trim_end_matches('.').to_ascii_lowercase();
+    let is_address = host.parse::<IpAddr>().is_ok() || bare.parse::<IpAddr>().is_ok();
+    is_address || name == "localhost" || name.ends_with(".localhost")
+}
