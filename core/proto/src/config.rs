@@ -553,6 +553,9 @@ impl Config {
             return Err(Error::new(Code::TooBig, text));
         }
         self.check_websocket()?;
+        if !self.http.is_empty() && self.http_cert.is_empty() != self.http_key.is_empty() {
+            return Err(Error::new(Code::Invalid, "http_cert and http_key: expected both files, or neither"));
+        }
         if !self.is_sealed() && !self.insecure_plaintext && !is_loopback(&self.bind) {
             let why = match self.keys.is_empty() {
                 true => "there is no key: add one (32 random bytes, shared by all members)".to_owned(),

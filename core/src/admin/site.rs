@@ -8,15 +8,17 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::health::trouble;
-use super::http::{Answer, Feed, News, Server, Waker};
+use super::http::{Answer, Feed, HEALTH_PATH, News, Server, Waker};
 use super::status::status;
+use crate::net::access::Token;
 use crate::net::bind::resolve_option;
+use crate::net::tls::Certificate;
 use crate::node::handle::InternalHandle;
 use crate::node::{Node, Shared};
 use crate::types::NodeState;
 use bruit_os::random::random;
 use bruit_proto::config::address::port_alone;
-use bruit_proto::error::Result;
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::view::EventKind;
 
 /// The status page. It is self-contained.
@@ -46,7 +48,13 @@ pub(super) fn start(server: &Server, node: &Arc<Shared>, start_node: &dyn Fn() -
             .unwrap_or_else(|e| Answer::text(503, format!("{}\n", e.text))),
         None => Answer::text(503, "the node has ended\n"),
     };
-    if let Err(e) = server.start(Box::new(site)) {
+    let weak = Arc::downgrade(node);
+    let warn = move |text| {
+        if let Some(node) = weak.upgrade() {
+            node.warn(text);
+        }
+    };
+    if let Err(e) = server.start(Box::new(site), Box::new(warn)) {
         node.warn(e.text);
     }
     Ok(())
@@ -63,7 +71,10 @@ fn bind(server: &Server, node: &Arc<Shared>) -> Result<bool> {
         Some(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
         None => resolve_option(node, &config.http, 0, "http", &config)?,
     };
-    server.open(at).map(|()| true)
+    let certificate =
+        (!config.http_cert.is_empty()).then(|| Certificate::read("http", &config.http_cert, &config.http_key));
+    let certificate = certificate.transpose().map_err(|text| Error::new(Code::Invalid, text))?;
+    server.open(at, Token::new(&config.http_token), certificate).map(|()| true)
 }
 
 fn page(node: &Node, path: &str, waker: &Waker) -> Result<Answer> {
@@ -79,7 +90,7 @@ fn page(node: &Node, path: &str, waker: &Waker) -> Result<Answer> {
         "/members" => whole("application/json", json(&*node.members()?)),
         "/status" => whole("application/json", json(&status(node)?)),
         "/events" => Answer::Feed(event_feed(node, waker)?),
-        "/healthz" => match trouble(node.shared()) {
+        HEALTH_PATH => match trouble(node.shared()) {
             None => Answer::text(200, "ok\n"),
             Some(why) => Answer::text(503, format!("{why}\n")),
         },

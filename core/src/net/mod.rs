@@ -16,6 +16,7 @@
 //! | `sockets` | the sockets of one node: sealing and sending |
 //! | `tcp`, `proxy`, `websocket` | links that carry records: direct, through a proxy, or over HTTP |
 //! | `access` | bearer tokens and host checks for both HTTP listeners |
+//! | `tls` | certificates, and the bytes of a connection with or without TLS |
 //! | `outgoing` | packets for links, which wait for the driver |
 //! | `packing` | compression of packets |
 //! | `key_rotation` | changes of the cluster's keys |
@@ -45,6 +46,9 @@ pub(crate) mod sockets;
 pub(crate) mod tcp;
 pub(crate) mod threads;
 pub(crate) mod throughput;
+#[cfg(any(feature = "http", feature = "websocket"))]
+#[cfg_attr(not(feature = "websocket"), path = "no_tls.rs")]
+pub(crate) mod tls;
 pub(crate) mod trace;
 mod transport_thread;
 #[cfg(feature = "websocket")]

@@ -131,17 +131,11 @@ fn slow_clients_and_too_many_of_them_block_nobody() {
     assert_eq!((refused, node.stat("http_refused")), (1, 1));
     assert_eq!(get(&node, "/healthz").0, 200);
 
-    // When all places are taken, further connections are closed at once, and their end makes room again.
+    // When all places are taken, a new connection evicts an idle one.
     let rest: Vec<TcpStream> = (0..40).map(|_| connect(&node)).collect();
     eventually("some are refused", || node.stat("http_refused") > 1, || node.describe());
+    assert_eq!(get(&node, "/healthz").0, 200);
     drop((rest, followers));
-    let answers = || {
-        let mut stream = connect(&node);
-        let mut answer = String::new();
-        let sent = stream.write_all(b"GET /healthz HTTP/1.0\r\n\r\n");
-        sent.and_then(|()| stream.read_to_string(&mut answer)).is_ok() && answer.contains("200 OK")
-    };
-    eventually("there is room again", answers, || node.describe());
 }
 
 #[test]

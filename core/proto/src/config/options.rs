@@ -429,7 +429,7 @@ group "WebSocket links" {
     websocket_token: String as Token = "", from "RFC 6750";
     /// The origins of the web pages that may connect, such as `https://app.example`. Members send no `Origin`, and need no entry.
     websocket_origins: String as Origins = "", from "RFC 6455 §10.2";
-    /// The listener's PEM certificate chain, reloaded within a minute of a change. Empty disables TLS, for use behind a TLS-terminating proxy.
+    /// The listener's PEM certificate chain, reloaded when it changes. Empty disables TLS, for use behind a TLS-terminating proxy.
     websocket_cert: String as Path = "", from "opt-in";
     /// The PEM private key file for `websocket_cert`.
     websocket_key: String as Path = "", from "opt-in";
@@ -464,6 +464,12 @@ group "Limits and resources" {
     tools: Tools as Tools = "all", from "a key holder could join and do the same", live;
     /// The address that serves metrics, members and the status page. A bare port such as `9100` is loopback only; `0.0.0.0:9100` is public. Empty starts no server thread. See docs/operations/monitoring.md.
     http: String as HttpAddress = "", from "opt-in";
+    /// A bearer token that the `http` server requires on every path except `/healthz`. Browsers ask for it as a password.
+    http_token: String as Token = "", from "RFC 6750";
+    /// The `http` server's PEM certificate chain, reloaded when it changes. Empty disables TLS.
+    http_cert: String as Path = "", from "opt-in";
+    /// The PEM private key file for `http_cert`.
+    http_key: String as Path = "", from "opt-in";
     /// The number of events queued for the application. Beyond this, membership events are coalesced, and others are dropped and reported.
     inbox_capacity: usize as Count = 8192, in 16 to 1048576, unit "items", from "heuristic";
 }

@@ -6,11 +6,13 @@
 //! ```
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::IpAddr;
 
 use socket2::Socket;
 
-use super::exchange::{HEAD_MAX, Request, head};
+use super::exchange::{HEAD_MAX, Policy, Request, head};
 use super::{Answer, Feed, News};
+use crate::net::tls::Wire;
 use bruit_os::fork::Listed;
 use bruit_proto::time::{Duration, Instant};
 
@@ -28,7 +30,8 @@ const FAREWELL_TIME: Duration = Duration::from_secs(2);
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
 
 pub(super) struct Connection {
-    pub socket: Listed<Socket>,
+    pub wire: Wire<Listed<Socket>>,
+    pub peer: Option<IpAddr>,
     stage: Stage,
     out: Vec<u8>,
     /// How much of `out` is written.
@@ -56,9 +59,9 @@ impl From<io::Error> for Over {
 }
 
 impl Connection {
-    pub fn new(socket: Listed<Socket>, now: Instant) -> Connection {
+    pub fn new(wire: Wire<Listed<Socket>>, peer: Option<IpAddr>, now: Instant) -> Connection {
         let stage = Stage::Request(Vec::new());
-        Connection { socket, stage, out: Vec::new(), written: 0, until: now + REQUEST_TIME, wants_write: false }
+        Connection { wire, peer, stage, out: Vec::new(), written: 0, until: now + REQUEST_TIME, wants_write: false }
     }
 
     /// How many bytes wait for the client.
@@ -66,17 +69,28 @@ impl Connection {
         self.out.len() - self.written
     }
 
+    /// Whether bytes wait for space in the socket, here or in TLS.
+    pub fn is_blocked(&self) -> bool {
+        self.waiting() > 0 || self.wire.is_full()
+    }
+
     pub fn follows(&self) -> bool {
         matches!(self.stage, Stage::Following(_))
     }
 
-    /// Reads and writes as much as the socket allows. `answer` gets the request's path, once.
-    pub fn advance(&mut self, now: Instant, only_local: bool, answer: impl FnOnce(&str) -> Answer) -> Result<(), Over> {
+    /// Reads and writes as much as the socket allows. `answer` gets the request's path and whether it is authorized, once.
+    pub fn advance(
+        &mut self,
+        now: Instant,
+        policy: &Policy,
+        answer: impl FnOnce(&str, bool) -> Answer,
+    ) -> Result<(), Over> {
         if let Stage::Request(head) = &mut self.stage {
-            let has_ended = !read(&self.socket, head, HEAD_MAX)?;
-            match Request::read(head, only_local) {
+            let has_ended = !read(&mut self.wire, head, HEAD_MAX)?;
+            match Request::read(head, policy) {
                 Request::Partial if has_ended => return Err(Over),
-                Request::Partial => return Ok(()),
+                // A TLS handshake may have bytes to write.
+                Request::Partial => {}
                 whole => self.answer(now, whole, answer),
             }
         }
@@ -85,15 +99,15 @@ impl Connection {
             Stage::Following(_) | Stage::Farewell => {
                 // What the client still sends does not matter, but its end does.
                 let mut rest = Vec::new();
-                if read(&self.socket, &mut rest, HEAD_MAX)? { Ok(()) } else { Err(Over) }
+                if read(&mut self.wire, &mut rest, HEAD_MAX)? { Ok(()) } else { Err(Over) }
             }
             Stage::Request(_) | Stage::Answer => Ok(()),
         }
     }
 
-    fn answer(&mut self, now: Instant, request: Request, answer: impl FnOnce(&str) -> Answer) {
+    fn answer(&mut self, now: Instant, request: Request, answer: impl FnOnce(&str, bool) -> Answer) {
         let (is_head, answer) = match request {
-            Request::Get { path, is_head } => (is_head, answer(&path)),
+            Request::Get { path, is_head, is_authorized } => (is_head, answer(&path, is_authorized)),
             Request::Wrong(status, text) => (false, Answer::text(status, format!("{text}\n"))),
             Request::Partial => return,
         };
@@ -118,7 +132,7 @@ impl Connection {
         loop {
             while self.waiting() > 0 {
                 // The thread blocks SIGPIPE, as all threads of the library do.
-                match (&*self.socket).write(&self.out[self.written..]) {
+                match self.wire.write(&self.out[self.written..]) {
                     Ok(n) => {
                         self.written += n;
                         self.until = now + READ_TIME;
@@ -129,6 +143,10 @@ impl Connection {
                 }
             }
             (self.out, self.written) = (Vec::new(), 0);
+            match self.wire.flush() {
+                Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(()),
+                flushed => flushed?,
+            }
             match &mut self.stage {
                 Stage::Following(feed) => match feed() {
                     News::Text(text) => self.out = text.into_bytes(),
@@ -136,7 +154,7 @@ impl Connection {
                     News::End => return Err(Over),
                 },
                 Stage::Answer => {
-                    self.socket.shutdown(std::net::Shutdown::Write)?;
+                    self.wire.finish();
                     (self.stage, self.until) = (Stage::Farewell, now + FAREWELL_TIME);
                     return Ok(());
                 }
@@ -147,7 +165,7 @@ impl Connection {
 
     /// `until` has come.
     pub fn on_deadline(&mut self, now: Instant) -> Result<(), Over> {
-        if !self.follows() || self.waiting() > 0 {
+        if !self.follows() || self.is_blocked() {
             return Err(Over);
         }
         self.out = b":\n\n".to_vec();
@@ -158,11 +176,11 @@ impl Connection {
 }
 
 /// Reads what has arrived, up to `most` bytes in all. Returns false if the client sends nothing more.
-fn read(socket: &Socket, into: &mut Vec<u8>, most: usize) -> Result<bool, Over> {
+fn read(wire: &mut impl Read, into: &mut Vec<u8>, most: usize) -> Result<bool, Over> {
     let mut buf = [0; 2048];
     while into.len() < most {
         let limit = buf.len().min(most - into.len());
-        match (&*socket).read(&mut buf[..limit]) {
+        match wire.read(&mut buf[..limit]) {
             Ok(0) => return Ok(false),
             Ok(n) => into.extend_from_slice(&buf[..n]),
             Err(e) if e.kind() == ErrorKind::WouldBlock => break,

@@ -1,11 +1,23 @@
 //! What a request says, and how an answer begins (RFC 9112).
 
-use crate::net::access::is_local;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use httparse::Header;
+
+use crate::net::access::{Token, credentials, is_local};
 
 /// The largest head of a request. Chosen: twice what browsers send.
 pub(super) const HEAD_MAX: usize = 8 << 10;
 
 const FIELDS_MAX: usize = 64;
+
+/// What the server requires of a request.
+pub(super) struct Policy {
+    /// The server listens on a loopback address. Then a name that is not this machine's own was made to lead here by an attacker,
+    /// so that a page of theirs can read the answer (DNS rebinding).
+    pub only_local: bool,
+    pub token: Option<Token>,
+}
 
 /// What is known of a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -16,15 +28,15 @@ pub(super) enum Request {
         path: String,
         /// HEAD: only the head of the answer is wanted.
         is_head: bool,
+        /// It has the token, or none is required.
+        is_authorized: bool,
     },
     /// It is answered with this status and text.
     Wrong(u16, &'static str),
 }
 
 impl Request {
-    /// `only_local`: the server listens on a loopback address. Then a name that is not this machine's own was made to lead here by
-    /// an attacker, so that a page of theirs can read the answer (DNS rebinding).
-    pub(super) fn read(head: &[u8], only_local: bool) -> Request {
+    pub(super) fn read(head: &[u8], policy: &Policy) -> Request {
         let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
         let mut request = httparse::Request::new(&mut fields);
         match request.parse(head) {
@@ -42,13 +54,22 @@ impl Request {
         };
         let mut hosts = request.headers.iter().filter(|field| field.name.eq_ignore_ascii_case("host"));
         let is_ours = |host: &[u8]| std::str::from_utf8(host).is_ok_and(is_local);
-        if only_local && !hosts.all(|field| is_ours(field.value)) {
+        if policy.only_local && !hosts.all(|field| is_ours(field.value)) {
             let text = "this server listens on loopback, so the Host header must be localhost or an IP address";
             return Request::Wrong(421, text);
         }
         let path = request.path.unwrap_or("/").split(['?', '#']).next().unwrap_or("/");
-        Request::Get { path: path.into(), is_head }
+        let has = |token: &Token| {
+            token.is_in(request.headers) || password(request.headers).is_some_and(|password| token.matches(&password))
+        };
+        Request::Get { path: path.into(), is_head, is_authorized: policy.token.as_ref().is_none_or(has) }
     }
+}
+
+/// The password of Basic authentication (RFC 7617), which is how a browser's user supplies the token.
+fn password(headers: &[Header<'_>]) -> Option<Vec<u8>> {
+    let login = STANDARD.decode(credentials(headers, "Basic")?).ok()?;
+    login.splitn(2, |&byte| byte == b':').nth(1).map(<[u8]>::to_vec)
 }
 
 /// The head of an answer. Without a length the body ends with the connection.
@@ -56,6 +77,7 @@ pub(super) fn head(status: u16, kind: &str, fields: &str, length: Option<usize>)
     let reason = match status {
         200 => "OK",
         400 => "Bad Request",
+        401 => "Unauthorized",
         404 => "Not Found",
         405 => "Method Not Allowed",
         421 => "Misdirected Request",
@@ -63,9 +85,13 @@ pub(super) fn head(status: u16, kind: &str, fields: &str, length: Option<usize>)
         _ => "Service Unavailable",
     };
     let length = length.map_or_else(String::new, |length| format!("Content-Length: {length}\r\n"));
-    let allow = if status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
+    let required = match status {
+        401 => "WWW-Authenticate: Bearer\r\nWWW-Authenticate: Basic realm=\"bruit\"\r\n",
+        405 => "Allow: GET, HEAD\r\n",
+        _ => "",
+    };
     format!(
-        "HTTP/1.1 {status} {reason}\r\nContent-Type: {kind}\r\n{length}{allow}{fields}Cache-Control: no-store\r\n\
+        "HTTP/1.1 {status} {reason}\r\nContent-Type: {kind}\r\n{length}{required}{fields}Cache-Control: no-store\r\n\
          X-Content-Type-Options: nosniff\r\nCross-Origin-Resource-Policy: same-origin\r\nConnection: close\r\n\r\n"
     )
 }
@@ -73,7 +99,7 @@ pub(super) fn head(status: u16, kind: &str, fields: &str, length: Option<usize>)
 /// For `fuzz/`: any bytes as a request.
 #[cfg(feature = "testing")]
 pub fn fuzz(bytes: &[u8]) {
-    if let Request::Get { path, .. } = Request::read(bytes, true) {
+    if let Request::Get { path, .. } = Request::read(bytes, &Policy { only_local: true, token: Token::new("token") }) {
         assert!(!path.contains(['?', '#', '\r', '\n']));
     }
 }
@@ -82,18 +108,20 @@ pub fn fuzz(bytes: &[u8]) {
 mod tests {
     use super::*;
 
+    const LOCAL: &Policy = &Policy { only_local: true, token: None };
+
     fn get(path: &str) -> Request {
-        Request::Get { path: path.into(), is_head: false }
+        Request::Get { path: path.into(), is_head: false, is_authorized: true }
     }
 
     #[test]
     fn a_request_is_read_when_its_head_is_complete() {
         let whole = b"GET /metrics?x=1 HTTP/1.1\r\nHost: localhost:9100\r\n\r\n";
         for len in 0..whole.len() {
-            assert_eq!(Request::read(&whole[..len], true), Request::Partial, "{len}");
+            assert_eq!(Request::read(&whole[..len], LOCAL), Request::Partial, "{len}");
         }
-        assert_eq!(Request::read(whole, true), get("/metrics"));
-        let status = |head: &[u8]| match Request::read(head, true) {
+        assert_eq!(Request::read(whole, LOCAL), get("/metrics"));
+        let status = |head: &[u8]| match Request::read(head, LOCAL) {
             Request::Wrong(status, _) => status,
             other => panic!("{other:?}"),
         };
@@ -106,7 +134,10 @@ mod tests {
     #[test]
     fn a_foreign_name_does_not_lead_to_a_loopback_address() {
         let read = |host: &str, only_local| {
-            Request::read(format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes(), only_local)
+            Request::read(
+                format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes(),
+                &Policy { only_local, token: None },
+            )
         };
         for host in ["127.0.0.1:9100", "[::1]:9100", "::1", "LocalHost", "a.localhost:1", "10.0.0.7"] {
             assert_eq!(read(host, true), get("/"), "{host}");

@@ -14,9 +14,9 @@
 //!
 //! | what | at most | then |
 //! |---|---|---|
-//! | connections | [`CONNECTIONS_MAX`] | further ones are closed at once |
+//! | connections | [`CONNECTIONS_MAX`] | the oldest from the busiest address is closed, unless it follows a feed |
 //! | clients that follow a feed | [`FOLLOWERS_MAX`] | further ones get a 503 |
-//! | bytes of answers that wait for their readers | [`WAITING_MAX`] | further requests get a 503 |
+//! | bytes of answers that wait for their readers | [`WAITING_MAX`] | further requests get a 503, except health checks |
 //! | a request's head | 8 KiB, 64 fields, 5 s | 431, or the connection is closed |
 //! | an unread answer | 15 s without progress | the connection is closed |
 
@@ -32,7 +32,9 @@ use std::time::Instant as Clock;
 
 use socket2::Socket;
 
+use crate::net::access::Token;
 use crate::net::tcp;
+use crate::net::tls::Certificate;
 use bruit_os::fork::Listed;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::poll::{OwnPoller, Poller};
@@ -40,6 +42,10 @@ use bruit_os::spawn;
 use bruit_os::udp::local;
 use bruit_proto::error::{Error, Result};
 use event_loop::EventLoop;
+use exchange::Policy;
+
+/// The health check. It needs no token, because many probes cannot send one.
+pub(super) const HEALTH_PATH: &str = "/healthz";
 
 /// Chosen: some browsers and some scrapers.
 const CONNECTIONS_MAX: usize = 32;
@@ -52,6 +58,9 @@ const WAITING_MAX: usize = 64 << 20;
 
 /// Makes the answer for a path. `Waker`: for an [`Answer::Feed`] that has news later.
 pub(crate) type Site = Box<dyn Fn(&str, &Waker) -> Answer + Send>;
+
+/// Reports a problem that the server survives.
+pub(crate) type Warn = Box<dyn Fn(String) + Send>;
 
 pub(crate) enum Answer {
     Whole {
@@ -111,24 +120,31 @@ struct Inner {
 #[derive(Default)]
 struct State {
     /// Until the thread has it.
-    listener: Option<Listed<Socket>>,
+    listener: Option<Listener>,
     address: Option<SocketAddr>,
     waker: Waker,
     thread: Option<JoinHandle<()>>,
     has_ended: bool,
 }
 
+struct Listener {
+    socket: Listed<Socket>,
+    policy: Policy,
+    certificate: Option<Certificate>,
+}
+
 impl Server {
     /// Binds the port, unless it is bound already. Connections wait until [`Server::start`].
-    pub(crate) fn open(&self, at: SocketAddr) -> Result<()> {
+    pub(crate) fn open(&self, at: SocketAddr, token: Option<Token>, certificate: Option<Certificate>) -> Result<()> {
         let mut state = self.0.state.lock();
         if state.address.is_some() {
             return Ok(());
         }
         let failed = |e| Error::io(format!("http: cannot listen at {at}"), &e);
-        let listener = tcp::listen(at).map_err(failed)?;
-        state.address = Some(local(&listener).map_err(failed)?);
-        state.listener = Some(listener);
+        let socket = tcp::listen(at).map_err(failed)?;
+        state.address = Some(local(&socket).map_err(failed)?);
+        let policy = Policy { only_local: at.ip().is_loopback(), token };
+        state.listener = Some(Listener { socket, policy, certificate });
         Ok(())
     }
 
@@ -141,16 +157,16 @@ impl Server {
     }
 
     /// Starts the thread, if the server is open.
-    pub(crate) fn start(&self, site: Site) -> Result<()> {
+    pub(crate) fn start(&self, site: Site, warn: Warn) -> Result<()> {
         let mut state = self.0.state.lock();
-        let (Some(listener), Some(at)) = (state.listener.take(), state.address) else { return Ok(()) };
+        let Some(listener) = state.listener.take() else { return Ok(()) };
         if self.0.is_over.load(Acquire) {
             return Ok(());
         }
         let failed = |e| Error::io("http: cannot start the server", &e);
         let poller = OwnPoller::new().map_err(failed)?;
         state.waker = Waker(poller.weak());
-        let event_loop = EventLoop::new(listener, poller, at.ip().is_loopback(), site).map_err(failed)?;
+        let event_loop = EventLoop::new(listener, poller, site, warn).map_err(failed)?;
         let inner = self.0.clone();
         let thread = spawn::spawn("bruit-http", move || {
             let ending = Ending(inner);

@@ -20,7 +20,8 @@ use crate::net::bind::resolve_option;
 use crate::net::dial::{Attempt, Dialing};
 use crate::net::proxy::Greeting;
 use crate::net::tcp;
-use crate::net::websocket::{self, Certificate, Dial, Done, Greet, Listener, WebSockets};
+use crate::net::tls::Certificate;
+use crate::net::websocket::{self, Dial, Done, Greet, Listener, WebSockets};
 use crate::stats::Tally;
 use bruit_os::clock;
 use bruit_proto::config::websocket::split;
@@ -81,7 +82,7 @@ impl HttpLinks {
         let files = (&*config.websocket_cert, &*config.websocket_key);
         let certificate = match files {
             ("", _) => None,
-            (cert, key) => Some(Certificate::read(cert, key).map_err(refuse)?),
+            (cert, key) => Some(Certificate::read("websocket", cert, key).map_err(refuse)?),
         };
         let at = resolve_option(node, &config.websocket, DEFAULT_PORT, "websocket", config)?;
         let socket = tcp::listen(at).map_err(|e| Error::io(format!("cannot bind websocket = {at}"), &e))?;

@@ -21,11 +21,12 @@ use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Bytes, Error, Message, WebSocket};
 
 use super::Host;
+use super::Wire;
 use super::http::{Answer, Asked, Door, HEAD_MAX};
-use super::tls::{Wire, cause};
 use super::tunnel::{Outcome, Post, Sessions};
 use super::watched::Watched;
 use crate::delivery::logging::level;
+use crate::net::tls::cause;
 use bruit_os::poll::Poller;
 use bruit_proto::time::{Duration, Instant};
 

@@ -10,13 +10,11 @@
 //! | `http` | the request that opens a WebSocket, and its answer |
 //! | `body` | the body of an HTTP message |
 //! | `tunnel` | links over POST requests, where the path allows no WebSocket |
-//! | `tls` | certificates, and the bytes of a connection with or without TLS |
 //! | `watched` | a socket that the poller watches |
 
 mod body;
 mod connection;
 pub(crate) mod http;
-mod tls;
 mod tunnel;
 mod watched;
 
@@ -31,6 +29,7 @@ use socket2::Socket;
 
 use crate::delivery::logging::level;
 use crate::net::tcp::{Unaccepted, unaccepted};
+use crate::net::tls::{self, Certificate};
 use crate::stats::Tally;
 use bruit_os::fork::Listed;
 use bruit_os::lock::{Condvar, Mutex};
@@ -46,7 +45,6 @@ use tunnel::{Failure, Origin, Sessions, Tunnel};
 use watched::Watched;
 
 pub(crate) use connection::Done;
-pub(crate) use tls::Certificate;
 pub(crate) use tunnel::Greet;
 
 /// How many connections may be without a link, because their request is not complete or they are ending. A further one
@@ -57,7 +55,7 @@ const STRANGERS_MAX: usize = bruit_proto::link::STRANGERS_MAX;
 /// refused. Not derived.
 const SPARE_SESSIONS: usize = 4 * STRANGERS_MAX;
 
-/// How often files of certificates are checked for changes, and how often the same warning is logged.
+/// How often the trusted authorities are read again, and how often the same warning is logged.
 const REFRESH: Duration = Duration::from_secs(60);
 
 /// How long the listener rests when there are no free descriptors.
@@ -67,6 +65,8 @@ const ACCEPTS_MAX: usize = 64;
 
 /// The listener's number. Connections have higher ones.
 const LISTENER: usize = 0;
+
+type Wire = tls::Wire<Watched>;
 
 /// What the thread needs of a node.
 pub(crate) trait Host: Send + Sync {
@@ -188,7 +188,6 @@ struct Thread {
     /// How long a connection may take until the WebSocket is open.
     patience: Duration,
     listener: Option<(Watched, Option<Certificate>)>,
-    refresh_at: Instant,
     /// When a shortage of descriptors was logged last.
     warned: Option<Instant>,
     /// The listener is not watched until then.
@@ -242,7 +241,6 @@ impl Thread {
             authorities: config.websocket_ca.clone(),
             patience: config.link_timeout,
             listener: None,
-            refresh_at: Instant::ZERO,
             warned: None,
             rests_until: None,
             client: None,
@@ -422,8 +420,8 @@ impl Thread {
         let id = self.next;
         let socket = Watched::new(Listed::new(socket), &self.poller, 2 * id);
         let wire = match trust {
-            None => tls::Wire::plain(socket),
-            Some(trust) => match tls::Wire::client(socket, trust, target.host) {
+            None => Wire::plain(socket),
+            Some(trust) => match Wire::client(socket, trust, target.host) {
                 Ok(wire) => wire,
                 Err(e) => return done(Err(e.to_string())),
             },
@@ -487,15 +485,12 @@ impl Thread {
             let Some(from) = from else { continue };
             let socket = Watched::new(Listed::new(socket), &self.poller, 2 * self.next);
             let wire = match certificate {
-                None => Ok(tls::Wire::plain(socket)),
+                None => Ok(Wire::plain(socket)),
                 Some(certificate) => {
-                    if now >= self.refresh_at {
-                        self.refresh_at = now + REFRESH;
-                        if let Err(why) = certificate.refresh() {
-                            self.host.clone().log(level::WARNING, format!("{why}; the old certificate stays in use"));
-                        }
+                    if let Err(why) = certificate.refresh() {
+                        self.host.clone().log(level::WARNING, why);
                     }
-                    tls::Wire::server(socket, certificate)
+                    Wire::server(socket, certificate)
                 }
             };
             let Ok(wire) = wire else { continue };

@@ -54,7 +54,7 @@ impl Side {
         listener.set_nonblocking(true).unwrap();
         let at = listener.local_addr().unwrap();
         let files = (&*self.config.websocket_cert, &*self.config.websocket_key);
-        let certificate = (!files.0.is_empty()).then(|| Certificate::read(files.0, files.1).unwrap());
+        let certificate = (!files.0.is_empty()).then(|| Certificate::read("websocket", files.0, files.1).unwrap());
         let host: Arc<dyn Host> = self.node.clone();
         self.sockets
             .listen(&host, &self.config, Listener { socket: Listed::new(listener.into()), certificate })
@@ -208,7 +208,7 @@ fn a_client_learns_why_it_is_refused_and_the_server_counts_it() {
 
 #[test]
 fn files_of_certificates_are_checked_and_read_again_after_a_change() {
-    let error = |cert: &str, key: &str| Certificate::read(cert, key).err().unwrap();
+    let error = |cert: &str, key: &str| Certificate::read("websocket", cert, key).err().unwrap();
     assert!(error("/no such file", &file("key")).contains("websocket_cert"));
     assert!(error(&file("key"), &file("key")).contains("PEM"));
     assert!(error(&file("cert"), &file("cert")).contains("websocket_key"));
@@ -216,7 +216,7 @@ fn files_of_certificates_are_checked_and_read_again_after_a_change() {
 
     let copy = std::env::temp_dir().join(format!("bruit-key-{}.pem", std::process::id()));
     std::fs::copy(file("key"), &copy).unwrap();
-    let mut certificate = Certificate::read(&file("cert"), copy.to_str().unwrap()).unwrap();
+    let mut certificate = Certificate::read("websocket", &file("cert"), copy.to_str().unwrap()).unwrap();
     assert_eq!(certificate.refresh(), Ok(()));
     std::fs::remove_file(copy).unwrap();
     assert!(certificate.refresh().is_err());

@@ -10,9 +10,10 @@ use std::net::SocketAddr;
 use super::http::tunnel_response;
 use super::sessions::{Caller, Sessions, Turn};
 use super::{HOLD, REQUEST_TIME};
+use crate::net::tls::cause;
+use crate::net::websocket::Wire;
 use crate::net::websocket::body::Body;
 use crate::net::websocket::http::Refusal;
-use crate::net::websocket::tls::{Wire, cause};
 use bruit_proto::time::Instant;
 
 pub(in crate::net::websocket) struct Post {

@@ -1,6 +1,9 @@
 //! Certificates, and connection I/O with or without TLS.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
+use std::ops::Deref;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -11,8 +14,10 @@ use rustls::{
     CertificateError, ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection,
 };
 use socket2::Socket;
+use zeroize::Zeroizing;
 
-use super::watched::Watched;
+/// The maximum size of a PEM file. Not derived: many times a system's whole trust store.
+const PEM_MAX: u64 = 4 << 20;
 
 /// HTTP/2 has no WebSockets of this kind. A server that offers both must choose this one.
 const HTTP_1: &[u8] = b"http/1.1";
@@ -20,42 +25,50 @@ const HTTP_1: &[u8] = b"http/1.1";
 /// The server's certificate. Its files are read again after they have changed, because certificates are renewed while
 /// programs run.
 pub(crate) struct Certificate {
+    /// The listener's option, which is the prefix of those for the files.
+    listener: &'static str,
     chain: String,
     key: String,
-    read: [Option<SystemTime>; 2],
+    read: [Option<Version>; 2],
     config: Arc<ServerConfig>,
 }
 
+/// A file's modification time, size and inode.
+type Version = (SystemTime, u64, u64);
+
 impl Certificate {
     /// Reads the files. The error says which option is wrong, and why.
-    pub(crate) fn read(chain: &str, key: &str) -> Result<Certificate, String> {
-        let read = [changed(chain), changed(key)];
-        Ok(Certificate { chain: chain.into(), key: key.into(), read, config: server(chain, key)? })
+    pub(crate) fn read(listener: &'static str, chain: &str, key: &str) -> Result<Certificate, String> {
+        let read = [version(chain), version(key)];
+        Ok(Certificate { listener, chain: chain.into(), key: key.into(), read, config: server(listener, chain, key)? })
     }
 
     /// After an error the old certificate stays in use, and the files are read again when they change once more.
-    pub(super) fn refresh(&mut self) -> Result<(), String> {
-        let found = [changed(&self.chain), changed(&self.key)];
+    pub(crate) fn refresh(&mut self) -> Result<(), String> {
+        let found = [version(&self.chain), version(&self.key)];
         if found != self.read {
             self.read = found;
-            self.config = server(&self.chain, &self.key)?;
+            self.config = server(self.listener, &self.chain, &self.key)
+                .map_err(|why| format!("{why}; the old certificate stays in use"))?;
         }
         Ok(())
     }
 }
 
-fn changed(file: &str) -> Option<SystemTime> {
-    Path::new(file).metadata().and_then(|about| about.modified()).ok()
+fn version(file: &str) -> Option<Version> {
+    let about = Path::new(file).metadata().ok()?;
+    Some((about.modified().ok()?, about.len(), about.ino()))
 }
 
-fn server(chain: &str, key: &str) -> Result<Arc<ServerConfig>, String> {
-    let certificates = certificates("websocket_cert", chain)?;
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|e| unreadable("websocket_key", key, &e))?;
+fn server(listener: &str, chain: &str, key: &str) -> Result<Arc<ServerConfig>, String> {
+    let certificates = certificates(&format!("{listener}_cert"), chain)?;
+    let secret = read_pem(key).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
+    let secret = secret.map_err(|e| unreadable(&format!("{listener}_key"), key, &e))?;
     let versions = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring has ciphers for all versions");
     let config = versions.with_no_client_auth().with_single_cert(certificates, secret);
-    let mut config = config.map_err(|e| format!("websocket_key = {key:?} does not match websocket_cert: {e}"))?;
+    let mut config = config.map_err(|e| format!("{listener}_key = {key:?} does not match {listener}_cert: {e}"))?;
     config.alpn_protocols = vec![HTTP_1.to_vec()];
     Ok(Arc::new(config))
 }
@@ -90,11 +103,20 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 }
 
 fn certificates(option: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let found = read_pem(file).and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>());
     match found.map_err(|e| unreadable(option, file, &e))? {
         none if none.is_empty() => Err(unreadable(option, file, &pem::Error::NoItemsFound)),
         certificates => Ok(certificates),
     }
+}
+
+fn read_pem(file: &str) -> Result<Zeroizing<Vec<u8>>, pem::Error> {
+    let mut bytes = Zeroizing::new(Vec::new());
+    let len = File::open(file).and_then(|file| file.take(PEM_MAX + 1).read_to_end(&mut bytes));
+    if len.map_err(pem::Error::Io)? as u64 > PEM_MAX {
+        return Err(pem::Error::Io(io::Error::other(format!("larger than {} MiB", PEM_MAX >> 20))));
+    }
+    Ok(bytes)
 }
 
 fn unreadable(option: &str, file: &str, e: &pem::Error) -> String {
@@ -108,36 +130,36 @@ fn unreadable(option: &str, file: &str, e: &pem::Error) -> String {
 }
 
 /// A connected socket, perhaps with TLS. SIGPIPE is blocked on the thread that uses it.
-pub(super) struct Wire {
-    pub socket: Watched,
+pub(crate) struct Wire<S> {
+    pub socket: S,
     tls: Option<Box<Connection>>,
     is_finished: bool,
 }
 
-impl Wire {
-    pub(super) fn plain(socket: Watched) -> Wire {
+impl<S: Deref<Target = Socket>> Wire<S> {
+    pub(crate) fn plain(socket: S) -> Self {
         Wire { socket, tls: None, is_finished: false }
     }
 
-    pub(super) fn server(socket: Watched, certificate: &Certificate) -> io::Result<Wire> {
+    pub(crate) fn server(socket: S, certificate: &Certificate) -> io::Result<Self> {
         let tls = ServerConnection::new(certificate.config.clone()).map_err(io::Error::other)?;
         Ok(Wire { socket, tls: Some(Box::new(tls.into())), is_finished: false })
     }
 
     /// `host`: the name or IP address that the certificate must be for.
-    pub(super) fn client(socket: Watched, config: Arc<ClientConfig>, host: &str) -> io::Result<Wire> {
+    pub(crate) fn client(socket: S, config: Arc<ClientConfig>, host: &str) -> io::Result<Self> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
         Ok(Wire { socket, tls: Some(Box::new(tls.into())), is_finished: false })
     }
 
     /// Whether bytes wait for space in the socket.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
     /// Writes as much of `unsent` as possible, and removes that from it. Returns whether the socket is full.
-    pub(super) fn send(&mut self, unsent: &mut Vec<u8>) -> io::Result<bool> {
+    pub(crate) fn send(&mut self, unsent: &mut Vec<u8>) -> io::Result<bool> {
         let result = loop {
             match if unsent.is_empty() { Ok(0) } else { self.write(unsent) } {
                 // During its handshake, TLS takes only what it can buffer.
@@ -153,7 +175,7 @@ impl Wire {
     }
 
     /// Tells the other side that nothing more will come. Returns false if it knows already.
-    pub(super) fn finish(&mut self) -> bool {
+    pub(crate) fn finish(&mut self) -> bool {
         if std::mem::replace(&mut self.is_finished, true) {
             return false;
         }
@@ -167,7 +189,7 @@ impl Wire {
     }
 }
 
-impl Read for Wire {
+impl<S: Deref<Target = Socket>> Read for Wire<S> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return (&*self.socket).read(buf) };
         loop {
@@ -190,7 +212,7 @@ impl Read for Wire {
     }
 }
 
-impl Write for Wire {
+impl<S: Deref<Target = Socket>> Write for Wire<S> {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return (&*self.socket).write(buf) };
         let mut taken = tls.writer().write(buf)?;
@@ -214,7 +236,7 @@ fn write_out(tls: &mut Connection, socket: &Socket) -> io::Result<()> {
 }
 
 /// Why a connection failed, in plain words.
-pub(super) fn cause(e: &io::Error) -> String {
+pub(crate) fn cause(e: &io::Error) -> String {
     let tls = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
     match tls {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
