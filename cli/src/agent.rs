@@ -14,7 +14,7 @@ use bruit_core::{Config, EventKind};
 use self::script::Script;
 use crate::args::Args;
 use crate::terminal::{self, EndSignal};
-use crate::{Failure, Result, WELL, WRONG, settings};
+use crate::{Failure, Result, WELL, WRONG, output, settings};
 
 /// The capacity of the handlers' event queue.
 const EVENTS_MAX: usize = 8192;
@@ -44,11 +44,11 @@ pub fn agent(args: &Args) -> Result<u8> {
             }
         },
     };
-    let log = LogSink::new(level, |level, _, text| {
+    let sink = LogSink::new(level, |level, _, text| {
         let name = LEVELS.iter().rev().find(|(_, known)| *known <= level).map_or("err", |(name, _)| name);
-        eprintln!("[{name}] {text}");
+        log(name, text);
     });
-    let node = Node::new_with(&config, None, Default::default(), Some(log))?;
+    let node = Node::new_with(&config, None, Default::default(), Some(sink))?;
     let queue = node.mixed_queue(script::mask(&scripts), EVENTS_MAX)?;
     script::topics(&scripts).iter().try_for_each(|topic| queue.listen(topic))?;
     node.start()?;
@@ -87,10 +87,15 @@ pub fn agent(args: &Args) -> Result<u8> {
     notify::say("STOPPING=1");
     // If leaving fails, other members see this one as failed. All that the agent can do is log it.
     if let Err(e) = node.leave(Wait::For(LEAVING)) {
-        eprintln!("[warn] {e}");
+        log("warn", &e.to_string());
     }
     node.stop(Wait::For(LEAVING))?;
     Ok(WELL)
+}
+
+/// Writes exactly one line, so that quoted text cannot forge another entry.
+fn log(level: &str, text: &str) {
+    output::diagnostic(&format!("[{level}] {}", output::plain(text)));
 }
 
 fn configuration(args: &Args) -> Result<Config> {
@@ -145,11 +150,11 @@ fn reload(args: &Args, node: &Node) {
     });
     let file = args.get("config").map_or("command line".into(), |file| Path::new(file).display().to_string());
     match applied {
-        Ok(later) if later.is_empty() => eprintln!("[info] {file}: configuration reloaded"),
+        Ok(later) if later.is_empty() => log("info", &format!("{file}: configuration reloaded")),
         Ok(later) => {
-            eprintln!("[warn] {file}: configuration reloaded; restart the agent to apply {}", later.join(", "))
+            log("warn", &format!("{file}: configuration reloaded; restart the agent to apply {}", later.join(", ")))
         }
-        Err(e) => eprintln!("[err] {file}: reload failed: {e}"),
+        Err(e) => log("err", &format!("{file}: reload failed: {e}")),
     }
     notify::say("READY=1");
 }

@@ -106,7 +106,7 @@ pub fn run(words: impl IntoIterator<Item = impl Into<OsString>>) -> u8 {
     match words.and_then(|words| commands::run(&words)) {
         Ok(exit) => exit,
         Err(failure) => {
-            eprintln!("bruit: {failure}");
+            output::diagnostic(&format!("bruit: {failure}"));
             failure.exit
         }
     }

@@ -19,7 +19,7 @@ mod lease;
 mod supervisor;
 mod tripwire;
 
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use crate::args::Args;
 use crate::connection::Program;
 use crate::settings::Settings;
 use crate::terminal::{self, uptime};
-use crate::{Failure, Result, UNREACHABLE, WRONG};
+use crate::{Failure, Result, UNREACHABLE, WRONG, output};
 
 /// How soon a signal, a deadline or the end of the command is noticed.
 const TICK: Duration = Duration::from_millis(10);
@@ -159,8 +159,7 @@ impl Run<'_> {
         self.lost = Some(why);
     }
 
-    /// Unlike `eprintln!`, this does not panic when the terminal has hung up.
     fn say(&self, text: &str) {
-        let _ = std::io::stderr().write_all(format!("bruit: lock {:?}: {text}\n", self.name).as_bytes());
+        output::diagnostic(&format!("bruit: lock {:?}: {text}", self.name));
     }
 }

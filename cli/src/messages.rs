@@ -1,6 +1,6 @@
 //! `send`, `request`, `broadcast`, `event`, `query`, `tags`: messages sent through the node, and its metadata.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::time::Duration;
 
 use bruit_core::runtime::tools::Request;
@@ -30,16 +30,6 @@ pub fn payload(word: Option<&str>) -> Result<Vec<u8>> {
     Ok(data)
 }
 
-/// Writes raw bytes. On a terminal, adds a missing final newline.
-pub fn raw(data: &[u8]) -> Result<()> {
-    let mut out = std::io::stdout().lock();
-    out.write_all(data)?;
-    if crate::terminal::size().is_some() && !data.ends_with(b"\n") {
-        out.write_all(b"\n")?;
-    }
-    Ok(out.flush()?)
-}
-
 pub fn send(args: &Args) -> Result<u8> {
     let [to, topic, data] = args.expect(["MEMBER", "TOPIC", "[PAYLOAD]"])?;
     let (to, topic, receipt) = (to.unwrap_or_default(), topic.unwrap_or_default().into(), !args.has("no-receipt"));
@@ -58,7 +48,7 @@ pub fn request(args: &Args) -> Result<u8> {
         let data = String::from_utf8_lossy(&reply.data);
         output::json(&json!({ "member": reply.value["member"], "data": data }))?;
     } else {
-        raw(&reply.data)?;
+        output::data(&reply.data)?;
     }
     Ok(WELL)
 }
@@ -141,7 +131,8 @@ pub fn query(args: &Args) -> Result<u8> {
         output::line(&format!("Total Responses: {}", responses.len()))?;
         if !failed.is_empty() {
             // Serf's scripts expect the total in the last line.
-            eprintln!("Handler missing or failed on: {}", failed.keys().cloned().collect::<Vec<_>>().join(", "));
+            let names = failed.keys().cloned().collect::<Vec<_>>().join(", ");
+            output::diagnostic(&format!("Handler missing or failed on: {names}"));
         }
     }
     Ok(WELL)

@@ -1,7 +1,10 @@
 //! Output formatting: columns, JSON, durations and timestamps.
+//!
+//! Other members choose much of the text, so control characters are replaced on their way to a terminal.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
+use bruit_core::message::printable;
 use serde_json::Value;
 
 use crate::args::Args;
@@ -9,13 +12,44 @@ use crate::{Result, WELL};
 
 /// Writes a line to standard output. A closed pipe ends the process (see `terminal`).
 pub fn line(text: &str) -> Result<()> {
-    let mut out = io::stdout().lock();
-    out.write_all(text.as_bytes())?;
-    Ok(out.write_all(b"\n")?)
+    if io::stdout().is_terminal() { styled_line(&printable(text)) } else { styled_line(text) }
+}
+
+/// Writes a line with the CLI's own escape sequences. Any other text in it must be [`printable`].
+pub fn styled_line(text: &str) -> Result<()> {
+    Ok(writeln!(io::stdout(), "{text}")?)
+}
+
+/// Writes a payload: byte for byte to a file or a pipe, and as lines of text to a terminal.
+pub fn data(data: &[u8]) -> Result<()> {
+    let mut out = io::stdout();
+    if out.is_terminal() {
+        let text = printable(&String::from_utf8_lossy(data));
+        return styled_line(text.strip_suffix('\n').unwrap_or(&text));
+    }
+    out.write_all(data)?;
+    Ok(out.flush()?)
+}
+
+/// Writes a line to standard error. Unlike `eprintln!`, this does not panic when the terminal has hung up.
+pub fn diagnostic(text: &str) {
+    let _ = io::stderr().write_all((printable(text) + "\n").as_bytes());
 }
 
 pub fn json(value: &Value) -> Result<()> {
-    line(&serde_json::to_string_pretty(value).expect("a value has a JSON form"))
+    line(&escape_json(&format!("{value:#}")))
+}
+
+/// Escapes DEL and the C1 control characters, which JSON allows in strings.
+pub fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for c in json.chars() {
+        match c {
+            '\u{7f}'..='\u{9f}' => escaped += &format!("\\u{:04x}", u32::from(c)),
+            c => escaped.push(c),
+        }
+    }
+    escaped
 }
 
 /// Prints the result of a mutating command: `value` as JSON, or else `text` unless it is empty.
@@ -30,7 +64,7 @@ pub fn done(args: &Args, value: &Value, text: &str) -> Result<u8> {
 
 /// Prints one value of a stream as a JSON line.
 pub fn json_line(value: &Value) -> Result<()> {
-    line(&value.to_string())?;
+    line(&escape_json(&value.to_string()))?;
     Ok(io::stdout().flush()?)
 }
 
@@ -57,9 +91,9 @@ fn wide(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Replaces control characters, so that text from other members cannot inject terminal escapes.
+/// Like [`printable`], for a field that must stay within its line and column.
 pub fn plain(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+    text.replace(char::is_control, "\u{fffd}")
 }
 
 /// A field of a JSON object as printable text.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::args::Args;
 use crate::connection::{Next, Piece, Program};
-use crate::messages::{payload, raw};
+use crate::messages::payload;
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, WELL, WRONG, output};
 
@@ -23,7 +23,7 @@ pub fn kv(args: &Args) -> Result<u8> {
             let Some(found) = found.into_iter().next() else {
                 return Err(Failure::new(NO, "empty response from the node"));
             };
-            if is_json { output::json(&with_value(found))? } else { raw(&found.data)? }
+            if is_json { output::json(&with_value(found))? } else { output::data(&found.data)? }
         }
         "put" => {
             let [_, map, key, value] = args.expect(["put", "MAP", "KEY", "VALUE"])?;

@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
+use bruit_core::message::printable;
 use bruit_core::runtime::tools::Request;
 use bruit_core::sorted::{sort_by, sort_by_key};
 use serde_json::{Value, json};
@@ -123,8 +124,10 @@ pub fn top(args: &Args) -> Result<u8> {
                 Err(e) => e.to_string(),
             };
             // Move the cursor home, then clear the rest of each line and of the screen.
-            let text = cut(&text, width).replace('\n', "\u{1b}[K\n");
-            output::line(&format!("\u{1b}[H{text}\u{1b}[K\n\u{1b}[7ms: sort  f: filter  q: quit\u{1b}[0m\u{1b}[J"))?;
+            let text = cut(&printable(&text), width).replace('\n', "\u{1b}[K\n");
+            output::styled_line(&format!(
+                "\u{1b}[H{text}\u{1b}[K\n\u{1b}[7ms: sort  f: filter  q: quit\u{1b}[0m\u{1b}[J"
+            ))?;
             match keys.next(until.saturating_duration_since(Instant::now())) {
                 Some(b'q') => return Ok(WELL),
                 Some(b's') => column = (column + 1) % COLUMNS.len(),

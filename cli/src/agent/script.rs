@@ -10,6 +10,7 @@ use bruit_core::message::{ALL_TOPICS, Manner};
 use bruit_core::runtime::{Heard, Message, Node};
 use bruit_core::view::{Event, EventKind, Member, MemberState};
 
+use super::log;
 use crate::{Failure, Result, WRONG};
 
 /// The maximum output kept from a handler. Serf has the same limit.
@@ -77,7 +78,7 @@ impl Script {
         if let Err(e) = ran {
             // The command may contain a token.
             let separator = if self.name.is_empty() { "" } else { ":" };
-            eprintln!("[err] handler for {}{separator}{} failed: {e}", self.event, self.name);
+            log("err", &format!("handler for {}{separator}{} failed: {e}", self.event, self.name));
         }
     }
 

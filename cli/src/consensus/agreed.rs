@@ -1,12 +1,12 @@
 //! `agreed`: reads, writes and watches the Raft-backed key-value store.
 
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io::{self, BufWriter, Write};
 
 use bruit_core::runtime::tools::ConsensusCall;
 
 use super::{ask, request, single, stream_from_voter};
 use crate::args::Args;
-use crate::messages::{payload, raw};
+use crate::messages::payload;
 use crate::shared::{follow, shown, with_value};
 use crate::{Failure, Result, WELL, WRONG, output};
 
@@ -27,10 +27,8 @@ fn get(args: &Args) -> Result<u8> {
     let found = single(ask(args, ConsensusCall::Get { name, key }, &[])?)?;
     if args.is_json()? {
         output::json(&with_value(found))?;
-    } else if io::stdout().is_terminal() {
-        String::from_utf8_lossy(&found.data).lines().try_for_each(|line| output::line(&output::plain(line)))?;
     } else {
-        raw(&found.data)?;
+        output::data(&found.data)?;
     }
     Ok(WELL)
 }
@@ -66,7 +64,12 @@ fn list(args: &Args) -> Result<u8> {
     if args.is_json()? {
         let mut opening = Some(r#"{"keys":["#);
         let summary = stream_from_voter(args, call, |piece| {
-            Ok(write!(out, "{}\n{}", opening.take().unwrap_or(","), with_value(piece))?)
+            Ok(write!(
+                out,
+                "{}\n{}",
+                opening.take().unwrap_or(","),
+                output::escape_json(&with_value(piece).to_string())
+            )?)
         })?;
         let (opening, revision, more) = (opening.unwrap_or("\n"), &summary["revision"], &summary["more"]);
         writeln!(out, r#"{opening}],"revision":{revision},"more":{more}}}"#)?;

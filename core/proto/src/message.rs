@@ -1,6 +1,7 @@
 //! Application messages: unicast, multicast and broadcast.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::num::{NonZeroU32, NonZeroU64};
@@ -237,6 +238,12 @@ pub enum ValidationResult {
     KeepHere,
     /// As [`Verdict::Reject`].
     Reject,
+}
+
+/// Replaces control characters except line ends and tabs, so that text from other members cannot inject terminal escapes.
+#[doc(hidden)]
+pub fn printable(text: &str) -> String {
+    text.replace("\r\n", "\n").replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "\u{fffd}")
 }
 
 /// A message that a member sent to this node.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bruit_os::event_count::EventCount;
 use bruit_os::lock::Mutex;
+use bruit_proto::message::printable;
 
 /// How many lines may wait. Further ones are dropped and counted.
 const LINES_MAX: usize = 1024;
@@ -58,6 +59,8 @@ impl LogRing {
 
     /// Adds a line. Returns true if the ring was empty, and then a reader must be informed.
     pub(crate) fn push(&self, level: i32, target: &'static str, text: String) -> bool {
+        // A line may quote another member, and most sinks write to a terminal.
+        let text = if text.contains(char::is_control) { printable(&text) } else { text };
         let mut lines = self.lines.lock();
         if lines.len() >= LINES_MAX {
             self.dropped.fetch_add(1, Relaxed);
