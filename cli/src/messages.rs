@@ -4,6 +4,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use bruit_core::runtime::tools::Request;
+use bruit_core::wire::tools::ASK_MAX;
 use regex_lite::Regex;
 use serde_json::{Map, Value, json};
 
@@ -24,8 +25,12 @@ pub fn timeout(args: &Args) -> Result<u64> {
 pub fn payload(word: Option<&str>) -> Result<Vec<u8>> {
     let mut data = Vec::new();
     match word {
-        Some("-") => _ = std::io::stdin().read_to_end(&mut data)?,
+        Some("-") => _ = std::io::stdin().take(ASK_MAX as u64 + 1).read_to_end(&mut data)?,
         word => data.extend_from_slice(word.unwrap_or_default().as_bytes()),
+    }
+    if data.len() > ASK_MAX {
+        let text = format!("the input exceeds the CLI's limit of {} KiB; send a smaller payload", ASK_MAX >> 10);
+        return Err(Failure::new(NO, text));
     }
     Ok(data)
 }
