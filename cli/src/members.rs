@@ -257,6 +257,7 @@ fn event_line(event: &Value, data: &str) -> String {
         Value::String(member) => {
             format!("{} {} {}", output::plain(member), output::text(event, "topic"), output::plain(data))
         }
+        _ if kind == "OVERFLOW" => format!("lost {} messages or events", output::text(event, "count")),
         _ => output::text(event, "text"),
     };
     format!("{at} {kind} {rest}").trim_end().to_owned()

@@ -6,6 +6,7 @@
 //! | `queue`, `registry` | a queue that the application reads itself; all of them, indexed by topic |
 //! | `history`, `admission` | listeners that await a replay; joiners that await a verdict |
 //! | `view_watches`, `gossip_watches` | the watches of the member table and of gossip |
+//! | `taps` | copies of events and messages for tools, which are not subscribers |
 //! | `message` | messages, with their replies and verdicts |
 //! | `answer` | the results of a query |
 //! | `stream_compression` | the lz4 blocks of byte streams |
@@ -59,6 +60,7 @@ pub(crate) mod stream;
 pub(super) mod stream_compression;
 pub(super) mod stream_messages;
 pub(crate) mod subscription;
+pub(crate) mod taps;
 pub mod task;
 pub(crate) mod task_runner;
 pub(crate) mod topics;

@@ -1,7 +1,7 @@
 //! Routes the engine's events, messages and streams to the inbox of the handlers and to the application's queues.
 //!
-//! Routing runs under the engine's lock, so that all readers see the same order. It wakes no reader, and drops no [`Message`]
-//! that would call the engine again.
+//! Routing runs under the engine's lock, so that all readers see the same order. It wakes no reader except a tap's, and drops no
+//! [`Message`] that would call the engine again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::*};
@@ -18,6 +18,7 @@ use super::message::Message;
 use super::queue::Subject;
 use super::registry::Queues;
 use super::stream::Stream;
+use super::taps::Taps;
 use super::task_runner::TaskRunner;
 use super::view_watches::ViewWatches;
 use crate::stats::Tally;
@@ -41,6 +42,7 @@ pub(crate) struct Router {
     pub joiners: Joiners,
     pub view_watches: ViewWatches,
     pub gossip_watches: GossipWatches,
+    pub taps: Taps,
     pub log: LogRing,
     pub freed: Freed,
     pub tasks: TaskRunner,
@@ -66,6 +68,7 @@ impl Router {
             joiners: Joiners::default(),
             view_watches: ViewWatches::default(),
             gossip_watches: GossipWatches::default(),
+            taps: Taps::default(),
             freed: Freed::new(config.inbox_bytes / 64),
             tasks: TaskRunner::default(),
             completions: AtomicUsize::new(0),
@@ -76,11 +79,13 @@ impl Router {
     pub fn close(&self, tally: &Tally) {
         self.inbox.close();
         self.gossip_watches.close();
+        self.taps.close();
         self.queues.close(tally);
         self.tasks.close();
     }
 
     pub fn queue_event(&self, tally: &Tally, event: &Event) {
+        self.taps.on_event(event);
         let kind = event.kind.bit();
         // An application without handlers reads the events itself.
         if self.callbacks.wants(kind) || (self.is_manual && self.callbacks.wants_nothing()) {
@@ -96,10 +101,12 @@ impl Router {
     // --- messages ---
 
     /// Drops the messages that no handler or queue subscribes to, and fails the requests among them with `E_NO_HANDLER`.
+    /// Taps see all messages first.
     pub fn refuse_unheard(&self, tally: &Tally, engine: &mut Engine, now: Now, out: &mut Outbox) {
         if out.messages.is_empty() {
             return;
         }
+        self.taps.on_messages(&out.messages);
         let mut messages = std::mem::take(&mut out.messages);
         let mut unheard = Read::default();
         let (queues, listeners) = (self.queues.lock(), self.callbacks.listeners());

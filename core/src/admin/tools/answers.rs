@@ -5,7 +5,8 @@ use serde_json::{Map, Value, json};
 use super::job::Job;
 use super::request::Request;
 use crate::api::keys::{KeyReport, KeyScope};
-use crate::api::queues::Heard;
+use crate::delivery::backlog::Lossy;
+use crate::delivery::taps::Tapped;
 use crate::node::Node;
 use crate::stats::Stats;
 use crate::types::Wait;
@@ -13,13 +14,10 @@ use bruit_os::clock;
 use bruit_proto::config::{Config, redact};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
-use bruit_proto::message::Manner;
+use bruit_proto::message::{Body, Manner};
 use bruit_proto::time::Duration;
 use bruit_proto::view::{EventKind, Member, MemberState};
 use bruit_proto::wire::PROTOCOL_MAX;
-
-/// How many events may wait for a tool.
-const EVENTS_MAX: usize = 8192;
 
 /// How long members have to say which keys they have.
 const ASKING: Duration = Duration::from_secs(5);
@@ -152,32 +150,36 @@ fn events(node: &Node, job: &mut Job, kinds: &[String], topics: &[String]) -> Re
     if kinds.is_empty() && topics.is_empty() {
         mask = u32::MAX;
     }
-    let queue = node.mixed_queue(mask, EVENTS_MAX)?;
-    topics.iter().try_for_each(|topic| queue.listen(topic))?;
-    queue.on_ready(job.waker());
+    // Validates the topics.
+    topics.iter().try_for_each(|topic| Body::new(topic, &[]).map(drop))?;
+    let tap = node.shared().delivery.taps.add(mask, topics, Box::new(job.waker()));
     job.begin()?;
-    while !queue.is_closed() {
-        while let Some(heard) = queue.try_next() {
-            match heard {
-                Heard::Event(event) => job.item(&event)?,
-                Heard::Message(message) => {
-                    let manner = match message.manner() {
-                        Manner::Broadcast { .. } => "broadcast",
-                        Manner::Query(_) => "query",
-                        Manner::Request { .. } => "request",
-                        _ => "message",
-                    };
-                    let (member, topic) = (&**message.sender(), message.topic());
-                    let item = json!({ "kind": "MESSAGE", "manner": manner, "member": member, "topic": topic });
-                    job.item_with(&item, message.data())?;
-                }
-                Heard::Stream(_) | Heard::Question(_) => {}
-            }
+    while !tap.is_closed() {
+        while let Some(item) = tap.try_next() {
+            tapped(job, item)?;
         }
         job.flush()?;
         job.wait(None)?;
     }
     Ok(())
+}
+
+fn tapped(job: &mut Job, item: Tapped) -> Result<()> {
+    let message = match item {
+        Tapped::Event(event) => return job.item(&event),
+        Tapped::Message(message) => message,
+    };
+    let manner = match message.manner {
+        Manner::Broadcast { .. } => "broadcast",
+        Manner::Query(_) => "query",
+        Manner::Request { .. } => "request",
+        _ => "message",
+    };
+    let item = json!({ "kind": "MESSAGE", "manner": manner, "member": &*message.from, "topic": message.body.topic() });
+    match job.item_with(&item, message.body.data()) {
+        Err(e) if e.code == Code::TooBig => tapped(job, Tapped::missed(1)),
+        sent => sent,
+    }
 }
 
 fn suspicions(node: &Node, job: &mut Job, member: Option<&str>) -> Result<()> {
