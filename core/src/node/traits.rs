@@ -66,11 +66,7 @@ impl Context for Shared {
     }
 
     fn look_up(self: &Arc<Self>, host: String, port: u16, done: ResolvedFn) {
-        // Before the start, only this machine's own names are looked up, so the proxy is not involved.
-        match self.started.get().and_then(|_| self.services.dialer.proxied_address(&**self, &host, port)) {
-            Some(addr) => done(Ok(vec![addr])),
-            None => names::look_up(self, host, port, done),
-        }
+        names::look_up(self, host, port, done);
     }
 }
 

@@ -75,8 +75,11 @@ impl<N: SeedHost> Search<N> {
         Arc::new(Search { node: Arc::downgrade(node), name: name.into(), purpose, result: Mutex::default() })
     }
 
-    /// Looks up a host name as part of this search. `text` stands for the host in a failure.
+    /// Looks up a host name as part of this search, or leaves it to the proxy. `text` stands for the host in a failure.
     pub fn resolve(self: Arc<Self>, node: &Arc<N>, text: &str, host: String, port: u16) {
+        if let Some(addr) = node.dialer().proxied_address(&**node, &host, port) {
+            return self.found(vec![addr]);
+        }
         let (text, hidden) = (text.to_owned(), (!text.contains(&host)).then(|| host.clone()));
         let done = move |found: std::io::Result<Vec<SocketAddr>>| match found {
             Ok(addrs) => self.found(addrs),
