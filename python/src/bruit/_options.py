@@ -42,6 +42,9 @@ class Options(TypedDict, total=False):
     gossip_to_dead: Duration
     heal_interval: Duration
     http: Union[int, str]
+    http_cert: Union[str, PathLike[str]]
+    http_key: Union[str, PathLike[str]]
+    http_token: str
     identity: Union[str, PathLike[str]]
     identity_authority: str
     identity_required: Union[bool, str]
@@ -142,6 +145,7 @@ class Options(TypedDict, total=False):
     websocket_ca: Union[str, PathLike[str]]
     websocket_cert: Union[str, PathLike[str]]
     websocket_key: Union[str, PathLike[str]]
+    websocket_origins: str
     websocket_path: str
     websocket_token: str
     window: Duration

@@ -652,7 +652,7 @@ proptest! {
     fn what_is_accepted_comes_back(value in "[0-9]{1,4}([.][0-9]{1,3})?(|ns|us|ms|s|m|h|B|KiB|MiB|GiB)", row in 0..DESCS.len()) {
         let mut config = Config::new();
         // Nothing shows a token.
-        if DESCS[row].key != "websocket_token" && config.set(DESCS[row].key, &value).is_ok() {
+        if !DESCS[row].key.ends_with("_token") && config.set(DESCS[row].key, &value).is_ok() {
             let text = config.get(DESCS[row].key).unwrap();
             let mut again = Config::new();
             again.set(DESCS[row].key, &text).unwrap();
