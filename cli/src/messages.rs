@@ -1,9 +1,10 @@
 //! `send`, `request`, `broadcast`, `event`, `query`, `tags`: messages sent through the node, and its metadata.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::time::Duration;
 
 use bruit_core::runtime::tools::Request;
+use bruit_core::wire::tools::ASK_MAX;
 use regex_lite::Regex;
 use serde_json::{Map, Value, json};
 
@@ -24,20 +25,14 @@ pub fn timeout(args: &Args) -> Result<u64> {
 pub fn payload(word: Option<&str>) -> Result<Vec<u8>> {
     let mut data = Vec::new();
     match word {
-        Some("-") => _ = std::io::stdin().read_to_end(&mut data)?,
+        Some("-") => _ = std::io::stdin().take(ASK_MAX as u64 + 1).read_to_end(&mut data)?,
         word => data.extend_from_slice(word.unwrap_or_default().as_bytes()),
     }
-    Ok(data)
-}
-
-/// Writes raw bytes. On a terminal, adds a missing final newline.
-pub fn raw(data: &[u8]) -> Result<()> {
-    let mut out = std::io::stdout().lock();
-    out.write_all(data)?;
-    if crate::terminal::size().is_some() && !data.ends_with(b"\n") {
-        out.write_all(b"\n")?;
+    if data.len() > ASK_MAX {
+        let text = format!("the input exceeds the CLI's limit of {} KiB; send a smaller payload", ASK_MAX >> 10);
+        return Err(Failure::new(NO, text));
     }
-    Ok(out.flush()?)
+    Ok(data)
 }
 
 pub fn send(args: &Args) -> Result<u8> {
@@ -58,7 +53,7 @@ pub fn request(args: &Args) -> Result<u8> {
         let data = String::from_utf8_lossy(&reply.data);
         output::json(&json!({ "member": reply.value["member"], "data": data }))?;
     } else {
-        raw(&reply.data)?;
+        output::data(&reply.data)?;
     }
     Ok(WELL)
 }
@@ -141,7 +136,8 @@ pub fn query(args: &Args) -> Result<u8> {
         output::line(&format!("Total Responses: {}", responses.len()))?;
         if !failed.is_empty() {
             // Serf's scripts expect the total in the last line.
-            eprintln!("Handler missing or failed on: {}", failed.keys().cloned().collect::<Vec<_>>().join(", "));
+            let names = failed.keys().cloned().collect::<Vec<_>>().join(", ");
+            output::diagnostic(&format!("Handler missing or failed on: {names}"));
         }
     }
     Ok(WELL)

@@ -10,6 +10,7 @@ use bruit_core::message::{ALL_TOPICS, Manner};
 use bruit_core::runtime::{Heard, Message, Node};
 use bruit_core::view::{Event, EventKind, Member, MemberState};
 
+use super::log;
 use crate::{Failure, Result, WRONG};
 
 /// The maximum output kept from a handler. Serf has the same limit.
@@ -75,7 +76,9 @@ impl Script {
 
     fn log_failure(&self, ran: Result<()>) {
         if let Err(e) = ran {
-            eprintln!("[err] handler {:?} failed: {e}", self.command);
+            // The command may contain a token.
+            let separator = if self.name.is_empty() { "" } else { ":" };
+            log("err", &format!("handler for {}{separator}{} failed: {e}", self.event, self.name));
         }
     }
 

@@ -14,6 +14,7 @@ pub mod open_list;
 mod options;
 #[doc(hidden)]
 pub mod proxy;
+mod redact;
 mod resources;
 mod seed;
 mod text;
@@ -25,6 +26,7 @@ pub use file::decode;
 #[cfg(feature = "std")]
 pub use file::{exposure, in_file, read};
 pub use options::Config;
+pub use redact::redact;
 pub use seed::Seed;
 
 use alloc::borrow::ToOwned;
@@ -383,11 +385,10 @@ impl Config {
         let mut changed = self.clone();
         let mut later = Vec::new();
         for (row, (desc, access)) in DESCS.iter().zip(ACCESS).enumerate() {
-            let value = (access.get)(new);
             if desc.live {
-                (access.set)(&mut changed, &value)?;
+                (access.set)(&mut changed, &(access.get)(new))?;
                 changed.explicit[row] = new.explicit[row];
-            } else if value != (access.get)(self) {
+            } else if (access.differs)(self, new) {
                 later.push(desc.key);
             }
         }
@@ -547,7 +548,7 @@ impl Config {
 
         self.check_proxy()?;
         for seed in self.seeds.iter().filter(|seed| !is_from_node(seed)) {
-            Seed::parse(seed)?;
+            self.parse_seed(seed)?;
         }
         for (key, _) in &self.meta {
             check_meta_key(key)?;
@@ -562,6 +563,9 @@ impl Config {
             return Err(Error::new(Code::TooBig, text));
         }
         self.check_websocket()?;
+        if !self.http.is_empty() && self.http_cert.is_empty() != self.http_key.is_empty() {
+            return Err(Error::new(Code::Invalid, "http_cert and http_key: expected both files, or neither"));
+        }
         if !self.is_sealed() && !self.insecure_plaintext && !is_loopback(&self.bind) {
             let why = match self.keys.is_empty() {
                 true => "there is no key: add one (32 random bytes, shared by all members)".to_owned(),
@@ -653,7 +657,8 @@ impl fmt::Debug for Config {
             out.field(desc.key, &format_args!("{}", (access.get)(self)));
         }
         let meta: Vec<(&str, usize)> = self.meta.iter().map(|(key, value)| (&**key, value.len())).collect();
-        out.field("seeds", &self.seeds).field("keys", &self.keys.len()).field("meta", &meta).finish()
+        let seeds: Vec<String> = self.seeds.iter().map(|seed| redact(seed)).collect();
+        out.field("seeds", &seeds).field("keys", &self.keys.len()).field("meta", &meta).finish()
     }
 }
 
@@ -671,7 +676,7 @@ pub fn host_port(address: &str) -> Result<(&str, u16)> {
 }
 
 fn malformed(address: &str, usual: &str) -> Error {
-    Error::new(Code::Address, format!("address {address:?}: expected {}", address::expected(address, usual)))
+    Error::new(Code::Address, format!("address {:?}: expected {}", redact(address), address::expected(address, usual)))
 }
 
 /// Checks that a metadata key is 1 to 255 bytes, without control characters or `=`, the separator in tags.
