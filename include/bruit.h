@@ -2607,6 +2607,55 @@ int bruit_identity_certify(const char *authority_file,
                            const char *name,
                            uint64_t lifetime_ms);
 
+/**
+ * Issues a certificate that binds a name and a role to a public key, as text for bruit_certificate_install().
+ *
+ * \param authority_file the authority's identity file, which must exist.
+ * \param public_key the result of bruit_identity() for the holder.
+ * \param cluster, name, lifetime_ms as for bruit_identity_certify().
+ * \param role "admin", "voter", "member" or "read-only".
+ * \param buf, cap, len a string buffer for the certificate. 2 KiB always suffice.
+ * \return BRUIT_OK, or the errors of bruit_identity().
+ */
+int bruit_certificate_issue(const char *authority_file,
+                            const char *public_key,
+                            const char *cluster,
+                            const char *name,
+                            const char *role,
+                            uint64_t lifetime_ms,
+                            char *buf,
+                            size_t cap,
+                            size_t *len);
+
+/**
+ * Stores a certificate in an existing identity file. A node uses it from its next start.
+ *
+ * \return BRUIT_OK, or the errors of bruit_identity(). BRUIT_E_INVALID also means that the certificate is damaged
+ *         or for another identity.
+ */
+int bruit_certificate_install(const char *file, const char *certificate);
+
+/**
+ * Signs the revocation of a public key, as text for bruit_node_revoke(). Arguments and results are as for
+ * bruit_certificate_issue().
+ */
+int bruit_revocation_issue(const char *authority_file,
+                           const char *public_key,
+                           const char *cluster,
+                           char *buf,
+                           size_t cap,
+                           size_t *len);
+
+/**
+ * Stores and spreads a revocation. All members then exclude that identity permanently.
+ *
+ * \return BRUIT_OK, or:
+ *         - BRUIT_E_INVALID: the text is not a revocation.
+ *         - BRUIT_E_AUTH: it is not from an "identity_authority" of this node, or is for another cluster.
+ *         - BRUIT_E_IO: it applies and spreads, but this node could not store it.
+ */
+int bruit_node_revoke(bruit_node *node, const char *revocation);
+
 /* ==================================================================================================================
  * 12. Collections and CRDTs
  *

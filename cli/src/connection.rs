@@ -577,7 +577,13 @@ mod tests {
     #[test]
     fn a_probe_datagram_has_the_requested_size() {
         for keys in [vec![], vec![[7; 32]]] {
-            let settings = Settings { place: String::new(), addresses: Vec::new(), keys, cluster: String::new() };
+            let settings = Settings {
+                login: Login::new(None, &Config::new()),
+                place: String::new(),
+                addresses: Vec::new(),
+                keys,
+                cluster: String::new(),
+            };
             let mut seal = Seal::new(&settings, 0).unwrap();
             assert_eq!([256, 1400, 8900].map(|size| seal.datagram(size).len()), [256, 1400, 8900]);
         }

@@ -2,13 +2,16 @@
 //!
 //! A member that lies can write anything into a collection. It must not cause a panic at the others, or endless work.
 
+use std::cell::RefCell;
+
 use bruit_core::crdt::batch::{Operation, Write};
-use bruit_core::crdt::journal::{FORMAT, Journal, Loader, Progress};
+use bruit_core::crdt::journal::{FORMAT, Journal, JournalFile, Loader, Progress, Source};
 use bruit_core::crdt::messages::{self, CollectionId};
 use bruit_core::crdt::replica::{Kind, Outcome, Outgoing, Replica, ReplicaPeer, Settings};
 use bruit_core::id::{NodeName, RunId};
 use bruit_core::replication::peers::Copies;
 use bruit_core::replication::version_vector::Writer;
+use bruit_core::sim::disk::Disk;
 use bruit_core::time::{Duration, Instant, Now, Wall};
 
 use crate::script::Script;
@@ -154,7 +157,11 @@ impl World {
     fn restart(&mut self, i: usize, script: &mut Script<'_>) {
         self.flush(i);
         let (now, mut records) = (self.now(), Vec::new());
-        let format = if script.byte().is_multiple_of(2) { FORMAT } else { 1 };
+        let choice = script.byte();
+        if choice >= 192 {
+            return self.restart_from_file(i, script);
+        }
+        let format = if choice.is_multiple_of(2) { FORMAT } else { 1 };
         if format == FORMAT {
             let mut journal = Journal::start(&mut self.replicas[i]);
             while journal.write(&mut self.replicas[i], now, &mut records) == Progress::Partial {}
@@ -176,6 +183,22 @@ impl World {
         }
         loader.finish(&mut replica);
         self.replicas[i] = replica;
+        self.meet();
+    }
+
+    /// The same with damage below the records: in the file's header, lengths and checksums.
+    fn restart_from_file(&mut self, i: usize, script: &mut Script<'_>) {
+        let (disk, now) = (Disk::new(1), self.now());
+        let open = |replica: &mut Replica| {
+            JournalFile::open(disk.directory(), "c", replica, now, (4 << 10, Default::default()))
+        };
+        let (mut file, _) = open(&mut self.replica(i)).expect("the disk is empty");
+        let saved = RefCell::new(&mut self.replicas[i]);
+        assert!(file.flush(&Source { lock: &|step| step(&mut saved.borrow_mut()), clock: &|| now }, true).is_none());
+        drop(file);
+        crate::files::damage(&disk, script);
+        self.replicas[i] = self.replica(i);
+        let _ = open(&mut self.replicas[i]);
         self.meet();
     }
 

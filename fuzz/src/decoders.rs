@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use bruit_core::consensus::machine::snapshot::{Decoder, Encoder};
 use bruit_core::crdt::messages::{self as replicas, CollectionId};
 use bruit_core::crdt::text::span::{Content, Head};
+use bruit_core::id::RunId;
 use bruit_core::log::messages as logs;
 use bruit_core::log::record::Record;
 use bruit_core::log::total_order::Cut;

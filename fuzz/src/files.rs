@@ -55,7 +55,7 @@ fn read(store: &Segments) {
     let _ = (store.read(0, each), store.get("index"));
 }
 
-fn damage(disk: &Disk, script: &mut Script<'_>) {
+pub(crate) fn damage(disk: &Disk, script: &mut Script<'_>) {
     let files: Vec<(String, u64)> = disk.list().into_iter().filter(|(_, len)| *len > 0).collect();
     for _ in 0..=script.below(3) {
         let Some((name, len)) = files.get(script.below(256) % files.len().max(1)) else { return };

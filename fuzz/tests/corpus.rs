@@ -12,7 +12,7 @@ use std::{env, fs};
 
 use bruit_core::Config;
 use bruit_core::rng::Rng;
-use bruit_core::wire::certificate::{Certificate, Role};
+use bruit_core::wire::certificate::{Certificate, Credential, Role};
 use bruit_core::wire::envelope::run_key;
 use bruit_core::wire::frame::{Frame, Record, SIGNS_KEY, Traits};
 use bruit_core::wire::identity::Identity;
@@ -137,9 +137,11 @@ fn valid_messages(stock: &Stock) -> Vec<(&'static str, Vec<u8>)> {
         b"\xc0\x0c\0\x1c\0\x01\0\0\0\x3c\0\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01",
     ]
     .concat();
+    let (record, credential) = proofs();
     let messages: &[(&str, &[u8])] = &[
         ("what a command-line tool says", &stock.tool),
-        ("proofs of identities", &proven_record()),
+        ("proofs of identities", &record),
+        ("proofs of identities", &credential),
         ("a request to the web server", b"GET /metrics?a HTTP/1.1\r\nHost: [::1]:80\r\nHost: a.localhost\r\n\r\n"),
         ("the opening of a WebSocket", opening.as_bytes()),
         ("the opening of a WebSocket", opened.as_bytes()),
@@ -159,13 +161,13 @@ fn valid_messages(stock: &Stock) -> Vec<(&'static str, Vec<u8>)> {
     let fields = r#""member":"a","timeout_ms":1,"map":"m","key":"k","log":"l","name":"n","to":"a","topic":"t",
         "change":"use","names":["a"],"set":{"a":"b"},"request":{"do":"info"}"#;
     let verbs = "info members stats options events ping suspicions keys map_get map_list map_put map_delete log_read \
-                 log_append agreed lock send ask broadcast query tags change_keys forget relay";
+                 log_append agreed lock send ask broadcast query tags change_keys forget relay revoke identity authenticate";
     let question = |verb| ("a question of a command-line tool", format!(r#"{{"do":"{verb}",{fields}}}"#).into_bytes());
     messages.iter().map(|(name, bytes)| (*name, bytes.to_vec())).chain(verbs.split(' ').map(question)).collect()
 }
 
-/// The record of a member whose identity the authority has certified.
-fn proven_record() -> Vec<u8> {
+/// The record of a member whose identity the authority has certified, and its credential.
+fn proofs() -> (Vec<u8>, Vec<u8>) {
     let (mut identity, (run, key)) = (Identity::new(&[1; 32], None), run_key(&[2; 32]));
     identity.certificate = Some(Certificate::issue(
         &Identity::new(&AUTHORITY, None),
@@ -177,7 +179,8 @@ fn proven_record() -> Vec<u8> {
     ));
     let record = Record { run, traits: Traits { flags: SIGNS_KEY, ..Traits::default() }, ..member::record(1, "a") };
     let (extension, proof) = (&identity.state("label", &record, 1, 1), &identity.proof("label", "a", &key));
-    encoded(&Frame::Record(Record { traits: Traits { extension, proof, ..record.traits }, ..record }))
+    let record = encoded(&Frame::Record(Record { traits: Traits { extension, proof, ..record.traits }, ..record }));
+    (record, Credential::issue(&identity, "label", "a", &key, run))
 }
 
 #[test]

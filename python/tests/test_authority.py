@@ -51,6 +51,13 @@ def test_a_read_only_member_follows_the_data_and_nobody_waits_for_it(realm):
     assert reader.stats()["hand_overs_failed"] == 0
 
 
+def test_a_renewed_certificate_is_reported_as_needing_a_restart(realm):
+    a = realm.start("a", "member")
+    assert not a.configure()
+    realm.certify("a", "voter")
+    assert "identity" in a.configure()
+
+
 def test_a_voter_needs_its_role_to_start(realm):
     with pytest.raises(bruit.RefusedError, match="needs a certificate as voter"):
         realm.start("a", "member", quorum="a")

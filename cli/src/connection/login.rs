@@ -8,7 +8,7 @@ use bruit_core::wire::certificate::{Credential, Role};
 
 use super::{Piece, Program};
 use crate::settings::Settings;
-use crate::{Failure, NO, Result};
+use crate::{Failure, NO, Result, output};
 
 #[derive(Clone, Debug)]
 pub struct Login {
@@ -41,10 +41,10 @@ impl Program {
             answer.as_ref().and_then(|piece| Some((piece.value["token"].as_str()?, &piece.data)))
         else {
             if file.certificate.is_some() {
-                eprintln!(
+                output::diagnostic(&format!(
                     "bruit: {} has not proven its identity: it runs an earlier release, or has no authority",
                     self.place
-                );
+                ));
             }
             return Ok(());
         };

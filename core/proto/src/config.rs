@@ -527,9 +527,7 @@ impl Config {
         }
         let authority = &self.identity_authority;
         if !authority.is_empty() && self.authorities().is_empty() {
-            let text = format!(
-                "identity_authority = {authority:?}: expected a public key of 64 hexadecimal digits, or up to three with commas between them"
-            );
+            let text = "identity_authority: expected a public key of 64 hexadecimal digits, or up to three with commas between them";
             return Err(Error::new(Code::Invalid, text));
         }
         if !self.identity.is_empty() && self.max_datagram < IDENTITY_DATAGRAM {

@@ -3,6 +3,7 @@
 //! Some options constrain each other, such as `probe_timeout < probe_interval`, so changing them one at a time may be
 //! invalid in every order. [`Node::configure`] validates them together, and the engine applies them atomically.
 
+use crate::files::identity::IdentityFile;
 use crate::node::Node;
 use bruit_proto::config::{self, Config};
 use bruit_proto::error::Result;
@@ -29,7 +30,13 @@ impl Node {
         self.shared().check()?;
         let mut config = config.clone();
         let keys = config.take_keys();
-        self.shared().reconfigure(config, keys)
+        let identity = IdentityFile::open_existing(config.identity.as_ref()).ok().map(|file| file.identity());
+        let mut later = self.shared().reconfigure(config, keys)?;
+        let is_current = identity.and_then(|identity| self.shared().peek(|live| live.engine.has_identity(&identity)));
+        if is_current == Some(false) && !later.contains(&"identity") {
+            later.push("identity");
+        }
+        Ok(later)
     }
 
     /// Returns an option's value in the format of [`Config::get`], or `E_NOT_FOUND` for an unknown key.

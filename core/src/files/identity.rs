@@ -12,17 +12,17 @@
 //! authority that certifies others.
 
 use std::fmt::Write as _;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
 use super::certificates::{Subject, install_certificate, issue_certificate};
 use bruit_os::random::random;
-use bruit_os::{clock, durable};
+use bruit_os::{clock, durable, private};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::hex::{hex, unhex};
 use bruit_proto::id::NodeName;
@@ -184,7 +184,7 @@ impl IdentityFile {
 pub(super) fn replace_private(path: &Path, text: &str) -> io::Result<()> {
     let mut new = path.as_os_str().to_owned();
     new.push(format!(".new-{}", std::process::id()));
-    let written = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
+    let written = private::file().create(true).truncate(true).open(&new);
     let written = written.and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;

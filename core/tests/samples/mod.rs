@@ -302,6 +302,7 @@ impl Stock {
             ("AGREE", Frame::Agree { body: &self.request }),
             ("AGREED", Frame::Agreed { body: &self.reply }),
             ("TOOL", Frame::Tool { body: &self.tool }),
+            ("REVOKED", Frame::Revoked { body: &[0, 7] }),
             ("PACKED", Frame::Packed { len: 300, block: &self.reply }),
             (
                 "RECORD with a proof",
@@ -479,7 +480,8 @@ pub fn kind(frame: &Frame<'_>) -> usize {
         Frame::Relay { .. } => 48,
         Frame::Relayed { .. } => 49,
         Frame::Tool { .. } => 50,
+        Frame::Revoked { .. } => 51,
     }
 }
 
-pub const KINDS: usize = 51;
+pub const KINDS: usize = 52;

@@ -270,6 +270,7 @@ impl Parts {
             48 => Frame::Relay { to: run, packet: &self.state },
             49 => Frame::Relayed { packet: &self.state },
             50 => Frame::Tool { body: &self.state },
+            51 => Frame::Revoked { body: &self.state },
             _ => Frame::Topic { hold: [Hold::Free, Hold::Held, Hold::Ask][s as usize % 3], topic: &self.text },
         }
     }

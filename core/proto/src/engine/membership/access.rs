@@ -19,7 +19,7 @@ use crate::wire::cursor::Reader;
 use crate::wire::envelope::KEYS_TOPIC;
 use crate::wire::extensions::{self, KEYRING_SIGNATURE};
 use crate::wire::frame::{Frame, ItemKind, SIGNS_KEY};
-use crate::wire::identity::{Claim, PublicKey, Statement, certificate};
+use crate::wire::identity::{Claim, Identity, PublicKey, Statement, certificate};
 
 impl Engine {
     /// Sets the authorities, before the start. The driver's `Verifier` must have the same.
@@ -63,6 +63,13 @@ impl Engine {
     /// The public key of a listed member's identity.
     pub fn identity_of(&self, run: RunId) -> Option<PublicKey> {
         Some(*Statement::of(&self.members.get(self.members.find(run)?)?.metadata.traits())?.public)
+    }
+
+    /// Whether this node runs with that key and certificate.
+    pub fn has_identity(&self, identity: &Identity) -> bool {
+        self.identities
+            .own()
+            .is_some_and(|own| (own.public(), own.certificate) == (identity.public(), identity.certificate))
     }
 
     /// This node's credential for a tool.

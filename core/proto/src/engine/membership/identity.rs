@@ -198,9 +198,8 @@ impl Engine {
         self.identities.has_forgery = false;
         let frames = Frames::parse(packet.frames).ok()?;
         let back = Destination { addr: packet.from, run: Some(packet.run), via: packet.via };
-        let (role, mut refused, mut is_probe) =
-            (self.role_of_sender(now, packet.run, frames.clone()), Vec::new(), false);
-        for (at, frame) in frames.clone().enumerate() {
+        let (role, mut refused, mut is_probe) = (self.role_of_sender(now, packet.run, frames), Vec::new(), false);
+        for (at, frame) in frames.enumerate() {
             is_probe |= matches!(frame, Frame::Ping { .. } | Frame::Heartbeats { .. });
             if !self.trusts(now, back, &frame, out) {
                 refused.push(at);

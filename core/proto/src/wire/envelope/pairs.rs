@@ -206,7 +206,8 @@ mod tests {
         let run = |id: usize| RunId::new(id as u64).unwrap();
         let mut pairs = Pairs::new([1; 32]);
         for id in 1..=MET_MAX + 2 {
-            pairs.add(&Met { run: run(id), shared: [2; 32] }, &[3; 32], id == 1);
+            pairs.add(&Met { run: run(id), shared: [2; 32] }, &[3; 32]);
+            pairs.set_role(run(id), (id == 1).then_some(Role::Member));
         }
         assert_eq!(pairs.all.len(), 1 + MET_MAX);
         assert_eq!([1, 2, 3].map(|id| pairs.of(run(id)).is_some()), [true, false, true]);
