@@ -133,6 +133,14 @@ impl Seal {
         Ok(Seal { run: (run, public), envelope, sessions, challenge, owed: Handshake::default(), begun: Clock::now() })
     }
 
+    /// Encrypts with the key that is this many places further on.
+    fn rotate(&mut self, places: usize) {
+        let mut ring = self.envelope.keyring().clone();
+        let places = places.min(ring.keys.len());
+        ring.keys.rotate_left(places);
+        self.envelope.set_keyring(ring);
+    }
+
     fn now(&self) -> Instant {
         // Start the envelope's clock at one hour, well away from zero.
         Instant::from_nanos(3_600_000_000_000 + self.begun.elapsed().as_nanos() as u64)
@@ -214,11 +222,11 @@ impl Program {
         let of_system = |e: std::io::Error| lost(e.to_string());
         stream.set_nodelay(true).map_err(of_system)?;
         let here = stream.local_addr().map_err(of_system)?;
-        let mut seals = seals(settings)?;
-        let mut hellos = Vec::new();
-        for seal in &mut seals {
-            let hello = seal.hello();
-            seal.record(None, hello, &mut hellos);
+        // A link has one run, so that run tries all keys.
+        let (mut seal, mut hellos) = (Seal::new(settings, 0)?, Vec::new());
+        for _ in 0..settings.keys.len().max(1) {
+            seal.record(None, seal.hello(), &mut hellos);
+            seal.rotate(1);
         }
         stream.write_all(&hellos).map_err(of_system)?;
         let (until, mut reader) = (Clock::now() + PATIENCE, StreamReader::new());
@@ -233,18 +241,14 @@ impl Program {
                 Err(e) => return Err(of_system(e)),
             };
             let pushed = reader.push(&mut bytes[..n], |record| {
-                for (i, seal) in seals.iter_mut().enumerate() {
-                    // Decryption is in place, and corrupts a record that is meant for another run.
-                    let mut copy = record.to_vec();
-                    if let Some((run, frames)) = seal.open(address, &mut copy) {
-                        answer = answer.take().or_else(|| greeting(frames).map(|greeting| (i, run, greeting)));
-                        return true;
-                    }
-                }
-                false
+                let key = seal.envelope.key_of(record).unwrap_or(0);
+                let Some((run, frames)) = seal.open(address, record) else { return false };
+                answer = answer.take().or_else(|| greeting(frames).map(|greeting| (key, run, greeting)));
+                true
             });
             pushed.map_err(|e| lost(format!("the service on this port is not a bruit node ({e}); check --address")))?;
-            let Some((i, run, greeting)) = answer else { continue };
+            let Some((key, run, greeting)) = answer else { continue };
+            seal.rotate(key);
             let observed =
                 greeting.map_err(|text| lost(format!("the node rejects this version of the CLI: {text}")))?;
             return Ok(Program {
@@ -252,7 +256,7 @@ impl Program {
                 seen: (here, observed),
                 stream,
                 reader,
-                seal: seals.swap_remove(i),
+                seal,
                 run,
                 answers: SortedMap::new(),
                 last: 0,

@@ -189,3 +189,10 @@ def test_the_cli_certifies_a_public_key_and_revokes_a_name(realm):
     realm.member("b", None, a)
     assert identity("revoke", "--name", "b", "--authority", authority).stdout == f"revoked {public}\n"
     assert not lists(a, "b")
+
+
+@pytest.mark.parametrize("order", ["01", "10", "210"])
+def test_a_tool_may_share_several_keys_with_the_node(realm, order):
+    keys = [bruit.generate_key() for _ in range(3)]
+    a = realm.start("a", "member", keys=keys[:2])
+    assert realm.tool("a", a, "members", key="\n".join(keys[int(at)] for at in order)).stderr == ""

@@ -301,6 +301,11 @@ impl Envelope {
         self.ring.keys.iter().map(|key| key.id)
     }
 
+    /// The place in the keyring of the key that an unopened packet names.
+    pub fn key_of(&self, packet: &[u8]) -> Option<usize> {
+        self.key_ids().position(|id| packet.get(2..4) == Some(&id.to_le_bytes()[..2]))
+    }
+
     /// Replaces the keys. The replay windows are kept.
     pub fn set_keyring(&mut self, ring: Keyring) {
         *self.ring = Ring::new(&self.label, ring, self.run);
