@@ -119,9 +119,14 @@ fn configuration(args: &Args) -> Result<Config> {
         };
         config.set(key, value)?;
     }
-    for (option, key) in
-        [("node", "name"), ("bind", "bind"), ("advertise", "advertise"), ("cluster", "cluster"), ("profile", "profile")]
-    {
+    for (option, key) in [
+        ("node", "name"),
+        ("bind", "bind"),
+        ("advertise", "advertise"),
+        ("cluster", "cluster"),
+        ("profile", "profile"),
+        ("identity", "identity"),
+    ] {
         args.get(option).map(|value| config.set(key, value)).transpose()?;
     }
     let key_file = args.get("key-file").map(str::to_owned).or_else(|| std::env::var("BRUIT_KEY_FILE").ok());

@@ -31,7 +31,6 @@ use bruit_core::wire::tools::{ASK_MAX, Item, Tool};
 use bruit_core::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 use serde_json::Value;
 
-pub use self::login::Login;
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, UNREACHABLE};
 
@@ -570,6 +569,7 @@ pub fn usual_datagram() -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::Login;
 
     #[test]
     fn a_request_that_release_0d3d937_lacks_gets_a_remedy() {

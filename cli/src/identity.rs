@@ -31,7 +31,7 @@ fn new(args: &Args) -> Result<u8> {
     if Path::new(file).symlink_metadata().is_ok() {
         return Err(Failure::new(NO, format!("{file} exists already; `bruit identity show` prints its key")));
     }
-    let public = runtime::identity(file)?;
+    let public = runtime::identity(file).map_err(Failure::wrong)?;
     output::done(args, &json!({ "public_key": public }), &public)
 }
 
@@ -75,6 +75,9 @@ fn revoke(args: &Args) -> Result<u8> {
         Some(member) => output::text(&program.ask_one(&Request::Identity { member: member.into() })?, "public_key"),
         None => public_key(holder)?,
     };
+    if public.eq_ignore_ascii_case(&public_key(authority)?) {
+        return Err(Failure::new(WRONG, "an authority cannot revoke itself: remove it from identity_authority"));
+    }
     let revocation = issue_revocation(authority, &public, &settings.cluster).map_err(Failure::wrong)?;
     program.ask_with(&Request::Revoke {}, revocation.as_bytes())?;
     output::done(args, &json!({ "revoked": public }), &format!("revoked {public}"))

@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use bruit_core::{Config, config};
 
 use crate::args::Args;
-use crate::connection::Login;
 use crate::{Failure, Result, UNREACHABLE, WRONG};
 
 /// Everything needed to connect to a node.
@@ -18,6 +17,22 @@ pub struct Settings {
     pub keys: Vec<[u8; 32]>,
     pub cluster: String,
     pub login: Login,
+}
+
+/// The CLI's identity, and the authorities that it trusts.
+#[derive(Clone, Debug)]
+pub struct Login {
+    pub file: Option<String>,
+    /// The name for a certificate that does not state it.
+    pub name: String,
+    pub authorities: Vec<[u8; 32]>,
+}
+
+impl Login {
+    pub fn new(file: Option<String>, config: &Config) -> Login {
+        let file = file.or_else(|| Some(config.identity.clone()).filter(|_| !config.identity_authority.is_empty()));
+        Login { file, name: config.name.clone(), authorities: config.authorities() }
+    }
 }
 
 impl Settings {

@@ -82,6 +82,21 @@ def test_a_revoked_member_is_removed_and_stays_out(realm, options):
             realm.start("victim", **options).join(seed.address, timeout=30)
 
 
+@pytest.mark.parametrize("is_revoked", [True, False])
+def test_writes_do_not_wait_for_a_revoked_or_demoted_replica(realm, is_revoked):
+    a = realm.start("a", "member")
+    b = realm.member("b", "member", a)
+    shared, copy = a.map("m"), b.map("m")
+    shared.put("k", b"1").wait(1, timeout=30)
+    assert "k" in copy
+    if is_revoked:
+        a.revoke(realm.revocation("b"))
+    else:
+        b.stop()
+        realm.member("b", "read-only", a)
+    shared.put("k", b"2").wait("all", timeout=30)
+
+
 def test_only_an_authority_revokes(realm):
     a, file = realm.start("a", "admin"), realm.directory / "a"
     for signer, cluster in ((file, ""), (realm.directory / "authority", "other")):

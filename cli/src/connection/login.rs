@@ -2,28 +2,12 @@
 
 use std::path::Path;
 
-use bruit_core::Config;
 use bruit_core::runtime::tools::{IdentityFile, Request};
 use bruit_core::wire::certificate::{Credential, Role};
 
 use super::{Piece, Program};
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, output};
-
-#[derive(Clone, Debug)]
-pub struct Login {
-    file: Option<String>,
-    /// The name for a certificate that does not state it.
-    name: String,
-    authorities: Vec<[u8; 32]>,
-}
-
-impl Login {
-    pub fn new(file: Option<String>, config: &Config) -> Login {
-        let file = file.or_else(|| Some(config.identity.clone()).filter(|_| !config.identity_authority.is_empty()));
-        Login { file, name: config.name.clone(), authorities: config.authorities() }
-    }
-}
 
 impl Program {
     pub(super) fn log_in(&mut self, settings: &Settings) -> Result<()> {

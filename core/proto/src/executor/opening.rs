@@ -100,7 +100,9 @@ impl Opening<'_> {
     fn infer_set(&self, host: &impl Host, label: &str, replicas: &mut Enrollment, writers: SortedSet<NodeName>) {
         // An automatic name changes with each run, so the node cannot tell its own writes from those of others.
         let other = writers.iter().find(|&name| *name != self.member).filter(|_| !self.config.name.is_empty());
-        let Some(other) = other.cloned() else { return };
+        let Some(other) = other.cloned().filter(|_| host.peek(|engine| engine.is_read_only()) != Some(true)) else {
+            return;
+        };
         let consequence = if replicas.infer_from_writers(writers, &self.member) {
             "no write is confirmed for a majority until another replica answers, or the other writers are forgotten"
         } else {

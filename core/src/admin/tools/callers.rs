@@ -100,7 +100,13 @@ impl Sessions {
         let (name, role, certificate) = match (own_role, credential.certified(&config.authorities(), &config.cluster)) {
             (Some(role), _) => (node.name().to_string(), role, None),
             (None, Some(certificate)) => (credential.name.into(), certificate.role(), Some(certificate)),
-            (None, None) if has_authority(node) => return Err(uncertified()),
+            (None, None) if has_authority(node) => {
+                let text = format!(
+                    "the tool's identity has no certificate for the name {:?} from an authority of the node: certify it",
+                    credential.name
+                );
+                return Err(Error::new(Code::Refused, text));
+            }
             (None, None) => return job.item(&json!({})),
         };
         let session =
@@ -136,6 +142,15 @@ impl Sessions {
             caller.tool = claims.origin.filter(|_| caller.relay.is_some());
         }
         caller.is_certified = has_authority(node);
+        if caller.is_certified
+            && caller.tool.is_none()
+            && let Some(relay) = &caller.relay
+        {
+            return Err(refused(
+                node,
+                &format!("{} has not authenticated the tool: upgrade it, or pass this node's --address", relay.name),
+            ));
+        }
         if caller.tool.is_none() && caller.is_certified { Err(uncertified()) } else { Ok(()) }
     }
 

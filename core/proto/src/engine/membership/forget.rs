@@ -107,7 +107,7 @@ impl Engine {
         }
     }
 
-    fn mark_forgotten(&mut self, now: Now, run: RunId, incarnation: Incarnation, left: Duration) {
+    pub(super) fn mark_forgotten(&mut self, now: Now, run: RunId, incarnation: Incarnation, left: Duration) {
         if let NoteResult::News { number, dropped } = self.departed.forgotten.note(now.mono, run, incarnation, left) {
             self.counters.forgets += 1;
             self.counters.forgets_dropped += u64::from(dropped);

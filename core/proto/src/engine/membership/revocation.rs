@@ -11,6 +11,7 @@ use core::ops::Bound::{Excluded, Unbounded};
 use serde::{Deserialize, Serialize};
 
 use super::updates::StatusNews;
+use crate::config::Membership;
 use crate::engine::Engine;
 use crate::engine::application::view::Warning;
 use crate::error::{Code, Error, Result};
@@ -170,6 +171,10 @@ impl Engine {
             );
         }
         self.agreement.holders.retain(|(voter, _)| voter.run != run);
+        if self.config.membership == Membership::Full {
+            // This takes it out of the replica sets.
+            self.mark_forgotten(now, run, incarnation, self.config.forget_dead);
+        }
         self.remove_member(peer, out);
     }
 }

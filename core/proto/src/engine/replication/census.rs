@@ -20,6 +20,7 @@ use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
 use crate::time::{Duration, Instant, Now};
 use crate::view::MemberState;
+use crate::wire::certificate::Role;
 use crate::wire::frame::{ItemKind, LISTS_REPLICAS, Traits};
 
 /// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Chosen.
@@ -123,6 +124,8 @@ impl Engine {
     fn listed(&self, entry: &Entry) -> Listed {
         let &Entry { run, epoch, status, .. } = entry;
         let state = if entry.is_live() && self.open.exits.has(run) { MemberState::Dead } else { status };
+        // A member that returns as read-only has given up its seats.
+        let state = if self.role_in(entry) == Role::ReadOnly && run != self.run() { MemberState::Left } else { state };
         let refused_at = self.open.census.refusals.get(&run).copied();
         let (version, lists_replicas) = (entry.metadata.have(), entry.metadata.traits().flags & LISTS_REPLICAS != 0);
         Listed { name: entry.name.clone(), run, epoch, state, version, refused_at, lists_replicas }
