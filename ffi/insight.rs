@@ -43,17 +43,31 @@ pub struct bruit_about {
     pub messages_queued: u64,
     /// The size of their topics and payloads.
     pub bytes_queued: u64,
-    /// The BRUIT_CIPHER_* of this node's packets to the member, or 0 for plaintext. With cipher = auto, small packets
-    /// use ChaCha20-Poly1305 regardless.
-    pub cipher: u32,
-    /// 1 if this node compresses large packets to the member, because both have the same "compressor".
-    pub is_compressed: u32,
 }
 
-/// bruit_about.cipher: ChaCha20-Poly1305.
+/// bruit_node_about_wire(): ChaCha20-Poly1305.
 pub const BRUIT_CIPHER_CHACHA20_POLY1305: u32 = 1;
 /// AES-256-GCM.
 pub const BRUIT_CIPHER_AES_256_GCM: u32 = 2;
+/// This node compresses large packets to the member, because both have the same "compressor".
+pub const BRUIT_WIRE_COMPRESSED: u32 = 4;
+
+/// Describes this node's packets to a member. With cipher = auto, small ones use ChaCha20-Poly1305 regardless.
+///
+/// \return a BRUIT_CIPHER_* bit unless they are plaintext, and BRUIT_WIRE_COMPRESSED; or an error of bruit_node_about().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_about_wire(node: *const bruit_node, member: *const c_char) -> c_int {
+    guard(|| {
+        // SAFETY: NULL or a string, as the caller promises.
+        let about = node_of(node)?.about(unsafe { text("member", member) }?)?;
+        let cipher = match about.cipher {
+            None => 0,
+            Some(Cipher::Aes256Gcm) => BRUIT_CIPHER_AES_256_GCM,
+            Some(_) => BRUIT_CIPHER_CHACHA20_POLY1305,
+        };
+        Ok((cipher | if about.is_compressed { BRUIT_WIRE_COMPRESSED } else { 0 }) as c_int)
+    })
+}
 
 // SAFETY: numbers only, the size first.
 unsafe impl Filled for bruit_about {
@@ -103,12 +117,6 @@ fn shown(about: &About) -> bruit_about {
         bytes_received: about.received.bytes,
         messages_queued: about.queued.messages,
         bytes_queued: about.queued.bytes,
-        cipher: match about.cipher {
-            None => 0,
-            Some(Cipher::Aes256Gcm) => BRUIT_CIPHER_AES_256_GCM,
-            Some(_) => BRUIT_CIPHER_CHACHA20_POLY1305,
-        },
-        is_compressed: about.is_compressed.into(),
     }
 }
 

@@ -1143,6 +1143,8 @@ public:
         detail::check(bruit_node_about(raw_, member.c_str(), &found));
         return found;
     }
+    /// Returns the BRUIT_CIPHER_* and BRUIT_WIRE_COMPRESSED bits of this node's packets to a member.
+    int about_wire(const std::string &member) const { return detail::check(bruit_node_about_wire(raw_, member.c_str())); }
     /// Waits until the initial view is complete, so that members() lists every member. Throws BRUIT_E_TIMEOUT, or
     /// BRUIT_E_REFUSED with the cluster's reason.
     void settled(std::chrono::milliseconds timeout) { detail::check(bruit_node_settled(raw_, detail::milliseconds(timeout))); }

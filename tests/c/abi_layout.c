@@ -125,9 +125,7 @@ AT(bruit_about, messages_received, 48);
 AT(bruit_about, bytes_received, 56);
 AT(bruit_about, messages_queued, 64);
 AT(bruit_about, bytes_queued, 72);
-AT(bruit_about, cipher, 80);
-AT(bruit_about, is_compressed, 84);
-SIZE(bruit_about, 88);
+SIZE(bruit_about, 80);
 
 AT(bruit_out, size, 0);
 AT(bruit_out, flags, 4);

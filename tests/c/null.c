@@ -201,8 +201,11 @@ void test_null_pointers(void) {
     ROW(bruit_node_join(node, &no_address, 1, 0), BRUIT_E_INVALID);
     ROW(bruit_node_join(node, NULL, 0, 0), BRUIT_E_INVALID);
     ROW(bruit_node_settled(NULL, 0), BRUIT_E_HANDLE);
+    ROW(bruit_node_about_wire(NULL, "null"), BRUIT_E_HANDLE);
+    ROW(bruit_node_about_wire(node, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_forget(NULL, "null"), BRUIT_E_HANDLE);
     ROW(bruit_node_forget(node, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_revoke(node, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_on_join(NULL, null_join, NULL, NULL, &number), BRUIT_E_HANDLE);
     ROW(bruit_node_on_join(node, NULL, NULL, NULL, &number), BRUIT_E_INVALID);
     OK(bruit_node_on_join(node, null_join, NULL, NULL, NULL));

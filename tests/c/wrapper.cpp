@@ -1386,7 +1386,7 @@ static void a_program_supplies_its_compressor_and_peer_store() {
     b.shuffle();
     b.broadcast_many("t", {text, text});
     received.reach(2);
-    CHECK(b.stat("packed_saved") > text.size() && b.about("a").is_compressed && b.refusal().empty());
+    CHECK(b.stat("packed_saved") > text.size() && (b.about_wire("a") & BRUIT_WIRE_COMPRESSED) && b.refusal().empty());
     CHECK(code_of([&] { b.set_compressor(shrink, expand); }) == BRUIT_E_STATE);
     b.stop();
     CHECK(saved == std::vector<std::string>{a.address()});
