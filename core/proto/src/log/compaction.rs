@@ -5,7 +5,7 @@
 //! An event that says everything its writer had stays in the store as long as a later event builds on it ([`Event::back`]), because
 //! events could not be compared without it. New readers skip it.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -28,6 +28,7 @@ pub struct LastOnes {
     rules: Rules,
     /// In an ordered log, the positions of the events that wait for their cut.
     unranked: Option<BTreeMap<Dot, u64>>,
+    overdue: Overdue,
     /// The highest stamp.
     pub clock: u64,
     /// The store reported a damaged record at the opening.
@@ -40,6 +41,34 @@ pub struct LastOnes {
     /// The last of them of each member. The next event may build on it.
     latest: BTreeMap<String, Dot>,
     surplus: Vec<Surplus>,
+}
+
+/// The latest runs of cuts whose last events were not here. A page omits what its sender has compacted, and a delayed broadcast can
+/// still bring that before the fetch ends.
+#[derive(Debug, Default)]
+struct Overdue {
+    /// The length and the first position of each, by its first event.
+    runs: BTreeMap<Dot, (u64, u64)>,
+    by_age: VecDeque<Dot>,
+}
+
+impl Overdue {
+    /// Not derived.
+    const RUNS_MAX: usize = 4096;
+
+    fn add(&mut self, first: Dot, count: u64, number: u64) {
+        if self.runs.insert(first, (count, number)).is_none() {
+            self.by_age.push_back(first);
+        }
+        if self.by_age.len() > Self::RUNS_MAX {
+            self.by_age.pop_front().map(|oldest| self.runs.remove(&oldest));
+        }
+    }
+
+    fn number_of(&self, dot: Dot) -> Option<u64> {
+        let (first, &(count, number)) = self.runs.range(Dot { seq: 0, ..dot }..=dot).next_back()?;
+        Some(dot.seq - first.seq).filter(|&offset| offset < count).map(|offset| number + offset)
+    }
 }
 
 /// A record that may go.
@@ -183,16 +212,20 @@ impl LastOnes {
         let (topic, member) = (self.topics.key(topic), self.members.key(author));
         let stamp = if self.rules.lack(Mutant::CompactsByArrival) { position } else { event.stamp() };
         self.events.insert(position, Noted { topic, member, rank: (0, stamp, dot, position), whole, bytes });
-        match &mut self.unranked {
-            Some(unranked) => unranked.extend(is_last.then_some((dot, position))),
-            None => self.rank(position, 0),
+        match (&mut self.unranked, self.overdue.number_of(dot).filter(|_| is_last)) {
+            (Some(unranked), None) => unranked.extend(is_last.then_some((dot, position))),
+            (_, number) => self.rank(position, number.unwrap_or(0)),
         }
     }
 
     fn on_cut(&mut self, cut: &Cut) {
         let mut number = cut.start();
         for &(first, count) in cut.runs() {
-            for (dot, position) in self.take_unranked(first, first.seq + count - 1) {
+            let present = self.take_unranked(first, first.seq + count - 1);
+            if self.unranked.is_some() && present.last().is_none_or(|(dot, _)| dot.seq < first.seq + count - 1) {
+                self.overdue.add(first, count, number + 1);
+            }
+            for (dot, position) in present {
                 self.rank(position, number + 1 + dot.seq - first.seq);
             }
             number += count;
@@ -272,5 +305,50 @@ impl LastOnes {
         self.surplus.retain(|surplus| surplus.position >= before);
         let whole = &self.whole;
         self.latest.retain(|_, dot| whole.contains_key(dot));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::record::Tag;
+    use crate::log::total_order::List;
+    use crate::wire::cursor::Writer as Bytes;
+
+    #[test]
+    fn an_event_that_follows_its_cut_competes_with_its_own_position() {
+        let [early, late] = [1, 2].map(|writer| Dot { writer: Writer::new(writer).unwrap(), seq: 1 });
+        let record = |dot| {
+            let (mut bytes, seen) = (Vec::new(), Vec::new());
+            let event = Event {
+                dot,
+                created: 0,
+                author: "a",
+                topic: "t",
+                back: 0,
+                seen,
+                payload: b"",
+                more: 0,
+                lead: 0,
+                tag: Tag::None,
+            };
+            event.write(&mut Bytes(&mut bytes));
+            bytes
+        };
+        for (order, kept) in [([late, early], 10), ([early, late], 11)] {
+            let mut last = LastOnes {
+                is_used: true,
+                unranked: Some(BTreeMap::new()),
+                topics: Group::new(1),
+                ..LastOnes::default()
+            };
+            last.note(10, &record(early));
+            last.on_cut(&Cut {
+                list: Some(List { start: 0, runs: order.map(|dot| (dot, 1)).into() }),
+                ..Cut::default()
+            });
+            last.note(11, &record(late));
+            assert_eq!(Vec::from_iter(last.current(0)), [kept]);
+        }
     }
 }

@@ -17,7 +17,7 @@ mod numbering;
 mod progress;
 mod sorter;
 
-pub use cut::{CUT_TOPIC, Cut, Note};
+pub use cut::{CUT_TOPIC, Cut, List, Note};
 pub use draft::{Draft, Drafted};
 pub(super) use numbering::{Item, Numbering};
 pub(super) use progress::{Announced, ORDER, Progress};
