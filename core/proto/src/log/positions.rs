@@ -99,6 +99,14 @@ impl Positions {
         }
     }
 
+    /// The same if that cut has emptied the store, so that no record shows how far it went.
+    pub(super) fn cut_all(&mut self, end: u64) {
+        if self.end() < end {
+            self.bridge(end);
+            self.cut(self.end());
+        }
+    }
+
     /// Those of these positions that are retained and have had one event each, unless it is fetched to a new position.
     pub fn slots(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let (mut slots, start) = (Vec::new(), range.start.max(self.start));

@@ -423,6 +423,7 @@ impl Reader {
         let has_own = || self.order.as_ref().is_none_or(|order| !order.is_waiting(&extent.announced));
         if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready && has_own() {
             self.is_ready = true;
+            self.order.iter_mut().for_each(|order| order.is_ready = true);
             self.queue.push_back((LogNews::Ready, self.idle_place()));
         }
         Ok(damaged)

@@ -232,3 +232,15 @@ fn a_page_brings_the_deletion_of_an_orphan() {
 fn damage_does_not_hide_a_loss_in_a_compacted_log() {
     [14_002_980, 14_005_012, 14_009_059].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
+
+/// An ordered reader that had caught up without an event began behind later ones, because their cut also listed a removed event.
+#[test]
+fn a_reader_that_is_ready_skips_no_new_event() {
+    assert_passes(&Plan::draw(15_002_321));
+}
+
+/// A full disk took the cut of all records, but not the checkpoint that counted the last of them.
+#[test]
+fn a_cut_without_its_checkpoint_counts_in_a_gap() {
+    assert_passes(&Plan::draw(15_005_899));
+}

@@ -40,7 +40,9 @@ impl Log {
         let rollback = Rollback::find(store, checkpoint.position.max(index.end().unwrap_or(0)), rules)?;
         let end = store.range().end;
         let until = rollback.first().unwrap_or(end);
-        let saved = Positions::load(store, &checkpoint, until)?;
+        let mut saved = Positions::load(store, &checkpoint, until)?;
+        let is_all_cut = index.end().is_none() && !index.floor().is_empty() && checkpoint.lacking(index.floor()) == 0;
+        saved.iter_mut().filter(|_| is_all_cut && store.range().is_empty()).for_each(|saved| saved.cut_all(end));
         let known = index.complete(store, until, &checkpoint, saved.as_ref(), &settings)?;
         let mut positions = saved.map_or_else(|| Positions::rebuild(store, &index), Ok)?;
         positions.follow(&index);

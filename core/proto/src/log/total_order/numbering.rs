@@ -21,6 +21,7 @@ pub struct Numbering {
     pub backlog_until: Option<u64>,
     /// `keep_events` ended here when it began.
     pub expired_until: u64,
+    pub is_ready: bool,
     /// It has returned an event.
     has_begun: bool,
     /// The log is compacted, or the reader has skipped a part of the store.
@@ -39,6 +40,8 @@ pub struct Numbering {
 struct Held {
     event: LogEvent,
     is_expired: bool,
+    /// It arrived after the reader had caught up, so the reader cannot begin behind it.
+    is_live: bool,
 }
 
 /// Each comes with the position after it.
@@ -57,6 +60,7 @@ impl Numbering {
             unreported: resumed.is_none().then_some(0),
             backlog_until: None,
             expired_until: 0,
+            is_ready: false,
             has_begun: false,
             is_sparse,
             floor: VersionVector::default(),
@@ -72,7 +76,7 @@ impl Numbering {
 
     /// The next event or note of the store. `event`: `None` if the reader does not want it.
     pub fn push(&mut self, known: Known, event: Option<LogEvent>, is_expired: bool) {
-        self.sorter.push(known, event.map(|event| Held { event, is_expired }));
+        self.sorter.push(known, event.map(|event| Held { event, is_expired, is_live: self.is_ready }));
     }
 
     pub fn wait_for(&mut self, own: Dot) {
@@ -128,8 +132,8 @@ impl Numbering {
                 Slot::Filled(Some(held))
                     if !self.has_begun
                         && (held.is_expired
-                            || position <= self.expired_until
-                            || at < removed && self.unreported == Some(0)) =>
+                            || !held.is_live
+                                && (position <= self.expired_until || at < removed && self.unreported == Some(0))) =>
                 {
                     self.pass(position, true, &mut items);
                 }
