@@ -4751,11 +4751,14 @@ int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
  * Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
  * ================================================================================================================== */
 
-/** bruit_about.cipher: ChaCha20-Poly1305. */
+/** bruit_node_about_wire(): ChaCha20-Poly1305. */
 #define BRUIT_CIPHER_CHACHA20_POLY1305 1
 
 /** AES-256-GCM. */
 #define BRUIT_CIPHER_AES_256_GCM 2
+
+/** This node compresses large packets to the member, because both have the same "compressor". */
+#define BRUIT_WIRE_COMPRESSED 4
 
 /**
  * bruit_gossip.kind: this node sent a gossip round of membership updates. Updates piggybacked on other packets are
@@ -5024,13 +5027,6 @@ typedef struct bruit_about {
     uint64_t messages_queued;
     /** The size of their topics and payloads. */
     uint64_t bytes_queued;
-    /**
-     * The BRUIT_CIPHER_* of this node's packets to the member, or 0 for plaintext. With cipher = auto, small packets
-     * use ChaCha20-Poly1305 regardless.
-     */
-    uint32_t cipher;
-    /** 1 if this node compresses large packets to the member, because both have the same "compressor". */
-    uint32_t is_compressed;
 } bruit_about;
 
 /** A report from bruit_node_on_gossip(). It is valid only during its callback. Fields that do not apply are 0. */
@@ -5151,6 +5147,13 @@ int bruit_node_neighbours(const bruit_node *node, char *buf, size_t cap, size_t 
  * \return the number of addresses, BRUIT_E_BUFFER, or BRUIT_E_STATE if the node is not running.
  */
 int bruit_node_passive_view(const bruit_node *node, char *buf, size_t cap, size_t *len);
+
+/**
+ * Describes this node's packets to a member. With cipher = auto, small ones use ChaCha20-Poly1305 regardless.
+ *
+ * \return a BRUIT_CIPHER_* bit unless they are plaintext, and BRUIT_WIRE_COMPRESSED; or an error of bruit_node_about().
+ */
+int bruit_node_about_wire(const bruit_node *node, const char *member);
 
 /**
  * Gets a member's last-heard time, reliability score and traffic counts.

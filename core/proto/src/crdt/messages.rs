@@ -50,7 +50,7 @@ pub const RECENT_MAX: usize = 64;
 
 const DELTA: u8 = 1;
 const COMPARE: u8 = 2;
-const PULL: u8 = 3;
+pub(crate) const PULL: u8 = 3;
 const PAGE: u8 = 4;
 const SUCCESSION: u8 = 34;
 const FRAGMENT: u8 = 35;
@@ -463,23 +463,6 @@ pub fn fragment(id: CollectionId, fragment: &Fragment) -> Vec<u8> {
 pub fn is_deposit(bytes: &[u8]) -> bool {
     bytes.get(8) == Some(&SUCCESSION)
         && matches!(Message::read(bytes), Ok(Some(Message::Succession(notice))) if notice.is_deposit())
-}
-
-/// The part of a message that changes no data at its receiver, if there is one.
-pub fn as_read_only(bytes: &[u8]) -> Option<Vec<u8>> {
-    use crate::log::messages::{FETCH, SEEK};
-    if let PULL | LIST | LISTED | FETCH | SEEK = *bytes.get(8)? {
-        return Some(bytes.into());
-    }
-    match Message::read(bytes).ok()?? {
-        Message::Fragment(fragment) if fragment.is_request() => Some(bytes.into()),
-        // The receiver would adopt the vector, or pull what it lacks of it.
-        Message::Compare(Compare { wants: Wants::Recent | Wants::Whole, .. }) => {
-            let known = Outline::whole(&VersionVector::default());
-            Some(compare(collection(bytes)?, &Compare { known, entries: 0, wants: Wants::Whole }))
-        }
-        _ => None,
-    }
 }
 
 /// Whether it is a delta.

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use crate::config::Membership;
 use crate::consensus::machine::VOTERS_KEY;
-use crate::crdt::messages;
 use crate::engine::Engine;
+use crate::engine::replication::read_only::as_read_only;
 use crate::error::Result;
 use crate::id::RunId;
 use crate::membership::table::Entry;
@@ -127,7 +127,7 @@ impl Engine {
         if self.role_of(from) != Some(Role::ReadOnly) {
             return Some(body);
         }
-        let request = messages::as_read_only(body.data()).filter(|_| body.is_under(DATA_TOPIC));
+        let request = as_read_only(body.data()).filter(|_| body.is_under(DATA_TOPIC));
         self.counters.frames_forbidden += u64::from(request.is_none());
         request.map(|request| Body::read(DATA_TOPIC, &request))
     }

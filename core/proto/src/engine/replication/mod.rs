@@ -6,14 +6,16 @@
 
 mod census;
 mod exits;
+pub(super) mod read_only;
 pub(super) mod stall;
 
 use alloc::format;
 use alloc::vec::Vec;
 
+use self::read_only::as_read_only;
 use super::{Engine, Life, cx};
 use crate::config::Membership;
-use crate::crdt::messages::{CollectionId, as_read_only};
+use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::cx::Cx;
 use crate::error::{Code, Error, Result};

@@ -1,0 +1,24 @@
+//! What a read-only member may say to replicas.
+
+use alloc::vec::Vec;
+
+use crate::crdt::messages::{Compare, Message, Outline, PULL, Wants, collection, compare};
+use crate::log::messages::{FETCH, SEEK};
+use crate::replication::messages::{LIST, LISTED};
+use crate::replication::version_vector::VersionVector;
+
+/// The part of a message that changes no data at its receiver, if there is one.
+pub fn as_read_only(bytes: &[u8]) -> Option<Vec<u8>> {
+    if let PULL | LIST | LISTED | FETCH | SEEK = *bytes.get(8)? {
+        return Some(bytes.into());
+    }
+    match Message::read(bytes).ok()?? {
+        Message::Fragment(fragment) if fragment.is_request() => Some(bytes.into()),
+        // The receiver would adopt the vector, or pull what it lacks of it.
+        Message::Compare(Compare { wants: Wants::Recent | Wants::Whole, .. }) => {
+            let known = Outline::whole(&VersionVector::default());
+            Some(compare(collection(bytes)?, &Compare { known, entries: 0, wants: Wants::Whole }))
+        }
+        _ => None,
+    }
+}
