@@ -127,9 +127,10 @@ demo: build/demo/node $(VENV)/wheel
 NEEDS_IDLE := test_writes_wait_as_coroutines
 
 # Many tests wait most of the time, so several jobs run at once. Compilers and simulations have a low priority, because tests with real
-# nodes watch the clock.
+# nodes watch the clock. BACKGROUND names targets to build meanwhile; they finish before the test that needs an idle machine.
 test: tools
-	@$(MAKE) --no-print-directory --jobs=3 --output-sync=recurse test-rust test-wheel
+	@$(if $(BACKGROUND),nice -n 19 $(MAKE) --no-print-directory $(BACKGROUND) &) \
+	    $(MAKE) --no-print-directory --jobs=3 --output-sync=recurse test-rust test-wheel && wait $$!
 	$(BIN)/python -m pytest -q -c python/pyproject.toml tests/compat/0d3d937/python/tests -k $(NEEDS_IDLE)
 	@echo; echo 'make test: all passed'
 
