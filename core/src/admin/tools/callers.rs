@@ -1,4 +1,4 @@
-//! Who sends a request, and what it may do.
+//! Authenticates and authorizes tool requests.
 //!
 //! A tool presents a [`Credential`]. The node pairs with the run key in it, and returns its own credential and a token under the pairwise
 //! key. Every later request carries the token, so a recorded credential is useless. A member that relays a request names its origin instead.
