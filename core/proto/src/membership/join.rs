@@ -583,6 +583,7 @@ impl Contacts {
         (self.calls.len(), self.remembered.len())
     }
 
+    #[inline]
     pub fn deadline(&self, members: &Members) -> Option<Instant> {
         let calls = self.calls.iter().map(|c| c.again.min(c.until)).min();
         let joins = self.joins.iter().map(|j| j.until).min();
@@ -651,6 +652,7 @@ impl Contacts {
 
     /// The warning for a node that is alone, with the status of its seeds. `names` are the configured seeds. Returns
     /// `None` if the warning is not due or no seed is silent.
+    #[inline]
     pub fn seed_warning(&mut self, now: Instant, members: &Members, names: &[String]) -> Option<String> {
         if self.is_paused {
             return None;

@@ -263,13 +263,14 @@ impl Probe {
         self.flights.clear();
     }
 
+    #[inline]
     pub fn deadline(&self, config: &Config, members: &Members, now: Instant) -> Option<Instant> {
         let flights = self.flights.iter().map(|f| match f.stage {
             Stage::Direct { until } | Stage::Indirect { until, .. } => until,
         });
         let relays = self.relays.iter().map(|r| r.nack_at.unwrap_or(r.until));
         let round = self.next_round(config, members, now).filter(|_| !self.is_paused);
-        flights.chain(relays).chain(round).min()
+        flights.chain(relays).fold(round, |first, at| Some(first.map_or(at, |first| first.min(at))))
     }
 
     /// Runs expired timers, and returns a member that answered neither this node nor any relay. Call it until it

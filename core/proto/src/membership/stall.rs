@@ -56,6 +56,7 @@ impl Stalls {
     }
 
     /// Whether this node has a stall to report.
+    #[inline]
     pub fn on_tick(&mut self, now: Instant, me: Peer) -> bool {
         let grade = grade(core::mem::take(&mut self.own));
         grade > self.grade(now, me) && self.on_report(now, me, HALF_LIFE * grade)

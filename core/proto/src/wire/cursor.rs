@@ -107,6 +107,10 @@ impl<'a> Reader<'a> {
     }
 
     fn long_varint(&mut self) -> Read<u64> {
+        if let [low, high @ ..0x80, ref rest @ ..] = *self.rest {
+            self.rest = rest;
+            return Ok(u64::from(low & 0x7f) | u64::from(high) << 7);
+        }
         let mut value = 0u64;
         for (i, &byte) in self.rest.iter().enumerate() {
             // The tenth byte holds only the 64th bit.
@@ -186,9 +190,13 @@ impl Writer<'_> {
         self.0.push(value as u8);
     }
 
+    #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.varint(bytes.len() as u64);
-        self.0.extend_from_slice(bytes);
+        // Many fields are empty, and this saves their call of memcpy.
+        if !bytes.is_empty() {
+            self.0.extend_from_slice(bytes);
+        }
     }
 
     /// Any serde value, in postcard.

@@ -336,11 +336,11 @@ impl Engine {
     }
 
     /// Delivers a message to the application. `receipt`: the number of the receipt that its sender wants, or 0.
-    fn deliver(&mut self, now: Now, run: RunId, (manner, receipt): (Manner, u64), body: Body, out: &mut Outbox) {
-        let Some(body) = (if self.authorities().is_empty() { Some(body) } else { self.permitted_message(run, body) })
-        else {
-            return;
-        };
+    fn deliver(&mut self, now: Now, run: RunId, (manner, receipt): (Manner, u64), mut body: Body, out: &mut Outbox) {
+        if !self.authorities().is_empty() {
+            let Some(permitted) = self.permitted_message(run, body) else { return };
+            body = permitted;
+        }
         let Some(entry) = self.members.find(run).and_then(|peer| self.members.note(peer)) else { return };
         if manner == Manner::BestEffort {
             entry.metadata.count_by_datagram().received += Traffic::of(1, body.len());

@@ -132,6 +132,7 @@ impl Heartbeats {
         self.is_paused = is_paused;
     }
 
+    #[inline]
     pub fn deadline(&self, config: &Config, members: &Members, now: Instant) -> Option<Instant> {
         if members.live_len() < 2 || !self.beats(config, now) {
             return None;

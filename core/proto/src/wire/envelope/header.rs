@@ -150,10 +150,14 @@ impl AssociatedData {
         tag: &[u8; TAG],
     ) -> bool {
         let aad = aead::Aad::from(&self.0);
-        let open = |cipher: &LessSafeKey| {
-            cipher.open_in_place_separate_tag(head.nonce(), aad, (*tag).into(), frames, 0..).ok().map(drop)
-        };
-        with_cipher(aes, key, head, open).is_some()
+        let opened = with_cipher(
+            aes,
+            key,
+            head,
+            #[inline(always)]
+            |cipher| cipher.open_in_place_separate_tag(head.nonce(), aad, (*tag).into(), frames, 0..).ok().map(drop),
+        );
+        opened.is_some()
     }
 
     pub(super) fn checksum(&self, label: &crc32fast::Hasher, head: &Header, frames: &[u8]) -> [u8; TAG] {
