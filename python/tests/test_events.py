@@ -115,6 +115,7 @@ def test_the_mask_of_a_base_class_is_that_of_all_under_it():
     bits = _native.event_kinds()
     assert mask(None, bits) == mask(bruit.Event, bits) == sum(bits.values())
     assert mask(bruit.MemberDead, bits) == bits["DEAD"]
+    assert mask(bruit.BroadcastsLost, bits) == bits["GAP"]
     assert mask((bruit.MemberDead, bruit.MemberLeft), bits) == bits["DEAD"] | bits["LEFT"]
     assert mask(bruit.MemberEvent, bits) & (bits["SETTLED"] | bits["FATAL"]) == 0
     with pytest.raises(TypeError):

@@ -248,7 +248,7 @@ class Warned(Event):
 
 @dataclass(frozen=True)
 class BroadcastsLost(Event):
-    """A compatibility name with the same fields as `Gap`. Nodes always report `Gap`."""
+    """A compatibility name with the same fields as `Gap`. A subscription to it yields `Gap`."""
 
     kind = "GAP"
     member: Optional[Member] = None
@@ -361,6 +361,7 @@ def mask(kinds: Kinds, bits: dict[str, int]) -> int:
     for cls in wanted:
         if not (isinstance(cls, type) and issubclass(cls, Event)):
             raise TypeError(f"kinds: expected event classes such as bruit.MemberJoined, not {cls!r}")
+    wanted = tuple(Gap if cls is BroadcastsLost else cls for cls in wanted)
     chosen = sum(bit for name, bit in bits.items() if name in CLASSES and issubclass(CLASSES[name], wanted))
     if not chosen:
         raise ValueError("kinds: expected at least one event class")
