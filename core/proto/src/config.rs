@@ -187,6 +187,14 @@ choices! {
         /// Send and accept them. Encrypted packets are accepted too.
         Sent = "sent"
     } expected "refused, opened or sent"
+    /// Whether broadcasts, collection writes and log events carry their author's signature.
+    Authorship {
+        Off = "off",
+        /// Sign own data, and accept all.
+        Sign = "sign",
+        /// Also reject data without a valid signature.
+        Require = "require"
+    } expected "off, sign or require"
     /// The AEAD that encrypts packets.
     Cipher {
         /// ChaCha20-Poly1305, and AES-256-GCM where that is faster.
@@ -528,6 +536,10 @@ impl Config {
         let authority = &self.identity_authority;
         if !authority.is_empty() && self.authorities().is_empty() {
             let text = "identity_authority: expected a public key of 64 hexadecimal digits, or up to three with commas between them";
+            return Err(Error::new(Code::Invalid, text));
+        }
+        if self.authorship != Authorship::Off && authority.is_empty() {
+            let text = "authorship requires certificates, which bind signatures to names; set identity_authority";
             return Err(Error::new(Code::Invalid, text));
         }
         if !self.identity.is_empty() && self.max_datagram < IDENTITY_DATAGRAM {

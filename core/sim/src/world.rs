@@ -12,6 +12,7 @@
 //! flight (`packets`), broadcasts (`broadcasts`), and inspection and counters (`seen`).
 
 mod broadcasts;
+pub mod identities;
 mod machine;
 mod packets;
 mod prefetch;
@@ -134,6 +135,7 @@ pub struct World {
     pub doorkeeper: Option<Doorkeeper>,
     /// If set, a line for each frame is appended here.
     pub transcript: Option<Vec<String>>,
+    forger: Option<RunId>,
     now: Instant,
     rng: Rng,
     seed: u64,
@@ -184,6 +186,7 @@ impl World {
             clock: Clock::default(),
             has_disks: false,
             sealed: false,
+            forger: None,
             later: false,
             names: BTreeMap::new(),
             receive_queue: 270,

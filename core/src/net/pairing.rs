@@ -7,7 +7,7 @@ use bruit_os::lock::Mutex;
 use bruit_proto::engine::Engine;
 use bruit_proto::id::RunId;
 use bruit_proto::wire::certificate::Role;
-use bruit_proto::wire::identity::Verifier;
+use bruit_proto::wire::identity::{Unproven, Verifier};
 
 /// A run's public key, and its rights.
 pub(crate) type RunKey = ([u8; 32], Role);
@@ -24,8 +24,8 @@ impl Pairing {
         Pairing { verifier: Mutex::new(verifier), listed: Mutex::default(), has_listed: AtomicBool::new(false) }
     }
 
-    /// Finds the records in these frames that prove nothing.
-    pub(crate) fn find_unproven(&self, frames: &[u8], unproven: &mut Vec<RunId>) {
+    /// Finds the records and broadcasts in these frames that fail verification.
+    pub(crate) fn find_unproven(&self, frames: &[u8], unproven: &mut Vec<Unproven>) {
         self.verifier.lock().find_unproven(frames, unproven);
     }
 

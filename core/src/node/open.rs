@@ -22,14 +22,14 @@ use bruit_os::clock;
 use bruit_os::process::Marker;
 use bruit_os::random::random;
 use bruit_os::udp::{Udp, local};
-use bruit_proto::config::Config;
 use bruit_proto::config::address::port_alone;
+use bruit_proto::config::{Authorship, Config};
 use bruit_proto::engine::{Engine, Identity};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::{Epoch, NodeName};
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::link::LinkLimits;
-use bruit_proto::wire::certificate::Role;
+use bruit_proto::wire::certificate::{Certificate, Role};
 use bruit_proto::wire::envelope::{Envelope, Keyring, Limits, datagram_max, run_key};
 use bruit_proto::wire::identity::Verifier;
 
@@ -106,7 +106,7 @@ pub(super) fn open(
     if !authorities.is_empty() {
         envelope.require_certificates();
     }
-    let pairing = || Pairing::new(Verifier::new(&config.cluster, &authorities, config.identity_required));
+    let pairing = || Pairing::new(Verifier::of(config, &authorities));
     let sockets = Sockets {
         pairing: identity.as_ref().map(|_| pairing()),
         envelope: RwLock::new(envelope),
@@ -132,6 +132,17 @@ pub(super) fn open(
         engine.set_process(marker.process());
     }
     if let Some(identity) = identity.map(|file| file.identity()) {
+        if config.authorship != Authorship::Off {
+            // Other members would reject its stored writes for ever.
+            let is_valid = |it: Certificate| it.is_from(&authorities, &config.cluster, name, &identity.public());
+            if !identity.certificate.is_some_and(is_valid) {
+                let text = format!(
+                    "identity {}: authorship needs a certificate for {name} and this cluster from an identity_authority; install one",
+                    config.identity
+                );
+                return Err(Error::new(Code::Auth, text));
+            }
+        }
         let proof = identity.proof(&config.cluster, name, &run_key);
         engine.prove_identity(identity, start, &proof);
         engine.trust(authorities);

@@ -15,6 +15,7 @@ class Options(TypedDict, total=False):
     anti_entropy: Union[bool, str]
     app_version: Union[int, str]
     app_version_min: Union[int, str]
+    authorship: str
     broadcast: str
     broadcast_keep: Duration
     broadcast_window: Union[int, str]

@@ -32,6 +32,7 @@ use crate::membership::table::Members;
 use crate::message::{Body, DATA_TOPIC, Delivery, Manner};
 use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant};
+use crate::wire::authorship::broadcast_author;
 use crate::wire::cursor::Writer;
 use crate::wire::fragments::{Fragment, Part};
 use crate::wire::frame::Way;
@@ -528,7 +529,7 @@ impl Plumtree {
             return Some(body.clone());
         }
         let Ok(Fragment::Announcement { len, topic }) = Fragment::read(body.data()) else { return None };
-        let (parts, _) = self.kept_parts(id, len);
+        let (parts, _) = self.kept_parts(id, body, len);
         Body::joining(topic, body.terms(), &in_order(parts.into_iter(), len)?)
     }
 
@@ -536,17 +537,26 @@ impl Plumtree {
     pub(super) fn is_arriving(&self, now: Instant, id: (RunId, u64), body: &Body) -> bool {
         let announcement = body.is_under(TOPIC).then(|| Fragment::read(body.data()));
         let Some(Ok(Fragment::Announcement { len, .. })) = announcement else { return false };
-        let (parts, last) = self.kept_parts(id, len);
+        let (parts, last) = self.kept_parts(id, body, len);
         last.is_some_and(|at| now.since(at) < ARRIVAL) && in_order(parts.into_iter(), len).is_none()
     }
 
     /// The retained parts of a broadcast by offset, and when the last was sent.
-    fn kept_parts(&self, (run, seq): (RunId, u64), len: usize) -> (SortedMap<usize, &[u8]>, Option<Instant>) {
+    fn kept_parts(
+        &self,
+        (run, seq): (RunId, u64),
+        announcement: &Body,
+        len: usize,
+    ) -> (SortedMap<usize, &[u8]>, Option<Instant>) {
         let earlier = self.history.iter().flat_map(|history| history.behind((run, seq)));
         let kept = self.window.behind(Some((run, seq))).take_while(|((origin, _), _)| *origin == run);
         let kept = kept.filter_map(|(_, kept)| kept.map(|kept| (&kept.body, kept.sent)));
         let (mut parts, mut bytes, mut last) = (SortedMap::new(), 0, None);
-        for (part, sent) in earlier.chain(kept).filter_map(|(body, sent)| Some((part_of(body)?, sent))) {
+        // In fetched history, any member can sign a part under this run's id.
+        let of_author = earlier
+            .chain(kept)
+            .filter(|(body, _)| broadcast_author(body.terms()) == broadcast_author(announcement.terms()));
+        for (part, sent) in of_author.filter_map(|(body, sent)| Some((part_of(body)?, sent))) {
             if part.of == seq && part.len == len && parts.insert(part.at, part.bytes).is_none() {
                 (bytes, last) = (bytes + part.bytes.len(), last.max(Some(sent)));
                 if bytes == len {

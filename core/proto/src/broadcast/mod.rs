@@ -38,6 +38,7 @@
 //! | `origins`, `departed`, `seen` | per-origin state, and deduplication |
 //! | `history` | replay for late listeners |
 //! | `large` | fragmentation and reassembly |
+//! | `signing` | proofs of authorship for local broadcasts |
 //! | `handover` | the last broadcasts of a leaving node |
 
 mod announcements;
@@ -55,12 +56,14 @@ mod origins;
 mod repair;
 mod ring;
 pub mod seen;
+mod signing;
 mod validation;
 pub mod window;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use self::delivery_queue::DeliveryQueue;
@@ -78,6 +81,7 @@ use self::ring::Ring;
 use self::seen::InsertResult;
 use self::validation::Validations;
 use self::window::{KeptBroadcast, Window};
+use crate::config::Authorship;
 use crate::cx::Cx;
 use crate::id::{NodeName, RunId};
 use crate::membership::table::Members;
@@ -85,6 +89,7 @@ use crate::message::{Body, DATA_TOPIC, Delivery, Manner, Passage};
 use crate::outbox::Destination;
 use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant, earliest};
+use crate::wire::authorship::{Signer, broadcast_author};
 use crate::wire::frame::{Gossip, Way};
 use crate::wire::query_terms::{Except, Terms};
 
@@ -133,6 +138,7 @@ pub struct Counts {
     pub validated: u64,
     pub late: u64,
     pub rejected: u64,
+    pub forged: u64,
 }
 
 #[derive(Debug)]
@@ -177,6 +183,7 @@ pub struct Plumtree {
     withheld: SortedSet<RunId>,
     backpressure_until: Option<Instant>,
     scratch: Vec<u8>,
+    pub signer: Option<Arc<Signer>>,
     pub counts: Counts,
 }
 
@@ -215,6 +222,7 @@ impl Plumtree {
             withheld: SortedSet::new(),
             backpressure_until: None,
             scratch: Vec::new(),
+            signer: None,
             counts: Counts::default(),
         }
     }
@@ -307,6 +315,7 @@ impl Plumtree {
         delivery.passage.received = cx.now.wall;
         let own = seq > OWN_AFTER && self.window.get(run, seq - OWN_AFTER).is_some();
         let after = order.map_or(0, |topic| self.topics.say(topic, seq));
+        let body = self.signed(run, seq, after, body);
         let kept = KeptBroadcast { body, after, sent: now, at: 0, hops: 0, by: None, had: 0 };
         let ring = self.ring.is_used(now);
         if !own && !ring {
@@ -358,8 +367,13 @@ impl Plumtree {
         if origin.who.is_none() {
             origin.who = said;
         }
-        if origin.who.is_none() {
+        let Some((name, _)) = &origin.who else {
             self.counts.unlisted += 1;
+            return;
+        };
+        // The driver has verified the proof, but cannot know whose run this is.
+        if cx.config.authorship == Authorship::Require && broadcast_author(gossip.terms) != Some(name) {
+            self.counts.forged += 1;
             return;
         }
         let born = if origin.has_history { self.born - history::MARGIN } else { self.born };
@@ -375,7 +389,7 @@ impl Plumtree {
         let is_internal = gossip.topic == DATA_TOPIC || gossip.topic == large::TOPIC;
         let needs_verdict =
             !is_internal && self.validations.concerns(gossip.topic) && Terms::read(gossip.terms).is_err();
-        let len = gossip.topic.len() + gossip.data.len();
+        let len = gossip.topic.len() + gossip.terms.len() + gossip.data.len();
         let is_full = waits && self.order.bytes() + len > cx.config.broadcast_window
             || needs_verdict && self.validations.bytes() + len > cx.config.validation_bytes;
         match if is_full && !origin.seen.contains(seq) { InsertResult::Full } else { origin.seen.insert(seq) } {
@@ -497,6 +511,7 @@ impl Plumtree {
 
     // --- timers ---
 
+    #[inline]
     pub fn deadline(&self, keep: Duration) -> Option<Instant> {
         let repair = self.repairs.first().map(|&(at, _)| at);
         let waiting = self.waiting.front().map(|w| w.until);

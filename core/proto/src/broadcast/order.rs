@@ -19,7 +19,7 @@ use crate::sorted::{SortedMap, SortedSet};
 const TOPICS_MAX: usize = 1024;
 
 /// This node's last ordered broadcast on each topic.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Topics {
     last: SortedMap<String, u64>,
     /// The last one on any evicted topic, or 0.

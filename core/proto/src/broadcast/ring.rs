@@ -91,7 +91,7 @@ impl Plumtree {
     /// Whether a local broadcast suits the ring and is within the rate limit. If so, charges it to the limit.
     pub fn take_ring(&mut self, now: Instant, config: &Config, body: &Body) -> bool {
         let paid = self.ring.paid.max(now) + PAUSE;
-        let takes = paid <= now + PAUSE * BURST && self.suits_ring(config, body.topic(), body.len());
+        let takes = paid <= now + PAUSE * BURST && self.suits_ring(config, body.topic(), body.len() + self.proof_max());
         if takes {
             self.ring.paid = paid;
         }

@@ -156,7 +156,8 @@ impl Window {
         }
         if origin_window.places[at].is_none() {
             self.bytes += cost(&kept) - size_of::<Option<KeptBroadcast>>();
-            if kept.body.len() >= BULK_MIN && kept.body.is_under(DATA_TOPIC) {
+            // A signed broadcast stays whole, because others would reject its stub.
+            if kept.body.len() >= BULK_MIN && kept.body.is_under(DATA_TOPIC) && kept.body.terms().is_empty() {
                 self.bulk.push_back((now, origin, seq));
             }
             origin_window.places[at] = Some(kept);

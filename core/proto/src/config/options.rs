@@ -17,8 +17,8 @@ use super::text::{
 };
 use super::websocket::{Origins, Token, UrlPath, WebSocketListen};
 use super::{
-    Broadcast, Cipher, ConfigBuilder, Detector, Dispatch, GossipOrder, Membership, Milli, OptionDesc, PhiModel,
-    Plaintext, ProbeOrder, Profile, Recovery, Resources, Tools, Transport,
+    Authorship, Broadcast, Cipher, ConfigBuilder, Detector, Dispatch, GossipOrder, Membership, Milli, OptionDesc,
+    PhiModel, Plaintext, ProbeOrder, Profile, Recovery, Resources, Tools, Transport,
 };
 use crate::error::Result;
 use crate::time::Duration;
@@ -175,6 +175,8 @@ group "Identity and addresses" {
     identity_required: bool as Bool = false, from "allows a rolling migration";
     /// The certificate authority's public key, as 64 hex digits, or up to three with commas between them. Members and tools need a certificate from one of them.
     identity_authority: String as Name = "", from "trust on first use";
+    /// With an authority, `sign` signs this node's broadcasts, collection writes and log events, and `require` also rejects those without their author's signature. See docs/operations/security.md#signed-data.
+    authorship: Authorship as Authorship = "off", from "signatures cost time and space";
     /// How a node with a key treats unencrypted packets: `refused` rejects them, `opened` accepts them, and `sent` also sends them. To encrypt a running cluster, roll out the key with `sent`, then `opened`, then `refused`, finishing each step on all members. Anyone can forge packets until the last step.
     plaintext: Plaintext as Plaintext = "refused", from "memberlist's GossipVerifyIncoming and GossipVerifyOutgoing", live;
     /// The cipher that this node encrypts with. It decrypts both, so members may differ. `auto` uses ChaCha20-Poly1305, and AES-256-GCM for bulk traffic between processors that accelerate it.

@@ -456,11 +456,16 @@ impl Replica {
             pulling.wants_whole = true;
             return self.pull(now, out);
         };
-        let ranges = core::mem::take(&mut pulling.ranges);
+        let (ranges, pulled) = (core::mem::take(&mut pulling.ranges), (pulling.began, pulling.received));
+        if !self.accepts_page(from, page) {
+            self.peers.is_silent(now, from, pulled, &mut out.exchanged);
+            self.repair.stage = Stage::Idle;
+            return self.repair.expect_news(now.mono + self.settings.patience);
+        }
         self.counts.pages += 1;
-        self.learn_names(&page.names);
         let before = self.counts.taken_over;
         let (after, end) = self.take_page(now, after, &ranges, page, &theirs, out);
+        self.keep_proofs(page);
         let count = self.counts.taken_over - before;
         self.peers.has_received(now, from, count);
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
@@ -602,6 +607,9 @@ impl Replica {
             }
             let upto = upto.map(|upto| &**upto);
             self.take_range(now, (after, upto), &values, known, &mut out);
+            for &(key, dot, _) in &values {
+                other.entries.proofs.get(dot).into_iter().for_each(|proof| self.entries.add_proof(key, dot, proof));
+            }
             self.learn_range(after, upto, known);
             after = upto;
             if after.is_none() {

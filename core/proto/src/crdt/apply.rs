@@ -57,6 +57,10 @@ impl Replica {
                 let waiting = self.waiting.remove(&key).expect("it was found above");
                 self.waiting_bytes -= waiting.delta.len();
                 let Ok(Some(Message::Delta(delta))) = Message::read(&waiting.delta) else { continue };
+                if self.is_of_other_member(&waiting.from, &delta) {
+                    self.counts.malformed += 1;
+                    continue;
+                }
                 match self.apply(now, &waiting.from, &delta, out) {
                     Some(needed) => self.keep_waiting(needed, Waiting { from: waiting.from, delta: waiting.delta }),
                     None if delta.writer != writer => writers.push(delta.writer),
@@ -115,7 +119,9 @@ impl Replica {
                 return Some(needed);
             }
         }
+        let mut last_proof = Vec::new();
         for write in &delta.writes {
+            let proof = write.proof.unpack(&mut last_proof).filter(|_| write.stored.is_some());
             // Where another replica's entries were taken over, the write may be among them, or what replaced it.
             if write.seq <= if self.known.parts() == 0 { known } else { self.known.of(write.key).get(writer) } {
                 continue;
@@ -124,6 +130,7 @@ impl Replica {
             let new = write.stored.map(|stored| sibling(dot, &self.aged(now, stored), self.settings.window, now.mono));
             if self.orphans.are_expected() {
                 self.merge_among_orphans(now, write.key, &write.replaced, new, out);
+                proof.into_iter().for_each(|proof| self.entries.add_proof(write.key, dot, proof));
                 continue;
             }
             let until = new.as_ref().map_or(FOREVER, |new| new.until);
@@ -132,6 +139,7 @@ impl Replica {
             if let Some(key) = self.entries.replace(write.key, false, replaced, on_gone, |_| new) {
                 out.changed.push(key);
             }
+            proof.into_iter().for_each(|proof| self.entries.proofs.insert(dot, proof));
             self.expires(until, dot, write.key);
             write.stored.into_iter().for_each(|stored| self.clock.see(stored.stamp, now.wall));
         }

@@ -23,6 +23,7 @@ pub use snapshots::KeySnapshot;
 use store::{Place, Store};
 
 use super::clock::Stamp;
+use super::proofs::Proofs;
 use super::tenure::Tenure;
 use crate::blob::Blob;
 use crate::replication::version_vector::Dot;
@@ -215,6 +216,7 @@ pub struct Entries {
     /// The number of entries that are [expired](Entry::is_expired).
     expired: usize,
     authors: Authors,
+    pub(super) proofs: Proofs,
     snapshots: Vec<snapshots::Snapshot>,
     fingerprint: u64,
     /// The keys that have changed since the journal took them. `None`: changes are not tracked.
@@ -320,6 +322,17 @@ impl Entries {
         Some(&self.store[self.blocks[number].places()[at]])
     }
 
+    pub(super) fn value(&self, key: &[u8], dot: Dot) -> Option<&Sibling> {
+        self.get(key)?.siblings().find(|sibling| sibling.dot == dot)
+    }
+
+    /// Keeps a proof if its value is here, and has none.
+    pub(super) fn add_proof(&mut self, key: &[u8], dot: Dot, proof: &[u8]) {
+        if self.proofs.get(dot).is_none() && self.value(key, dot).is_some() {
+            self.proofs.insert(dot, proof);
+        }
+    }
+
     /// The block of an entry, and where it is in that block.
     #[inline]
     fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
@@ -355,6 +368,7 @@ impl Entries {
                         fingerprint = fingerprint.wrapping_sub(sibling.dot.mark());
                         removed += sibling.value.size();
                         self.authors.count(key, sibling, -1);
+                        self.proofs.remove(sibling.dot);
                         highest = highest.max(sibling.stamp);
                     }
                     is_gone

@@ -213,7 +213,12 @@ impl Journal {
         siblings().for_each(|sibling| self.write_name(replica, Tenure::of(sibling.dot), records));
         replica.orphans.tombstones(key).iter().for_each(|&dot| records.push(&Item::Tombstone(Bytes(key), dot)));
         records.push(&Item::Entry { key: Bytes(key), values: siblings().count() as u64 });
-        siblings().for_each(|sibling| records.push(&Item::value(sibling.dot, &stored(sibling, now.mono))));
+        for sibling in siblings() {
+            if let Some(proof) = replica.entries.proofs.get(sibling.dot) {
+                records.push(&Item::Proof(sibling.dot, Bytes(proof)));
+            }
+            records.push(&Item::value(sibling.dot, &stored(sibling, now.mono)));
+        }
     }
 
     fn write_name(&mut self, replica: &Replica, tenure: Tenure, records: &mut RecordWriter<'_>) {

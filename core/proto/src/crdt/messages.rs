@@ -28,6 +28,7 @@ use alloc::vec::Vec;
 use super::anti_entropy::Fragment;
 use super::clock::Stamp;
 use super::entries::Owner;
+use super::proofs::{PackedProof, Packer};
 use super::succession::Notice;
 use super::tenure::Tenure;
 use crate::replication::ack_messages;
@@ -89,6 +90,7 @@ pub struct Write<'a> {
     pub replaced: Vec<Dot>,
     /// `None`: they were deleted, or this value was replaced since.
     pub stored: Option<Stored<'a>>,
+    pub proof: PackedProof<'a>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +157,8 @@ pub struct Page<'a> {
     pub same: Vec<u64>,
     /// In the order of their keys.
     pub values: Vec<(&'a [u8], Dot, Stored<'a>)>,
+    /// One for each value.
+    pub proofs: Vec<PackedProof<'a>>,
     /// The names of the members that wrote them.
     pub names: Vec<(Tenure, &'a str)>,
     /// Its sender is not complete yet: see [`newcomers`](crate::replication::newcomers).
@@ -254,7 +258,7 @@ impl<'a> Stored<'a> {
     const EXPIRES: u8 = 2;
     const IS_EPHEMERAL: u8 = 4;
 
-    fn write(&self, w: &mut Bytes<'_>) {
+    pub(super) fn write(&self, w: &mut Bytes<'_>) {
         let is_number = matches!(self.value, Raw::Number(_));
         let lifetime =
             u8::from(self.left.is_some()) * Self::EXPIRES + u8::from(self.owner.is_some()) * Self::IS_EPHEMERAL;
@@ -316,6 +320,8 @@ fn short_dot(r: &mut Reader<'_>, writers: &[Writer]) -> Read<Dot> {
 pub struct DeltaWriter {
     head: Vec<u8>,
     writes: Vec<u8>,
+    /// Takes the proof of the next write.
+    pub proofs: Packer,
     table: Table,
     writer: Writer,
     first: u64,
@@ -326,7 +332,15 @@ impl DeltaWriter {
     pub fn new(id: CollectionId, writer: Writer, first: u64) -> DeltaWriter {
         let mut table = Table::default();
         table.number(Tenure::first(writer));
-        DeltaWriter { head: start(id, DELTA), writes: Vec::new(), table, writer, first, last: first - 1 }
+        DeltaWriter {
+            head: start(id, DELTA),
+            writes: Vec::new(),
+            proofs: Packer::default(),
+            table,
+            writer,
+            first,
+            last: first - 1,
+        }
     }
 
     pub fn write(
@@ -347,6 +361,7 @@ impl DeltaWriter {
             }
             w.byte(stored.is_some().into());
             stored.into_iter().for_each(|stored| stored.write(w));
+            self.proofs.write(w);
         });
         self.last = seq;
     }
@@ -377,6 +392,8 @@ impl DeltaWriter {
 #[derive(Debug, Default)]
 pub struct PageWriter {
     values: Vec<u8>,
+    /// Takes the proof of the next value.
+    pub proofs: Packer,
     table: Table,
     pub same: Vec<u64>,
     pub is_of_newcomer: bool,
@@ -390,6 +407,7 @@ impl PageWriter {
             w.varint(table.number(Tenure::of(dot)));
             w.varint(dot.seq);
             stored.write(w);
+            self.proofs.write(w);
         });
     }
 
@@ -567,7 +585,7 @@ fn read_delta<'a>(r: &mut Reader<'a>) -> Read<Delta<'a>> {
             if replaced.iter().any(|dot| dot.writer == writer && dot.seq >= seq) {
                 return Err(Malformed);
             }
-            Ok(Write { seq, key, replaced, stored })
+            Ok(Write { seq, key, replaced, stored, proof: PackedProof::read(r) })
         })?;
         writes.push(write);
     }
@@ -579,14 +597,16 @@ fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
     let same = list(r, Reader::varint)?;
     let mut names = list(r, |r| Ok((Tenure::first(read_writer(r)?), r.text()?)))?;
     let mut values: Vec<(&[u8], Dot, Stored<'_>)> = Vec::new();
-    let mut rest = Reader::new(r.bytes()?);
+    let (mut rest, mut proofs) = (Reader::new(r.bytes()?), Vec::new());
     while !rest.is_empty() {
         let value = rest.part(|r| {
             let key = key(r)?;
             let (tenure, _) = names.get_mut(r.short()? as usize).ok_or(Malformed)?;
             let dot = Dot { writer: tenure.writer(), seq: r.counter()? };
             *tenure = Tenure::of(dot);
-            Ok((key, dot, Stored::read(r)?))
+            let stored = Stored::read(r)?;
+            proofs.push(PackedProof::read(r));
+            Ok((key, dot, stored))
         })?;
         let is_next = values.last().is_none_or(|&(key, dot, _)| (key, dot) < (value.0, value.1));
         if !is_next || upto.is_some_and(|upto| value.0 > upto) {
@@ -598,7 +618,7 @@ fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
         return Err(Malformed);
     }
     let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
-    Ok(Page { number, upto, known, same, values, names, is_of_newcomer })
+    Ok(Page { number, upto, known, same, values, proofs, names, is_of_newcomer })
 }
 
 #[cfg(test)]
@@ -622,10 +642,17 @@ mod tests {
 
     fn samples() -> Vec<(Vec<u8>, Message<'static>)> {
         let known = Outline { fingerprint: 99, is_whole: false, dots: Vec::from([dot(1, 2), dot(9, 300)]) };
+        let proof = PackedProof::default();
         let writes = Vec::from([
-            Write { seq: 12, key: b"a", replaced: Vec::new(), stored: Some(stored(Raw::Bytes(b"one"), None)) },
-            Write { seq: 13, key: b"", replaced: Vec::from([dot(5, 1), dot(3, 12)]), stored: None },
-            Write { seq: 400, key: b"c", replaced: Vec::new(), stored: Some(stored(Raw::Number(-5), Some(60_000))) },
+            Write { proof, seq: 12, key: b"a", replaced: Vec::new(), stored: Some(stored(Raw::Bytes(b"one"), None)) },
+            Write { proof, seq: 13, key: b"", replaced: Vec::from([dot(5, 1), dot(3, 12)]), stored: None },
+            Write {
+                proof,
+                seq: 400,
+                key: b"c",
+                replaced: Vec::new(),
+                stored: Some(stored(Raw::Number(-5), Some(60_000))),
+            },
         ]);
         let delta = Delta { writer: dot(3, 0).writer, first: 11, last: 500, writes };
         let mut writer = DeltaWriter::new(ID, delta.writer, delta.first);
@@ -647,6 +674,7 @@ mod tests {
             known: known.clone(),
             same: Vec::from([0, 2]),
             values,
+            proofs: Vec::from([proof; 3]),
             names,
             is_of_newcomer: false,
         };

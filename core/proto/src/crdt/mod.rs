@@ -13,6 +13,7 @@
 //! | [`ttl`], [`window`] | expiring values, and counters over a sliding window |
 //! | [`text`], [`nested`] | collaborative text, and maps of collections |
 //! | [`journal`], [`orphans`] | the records that keep a replica on disk, and values from files with holes |
+//! | `signing`, [`proofs`] | proofs of authorship |
 //! | [`messages`] | what replicas send each other |
 //! | [`entries`], [`knowledge`], [`clock`] | the stored values, the applied writes, hybrid timestamps |
 //! | [`mutants`] | the rules that tests switch off |
@@ -32,8 +33,10 @@ pub mod messages;
 pub mod mutants;
 pub mod nested;
 pub mod orphans;
+pub mod proofs;
 pub mod quota;
 pub mod replica;
+mod signing;
 pub mod succession;
 pub mod tenure;
 pub mod text;

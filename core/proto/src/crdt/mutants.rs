@@ -21,4 +21,6 @@ mutants! {
     ShowsDeadOwners,
     /// An owner does not restore the ephemeral values that others have dropped.
     ForgetsEphemerals,
+    /// The values in a page need no signature.
+    TrustsPages,
 }

@@ -256,7 +256,10 @@ impl Replica {
     #[inline]
     pub fn bytes(&self) -> usize {
         let past_writers = self.known.common().len().saturating_sub(self.peers.acks.replicas.peers().len() + 1);
-        self.entries.bytes() + (self.entries.values() - self.len()) * SIBLING_WEIGHT + past_writers * WRITER_WEIGHT
+        self.entries.bytes()
+            + self.entries.proofs.bytes()
+            + (self.entries.values() - self.len()) * SIBLING_WEIGHT
+            + past_writers * WRITER_WEIGHT
     }
 
     /// All that is there, with what was written at the same time.
@@ -313,6 +316,7 @@ impl Replica {
         match Message::read(bytes) {
             Err(_) => self.counts.malformed += 1,
             Ok(None) => self.counts.unknown += 1,
+            Ok(Some(Message::Delta(delta))) if !self.accepts_delta(from, &delta) => {}
             Ok(Some(Message::Delta(delta))) => self.on_delta(now, name, bytes, &delta, out),
             Ok(Some(Message::Compare(compare))) => self.on_compare(now, run, &compare, out),
             Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, bytes, &pull, out),

@@ -255,7 +255,7 @@ impl Replica {
         for at in 0..self.unsent.len() {
             let (key, number) = (self.unsent[at].key.clone(), self.unsent[at].seq);
             let old = provisional.dot(number);
-            let held = self.entries.get(&key).and_then(|entry| entry.siblings().find(|value| value.dot == old));
+            let held = self.entries.value(&key, old);
             let Some(new) = held.map(|held| Sibling { dot: tenure.dot(number), ..held.clone() }) else { continue };
             self.expires(new.until, new.dot, &key);
             let on_gone = |gone: &Sibling| forget_lifetime(&mut self.lifetimes, gone);

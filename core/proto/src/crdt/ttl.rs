@@ -89,7 +89,7 @@ impl Replica {
         for _ in 0..EXPIRIES_PER_TICK {
             let Some(due) = self.lifetimes.first_entry().filter(|first| first.key().0 <= now.mono) else { return };
             let ((_, dot), key) = due.remove_entry();
-            let sibling = self.entries.get(&key).and_then(|entry| entry.siblings().find(|s| s.dot == dot));
+            let sibling = self.entries.value(&key, dot);
             // It was replaced, or lives longer by now.
             let Some(until) = sibling.map(|sibling| sibling.until).filter(|&until| until <= now.mono) else { continue };
             if until != EXPIRED {

@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::early::Scope;
-use super::entries::{Entries, Replaced, Sibling, Value, end_of};
+use super::entries::{Replaced, Sibling, Value, end_of};
 use super::messages::DeltaWriter;
 use super::quota::Growth;
 use super::replica::{Kind, Outgoing, Replica, stored};
@@ -195,7 +195,7 @@ impl Replica {
             self.unsent.retain(|u| {
                 !u.replaced.is_empty()
                     || self.superseded.contains_key(&u.seq)
-                    || has(entries, &u.key, tenure.dot(u.seq))
+                    || entries.value(&u.key, tenure.dot(u.seq)).is_some()
             });
             self.tidy_at = 1024.max(2 * self.unsent.len());
         }
@@ -224,7 +224,7 @@ impl Replica {
             let dot = self.tenure.dot(*seq);
             let (value, replaced) = match self.superseded.get(seq) {
                 Some(kept) => (Some(&kept.value), &kept.replaced),
-                None => (self.entries.get(key).and_then(|entry| entry.siblings().find(|s| s.dot == dot)), replaced),
+                None => (self.entries.value(key, dot), replaced),
             };
             if value.is_none() && replaced.is_empty() {
                 continue;
@@ -236,6 +236,7 @@ impl Replica {
                 last = seq - 1;
                 break;
             }
+            value.into_iter().for_each(|value| self.pack_own_proof(key, value, &mut delta.proofs));
             delta.write(dot.seq, key, replaced.iter().copied(), stored);
         }
         (delta.finish(self.tenure.dot(last).seq), last)
@@ -247,6 +248,7 @@ impl Replica {
         self.write_text();
         if self.sealed < self.next {
             self.choose_id();
+            self.sign_unsealed();
             let deltas = now.map(|now| self.tail_deltas(now)).unwrap_or_default();
             self.sealed = self.next;
             let last = self.tenure.dot(self.next - 1);
@@ -285,8 +287,4 @@ impl Replica {
         self.superseded.retain(|_, kept| !synced.covers(self.tenure.dot(kept.by)));
         self.succession.tail.iter_mut().for_each(|tail| tail.trim(synced));
     }
-}
-
-fn has(entries: &Entries, key: &[u8], dot: Dot) -> bool {
-    entries.get(key).is_some_and(|entry| entry.siblings().any(|sibling| sibling.dot == dot))
 }

@@ -93,7 +93,8 @@ impl Engine {
         let Some((last, others)) = bodies.split_last() else { return Ok(Vec::new()) };
         // The last one must still fit while the others are in flight.
         let at_once = others.iter().filter(|body| !large::is_large(body));
-        let (before, most) = (at_once.map(Body::len).sum::<usize>(), limit(&self.config));
+        let (before, most) =
+            (at_once.map(|body| body.len() + self.broadcasts.tree.proof_max()).sum::<usize>(), limit(&self.config));
         if before >= most {
             let text = alloc::format!(
                 "a batch of {} broadcasts has {before} bytes before its last: expected less than {most} (a quarter of link_queue or half of broadcast_window); nothing was sent",
@@ -103,6 +104,7 @@ impl Engine {
         }
         self.must_have_sent_parts(bodies.iter().any(large::is_large))?;
         self.must_not_be_busy(now, most - before, last.topic())?;
+        let bodies = self.broadcasts.tree.sign_batch(self.members.local().run, bodies, how.ordered);
         let numbers = bodies.into_iter().map(|body| self.send_to_all(now, body, how, out)).collect();
         self.finish(now, out);
         Ok(numbers)
@@ -118,6 +120,10 @@ impl Engine {
                 "topic and data of {len} bytes: expected at most max_broadcast = {}; nothing was sent",
                 self.config.max_broadcast
             );
+            return Err(Error::new(Code::TooBig, text));
+        }
+        if body.terms().len() + self.broadcasts.tree.proof_max() > TERMS_MAX {
+            let text = "the names and tags of a signed broadcast: expected at most 15 KiB; nothing was sent";
             return Err(Error::new(Code::TooBig, text));
         }
         let most = large::most(&self.config);
@@ -566,6 +572,7 @@ impl Broadcasts {
         Counters {
             neighbours: self.overlay.neighbours().len() as u64,
             neighbours_slow: slow,
+            forgeries_refused: counters.forgeries_refused + self.tree.counts.forged,
             broadcasts_in: delivered,
             broadcast_copies: copies,
             broadcast_pushes: pushed,

@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Counter, Host, SessionLock, Wake, member_updates, send, send_writes};
+use super::{Counter, Host, SessionLock, Wake, member_updates, report_forgery, send, send_writes};
 use crate::crdt::messages;
 use crate::error::{Code, Error, Result};
 use crate::log::batch::Batch;
@@ -133,6 +133,7 @@ fn step<T>(
 }
 
 pub(super) fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Actions) {
+    report_forgery(host, log, &actions);
     if !actions.confirmed.is_empty() || !actions.outgoing.is_empty() {
         // A restart must remember the replicas that this one has acknowledged, or counted as copies.
         store_replica_set(host, log);

@@ -224,6 +224,13 @@ fn send_writes(host: &impl Host, open: &(impl SessionLock + ?Sized)) -> Sent {
     }
 }
 
+fn report_forgery(host: &impl Host, open: &(impl SessionLock + ?Sized), actions: &Actions) {
+    if let Some(from) = actions.forger {
+        let what = open.session(|session| alloc::format!("data for the {}", session.label()));
+        let _ = host.call(|engine, now, out| engine.report_forgery(now, &what, from, out));
+    }
+}
+
 /// What cannot be sent now is dropped: replicas repeat their messages.
 fn send(host: &impl Host, outgoing: &[Outgoing]) {
     if !outgoing.is_empty() {

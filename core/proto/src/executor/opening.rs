@@ -219,6 +219,7 @@ pub(super) fn load_collection(
     let mut session =
         new_collection(id, kind, window, opening, if data_dir.is_some() { Home::Journal } else { Home::Memory });
     let (label, replica) = (String::from(session.label()), &mut session.replica);
+    replica.peers.notary = host.peek(|engine| engine.notary()).flatten();
     let tuning = (opening.tuning.journal_growth, opening.tuning.journal_rules);
     let loaded = data_dir.map(|files| JournalFile::open(files, &name, replica, host.now(), tuning)).transpose()?;
     let (journal, damage) = loaded.unzip();
@@ -347,6 +348,7 @@ pub fn open_log(
         host.peek(|engine| engine.note_store());
     }
     log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
+    log.peers.notary = host.peek(|engine| engine.notary()).flatten();
     log.limit_access(access);
     announce_logs(host, Some((log.id(), log.writer())))?;
     Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))

@@ -142,6 +142,23 @@ impl Batch {
         self.items.extend(other.items.into_iter().map(|item| Item { end: item.end + offset, ..item }));
     }
 
+    /// Appends one suffix to each own event. Returns their total size.
+    pub(super) fn extend_own_events(&mut self, suffixes: &[Vec<u8>]) -> usize {
+        let added = suffixes.iter().map(Vec::len).sum();
+        if added > 0 {
+            let (mut bytes, mut suffixes, mut start) = (Vec::with_capacity(self.size() + added), suffixes.iter(), 0);
+            for item in &mut self.items {
+                bytes.extend_from_slice(&self.bytes[start..item.end]);
+                if let What::Event(_, _, None) = item.what {
+                    bytes.extend_from_slice(suffixes.next().expect("each own event has one"));
+                }
+                start = core::mem::replace(&mut item.end, bytes.len());
+            }
+            self.bytes = bytes;
+        }
+        added
+    }
+
     /// The last event of each writer.
     fn dots(&self) -> VersionVector {
         let mut dots = VersionVector::default();

@@ -369,6 +369,16 @@ impl Log {
         }
     }
 
+    /// A member has sent events without a valid signature. The next attempt draws its source anew.
+    pub(super) fn abandon_fetch(&mut self, now: Now, forger: RunId, out: &mut Outcome) {
+        if let Stage::Fetching(Fetching { from, began, received, .. }) = self.repair.stage
+            && from == forger
+        {
+            self.peers.is_silent(now, from, (began, received), &mut out.exchanged);
+            self.repair.start_over(now.mono + self.settings.patience);
+        }
+    }
+
     /// A batch is on disk, so a paused fetch may resume.
     pub(super) fn after_batch(&mut self, now: Now, out: &mut Outcome) {
         if matches!(&self.repair.stage, Stage::Fetching(fetching) if fetching.is_paused) {

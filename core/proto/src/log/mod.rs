@@ -18,6 +18,7 @@
 //! | [`total_order`] | one order of all events, the same at all members |
 //! | [`sequencer`] | agreeing on that order |
 //! | [`access`] | which members may read and write which topics |
+//! | `signing` | proofs of authorship |
 //! | [`retention`] | removing the oldest events |
 //! | [`compaction`] | keeping the newest events of each topic or member |
 //! | [`pages`] | work that reads the store, which is done without the log's lock |
@@ -50,6 +51,7 @@ pub mod retention;
 pub mod scrub;
 pub mod selection;
 pub mod sequencer;
+mod signing;
 pub mod stats;
 pub mod store;
 pub mod total_order;

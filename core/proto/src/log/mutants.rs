@@ -33,6 +33,8 @@ mutants! {
     ListsNothing,
     /// New readers get what retention has not removed from the store yet.
     ShowsExpired,
+    /// Fetched events need no signature.
+    TrustsFetchedEvents,
     /// Compaction keeps the event that arrived last.
     CompactsByArrival,
     /// Only records that the store recognizes are repaired.

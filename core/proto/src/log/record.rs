@@ -78,21 +78,26 @@ impl<'a> Event<'a> {
     }
 
     pub fn write(&self, w: &mut Bytes<'_>) {
+        self.write_before(false, w);
+    }
+
+    /// If a proof follows, the trailer has all its fields.
+    pub(super) fn write_before(&self, has_proof: bool, w: &mut Bytes<'_>) {
         w.byte(EVENT);
         self.write_parts(w);
         w.bytes(self.payload);
-        self.write_trailer(w);
+        self.write_trailer(has_proof, w);
     }
 
     pub fn write_withheld(&self, w: &mut Bytes<'_>) {
         w.byte(WITHHELD);
         self.write_parts(w);
         w.bytes(&[]);
-        self.write_trailer(w);
+        self.write_trailer(false, w);
     }
 
-    fn write_trailer(&self, w: &mut Bytes<'_>) {
-        let has_tag = !matches!(self.tag, Tag::None);
+    fn write_trailer(&self, is_whole: bool, w: &mut Bytes<'_>) {
+        let has_tag = is_whole || !matches!(self.tag, Tag::None);
         if self.more > 0 || self.lead > 0 || has_tag {
             w.byte(TRAILER);
             w.varint(self.more);

@@ -301,6 +301,7 @@ impl Log {
             return None;
         }
         let mut batch = self.queue.pop_front()?;
+        self.sign_own_events(&mut batch);
         // Counted here, because an unfinished batch can be dropped and fetched again until it is written.
         let is_sparse = self.repair.is_sparse && !self.rules.lack(Mutant::ForgetsSkipped);
         let skipped = if is_sparse { batch.skipped(&self.stored) } else { 0 };

@@ -8,6 +8,7 @@
 //! | [`partners`], [`newcomers`] | which peer is asked next |
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`audience`] | the members that may have a restricted write |
+//! | [`notary`] | signing and verifying data |
 //! | [`replica_set`] | the members over which a majority is counted |
 //! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
 //! | [`hand_over`], [`parking`] | waiting for another copy before a replica leaves, and finding a member to hold it |
@@ -23,6 +24,7 @@ pub mod founding;
 pub mod hand_over;
 pub mod messages;
 pub mod newcomers;
+pub mod notary;
 pub mod parking;
 pub mod partners;
 pub mod peers;

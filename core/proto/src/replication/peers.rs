@@ -1,9 +1,11 @@
 //! The other members that have a collection or a log open: which of them to compare with, and what they have acknowledged.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::acks::Acks;
 use super::messages::CollectionId;
+use super::notary::Notary;
 use super::partners::{Choice, Partners};
 use super::version_vector::{VersionVector, Writer};
 use crate::id::{NodeName, RunId};
@@ -56,6 +58,7 @@ impl From<Copies> for Demand {
 #[derive(Debug)]
 pub struct Peers {
     pub acks: Acks,
+    pub notary: Option<Box<Notary>>,
     /// When a question is repeated.
     patience: Duration,
     partners: Partners,
@@ -65,7 +68,7 @@ pub struct Peers {
 impl Peers {
     pub fn new(id: CollectionId, writer: Writer, patience: Duration) -> Peers {
         let acks = Acks::new(id, writer, patience);
-        Peers { acks, patience, partners: Partners::default(), exchanges: Exchanges::default() }
+        Peers { acks, notary: None, patience, partners: Partners::default(), exchanges: Exchanges::default() }
     }
 
     /// How this member chooses the one that it compares with. `me`: its own name.

@@ -27,7 +27,7 @@ use crate::blob::Blob;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::crdt::text::order::Edit;
 use crate::error::{Code, Error, Result};
-use crate::id::NodeName;
+use crate::id::{NodeName, RunId};
 use crate::log::batch::Batch;
 use crate::log::pages::Job;
 use crate::message::Delivery;
@@ -143,6 +143,8 @@ pub struct Actions {
     pub jobs: Vec<Job>,
     /// Waits that have enough copies. A log stores its replica set before it [completes](Session::complete) them.
     pub confirmed: Vec<u64>,
+    /// The sender of a message that lacked a proof of authorship.
+    pub forger: Option<RunId>,
 }
 
 /// What the application and the driver's threads must learn. The driver takes it before it releases the session's lock.
@@ -302,6 +304,7 @@ impl<R: Replicated + ?Sized> Session<R> {
             Input::Tick => replica.tick(now, out),
             Input::HandOver { until } => replica.hand_over(now, until, out),
         });
+        actions.forger = self.replica.peers_mut().take_forger();
     }
 
     /// Runs any step of the replica, and notes what follows from it.

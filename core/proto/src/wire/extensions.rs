@@ -20,6 +20,8 @@ pub const EXCEPT: u32 = 3;
 
 /// In a broadcast that changes the cluster's keys: the signature of the origin's identity.
 pub const KEYRING_SIGNATURE: u32 = 4;
+/// In a broadcast, before all others: the proof of its [`authorship`](super::authorship).
+pub const AUTHORSHIP: u32 = 5;
 
 /// Appends an extension.
 pub fn push(buf: &mut Vec<u8>, kind: u32, body: impl FnOnce(&mut Writer<'_>)) {
@@ -38,6 +40,13 @@ pub fn find(parts: &[u8], wanted: u32) -> Option<&[u8]> {
         }
     }
     None
+}
+
+/// The first extension if it is of that kind, and those after it.
+pub fn split_first(parts: &[u8], wanted: u32) -> Option<(&[u8], &[u8])> {
+    let mut rest = Reader::new(parts);
+    let (kind, body) = part(&mut rest).ok()?;
+    (kind == wanted).then(|| (body, rest.rest()))
 }
 
 /// The same extensions without those of one kind.

@@ -66,6 +66,17 @@ pub fn broadcasts(page: &[u8]) -> impl Iterator<Item = Gossip<'_>> {
     })
 }
 
+/// The broadcast in a GOSSIP, or those in a KEPT.
+pub fn broadcasts_in<'a>(frame: &Frame<'a>) -> impl Iterator<Item = Gossip<'a>> + use<'a> {
+    let (one, page) = match *frame {
+        Frame::Gossip(gossip) => (Some(gossip), None),
+        Frame::Kept { body } => (None, Kept::read(body).ok()),
+        _ => (None, None),
+    };
+    let page = if let Some(Kept::Page { broadcasts, .. }) = page { Some(broadcasts) } else { None };
+    one.into_iter().chain(page.into_iter().flat_map(broadcasts))
+}
+
 fn write_place(w: &mut Writer<'_>, place: Place) {
     w.0.extend_from_slice(&place.map_or(0, |(run, _)| run.get()).to_le_bytes());
     w.varint(place.map_or(0, |(_, seq)| seq));

@@ -40,11 +40,14 @@ use alloc::vec::Vec;
 use ring::digest;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
+use super::authorship::ProofVerifier;
 use super::certificate::Certificate;
 use super::cursor::Writer;
 use super::envelope::run_of;
 use super::extensions;
 use super::frame::{Frame, Frames, Record, SIGNS_KEY, Traits};
+use super::history::broadcasts_in;
+use crate::config::{Authorship, Config};
 use crate::id::RunId;
 use crate::sorted::SortedMap;
 
@@ -186,7 +189,16 @@ pub fn run_key<'a>(traits: &Traits<'a>) -> Option<&'a [u8; 32]> {
     traits.proof.first_chunk()
 }
 
-/// Verifies the signatures in records, and caches the results.
+/// A part of a packet that has failed verification. The engine must ignore it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unproven {
+    /// The records of this run.
+    Record(RunId),
+    /// The broadcast with this origin and sequence number, and all after it, which are not verified: a packet may have thousands.
+    Broadcast(RunId, u64),
+}
+
+/// Verifies the signatures in records and broadcasts, and caches the results.
 pub struct Verifier {
     label: String,
     /// If there are any, each member needs the certificate of one.
@@ -194,18 +206,37 @@ pub struct Verifier {
     /// Members without an identity are refused.
     is_required: bool,
     checked: SortedMap<RunId, [u8; 32]>,
+    broadcasts: Option<ProofVerifier>,
 }
 
 impl Verifier {
     pub fn new(label: &str, authorities: &[PublicKey], is_required: bool) -> Verifier {
         let is_required = is_required || !authorities.is_empty();
-        Verifier { label: label.into(), authorities: authorities.into(), is_required, checked: SortedMap::new() }
+        Verifier {
+            label: label.into(),
+            authorities: authorities.into(),
+            is_required,
+            checked: SortedMap::new(),
+            broadcasts: None,
+        }
     }
 
-    /// Collects the runs whose records in these frames fail verification. The engine must ignore those records.
-    pub fn find_unproven(&mut self, frames: &[u8], unproven: &mut Vec<RunId>) {
-        let records = Frames::parse(frames).into_iter().flatten().filter_map(|frame| record_in(&frame));
-        unproven.extend(records.filter(|record| !self.is_proven(record)).map(|record| record.run));
+    pub fn of(config: &Config, authorities: &[PublicKey]) -> Verifier {
+        let label = &config.cluster;
+        let broadcasts = (config.authorship == Authorship::Require).then(|| ProofVerifier::new(label, authorities));
+        Verifier { broadcasts, ..Verifier::new(label, authorities, config.identity_required) }
+    }
+
+    pub fn find_unproven(&mut self, frames: &[u8], unproven: &mut Vec<Unproven>) {
+        let (mut scratch, mut forgery) = (Vec::new(), None);
+        for frame in Frames::parse(frames).into_iter().flatten() {
+            if let Some(record) = record_in(&frame) {
+                unproven.extend((!self.is_proven(&record)).then_some(Unproven::Record(record.run)));
+            } else if let Some(verifier) = self.broadcasts.as_mut().filter(|_| forgery.is_none()) {
+                forgery = broadcasts_in(&frame).find(|gossip| !verifier.verify_broadcast(&mut scratch, gossip));
+            }
+        }
+        unproven.extend(forgery.map(|gossip| Unproven::Broadcast(gossip.origin, gossip.seq)));
     }
 
     fn is_proven(&mut self, record: &Record<'_>) -> bool {

@@ -7,6 +7,7 @@
 
 pub mod agreement;
 pub mod announcement;
+pub mod authorship;
 pub mod certificate;
 pub mod cursor;
 pub mod envelope;

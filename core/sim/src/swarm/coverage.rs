@@ -91,6 +91,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("frame RELAY", "the driver wraps packets for relays; core/tests/sockets/unreachable_members.rs tests it"),
     ("frame RELAYED", "as RELAY"),
     ("frame REVOKED", "it needs an authority; python/tests/test_authority.py has its tests"),
+    ("counter forgeries_refused", "it needs an authority; the data swarm has forgers"),
     ("counter frames_forbidden", "it needs an authority; python/tests/test_rights.py has its tests"),
     ("frame TOOL", "only command-line tools send it; cli/tests has its tests"),
     ("counter packets_relayed", "as RELAY"),

@@ -30,6 +30,7 @@ pub fn shrink_data(plan: &data::Plan, effort: usize, fails: &mut dyn FnMut(&data
         search.attempt(|plan| plan.is_ordered = false);
         search.attempt(|plan| plan.has_locks = false);
         search.attempt(|plan| plan.has_secrets = false);
+        search.attempt(|plan| plan.is_signed = false);
         search.attempt(|plan| plan.has_large_writes = false);
         search.attempt(|plan| plan.has_ttls = false);
         search.attempt(|plan| plan.has_clock_skew = false);

@@ -7,12 +7,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use ring::digest::{SHA256, digest};
-
 use super::packets::Unsent;
 use super::replicas::Replicas;
 use super::voter_store::VoterWriter;
-use super::{BIRTH, NodeIndex, World, address};
+use super::{BIRTH, NodeIndex, World, address, identities};
 use crate::disk::Disk;
 use crate::faulty_network::chance;
 use bruit_proto::config::Config;
@@ -25,7 +23,7 @@ use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now, Wall, nanos};
 use bruit_proto::view::Event;
 use bruit_proto::wire::envelope::{Envelope, Limits, Replies, Sessions};
-use bruit_proto::wire::identity::{self, Verifier};
+use bruit_proto::wire::identity::Verifier;
 
 /// How one machine's clocks differ from the world's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -269,7 +267,8 @@ impl World {
 
     fn new_node(&mut self, name: &str, addr: SocketAddr, config: Arc<Config>, clock: Clock) -> Node {
         self.runs += 1;
-        let run = RunId::new(mix(self.seed ^ mix(self.runs)).max(1)).expect("at least one");
+        let number = RunId::new(mix(self.seed ^ mix(self.runs)).max(1)).expect("at least one");
+        let run = identities::run_id(&config, number);
         let name = NodeName::new(name).expect("a valid name");
         let mut seed = [0; 32];
         seed[..8].copy_from_slice(&self.rng.next_u64().to_le_bytes());
@@ -283,13 +282,8 @@ impl World {
         let mut engine = Engine::new(config.clone(), me, now, seed);
         #[cfg(feature = "swarm")]
         engine.mutate(self.mutant);
-        let verifier = (!config.identity.is_empty()).then(|| {
-            // There are no files here, so the names of file and node decide the secret.
-            let secret = digest(&SHA256, [&config.identity, "/", &name].concat().as_bytes());
-            let secret = secret.as_ref().try_into().expect("SHA-256 has 32 bytes");
-            engine.prove_identity(identity::Identity::new(secret, None), self.runs, &[]);
-            Box::new(Verifier::new(&config.cluster, &[], config.identity_required))
-        });
+        let verifier =
+            (!config.identity.is_empty()).then(|| identities::prove(&mut engine, &config, &name, number, self.runs));
         Node {
             engine,
             name,

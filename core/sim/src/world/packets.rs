@@ -399,8 +399,10 @@ impl World {
         }
     }
 
-    /// As a driver does it: a node with an identity first checks the signatures of records.
+    /// As a driver does it: a node with an identity first verifies signatures.
     pub(super) fn give_to_engine(&mut self, i: NodeIndex, packet: Inbound<'_>) {
+        let forged = (self.forger == Some(packet.run)).then(|| super::identities::forge(packet.frames));
+        let packet = Inbound { frames: forged.as_deref().unwrap_or(packet.frames), ..packet };
         let (node, mut unproven) = (&mut self.nodes[i], Vec::new());
         if let Some(verifier) = &mut node.verifier {
             verifier.find_unproven(packet.frames, &mut unproven);

@@ -45,6 +45,11 @@ fn the_first_seeds_keep_all_invariants() {
     crate::seeds(20).for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
+#[test]
+fn signed_data_survives_all_faults_and_a_forger() {
+    crate::seeds(4).for_each(|seed| assert_passes(&Plan { is_signed: true, ..Plan::draw(seed) }));
+}
+
 /// A group changes the timing that these seeds depend on.
 fn without_group(seed: u64) -> Plan {
     Plan { has_group: false, ..Plan::draw(seed) }

@@ -10,6 +10,7 @@ mod about;
 mod admission;
 mod advertised_address;
 mod agreement;
+mod authorship;
 mod broadcast;
 mod broadcast_receipts;
 mod codec;

@@ -71,6 +71,7 @@ impl Replica {
                     let is_new = |sibling: &&&Sibling| theirs.is_none_or(|theirs| !theirs.covers(sibling.dot));
                     count += siblings.iter().filter(is_new).count() as u64;
                     for sibling in siblings {
+                        self.entries.proofs.get(sibling.dot).into_iter().for_each(|proof| page.proofs.push(proof));
                         page.write(&entry.key, sibling.dot, &stored(sibling, now.mono));
                     }
                     if page.bytes() >= self.settings.page {

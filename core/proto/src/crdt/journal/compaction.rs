@@ -25,7 +25,7 @@ pub(super) struct Compaction {
 /// Estimates the size of a snapshot.
 pub(super) fn live_size(replica: &Replica) -> u64 {
     let overhead = replica.entries.values() * PER_VALUE + replica.known.common().len() * PER_WRITER;
-    (replica.entries.payload() + overhead + replica.attachment.len()) as u64
+    (replica.entries.payload() + replica.entries.proofs.bytes() + overhead + replica.attachment.len()) as u64
 }
 
 impl Compaction {

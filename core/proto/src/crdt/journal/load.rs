@@ -34,6 +34,7 @@ pub struct Loader {
     uncommitted: Vec<Vec<u8>>,
     /// An entry whose values have not all come yet, and how many it has.
     entry: Option<(Blob, u64, Vec<Sibling>)>,
+    proofs: Vec<(Dot, Vec<u8>)>,
     /// The version vectors of the current transaction.
     known: Vec<Dot>,
     ranges: Vec<(Option<Blob>, Vec<Dot>)>,
@@ -142,6 +143,7 @@ impl Loader {
                 Item::Name(writer, name) => replica.names.learn(Tenure::first(writer), name),
                 Item::HeirName(tenure, name) => replica.names.learn(tenure, name),
                 Item::Intent(scope, key, stamp) => replica.early.add(scope, key.0, Stamp(stamp)),
+                Item::Proof(dot, proof) => self.proofs.push((dot, proof.0.to_vec())),
                 Item::IntentsEnd => replica.early.clear(),
                 Item::Tombstone(key, dot) => replica.bury(key.0, &[dot]),
                 Item::Known(dot) => self.known.push(dot),
@@ -152,6 +154,9 @@ impl Loader {
             if let Some((key, _, values)) = self.entry.take_if(|(_, count, values)| values.len() as u64 == *count) {
                 self.deletion = self.deletion.or(values.is_empty().then_some(age));
                 self.replace_entry(replica, now, &key, values);
+                for (dot, proof) in self.proofs.drain(..) {
+                    replica.entries.add_proof(&key, dot, &proof);
+                }
             }
         }
         if record.is_commit {

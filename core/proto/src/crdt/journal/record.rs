@@ -12,6 +12,7 @@ use crate::crdt::tenure::Tenure;
 use crate::id::COUNTER_MAX;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::{Duration, Wall};
+use crate::wire::authorship::PROOF_MAX;
 
 /// The format that this version writes. docs/reference/abi.md names the commit that introduced each one.
 pub const FORMAT: u8 = 2;
@@ -57,6 +58,8 @@ pub(super) enum Item<'a> {
     /// With its key and stamp. See [`early`](crate::crdt::early).
     Intent(Scope, Bytes<'a>, u64),
     IntentsEnd,
+    /// The proof of authorship of the next value. It comes first, so that damage never leaves a value without it.
+    Proof(Dot, Bytes<'a>),
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -114,6 +117,7 @@ impl<'a> Item<'a> {
             }
             Item::Value { dot, stamp, .. } => dot.seq <= COUNTER_MAX && stamp <= COUNTER_MAX,
             Item::Tombstone(_, dot) | Item::Known(dot) | Item::KnownInRange(dot) => dot.seq <= COUNTER_MAX,
+            Item::Proof(_, proof) => proof.0.len() <= PROOF_MAX,
             Item::Name(..) | Item::HeirName(..) | Item::IntentsEnd | Item::Range(None) | Item::Attachment(_) => true,
         }
     }

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use crate::crdt::messages::Message;
 use crate::crdt::mutants::Mutant;
 use crate::crdt::replica::{Outcome, Replica};
+use crate::crdt::signing::author_of;
 use crate::replication::version_vector::{Dot, VersionVector};
 use crate::sorted::sort_by_key;
 use crate::time::{Duration, Instant, Now};
@@ -100,7 +101,7 @@ impl Replica {
         while let Some((bytes, writer)) = tail.found.last().zip(writer) {
             if let Ok(Some(Message::Delta(delta))) = Message::read(bytes)
                 && delta.writer == writer
-                && self.apply(now, &name, &delta, out).is_some()
+                && self.apply(now, author_of(&delta).as_ref().unwrap_or(&name), &delta, out).is_some()
             {
                 break;
             }

@@ -25,7 +25,9 @@ impl Engine {
             self.life = Life::Member;
             self.joining.newcomer = now.mono;
             let topics = self.broadcasts.tree.validated_topics();
+            let signer = self.broadcasts.tree.signer.take();
             self.broadcasts.tree = Plumtree::new(now.mono);
+            self.broadcasts.tree.signer = signer;
             self.broadcasts.tree.validate_topics(cx!(self, now, out), topics);
             self.joining.contacts.call_seeds(cx!(self, now, out));
             self.start_membership(now, out);

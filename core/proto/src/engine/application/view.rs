@@ -26,6 +26,7 @@ pub(in crate::engine) enum Warning {
     Refused,
     Held,
     Revoked,
+    Forgery,
     /// No seed accepts this node.
     Alone,
     /// The option `quorum` conflicts with the cluster.

@@ -8,10 +8,12 @@
 //! The driver checks the signatures of records, without the engine's lock. Signing, and checking the other two, happen under
 //! the lock, because only the table knows whether they are news and what they cover. That is once for each change.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::revocation::Revocations;
+use crate::config::Authorship;
 use crate::engine::frames::REFUSED_IDENTITY;
 use crate::engine::{Engine, Inbound, Input};
 use crate::id::{Peer, RunId};
@@ -21,10 +23,11 @@ use crate::membership::metadata::{ApplyResult, Metadata};
 use crate::membership::table::Entry;
 use crate::outbox::{Destination, Outbox};
 use crate::time::{Now, Wall};
+use crate::wire::authorship::Signer;
 use crate::wire::certificate::Role;
 use crate::wire::frame::{Entries, Frame, Frames, Record, SIGNS_KEY, Traits};
 use crate::wire::identity::{
-    Claim, Identity, PublicKey, Statement, certificate, lacks_binding, record_in, run_key, signed_fields,
+    Claim, Identity, PublicKey, Statement, Unproven, certificate, lacks_binding, record_in, run_key, signed_fields,
 };
 
 /// The first protocol whose members forward the signature over a run's key.
@@ -33,17 +36,17 @@ const FORWARDS_BINDING: u32 = 3;
 /// What a node with the option `identity` knows.
 #[derive(Default)]
 pub(in crate::engine) struct Identities {
-    own: Option<KeyBox<OwnIdentity>>,
+    own: Option<OwnIdentity>,
     pub(super) authorities: Vec<PublicKey>,
     pub(super) revocations: Revocations,
-    /// Runs whose records in the present packet prove nothing.
-    unproven: Vec<RunId>,
+    /// What has failed verification in the present packet.
+    pub(super) unproven: Vec<Unproven>,
     /// The present packet had a wrong signature. Its further ones are not checked, because it may have thousands.
     has_forgery: bool,
 }
 
 struct OwnIdentity {
-    identity: Identity,
+    identity: Arc<KeyBox<Identity>>,
     start: u64,
     serial: u32,
     /// What the last statement covers.
@@ -70,7 +73,7 @@ impl Identities {
     }
 
     pub(super) fn own(&self) -> Option<&Identity> {
-        self.own.as_ref().map(|own| &own.identity)
+        self.own.as_ref().map(|own| &**own.identity)
     }
 
     /// Whether this node believes a claim in the name of that member.
@@ -96,7 +99,10 @@ impl Identities {
 impl Engine {
     /// Gives this node its identity, before the start. `start` and `proof`: see [`wire::identity`](crate::wire::identity).
     pub fn prove_identity(&mut self, identity: Identity, start: u64, proof: &[u8]) {
-        self.identities.own = Some(KeyMemory::boxed(OwnIdentity { identity, start, serial: 0, fields: Vec::new() }));
+        let identity = Arc::new(KeyMemory::boxed(identity));
+        let signer = || Signer::new(identity.clone(), &self.config.cluster, self.members.local().name.clone()).into();
+        self.broadcasts.tree.signer = (self.config.authorship != Authorship::Off).then(signer);
+        self.identities.own = Some(OwnIdentity { identity, start, serial: 0, fields: Vec::new() });
         self.change(self.members.me(), |e| {
             let Traits { protocol_min, flags, max_message, .. } = e.metadata.traits();
             let flags = if proof.is_empty() { flags } else { flags | SIGNS_KEY };
@@ -164,8 +170,8 @@ impl Engine {
         true
     }
 
-    /// [`Engine::handle`] for one packet. Records of the `unproven` runs in it prove nothing.
-    pub fn handle_checked(&mut self, now: Now, packet: Inbound<'_>, unproven: &[RunId], out: &mut Outbox) {
+    /// [`Engine::handle`] for one packet. Its `unproven` parts are ignored.
+    pub fn handle_checked(&mut self, now: Now, packet: Inbound<'_>, unproven: &[Unproven], out: &mut Outbox) {
         if !unproven.is_empty() {
             self.distrust(unproven);
         }
@@ -175,8 +181,8 @@ impl Engine {
         }
     }
 
-    /// The next packets have records of these runs that prove nothing.
-    pub fn distrust(&mut self, unproven: &[RunId]) {
+    /// Ignores these parts of the next packets.
+    pub fn distrust(&mut self, unproven: &[Unproven]) {
         self.identities.unproven.clear();
         self.identities.unproven.extend_from_slice(unproven);
     }
@@ -199,12 +205,17 @@ impl Engine {
         let frames = Frames::parse(packet.frames).ok()?;
         let back = Destination { addr: packet.from, run: Some(packet.run), via: packet.via };
         let (role, mut refused, mut is_probe) = (self.role_of_sender(now, packet.run, frames), Vec::new(), false);
+        let mut is_past_forgery = false;
         for (at, frame) in frames.enumerate() {
             is_probe |= matches!(frame, Frame::Ping { .. } | Frame::Heartbeats { .. });
+            let is_forged = self.has_forged_broadcast(&frame, &mut is_past_forgery);
             if !self.trusts(now, back, &frame, out) {
                 refused.push(at);
             } else if !self.authorities().is_empty() && !self.permits(packet.run, role, &frame) {
                 self.counters.frames_forbidden += 1;
+                refused.push(at);
+            } else if is_forged {
+                self.report_forgery(now, "a broadcast", packet.run, out);
                 refused.push(at);
             }
         }
@@ -269,7 +280,8 @@ impl Engine {
             self.counters.joins_refused += 1;
             let text = match objection {
                 Objection::Unproven
-                    if !self.authorities().is_empty() && self.identities.unproven.contains(&record.run) =>
+                    if !self.authorities().is_empty()
+                        && self.identities.unproven.contains(&Unproven::Record(record.run)) =>
                 {
                     "this identity has no certificate for its name and cluster from a trusted authority"
                 }
@@ -319,7 +331,7 @@ impl Engine {
 
     /// Why the record in a frame must not have its name. `None`: it may.
     fn objection(&self, now: Now, from: RunId, frame: &Frame<'_>, record: &Record<'_>) -> Option<Objection> {
-        if self.identities.unproven.contains(&record.run) || self.is_stripped(record) {
+        if self.identities.unproven.contains(&Unproven::Record(record.run)) || self.is_stripped(record) {
             return Some(Objection::Unproven);
         }
         if let Some(statement) = Statement::of(&record.traits).filter(|_| !self.authorities().is_empty()) {

@@ -16,6 +16,7 @@
 mod access;
 mod address;
 mod admission;
+mod authorship;
 mod credibility;
 pub(super) mod detection;
 pub(super) mod forget;

@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::Messaging;
-use crate::config::Membership;
+use crate::config::{Authorship, Membership};
 use crate::cx::Cx;
 use crate::engine::faults::mutants::Mutant;
 use crate::engine::{Engine, cx};
@@ -321,6 +321,8 @@ impl Engine {
         };
         if to == self.members.local().run {
             match kind {
+                // Copies are not signed.
+                _ if self.config.authorship == Authorship::Require => *refused += 1,
                 ItemKind::ANSWER => self.on_answer(by, id, status, Body::read("", data), out),
                 ItemKind::HEARD => self.on_receipt(by, id, status, out),
                 _ => *refused += 1,

@@ -37,6 +37,7 @@ counters! {
     joins_accepted: "joins accepted",
     joins_refused: "joins rejected for their version, name or `membership`, or by the application",
     frames_forbidden: "frames ignored because their sender has no certificate here, or its role does not allow them",
+    forgeries_refused: "broadcasts and replication messages rejected for a missing or invalid signature of their author",
     identities_refused: "member updates rejected for a missing signature or another identity's name",
     joins_judged: "joins submitted to on_join",
     joins_unjudged: "joins ignored because 256 were awaiting on_join",

@@ -109,7 +109,8 @@ impl Log {
         let (lead, arrival) = (own.stamp - stamp_of(wall.0), Arrival { created: None, is_note: topic == CUT_TOPIC });
         let event =
             Event { dot, created: wall.0, author: &self.settings.name, topic, back, seen, payload, more, lead, tag };
-        self.queued_bytes += batch.push(What::Event(dot, arrival, None), |w| event.write(w));
+        self.queued_bytes +=
+            batch.push(What::Event(dot, arrival, None), |w| event.write_before(self.peers.signer().is_some(), w));
     }
 
     /// Whether events may omit the predecessors that another of their predecessors names.

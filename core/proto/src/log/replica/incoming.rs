@@ -29,6 +29,7 @@ impl Log {
         self.peers.acks.replicas.on_message();
         match Message::read(bytes) {
             Err(_) => self.counts.malformed += 1,
+            Ok(Some(message)) if !self.accepts(from, &message) => self.abandon_fetch(now, from, out),
             Ok(Some(Message::Events(records))) => self.on_events(now, name, records),
             Ok(Some(Message::Fetch(fetch))) => self.on_fetch((from, name), fetch, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, (from, name), &page, out),

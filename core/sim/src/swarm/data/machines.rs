@@ -11,12 +11,14 @@ use super::readers::Readers;
 use super::{Checked, LOG, OBJECTS, Object, Trial};
 use crate::NodeIndex;
 use crate::disk::Disk;
+use crate::world::identities::certify;
 use crate::world::{Lockers, address};
-use bruit_proto::config::Config;
+use bruit_proto::config::{Authorship, Config};
 use bruit_proto::replication::version_vector::VersionVector;
 use bruit_proto::session::Phase;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
+use bruit_proto::wire::certificate::Role;
 
 pub(super) const FORGET_DEAD: Duration = Duration::from_secs(40);
 
@@ -65,6 +67,9 @@ impl Trial<'_> {
         (config.forget_dead, config.sync_interval) = (FORGET_DEAD, Duration::from_secs(5));
         if self.plan.has_voters() {
             config.set("quorum", "n0,n1,n2").and(config.set("quorum_lease", "2s")).map_err(|error| error.text)?;
+        }
+        if self.plan.is_signed {
+            certify(&mut config, Role::MANAGER, Authorship::Require);
         }
         if self.plan.has_clock_skew {
             self.world.clock.wall_ms = self.rng.below(4_000) as i64 - 2_000;

@@ -9,6 +9,7 @@
 //! | `faults` | the faults of one round |
 //! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
 //! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
+//! | `authorship` | checks that no member accepts forged data |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
@@ -18,6 +19,7 @@
 //! | `consumers`, `queue` | check consumer groups: no job is lost, and none is delivered twice without a cause |
 
 mod acknowledgements;
+mod authorship;
 mod churn;
 mod collections;
 mod consumers;
@@ -146,6 +148,10 @@ impl Trial<'_> {
             queue::check(self.plan)?;
             self.count("work queue");
         }
+        if self.plan.is_signed {
+            authorship::check(self.plan)?;
+            self.count("forger");
+        }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;
         }
@@ -230,6 +236,10 @@ impl Trial<'_> {
         self.violation.take().map_or(Ok(()), Err)?;
         let told = self.world.take_told(i);
         told.warnings.iter().for_each(|warning| self.note(i, warning));
+        if self.plan.is_signed && self.world.engine(i).counters().forgeries_refused > 0 {
+            let warning = self.world.events(i).last().map(|(_, event)| &event.text);
+            return Err(format!("n{i} has rejected the data of an honest member: {warning:?}"));
+        }
         if !self.world.is_up(i) {
             self.count("power lost in a write");
             self.machines[i].lockers = Default::default();

@@ -14,6 +14,9 @@ use bruit_proto::time::Duration;
 use super::run;
 use crate::world::small_sizes;
 
+/// Lower seeds are never signed, because regression tests depend on their timing.
+const SIGNED_FROM: u64 = 20_000_000;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub seed: u64,
@@ -39,6 +42,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// The members consume the log as a group.
     pub has_group: bool,
+    /// The members have certificates, and require signed data.
+    pub is_signed: bool,
     /// Each round has faults, and then a time without any, in which the members must converge.
     pub rounds: usize,
     pub mutant: Option<Mutant>,
@@ -144,8 +149,12 @@ impl Mutant {
 
     /// The first of these seeds that fails with this mutant and passes without it, and its failure.
     pub fn find(self, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
+        let is_signed = matches!(
+            self,
+            Mutant::Replica(replica::Mutant::TrustsPages) | Mutant::Log(log::mutants::Mutant::TrustsFetchedEvents)
+        );
         // A run has a group only if the mutant needs one.
-        let draw = |seed| [false, true].map(|has_group| Plan { has_group, ..Plan::draw(seed) }).into_iter();
+        let draw = |seed| [false, true].map(|has_group| Plan { has_group, is_signed, ..Plan::draw(seed) }).into_iter();
         let mut plans = seeds.into_iter().filter_map(|seed| draw(seed).find(|plan| self.can_show_in(plan)));
         plans.find_map(|plan| {
             let failure = run(&Plan { mutant: Some(self), ..plan.clone() }).failure?;
@@ -177,6 +186,7 @@ impl Mutant {
                 plan.has(Fault::LongPartition)
             }
             Mutant::Replica(replica::Mutant::KeepsIdInLocker | replica::Mutant::LosesTail) => has(Fault::ShortLives),
+            Mutant::Replica(replica::Mutant::TrustsPages) | Mutant::Log(Log::TrustsFetchedEvents) => plan.is_signed,
             Mutant::Replica(_) => plan.has(Fault::ShortLives),
             Mutant::Journal(Journal::BacksOffAtStop) => has(Fault::FullDisk),
             Mutant::Journal(Journal::LoadsUncommitted | Journal::CommitsUnsynced) => has(Fault::PowerCut),
@@ -232,6 +242,7 @@ impl Plan {
             has_clock_skew: rng.chance(1, 4),
             faults: Fault::ALL.into_iter().filter(|&fault| rng.chance(1 + u64::from(is_likely(fault)), 3)).collect(),
             has_group: rng.chance(1, 3),
+            is_signed: seed >= SIGNED_FROM && rng.chance(1, 8),
             rounds: 3,
             mutant: None,
         }

@@ -1,0 +1,53 @@
+//! The engine's part in the option `authorship`: it drops the broadcasts that the driver has found forged, and reports all forgeries.
+
+use alloc::boxed::Box;
+use alloc::format;
+
+use crate::config::Authorship;
+use crate::engine::Engine;
+use crate::engine::application::view::Warning;
+use crate::id::RunId;
+use crate::outbox::Outbox;
+use crate::replication::notary::Notary;
+use crate::time::Now;
+use crate::wire::authorship::{Proof, ProofVerifier};
+use crate::wire::frame::Frame;
+use crate::wire::history::broadcasts_in;
+use crate::wire::identity::Unproven;
+
+impl Engine {
+    /// What a collection or a log needs to sign and verify its data.
+    pub fn notary(&self) -> Option<Box<Notary>> {
+        let signer = self.broadcasts.tree.signer.clone()?;
+        let verifier = || ProofVerifier::new(&self.config.cluster, self.authorities());
+        Some(Box::new(Notary::new(signer, (self.config.authorship == Authorship::Require).then(verifier))))
+    }
+
+    #[cold]
+    pub fn report_forgery(&mut self, now: Now, what: &str, from: RunId, out: &mut Outbox) {
+        self.counters.forgeries_refused += 1;
+        let from = self.name_of(from);
+        let text = || {
+            let from = from.as_deref().unwrap_or("an unlisted member");
+            format!(
+                "rejected {what} from {from}: its author's signature is missing or invalid. Check that all members set authorship, and that an admin serves unsigned data; if so, {from} has forged it"
+            )
+        };
+        self.views.warn(now, Warning::Forgery, text, out);
+    }
+
+    /// Call it for every frame of a packet, in order. `is_past_forgery`: the driver has stopped verifying.
+    pub(super) fn has_forged_broadcast(&self, frame: &Frame<'_>, is_past_forgery: &mut bool) -> bool {
+        if self.config.authorship != Authorship::Require {
+            return false;
+        }
+        let mut is_forged = false;
+        for gossip in broadcasts_in(frame) {
+            *is_past_forgery |= self.identities.unproven.contains(&Unproven::Broadcast(gossip.origin, gossip.seq));
+            // A listed run has one key, although its name may have had others.
+            let is_of_other = |key| Proof::of_broadcast(gossip.terms).is_none_or(|(proof, _)| *proof.public != key);
+            is_forged |= *is_past_forgery || self.identity_of(gossip.origin).is_some_and(is_of_other);
+        }
+        is_forged
+    }
+}

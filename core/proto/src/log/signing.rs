@@ -1,0 +1,63 @@
+//! Signs own events before they are stored, and verifies those of other members.
+//!
+//! A signed record is an event with its whole trailer, then the [proof](crate::wire::authorship) over those bytes, then the proof's length
+//! (2 B). Members that do not verify store and forward it unchanged.
+
+use alloc::vec::Vec;
+
+use super::batch::Batch;
+use super::messages::{self, Message};
+use super::mutants::Mutant;
+use super::record::Record;
+use super::replica::Log;
+use crate::id::RunId;
+use crate::replication::notary::Notary;
+use crate::wire::authorship::Subject;
+
+impl Log {
+    /// Concurrent appends share a signature, as they share an fsync.
+    pub(super) fn sign_own_events(&mut self, batch: &mut Batch) {
+        let Some(signer) = self.peers.signer() else { return };
+        let own = Vec::from_iter(batch.events().filter(|(_, from)| from.is_none()).map(|(record, _)| record));
+        // A proof has the hashes of its neighbours, with which a member could guess events that it may not read.
+        let audience = |record: &[u8]| match (self.access.as_ref()?, Record::read(record)) {
+            (access, Ok(Record::Event(event))) => access.audience(event.topic),
+            _ => None,
+        };
+        let (mut scratch, mut suffixes) = (Vec::new(), Vec::with_capacity(own.len()));
+        for records in own.chunk_by(|a, b| audience(a) == audience(b)) {
+            let leaf =
+                |record: &&[u8]| Subject::Data(self.id().0).leaf(&mut scratch, |w| w.0.extend_from_slice(record));
+            signer.sign(&Vec::from_iter(records.iter().map(leaf)), |_, proof| {
+                suffixes.push([proof, &(proof.len() as u16).to_le_bytes()].concat());
+            });
+        }
+        self.queued_bytes += batch.extend_own_events(&suffixes);
+    }
+
+    /// Whether all events in a message have their author's signature, if that is required. Records without data only withhold events.
+    pub(super) fn accepts(&mut self, from: RunId, message: &Message<'_>) -> bool {
+        let id = self.id();
+        let are_signed = |records, notary: &mut Notary| {
+            messages::records(records).flatten().all(|record| {
+                let Ok(Record::Event(event)) = Record::read(record) else { return true };
+                split_proof(record).is_some_and(|(signed, proof)| {
+                    notary.verify(id, event.author, proof, |w| w.0.extend_from_slice(signed))
+                })
+            })
+        };
+        match message {
+            Message::Events(records) => self.peers.accepts(from, |notary| are_signed(records, notary)),
+            _ if self.rules.lack(Mutant::TrustsFetchedEvents) => true,
+            Message::Page(messages::Page { records, .. }) | Message::Found(_, records) => {
+                self.peers.accepts_fetched(from, |notary| are_signed(records, notary))
+            }
+            _ => true,
+        }
+    }
+}
+
+fn split_proof(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (rest, len) = record.split_last_chunk()?;
+    rest.split_at_checked(rest.len().checked_sub(u16::from_le_bytes(*len).into())?)
+}
