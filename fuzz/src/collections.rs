@@ -30,12 +30,30 @@ struct World {
     mail: Vec<(usize, usize, Vec<u8>)>,
 }
 
-fn name(i: usize) -> NodeName {
+pub(crate) fn name(i: usize) -> NodeName {
     NodeName::new(&format!("n{i}")).expect("a valid name")
 }
 
-fn run_id(i: usize) -> RunId {
+pub(crate) fn run_id(i: usize) -> RunId {
     RunId::new(1 + i as u64).expect("above 0")
+}
+
+pub(crate) fn settings(kind: Kind, window: Duration, i: usize, writer: u64) -> Settings {
+    Settings {
+        id: CollectionId(5),
+        kind,
+        writer: Writer::new(writer).expect("above 0"),
+        name: name(i),
+        window,
+        bytes_max: 1 << 20,
+        own_bytes_max: 0,
+        patience: 100 * MS,
+        compare_soon: 500 * MS,
+        compare_every: 10_000 * MS,
+        // So few that small collections need many pages.
+        page: 80,
+        range: 2,
+    }
 }
 
 pub fn run(data: &[u8]) {
@@ -65,22 +83,7 @@ impl World {
 
     fn replica(&mut self, i: usize) -> Replica {
         self.opened += 1;
-        let settings = Settings {
-            id: CollectionId(5),
-            kind: self.kind,
-            writer: Writer::new(self.opened).expect("above 0"),
-            name: name(i),
-            window: self.window,
-            bytes_max: 1 << 20,
-            own_bytes_max: 0,
-            patience: 100 * MS,
-            compare_soon: 500 * MS,
-            compare_every: 10_000 * MS,
-            // So few that small collections need many pages.
-            page: 80,
-            range: 2,
-        };
-        Replica::new(settings, self.opened)
+        Replica::new(settings(self.kind, self.window, i, self.opened), self.opened)
     }
 
     fn meet(&mut self) {

@@ -265,6 +265,12 @@ fn packed(bytes: &[u8]) {
     }
 }
 
+/// The two decoders of the tool protocol, as a target of their own.
+pub fn tool_protocol(bytes: &[u8]) {
+    tools(bytes);
+    questions(bytes);
+}
+
 fn tools(bytes: &[u8]) {
     if let Ok(tool) = Tool::read(bytes) {
         let mut written = Vec::new();
@@ -283,7 +289,7 @@ fn questions(bytes: &[u8]) {
     }
 }
 
-fn proofs(bytes: &[u8]) {
+pub(crate) fn proofs(bytes: &[u8]) {
     static PUBLIC: LazyLock<[u8; 32]> = LazyLock::new(|| Identity::new(&AUTHORITY, None).public());
     let (mut verifier, mut first, mut second) = (Verifier::new("label", &[*PUBLIC], true), Vec::new(), Vec::new());
     // Each signature takes long, and two records reach all code.

@@ -12,6 +12,8 @@
 //! | [`collections`] | what replicas of shared collections and texts send each other, and what they have saved |
 //! | [`logs`] | what members that keep an event log send each other |
 //! | [`files`] | damage in the files of an event log |
+//! | [`signatures`] | changes to signed records, broadcasts and values |
+//! | [`tools`](decoders::tool_protocol) | a frame or a request of the CLI |
 //! | [`config`] | configuration files, values of options, addresses, and objects in JSON |
 //!
 //! No target opens a socket, resolves a name or starts a program. `tests/c/any_calls.c` does the same for calls of the C library.
@@ -25,12 +27,13 @@ pub mod logs;
 pub mod member;
 pub mod packets;
 mod script;
+pub mod signatures;
 pub mod voters;
 
 pub type Target = fn(&[u8]);
 
 /// All targets, by the names of their inputs in `fuzz/corpus`.
-pub const TARGETS: [(&str, Target); 8] = [
+pub const TARGETS: [(&str, Target); 10] = [
     ("collections", collections::run),
     ("config", config::run),
     ("decoders", decoders::run),
@@ -38,5 +41,7 @@ pub const TARGETS: [(&str, Target); 8] = [
     ("logs", logs::run),
     ("member", member::run),
     ("packets", packets::run),
+    ("signatures", signatures::run),
+    ("tools", decoders::tool_protocol),
     ("voters", voters::run),
 ];

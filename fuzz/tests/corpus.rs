@@ -103,6 +103,16 @@ fn begun(name: &str) -> Vec<Vec<u8>> {
             .iter()
             .map(|frame| [&[0, 0, 0, 0, 0, frame.len().min(254) as u8], &frame[..], &[255; 3]].concat())
             .collect(),
+        "tools" => valid_messages(&stock)
+            .into_iter()
+            .filter(|(name, _)| name.contains("tool"))
+            .map(|(_, bytes)| bytes)
+            .collect(),
+        "signatures" => {
+            let altered =
+                (1..4).flat_map(|which| (0..=u8::MAX).step_by(8).map(move |at| of(which, &[at.min(1), at, 0, 2, 7])));
+            <[_; 2]>::from(proofs()).iter().map(|proof| of(0, proof)).chain(altered).collect()
+        }
         "config" => {
             let texts = [
                 "name = a\nbind = 127.0.0.1:0\nseed = 127.0.0.1:1, [::1]:2\nmeta.role = \"db\" # a comment\n",
