@@ -103,7 +103,8 @@ impl Engine {
             return Err(Error::new(Code::TooBig, text));
         }
         self.must_have_sent_parts(bodies.iter().any(large::is_large))?;
-        self.must_not_be_busy(now, most - before, last.topic())?;
+        // Neighbours acknowledge the last few KiB only on a timer, so a large batch must not wait for those.
+        self.must_not_be_busy(now, (most - before).max(most / 2), last.topic())?;
         let bodies = self.broadcasts.tree.sign_batch(self.members.local().run, bodies, how.ordered);
         let numbers = bodies.into_iter().map(|body| self.send_to_all(now, body, how, out)).collect();
         self.finish(now, out);
