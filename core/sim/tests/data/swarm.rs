@@ -249,3 +249,10 @@ fn a_reader_that_is_ready_skips_no_new_event() {
 fn a_cut_without_its_checkpoint_counts_in_a_gap() {
     assert_passes(&Plan::draw(15_005_899));
 }
+
+/// The leader seated a voter that was restored from a backup, just before another voter noticed the rollback. The voter took a new id
+/// with the same epoch, so the leader never seated it again, and the next failure cost the quorum.
+#[test]
+fn a_voter_that_is_demoted_after_its_promotion_regains_its_seat() {
+    assert_passes(&Plan::draw(16_001_707));
+}

@@ -126,16 +126,17 @@ impl Raft {
         self.holders.iter().find(|holder| holder.seat == *seat)
     }
 
-    /// The run that holds that voter's seat now, if it is a later one.
+    /// The run that holds that voter's seat now, unless it is an earlier one. A process that [renounces](Raft::renounce) its id
+    /// keeps its epoch. The old id cannot take the seat back, because it no longer answers, and so never catches up.
     fn successor(&self, voter: &Voter) -> Option<&Voter> {
-        self.holder(&voter.seat).filter(|holder| holder.run != voter.run && holder.epoch > voter.epoch)
+        self.holder(&voter.seat).filter(|holder| holder.run != voter.run && holder.epoch >= voter.epoch)
     }
 
     /// Whether a later run holds this run's seat. The replaced run may not know yet, and must not be followed.
     pub(super) fn is_replaced(&self, run: RunId) -> bool {
         let configuration = self.log.configuration().1;
         let voter = configuration.voters.iter().chain(&configuration.old).find(|voter| voter.run == run);
-        voter.is_some_and(|voter| self.successor(voter).is_some())
+        voter.is_some_and(|voter| self.successor(voter).is_some_and(|successor| successor.epoch > voter.epoch))
     }
 
     /// Whether these runs form a quorum of the latest configuration.
