@@ -686,7 +686,7 @@ impl Log {
         if fetch.place == 0 {
             out.outgoing.extend(self.purge_notice(from));
         }
-        let place = self.index.first_unknown(&fetch.known, fetch.place);
+        let place = self.index.first_unknown(&fetch.known, self.scrub.shuffles.position(fetch.place));
         let (floor, known) = (self.index.floor().clone(), self.stored.clone());
         let is_short = !fetch.takes_gap && lacking(&fetch.known, &floor).next().is_some();
         let (place, known) = if is_short { (None, VersionVector::default()) } else { (place, known) };
@@ -704,6 +704,7 @@ impl Log {
             end: if self.rules.lack(Mutant::ServesUncommitted) { u64::MAX } else { self.range().end },
             passed: place.map_or(0, |place| self.index.end_before(place).max(self.positions.start())),
             positions: self.positions.clone(),
+            shuffles: self.scrub.shuffles.clone(),
             expected: expected.take(EXPECTED_MAX).collect(),
             doubted,
             order: self.order.summary(),

@@ -11,7 +11,7 @@ use super::messages::{self, Fetch, Page};
 use super::positions::Positions;
 use super::record::{Record, write_gap};
 use super::recovery::CHECKPOINT;
-use super::scrub::{Damage, Examination, Lost, Placed, Placement, Refill};
+use super::scrub::{Damage, Examination, Lost, Placed, Placement, Refill, Shuffles};
 use super::store::{Found as Place, Store, Stored};
 use super::total_order::{Draft, Drafted};
 use crate::crdt::messages::CollectionId;
@@ -63,6 +63,8 @@ pub struct Wanted {
     /// Records from here on are not committed.
     pub end: u64,
     pub positions: Positions,
+    /// A repair may move events between two pages, so a page ends at a place like a reader's.
+    pub shuffles: Shuffles,
     /// In a compacted log, the next positions that must have a record.
     pub expected: Vec<u64>,
     /// See [`Page::doubted`].
@@ -233,6 +235,7 @@ impl Wanted {
         let known = if next == 0 { self.known } else { VersionVector::default() };
         let rules = self.recipient.as_ref().map_or(0, |recipient| recipient.access.fingerprint());
         let (to, number, start) = (self.to.0, self.fetch.number, self.fetch.place);
+        let next = self.shuffles.place(next);
         let goes_on = next != 0 && self.fetch.pages > 1;
         let page = Page {
             number,

@@ -256,3 +256,10 @@ fn a_cut_without_its_checkpoint_counts_in_a_gap() {
 fn a_voter_that_is_demoted_after_its_promotion_regains_its_seat() {
     assert_passes(&Plan::draw(16_001_707));
 }
+
+/// A page ended at a damaged record, and the repair put that event at an earlier position. The fetch continued behind it, and took
+/// the event for compacted.
+#[test]
+fn a_fetch_gets_an_event_that_a_repair_has_moved() {
+    assert_passes(&Plan::draw(16_007_687));
+}

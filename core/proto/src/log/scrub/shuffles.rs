@@ -1,7 +1,7 @@
 //! The ranges of positions in which a repair may have reordered concurrent events.
 //!
 //! A reader's earlier place inside such a range could skip events, so it stands for the start of the range. Later places there are
-//! *aliases*: numbers that no position has.
+//! *aliases*: numbers that no position has. The same holds for the place at which another member continues a fetch.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
