@@ -415,7 +415,7 @@ impl Log {
             let may_exist = self.settings.keep == Keep::ALL && !self.peers.acks.replicas.missing().is_empty();
             if is_new && !may_exist {
                 // Nothing was missed: the log begins with the first event that is still kept.
-                self.start_at(&page.floor, out);
+                self.start_after(&missing, out);
             } else {
                 self.take_gap(missing);
             }
@@ -658,7 +658,10 @@ impl Log {
         (known < seq).then(|| (Dot { seq: known + 1, ..last }, seq))
     }
 
-    fn start_at(&mut self, floor: &VersionVector, out: &mut Outcome) {
+    /// The sender's floor may also cover this member's own events. They are still stored here, so they stay above this floor.
+    fn start_after(&mut self, missing: &[(Dot, u64)], out: &mut Outcome) {
+        let floor = &mut VersionVector::default();
+        missing.iter().for_each(|&(first, seq)| floor.raise(Dot { seq, ..first }));
         out.jobs.push(Job::KeepIndex(self.index.start_at(floor)));
         self.taken.join(floor);
         self.stored.join(floor);

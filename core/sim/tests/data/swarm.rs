@@ -263,3 +263,10 @@ fn a_voter_that_is_demoted_after_its_promotion_regains_its_seat() {
 fn a_fetch_gets_an_event_that_a_repair_has_moved() {
     assert_passes(&Plan::draw(16_007_687));
 }
+
+/// Another member had already removed a newcomer's first events, and the newcomer adopted that floor. After a restart its index omitted
+/// those events, but readers still got them.
+#[test]
+fn a_newcomers_own_events_count_towards_retention() {
+    assert_passes(&Plan::draw(17_003_003));
+}
