@@ -270,3 +270,9 @@ fn a_fetch_gets_an_event_that_a_repair_has_moved() {
 fn a_newcomers_own_events_count_towards_retention() {
     assert_passes(&Plan::draw(17_003_003));
 }
+
+/// The store accepted a later event of the same writer for the first position of a hole, which left no place for the earlier ones.
+#[test]
+fn a_repair_leaves_room_for_a_writers_earlier_events() {
+    assert_passes(&Plan::draw(17_010_256));
+}

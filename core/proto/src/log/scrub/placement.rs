@@ -75,7 +75,7 @@ impl Placement {
         for &position in self.damage.damaged.iter().rev() {
             for at in (0..records.len()).rev().take(REJECTIONS_MAX - rejections) {
                 rejections += 1;
-                if store.mend(position, records[at].1)? {
+                if self.damage.has_room(position, records[at].0.dot) && store.mend(position, records[at].1)? {
                     records.remove(at);
                     (mended, rejections) = (mended + 1, 0);
                     break;
