@@ -432,6 +432,7 @@ impl Envelope {
 
     /// Verifies and decrypts a datagram in place. On error, the contents of `bytes` are unspecified, and `sessions` is
     /// unchanged except for the spent derivation.
+    #[inline]
     pub fn open<'a>(
         &self,
         sessions: &mut Sessions,

@@ -462,6 +462,7 @@ impl Sessions {
         }
     }
 
+    #[inline(always)]
     fn touch(&mut self, slot: u32) {
         if !self.at(slot).member && self.newest != slot {
             self.unlink(slot);
