@@ -30,7 +30,7 @@ impl Engine {
         let text = || {
             let from = from.as_deref().unwrap_or("an unlisted member");
             format!(
-                "rejected {what} from {from}: its author's signature is missing or invalid. Check that all members set authorship, and that an admin serves unsigned data; if so, {from} has forged it"
+                "rejected {what} from {from}: its author's signature is missing or invalid. It is forged, or its author does not set authorship, or it is older data that only an admin may serve"
             )
         };
         self.views.warn(now, Warning::Forgery, text, out);
