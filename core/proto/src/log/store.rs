@@ -81,3 +81,10 @@ pub trait Store: Send + Sync {
         Ok(false)
     }
 }
+
+/// Folds a record's CRC-32 into the checksum by which segments recognize it after its header is lost. Never 0.
+#[doc(hidden)]
+#[inline]
+pub fn short_sum(crc: u32) -> u16 {
+    ((crc >> 16 ^ crc) as u16).max(1)
+}

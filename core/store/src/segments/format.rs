@@ -35,6 +35,8 @@
 //! of a record may contain the bytes of another one, and nobody shall find those after some damage. Why checksums of other
 //! records: when a sector is lost, the records in it can be told by those that follow.
 
+pub(super) use bruit_proto::log::store::short_sum;
+
 pub(super) const VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"bruitlog";
 const UNKNOWN: u64 = 0xfff;
@@ -296,11 +298,6 @@ fn push_head(buf: &mut Vec<u8>, salt: u32, link: Link, state: u8, (len, data_sum
     buf.extend_from_slice(&far.to_le_bytes());
     let sum = head_sum(&buf[at + 4..], salt);
     buf[at..at + 4].copy_from_slice(&sum.to_le_bytes());
-}
-
-/// Never 0.
-pub(super) fn short_sum(sum: u32) -> u16 {
-    ((sum >> 16 ^ sum) as u16).max(1)
 }
 
 fn head_sum(bytes: &[u8], salt: u32) -> u32 {

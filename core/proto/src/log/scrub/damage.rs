@@ -39,17 +39,6 @@ pub struct Damage {
 }
 
 impl Damage {
-    /// Whether an event at this position leaves room for its writer's other missing events on both sides. A store recognizes records
-    /// by a short checksum, so it can accept a wrong one. Always true unless each missing event has one vacant position.
-    pub fn has_room(&self, position: u64, dot: Dot) -> bool {
-        let (Ok(slot), Ok(at)) = (self.vacant.binary_search(&position), self.missing.binary_search(&dot)) else {
-            return true;
-        };
-        let first = self.missing.partition_point(|other| other.writer < dot.writer);
-        let end = self.missing.partition_point(|other| other.writer <= dot.writer);
-        self.vacant.len() != self.missing.len() || at - first <= slot && end - at <= self.vacant.len() - slot
-    }
-
     /// The first run of vacant positions, if the index knows of no event that is missing.
     pub fn unexplained(&self) -> Option<Range<u64>> {
         let run = self.vacant.chunk_by(|a, b| a + 1 == *b).next().filter(|_| self.missing.is_empty())?;

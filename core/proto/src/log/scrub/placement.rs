@@ -10,7 +10,7 @@ use core::ops::Range;
 use super::Damage;
 use super::shuffles::SHUFFLES;
 use crate::log::record::{Event, Record};
-use crate::log::store::{Found, Store, Stored};
+use crate::log::store::{Found, Store, Stored, short_sum};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::sort_by_key;
 
@@ -70,12 +70,18 @@ impl Placement {
     /// Offers the last records first, because a store recognizes a record by those behind it.
     fn mend(&self, store: &dyn Store) -> Stored<u64> {
         let mut records: Vec<_> = self.found.values().filter_map(|bytes| Some((event(bytes)?, bytes))).collect();
+        if store.can_refill() {
+            // The store could confuse records with the same checksum, so those are left to the refill.
+            let (sum, mut counts) = (|bytes: &[u8]| short_sum(crc32fast::hash(bytes)), BTreeMap::<u16, usize>::new());
+            records.iter().for_each(|(_, bytes)| *counts.entry(sum(bytes)).or_default() += 1);
+            records.retain(|(_, bytes)| counts[&sum(bytes)] == 1);
+        }
         sort_by_key(&mut records, |(event, _)| (event.stamp(), event.dot));
         let (mut mended, mut rejections) = (0, 0);
         for &position in self.damage.damaged.iter().rev() {
             for at in (0..records.len()).rev().take(REJECTIONS_MAX - rejections) {
                 rejections += 1;
-                if self.damage.has_room(position, records[at].0.dot) && store.mend(position, records[at].1)? {
+                if store.mend(position, records[at].1)? {
                     records.remove(at);
                     (mended, rejections) = (mended + 1, 0);
                     break;
