@@ -696,7 +696,10 @@ impl Log {
         let (lost, recipient) = (self.scrub.lost.clone(), self.recipient(name));
         let (to, fetch) = ((from, name.clone()), Fetch { pages: fetch.pages.min(self.settings.pages), ..fetch });
         let mut doubted = VersionVector::default();
-        let unknown = self.loss.iter().flat_map(|loss| loss.dots()).filter(|&dot| !fetch.known.covers(dot));
+        // A restoration may find losses that the census has missed.
+        let unverified = self.stored.iter().take_while(|_| self.loss.is_none() && self.is_restoring());
+        let unknown =
+            self.loss.iter().flat_map(|loss| loss.dots()).chain(unverified).filter(|&dot| !fetch.known.covers(dot));
         unknown.for_each(|dot| doubted.raise(dot));
         let trusted = self.loss.as_ref().map_or(0, |loss| loss.position);
         let expected = place.iter().flat_map(|&place| self.last_ones.current(place.max(trusted)));

@@ -100,6 +100,8 @@ impl Backlog {
             self.seek(deferred.without(&ledger.all.done));
         } else if self.position < log.range().end {
             self.reading_until = Some(now + PATIENCE);
+            // A restoration can put events behind this scan.
+            self.has_damage |= log.loss.is_some() || log.is_restoring();
             let scan = Scan { range: self.position..log.range().end, purpose: Purpose::Backlog(cx.key.clone()) };
             cx.out.jobs.push(Job::Scan(Box::new(scan)));
         } else if !self.passed.covers_all(log.known()) {
