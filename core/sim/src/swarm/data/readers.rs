@@ -183,10 +183,6 @@ impl Trial<'_> {
         let Some(first) = readers.owed_from.filter(|_| readers.audit.is_none()) else {
             return Some(format!("a reader at n{i} is not ready"));
         };
-        // A known failure: the count of a gap can be too low after damage.
-        if machine.is_damaged && readers.history.gaps > 0 {
-            return None;
-        }
         let owed =
             self.events.all[first..].iter().filter(|event| event.is_for(i) && machine.knows[LOG].covers(event.dot));
         readers.history.silent_gap(owed).map(|text| format!("the named reader at n{i} {text}"))
