@@ -44,6 +44,18 @@ def test_lost_records_come_back_without_a_reader_and_stay(bruit_cluster, tmp_pat
             assert (node.stats()["event_log_mended"] > 0) == is_first
 
 
+@pytest.mark.parametrize("count", [300, 600, 700])
+@pytest.mark.parametrize("harm", [(0, 4096), (5_000, 400), (1_000, 64 << 10)])
+def test_damage_among_expired_events_hides_no_others(tmp_path, count, harm):
+    with alone("a", data_dir=tmp_path, keep_events=3) as node:
+        for first in range(0, count, 100):
+            node.log("orders").append_all([("", b"%1000d" % number) for number in range(first, first + 100)])
+        until(lambda: node.stats()["event_log_records"] <= 300)
+    erase(min(tmp_path.glob("log-*/segment-*")), *harm)
+    with alone("a", data_dir=tmp_path, keep_events=3) as node:
+        assert [int(event.data) for event in node.log("orders").read(timeout=30)] == [count - 3, count - 2, count - 1]
+
+
 @pytest.mark.parametrize("harm", HARMS)
 def test_a_compacted_log_is_repaired_without_a_gap(bruit_cluster, tmp_path, harm):
     nodes = bruit_cluster(1, keep_of_topic=1)

@@ -130,14 +130,14 @@ impl Index {
         settings: &Settings,
     ) -> Stored<VersionVector> {
         let (index, range) = (self, store.range());
-        let from = index.end().unwrap_or(range.start);
+        let mut next = index.end().map_or_else(|| index.end_of_expired(store, positions), Ok)?;
+        let from = if next > 0 { next } else { range.start };
         let mut known = index.floor.clone();
         index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
         // Later events tell which event a damaged record had, so they have to be in the same span.
         let mut is_damaged = false;
-        // A store may keep some of the records that retention has cut off. They stay cut off.
-        let mut is_cut_off = index.spans.is_empty() && !index.floor.is_empty();
-        let mut next = index.end().unwrap_or(0);
+        // Many records of an ordered log are notes. Counted as events, unreadable ones would make others expire.
+        let is_note = settings.is_ordered && settings.keep.events < u64::MAX;
         let lost = |hole: Range<u64>| match positions {
             _ if hole.is_empty() || settings.keep.removes_single() || !store.can_refill() => Vec::new(),
             Some(positions) if !positions.is_compacted => positions.slots(hole),
@@ -148,7 +148,7 @@ impl Index {
             if position >= until {
                 return false;
             }
-            is_damaged |= index.add_lost(lost(core::mem::replace(&mut next, position + 1)..position));
+            is_damaged |= index.add_lost(is_note, lost(core::mem::replace(&mut next, position + 1)..position));
             let (bytes, record) = match found {
                 Found::Record(bytes) => (bytes.len(), Record::read(bytes).unwrap_or(Record::Unknown)),
                 Found::Damaged => {
@@ -156,9 +156,7 @@ impl Index {
                     (0, Record::Unknown)
                 }
             };
-            is_cut_off = is_cut_off && index.is_below_floor(&record);
             match record {
-                _ if is_cut_off => {}
                 Record::Event(event) | Record::Withheld(event) => {
                     // What its writer had came before, also if it is damaged now. The checkpoint knows better: of the events that another
                     // member has compacted away, some may not have been counted here yet.
@@ -182,14 +180,14 @@ impl Index {
                     index.add(position, true, None, bytes);
                 }
                 Record::Skipped(_) => index.add(position, true, None, bytes),
-                Record::Unknown => index.add(position, false, None, bytes),
+                Record::Unknown => index.add(position, is_note, None, bytes),
             }
             if !is_damaged {
                 index.close_if_full(settings);
             }
             true
         })?;
-        is_damaged |= index.add_lost(lost(next..until.min(checkpoint.position)));
+        is_damaged |= index.add_lost(is_note, lost(next..until.min(checkpoint.position)));
         // A writer's last records may be damaged or compacted away, and then no later event names them.
         if (is_damaged || settings.keep.removes_single()) && checkpoint.position <= range.end {
             for dot in checkpoint.dots() {
@@ -203,20 +201,31 @@ impl Index {
     }
 
     /// Keeps these positions for their repair. Returns whether there are any.
-    fn add_lost(&mut self, slots: Vec<Range<u64>>) -> bool {
-        slots.iter().cloned().flatten().for_each(|position| self.add(position, false, None, 0));
+    fn add_lost(&mut self, is_note: bool, slots: Vec<Range<u64>>) -> bool {
+        slots.iter().cloned().flatten().for_each(|position| self.add(position, is_note, None, 0));
         !slots.is_empty()
     }
 
-    fn is_below_floor(&self, record: &Record<'_>) -> bool {
-        match record {
-            Record::Event(event) | Record::Withheld(event) => self.floor.covers(event.dot),
-            Record::Gap(events) | Record::Removed(events) => {
-                events.iter().all(|&(first, last)| self.floor.covers(Dot { seq: last, ..first }))
-            }
-            Record::Skipped(_) => true,
-            Record::Unknown => false,
+    /// A store may keep some of the records that retention has cut off, also damaged ones. Returns the position after them, or 0.
+    fn end_of_expired(&self, store: &dyn Store, positions: Option<&Positions>) -> Stored<u64> {
+        let (start, mut end) = (positions.map_or(0, Positions::start), 0);
+        if self.floor.is_empty() {
+            return Ok(end);
         }
+        store.read(0, &mut |position, found| {
+            let is_expired = match if let Found::Record(bytes) = found { Record::read(bytes).ok() } else { None } {
+                Some(Record::Event(event) | Record::Withheld(event)) => self.floor.covers(event.dot),
+                Some(Record::Gap(events) | Record::Removed(events)) => {
+                    events.iter().all(|&(first, last)| self.floor.covers(Dot { seq: last, ..first }))
+                }
+                _ if position < start => true,
+                // A later record decides.
+                _ => return true,
+            };
+            end = if is_expired { position + 1 } else { end };
+            is_expired
+        })?;
+        Ok(end)
     }
 
     /// The position after the last closed span.

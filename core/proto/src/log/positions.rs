@@ -66,6 +66,11 @@ struct LostTail {
     lacking: u64,
 }
 
+/// The position before which retention has removed a stored log's records.
+pub fn stored_start(store: &dyn Store) -> u64 {
+    recovery::load::<Positions>(store, POSITIONS).map_or(0, |positions| positions.start)
+}
+
 impl Positions {
     /// Reads the list, and completes it from the records before `until`. `None` if the store has no list.
     pub(super) fn load(store: &dyn Store, checkpoint: &Mark, until: u64) -> Stored<Option<Positions>> {

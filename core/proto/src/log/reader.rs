@@ -319,7 +319,7 @@ impl Reader {
         let start = if cutoff.span.start < extent.positions.start() {
             cutoff.span.start
         } else {
-            cutoff.clone().find(store)?
+            cutoff.clone().find(store, &extent.positions)?
         };
         self.start = Start::At(start);
         if self.backlog.is_some() && self.order.is_none() {

@@ -251,6 +251,9 @@ impl Log {
                 cutoff = Cutoff { span: purged..purged, ..Cutoff::default() };
             }
         }
+        // After a crash during a cut, the index may count records that are gone.
+        cutoff
+            .pass_unreadable(self.positions.missed(cutoff.span.start.max(self.range().start)..self.positions.start()));
         cutoff.span.start = cutoff.span.start.max(self.positions.start());
         cutoff
     }

@@ -7,6 +7,7 @@ use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::positions::Positions;
 use super::record::Record;
 use super::store::{Found, Store, Stored};
 use super::total_order::CUT_TOPIC;
@@ -82,13 +83,23 @@ pub struct Cutoff {
 
 impl Cutoff {
     /// Returns the position from which records are within the limits.
-    pub fn find(mut self, store: &dyn Store) -> Stored<u64> {
-        let mut start = self.span.start;
+    pub fn find(mut self, store: &dyn Store, positions: &Positions) -> Stored<u64> {
+        let (mut start, mut next) = (self.span.start, self.span.start);
         if self.events == 0 && self.bytes == 0 && self.older_than <= self.times.oldest {
             return Ok(start);
         }
         store.read(start, &mut |position, found| {
-            let (Found::Record(bytes), true) = (found, position < self.span.end) else { return false };
+            let Found::Record(bytes) = found else { return !positions.is_compacted && position < self.span.end };
+            let hole = core::mem::replace(&mut next, position + 1)..position.min(self.span.end);
+            if !hole.is_empty() && !positions.is_compacted {
+                for lost in positions.slots(hole) {
+                    start = if self.events > 0 { lost.end.min(lost.start.saturating_add(self.events)) } else { start };
+                    self.pass_unreadable(lost.end - lost.start);
+                }
+            }
+            if position >= self.span.end {
+                return false;
+            }
             if let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(bytes)
                 && event.topic != CUT_TOPIC
             {
@@ -103,5 +114,12 @@ impl Cutoff {
             true
         })?;
         Ok(start)
+    }
+
+    /// Their kinds and sizes are unknown. Rather than skip a retained event in their place, a reader gets some expired ones.
+    pub(super) fn pass_unreadable(&mut self, records: u64) {
+        if records > 0 {
+            (self.events, self.bytes) = (self.events.saturating_sub(records), 0);
+        }
     }
 }

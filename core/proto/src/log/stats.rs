@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::groups::{DotSet, GroupKey};
+use super::positions::Positions;
 use super::reader::{LogEvent, NUMBER_MAX};
 use super::record::{Event, Record};
 use super::replica::Log;
@@ -51,6 +52,7 @@ pub struct ReaderStats {
 pub struct Outline {
     stats: LogStats,
     cutoff: Cutoff,
+    positions: Positions,
     /// It has the last event.
     tail: Range<u64>,
     purged: Arc<VersionVector>,
@@ -66,7 +68,13 @@ impl Log {
         let writers = self.stored.iter().filter(|&dot| !self.floor().covers(dot) && !purged.covers(dot)).count() as u64;
         let events = self.index.events().saturating_sub(self.superseded());
         let stats = LogStats { events, writers, bytes: self.size().1, ..LogStats::default() };
-        Outline { stats, cutoff: self.cutoff(&self.settings.keep, end), tail: self.index.seek_last(1)..end, purged }
+        Outline {
+            stats,
+            positions: self.positions.clone(),
+            cutoff: self.cutoff(&self.settings.keep, end),
+            tail: self.index.seek_last(1)..end,
+            purged,
+        }
     }
 
     pub fn group_outlines(&self) -> Vec<LagOutline> {
@@ -92,7 +100,7 @@ impl Log {
 impl Outline {
     /// `first`: the start of [`Log::range`].
     pub fn stats(&self, store: &dyn Store, first: u64) -> Stored<LogStats> {
-        let (start, mut stats) = (self.cutoff.clone().find(store)?, self.stats);
+        let (start, mut stats) = (self.cutoff.clone().find(store, &self.positions)?, self.stats);
         each_event(store, first..self.tail.end, |position, event, _| {
             stats.oldest = (position >= start && !self.purged.covers(event.dot)).then_some(event.created);
             stats.events = stats.events.saturating_sub(stats.oldest.is_none().into());
@@ -107,7 +115,7 @@ impl Outline {
 
     /// Counts for all readers in one pass.
     pub fn readers(&self, store: &dyn Store, readers: Vec<LagOutline>) -> Stored<Vec<ReaderStats>> {
-        let start = self.cutoff.clone().find(store)?;
+        let start = self.cutoff.clone().find(store, &self.positions)?;
         let (mut lags, mut lag, mut end) =
             (BTreeMap::from_iter(readers.iter().map(|reader| (reader.2, 0))), 0, self.tail.end);
         for (&from, counted) in lags.iter_mut().rev() {
@@ -135,12 +143,16 @@ impl Outline {
     /// Finds a retained event in the span from [`Log::place_of`].
     pub fn event(&self, store: &dyn Store, dot: Dot, span: Range<u64>, is_own: bool) -> Stored<Option<LogEvent>> {
         let mut found = None;
-        each_event(store, span.start.max(self.cutoff.clone().find(store)?)..span.end, |_, event, has_data| {
-            if event.dot == dot && has_data && !self.purged.covers(dot) {
-                found = NodeName::new(event.author).ok().map(|member| LogEvent::new(event, member, is_own));
-            }
-            event.dot != dot
-        })?;
+        each_event(
+            store,
+            span.start.max(self.cutoff.clone().find(store, &self.positions)?)..span.end,
+            |_, event, has_data| {
+                if event.dot == dot && has_data && !self.purged.covers(dot) {
+                    found = NodeName::new(event.author).ok().map(|member| LogEvent::new(event, member, is_own));
+                }
+                event.dot != dot
+            },
+        )?;
         Ok(found)
     }
 }

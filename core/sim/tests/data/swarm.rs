@@ -276,3 +276,9 @@ fn a_newcomers_own_events_count_towards_retention() {
 fn a_repair_leaves_room_for_a_writers_earlier_events() {
     assert_passes(&Plan::draw(17_010_256));
 }
+
+/// The rebuilt index took lost notes of the total order for events, so `keep_events` hid as many real ones.
+#[test]
+fn lost_notes_make_no_event_expire() {
+    [168, 1000].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Entry;
-use bruit_proto::log::census;
 use bruit_proto::log::index::Index;
 use bruit_proto::log::record::{Event, Record};
 use bruit_proto::log::store::{Store, Stored};
 use bruit_proto::log::total_order::CUT_TOPIC;
+use bruit_proto::log::{census, positions};
 use bruit_proto::replication::store_names::LOG_PREFIX;
 use bruit_store::segments::audit::{Audit, Defect};
 
@@ -30,6 +30,7 @@ pub struct Events {
 #[derive(Default)]
 struct Promises {
     index: Index,
+    start: u64,
     has_lost_tail: bool,
     /// The log is not compacted, so only retention removes its first segments.
     is_dense: bool,
@@ -54,7 +55,8 @@ pub(super) fn read(path: &Path, entry: &mut Entry) -> Stored<()> {
         audit.report_lost_tail();
     }
     // Only values that are newer than the scan explain every segment that retention has removed.
-    let Promises { index, is_dense, .. } = Promises::read(&Audit::open(path)?).unwrap_or_default();
+    let Promises { index, start, is_dense, .. } = Promises::read(&Audit::open(path)?).unwrap_or_default();
+    audit.ignore_damage_before(start);
     if is_dense && (index.first().is_some() || index.floor().is_empty()) {
         audit.expect_start(index.first());
     }
@@ -73,6 +75,7 @@ impl Promises {
         let checkpoint = census::committed(&store)?;
         Ok(Promises {
             index: Index::load(&store)?,
+            start: positions::stored_start(&store),
             has_lost_tail: matches!(checkpoint, Some((position, ..)) if position > store.range().end),
             is_dense: matches!(checkpoint, Some((_, false))),
         })

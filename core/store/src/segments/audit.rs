@@ -37,6 +37,8 @@ pub struct Audit<'a> {
     patches: Patches,
     /// The number and header of the oldest segment.
     oldest: Option<(u64, Option<FileHead>)>,
+    /// The position of the last damaged record in each segment that has one.
+    damaged: Vec<(String, u64)>,
 }
 
 /// A segment that has been checked.
@@ -62,7 +64,17 @@ impl<'a> Audit<'a> {
         });
         let (format, salt) = (found.map(|(format, _)| format), found.map_or(0, |(_, salt)| salt));
         let patches = Patches::open(Arc::new(View { path: path.into(), pinned: [].into() }), salt, &listing.names);
-        Ok(Audit { format, defects: Vec::new(), path, listing, values, salt, patches, oldest: None })
+        Ok(Audit {
+            format,
+            defects: Vec::new(),
+            path,
+            listing,
+            values,
+            salt,
+            patches,
+            oldest: None,
+            damaged: Vec::new(),
+        })
     }
 
     /// A store with the values and the last segments, as an opening would recover them.
@@ -91,6 +103,13 @@ impl<'a> Audit<'a> {
         let Some((number @ 2.., Some(FileHead { before, .. }))) = self.oldest else { return };
         if !self.is_patched(start.unwrap_or(before.position.saturating_sub(1))..before.position) {
             self.report(&segment::name(number - 1, 0), Defect::Missing);
+        }
+    }
+
+    /// After [`Audit::run`]: the records before `start` have expired, so nothing reads or repairs them.
+    pub fn ignore_damage_before(&mut self, start: u64) {
+        for (name, _) in self.damaged.iter().filter(|(_, last)| *last < start) {
+            self.defects.retain(|(file, defect)| (file, defect) != (name, &Defect::Records));
         }
     }
 
@@ -140,21 +159,24 @@ impl<'a> Audit<'a> {
         let Some(head) = head else { return Ok(None) };
         previous.into_iter().for_each(|previous| self.check_link(previous, number, head));
         let limit = if is_last { self.recovered_len(&file, head)? } else { file.metadata.len() };
-        let (mut end, mut is_marked, mut is_damaged) = (head.first, false, false);
+        let (mut end, mut is_marked, mut damaged) = (head.first, false, None);
         Walk { limit, ..walk(&file, self.salt, FILE_HEAD, head.first) }.run(&mut |item| {
             match item {
                 Item::Record { head, data, .. } => {
                     (end, is_marked) = (head.next().position, head.is_mark);
                     if !head.is_removed && !self.has_patch(head.link.position) {
-                        is_damaged |= data.map(&mut *each).is_none();
+                        damaged = data.map(&mut *each).map_or(Some(head.link.position), |()| damaged);
                     }
                 }
-                Item::Hole { lost, .. } => is_damaged |= !lost.into_iter().all(|position| self.has_patch(position)),
+                Item::Hole { lost, .. } => {
+                    damaged = lost.into_iter().rfind(|&position| !self.has_patch(position)).or(damaged)
+                }
             }
             true
         })?;
         let is_shrunk = name != segment::name(number, 0);
-        if is_damaged {
+        if let Some(last) = damaged {
+            self.damaged.push((name.clone(), last));
             self.report(&name, Defect::Records);
         } else if is_shrunk && !is_marked && !is_last {
             self.report(&name, Defect::Truncated);

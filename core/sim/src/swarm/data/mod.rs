@@ -169,7 +169,7 @@ impl Trial<'_> {
             self.check_forgetful_voters()?;
             self.world.heal();
         }
-        if !self.plan.retention.truncates() && self.plan.is_durable && !self.has_damage() {
+        if self.plan.retention != Retention::ByAge && self.plan.is_durable && !self.has_damage() {
             self.check_repair()?;
         }
         self.check_large_broadcast()?;

@@ -50,7 +50,13 @@ impl Trial<'_> {
         self.machines[i].is_damaged = true;
         self.restart(i);
         self.open_all(i)?;
+        if self.plan.retention.truncates() {
+            self.check_retained(i, before.len())?;
+        }
         self.converge()?;
+        if self.plan.retention.truncates() {
+            return self.check_retained(i, before.len());
+        }
         if self.plan.retention != Retention::All {
             return self.check_restored(i);
         }
@@ -68,6 +74,17 @@ impl Trial<'_> {
         }
         self.count("damage repaired");
         Ok(())
+    }
+
+    /// Damage among expired records hides no retained event. A repair can reorder events, and so put secret or larger ones last.
+    fn check_retained(&mut self, i: NodeIndex, before: usize) -> Checked {
+        let is_exact = self.plan.retention == Retention::ByCount && !self.plan.has_secrets;
+        match self.read_whole(i, None)?.map(|events| events.len()) {
+            Some(count) if count < if is_exact { before } else { before / 2 } => {
+                Err(format!("after damage, a new reader at n{i} gets {count} of {before} events, and no gap"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A compacted copy has all that an intact one keeps, although it may not know that.
