@@ -282,3 +282,15 @@ fn a_repair_leaves_room_for_a_writers_earlier_events() {
 fn lost_notes_make_no_event_expire() {
     [168, 1000].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
+
+/// A reader was among the events that a repair moved, and went back to one that had expired.
+#[test]
+fn a_repair_can_repeat_events_but_not_reorder_a_writer() {
+    assert_passes(&Plan::draw(18_004_627));
+}
+
+/// The others, which call one random address per `heal_interval`, took more than two minutes.
+#[test]
+fn a_restarted_member_without_seeds_is_found_again() {
+    assert_passes(&Plan::draw(18_005_834));
+}

@@ -62,6 +62,9 @@ const NAME: &str = "data";
 /// How long members may take to converge after the faults have ended.
 const CONVERGENCE: Duration = Duration::from_secs(120);
 
+/// A restarted member without seeds waits until another calls it. Each `heal_interval` has one call, to a random seed or lost member.
+const HEALING: Duration = Duration::from_secs(16 * 30);
+
 const LARGE_BROADCAST: usize = 150_000;
 
 type Object = usize;
@@ -288,9 +291,12 @@ impl Trial<'_> {
 
     /// After the faults, all members must get the same data and the same replica set, and their readers must catch up.
     fn converge(&mut self) -> Checked {
-        let end = self.world.now().mono + CONVERGENCE;
-        let mut has_marker = false;
+        let began = self.world.now().mono;
+        let (mut end, mut has_marker) = (began + CONVERGENCE, false);
         loop {
+            if self.plan.has_root && self.world.live(0) == 1 {
+                end = self.world.now().mono.min(began + HEALING) + CONVERGENCE;
+            }
             self.pass(Duration::from_millis(500))?;
             for _ in 0..50 {
                 if self.unconsumed(0).is_none() {

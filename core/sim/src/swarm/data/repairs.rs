@@ -50,7 +50,8 @@ impl Trial<'_> {
         self.machines[i].is_damaged = true;
         self.restart(i);
         self.open_all(i)?;
-        if self.plan.retention.truncates() {
+        // Without seeds, the repair may have to wait for minutes.
+        if self.plan.retention.truncates() && !(self.plan.has_root && i == 0) {
             self.check_retained(i, before.len())?;
         }
         self.converge()?;
@@ -99,14 +100,23 @@ impl Trial<'_> {
         intact.iter().find(|dot| !own.contains(dot)).map_or(Ok(()), |dot| Err(format!("n{i} has not restored {dot:?}")))
     }
 
+    fn mended(&self, i: NodeIndex) -> u64 {
+        self.world.event_log(i, self.ids[LOG]).map_or(0, |log| log.counts().mended)
+    }
+
     /// The events with their places, or `None` at a gap.
     fn read_whole(&mut self, i: NodeIndex, from: Option<u64>) -> Checked<Option<Vec<(Dot, u64)>>> {
         let Some(log) = self.world.event_log(i, self.ids[LOG]) else { return Ok(None) };
         let (mut reader, mut events, mut read) =
             (Reader::new(log, "", from, false), Vec::new(), VersionVector::default());
+        let mended = self.mended(i);
         for _ in 0..120 {
             while let Some((news, place)) = self.next(i, &mut reader) {
                 match news {
+                    // A repair that moves events rewinds the readers among them. A new reader must find them in order.
+                    LogNews::Event(event) if read.covers(event.dot) && self.mended(i) > mended => {
+                        return self.read_whole(i, from);
+                    }
                     LogNews::Event(event) if read.covers(event.dot) => {
                         return Err(format!("n{i} has {:?} out of order", event.dot));
                     }
