@@ -51,7 +51,7 @@ help:
 	@echo
 	@echo 'make swarm         random simulated clusters under faults: SEEDS=$(SEEDS) FIRST=$(FIRST); see docs/design/testing.md'
 	@echo 'make faults        real processes under crashes and partitions: MINUTES=$(MINUTES) SEED=$(SEED)'
-	@echo "make fuzz          libFuzzer on every target, for 90 minutes; or ARGS='--minutes 1 decoders'"
+	@echo "make fuzz          libFuzzer on every target, for 110 minutes; or ARGS='--minutes 1 decoders'"
 	@echo 'make sanitizers    the C tests under ASan and TSan; make miri runs the wire format under Miri'
 	@echo 'make soak          counts false deaths on a busy machine: MINUTES=$(MINUTES)'
 	@echo "make sim           one simulation: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or a file such as examples/sim/crash.scn"

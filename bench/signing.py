@@ -1,7 +1,7 @@
 """Throughput with `authorship = require`, relative to `off`: `python bench/signing.py [--rounds 5]`.
 
-Two certified members run in this process. One sends batches of 500 items of 100 bytes, and the clock stops when the other has all.
-Rounds with and without signatures alternate, and the table shows medians.
+Two certified members run in this process. One sends batches of 500 items of 100 bytes, and the clock stops when the other
+has all. Rounds with and without signatures alternate, and the table shows medians.
 """
 
 from __future__ import annotations
@@ -46,8 +46,17 @@ def items_per_second(workload: Workload, authorship: str) -> float:
 
         def node(name: str, *seeds: str) -> bruit.Node:
             bruit.certify(home / "authority", home / name, name=name)
-            return bruit.Node(name, bind="127.0.0.1:0", seeds=list(seeds), keys=[key], identity=home / name, authorship=authorship,
-                              identity_authority=bruit.identity(home / "authority"), data_dir=home / f"{name}.data", open="map:m,log:l")
+            return bruit.Node(
+                name,
+                bind="127.0.0.1:0",
+                seeds=list(seeds),
+                keys=[key],
+                identity=home / name,
+                authorship=authorship,
+                identity_authority=bruit.identity(home / "authority"),
+                data_dir=home / f"{name}.data",
+                open="map:m,log:l",
+            )
 
         with node("a") as a, node("b", a.address) as b:
             a.map("m").put("first", b"").wait(1, TIMEOUT)
@@ -66,7 +75,8 @@ def main() -> None:
     for workload in workloads:
         results = [[items_per_second(workload, authorship) for authorship in ("off", "require")] for _ in rounds]
         unsigned, signed = map(statistics.median, zip(*results))
-        print(f"| {workload.__name__.title()} | {round(unsigned, -3):,.0f} | {round(signed, -3):,.0f} | {signed / unsigned:.0%} |", flush=True)
+        rates = " | ".join(f"{round(rate, -3):,.0f}" for rate in (unsigned, signed))
+        print(f"| {workload.__name__.title()} | {rates} | {signed / unsigned:.0%} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -38,13 +38,16 @@ def test_no_step_of_the_upgrade_loses_data(tmp_path):
             members.pop(name).communicate(timeout=60)
         options.update(name=name, keys=[realm.key], identity=str(tmp_path / name), identity_authority=realm.authority)
         options.update(data_dir=str(tmp_path / f"{name}.data"), seeds=[ask(other, "node.address") for other in members.values()])
-        process = subprocess.Popen([python, "-c", MEMBER, repr(options)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        process = subprocess.Popen(
+            [python, "-c", MEMBER, repr(options)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
         members[name] = realm.enter_context(process)
         addresses = {ask(member, "node.address") for member in members.values()}
         until(lambda: all(ask(member, "{m.address for m in node.members()}") == addresses for member in members.values()), 60)
         for member in members.values():
             written.append(data := b"%d" % len(written))
-            ask(member, f"bool([shared.put({data.decode()!r}, b''), log.append({data}), node.broadcast({data}, topic='t', loopback=True)])")
+            ask(member, f"bool([shared.put({data.decode()!r}, b''), log.append({data})])")
+            ask(member, f"node.broadcast({data}, topic='t', loopback=True)")
         state = f"len(shared), sum(1 for _ in log.read()), heard >= {set(written[-len(members) :])}"
         until(lambda: all(ask(member, state) == (len(written), len(written), True) for member in members.values()), 60)
 
