@@ -62,3 +62,19 @@ def test_compaction_keeps_the_same_of_two_concurrent_events(bruit_cluster):
         write.wait(1, timeout=60)
     ours, theirs = ([event.data for event in log.read(timeout=20)] for log in logs)
     assert ours == theirs and len(ours) == 1
+
+
+def test_a_reader_from_the_end_gets_no_earlier_gap(bruit_cluster, tmp_path):
+    nodes = bruit_cluster(1)
+    options, log = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}, nodes[0].log("orders", keep_events=3)
+    with bruit.Node("b", **options) as node:
+        node.log("orders")
+        log.append(b"first").wait(1, timeout=30)
+    log.append_all([("", bytes(1000))] * 600)
+    until(lambda: nodes[0].stats()["event_log_records"] < 300)
+    with bruit.Node("b", **options) as node:
+        assert any([event.missing for event in node.log("orders").read(timeout=30)])
+        reader = node.log("orders").follow(start="end", timeout=30)
+        log.append(b"new")
+        event = next(reader)
+        assert (event.data, event.missing) == (b"new", 0)

@@ -200,6 +200,7 @@ impl Reader {
     pub fn select(log: &Log, mut selection: Selection, from: Option<u64>, is_ordered: bool) -> Reader {
         selection.last.take_if(|_| from.is_some());
         let is_tail = selection.last.is_some_and(|last| last > 0);
+        let is_from_end = selection.last == Some(0);
         let (positions, keep) = (&log.positions, &log.settings.keep);
         let from = from.map(|place| log.scrub.shuffles.position(place));
         let number = from.filter(|&place| is_ordered && place < NUMBER_MAX);
@@ -209,14 +210,14 @@ impl Reader {
         let mut reader = Reader {
             me: log.writer(),
             name: log.settings.name.clone(),
-            new_since: (selection.last == Some(0)).then_some(log.wall.0),
+            new_since: is_from_end.then_some(log.wall.0),
             selection,
             next,
             queue: VecDeque::new(),
             place: resumed.unwrap_or(if is_ordered { 0 } else { next }),
             is_ready: false,
             is_stalled: false,
-            has_lost: resumed.is_none() && log.loss.is_some() && !log.is_restoring(),
+            has_lost: resumed.is_none() && !is_from_end && log.loss.is_some() && !log.is_restoring(),
             backlog: resumed.is_none().then(Backlog::default),
             is_by_topic: keep.of_topic < u64::MAX && keep.of_member == u64::MAX,
             superseded: 0,
@@ -253,7 +254,7 @@ impl Reader {
             if self.backlog.is_some() {
                 self.shuffles = log.scrub.shuffles.clone();
             }
-            self.has_lost = self.backlog.is_some() && log.loss.is_some();
+            self.has_lost = self.backlog.is_some() && self.new_since.is_none() && log.loss.is_some();
             self.missed += u64::from(self.has_lost);
             self.queue.extend(self.has_lost.then_some((LogNews::Gap(None), self.place)));
             self.begin(log, log.positions.end());
@@ -600,6 +601,10 @@ impl Reader {
 
     /// `may_be_lost`: no later event need replace them, so the gap cannot wait for one.
     fn report(&mut self, count: u64, may_be_lost: bool, place: u64) {
+        // A reader from the end passes some older records, and is owed nothing of them.
+        if self.new_since.is_some() && !self.is_ready && self.next <= self.created_at {
+            return;
+        }
         if self.is_by_topic && !may_be_lost {
             self.superseded = self.superseded.saturating_add(count);
         } else {
