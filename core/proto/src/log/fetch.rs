@@ -369,7 +369,7 @@ impl Log {
         }
     }
 
-    /// A member has sent events without a valid signature. The next attempt draws its source anew.
+    /// A member has sent events without a valid signature. The retry picks a replica again.
     pub(super) fn abandon_fetch(&mut self, now: Now, forger: RunId, out: &mut Outcome) {
         if let Stage::Fetching(Fetching { from, began, received, .. }) = self.repair.stage
             && from == forger
