@@ -45,6 +45,43 @@ def test_selections(bruit_cluster, order):
 
 
 @in_both_orders
+@pytest.mark.parametrize("limit", [{}, {"keep_events": 100}], ids=["all", "100"])
+def test_counts_leave_out_compacted_events(bruit_cluster, order, limit):
+    logs = [node.log("log", keep_of_topic=2, **limit) for node in bruit_cluster(2, **order)]
+    events = [(f"t{i % 7 if i % 5 else i + 10}", b"%d" % i) for i in range(600)]
+    for write in [logs[at // 10 % 2].append_all(events[at : at + 10]) for at in range(0, 600, 10)]:
+        write.wait(1, 30)
+    for log in logs:
+        until(lambda log=log: log.stats().events == limit.get("keep_events", 134), 30)
+        kept = read(log)
+        assert len(kept) == log.stats().events
+        for count in 1, 7, 50:
+            assert read(log, last=count) == kept[-count:]
+
+
+@in_both_orders
+def test_last_counts_events_after_compaction_is_turned_off(tmp_path, order):
+    with alone("n0", data_dir=tmp_path, **order) as node:
+        log = node.log("log", keep_of_topic=1)
+        log.append_all([(f"t{0 if i % 5 else i}", b"%3000d" % i) for i in range(600)])
+        until(lambda: node.stats()["event_log_records"] < 200, 30)
+    with alone("n0", data_dir=tmp_path, **order) as node:
+        assert read(node.log("log"), last=50) == read(node.log("log"))[-50:]
+
+
+def test_last_gets_a_gap_only_if_it_reaches_a_lost_head(tmp_path):
+    with alone("n0", data_dir=tmp_path) as node:
+        log = node.log("log", keep_bytes=300_000)
+        for at in range(0, 600, 10):
+            log.append_all([("", b"%3000d" % i) for i in range(at, at + 10)])
+        until(lambda: node.stats()["event_log_records"] < 200, 30)
+    next(tmp_path.glob("log*/values")).unlink()
+    with alone("n0", data_dir=tmp_path) as node:
+        assert read(node.log("log"), last=5) == list(range(595, 600))
+        assert next(node.log("log").read(last=600, timeout=60)).missing
+
+
+@in_both_orders
 def test_statistics_and_lag_survive_a_restart(tmp_path, order):
     with alone("n0", data_dir=tmp_path, keep_events=8, **order) as node:
         log = node.log("log")

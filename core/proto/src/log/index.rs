@@ -4,7 +4,7 @@
 //! the first event that another one lacks, and a log of millions of events opens by reading its last ones only: the store
 //! keeps the description of all before.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -493,8 +493,9 @@ impl Index {
         self.spans.iter().chain([&self.open]).map(Span::events).sum()
     }
 
-    /// What is beyond the limits before `until`. `events`: how many count towards them. An untouched log has its span at 0.
-    pub fn cutoff(&self, keep: &Keep, events: u64, now: Wall, until: u64) -> Cutoff {
+    /// What is beyond the limits before `until`. An untouched log has its span at 0.
+    pub fn cutoff(&self, keep: &Keep, superseded: BTreeSet<u64>, now: Wall, until: u64) -> Cutoff {
+        let events = self.events().saturating_sub(superseded.len() as u64);
         let mut cutoff = Cutoff {
             events: events.saturating_sub(keep.events),
             bytes: self.size().1.saturating_sub(keep.bytes),
@@ -504,17 +505,20 @@ impl Index {
         };
         for (span, is_closed) in self.spans.iter().map(|span| (span, true)).chain([(&self.open, false)]) {
             (cutoff.span.end, cutoff.times) = (span.end.min(until), span.times);
-            let is_surplus = events >= keep.events && cutoff.events >= span.events()
-                || cutoff.bytes >= span.bytes.max(1) && cutoff.others >= span.events();
+            let current = span
+                .events()
+                .saturating_sub(superseded.range(span.first..).take_while(|&&at| at < span.end).count() as u64);
+            let is_surplus = events >= keep.events && cutoff.events >= current
+                || cutoff.bytes >= span.bytes.max(1) && cutoff.others >= current;
             if !is_closed || span.end > until || !is_surplus && cutoff.older_than <= span.times.newest {
                 break;
             }
             cutoff.span.start = span.end;
-            cutoff.events = cutoff.events.saturating_sub(span.events());
-            cutoff.others = cutoff.others.saturating_sub(span.events());
+            cutoff.events = cutoff.events.saturating_sub(current);
+            cutoff.others = cutoff.others.saturating_sub(current);
             cutoff.bytes = cutoff.bytes.saturating_sub(span.bytes);
         }
-        cutoff
+        Cutoff { superseded, ..cutoff }
     }
 
     /// The end of the last closed span that does not reach beyond a position, or 0.
@@ -582,7 +586,7 @@ mod tests {
         index.close();
         let starts = [0, 1, 2].map(|seconds| {
             index.expire_by_uptime(&keep, Instant::ZERO + keep.time * seconds);
-            index.cutoff(&keep, 1, Wall(1 << 40), u64::MAX).span.start
+            index.cutoff(&keep, BTreeSet::new(), Wall(1 << 40), u64::MAX).span.start
         });
         assert_eq!(starts, [0, 0, 8]);
     }

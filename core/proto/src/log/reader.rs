@@ -29,7 +29,7 @@ use super::retention::Cutoff;
 use super::scrub::Shuffles;
 use super::selection::Selection;
 use super::store::{Found, Store, StoreError, Stored};
-use super::total_order::{Announced, CUT_TOPIC, Item, Known, Note, Numbering};
+use super::total_order::{Announced, CUT_TOPIC, Item, Known, Note, Numbering, Tail};
 use crate::blob::Blob;
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
@@ -187,7 +187,7 @@ enum Start {
     Undecided,
     /// It waits until lost records are restored or given up.
     Restoring,
-    Within(Cutoff),
+    Within(Cutoff, Option<Tail>),
     At(u64),
 }
 
@@ -199,7 +199,7 @@ impl Reader {
 
     pub fn select(log: &Log, mut selection: Selection, from: Option<u64>, is_ordered: bool) -> Reader {
         selection.last.take_if(|_| from.is_some());
-        let is_tail = selection.last.is_some_and(|last| last > 0);
+        let is_tail = selection.tail().is_some();
         let is_from_end = selection.last == Some(0);
         let (positions, keep) = (&log.positions, &log.settings.keep);
         let from = from.map(|place| log.scrub.shuffles.position(place));
@@ -211,18 +211,18 @@ impl Reader {
             me: log.writer(),
             name: log.settings.name.clone(),
             new_since: is_from_end.then_some(log.wall.0),
+            has_lost: resumed.is_none() && selection.reaches_loss(log) && !log.is_restoring(),
             selection,
             next,
             queue: VecDeque::new(),
             place: resumed.unwrap_or(if is_ordered { 0 } else { next }),
             is_ready: false,
             is_stalled: false,
-            has_lost: resumed.is_none() && !is_from_end && log.loss.is_some() && !log.is_restoring(),
             backlog: resumed.is_none().then(Backlog::default),
             is_by_topic: keep.of_topic < u64::MAX && keep.of_member == u64::MAX,
             superseded: 0,
             missed: 0,
-            order: is_ordered.then(|| Numbering::new(number, keep.removes_single())),
+            order: is_ordered.then(|| Numbering::new(number, positions.is_compacted)),
             start: Start::Undecided,
             shuffles: log.scrub.shuffles.clone(),
             filled_from: next,
@@ -254,12 +254,15 @@ impl Reader {
             if self.backlog.is_some() {
                 self.shuffles = log.scrub.shuffles.clone();
             }
-            self.has_lost = self.backlog.is_some() && self.new_since.is_none() && log.loss.is_some();
+            self.has_lost = self.backlog.is_some() && self.selection.reaches_loss(log);
             self.missed += u64::from(self.has_lost);
             self.queue.extend(self.has_lost.then_some((LogNews::Gap(None), self.place)));
-            self.begin(log, log.positions.end());
+            self.start = Start::Undecided;
+            if self.selection.tail().is_none() {
+                self.begin(log, log.positions.end());
+            }
         }
-        if matches!(self.start, Start::Undecided) && self.selection.last.is_some_and(|last| last > 0) {
+        if matches!(self.start, Start::Undecided) && self.selection.tail().is_some() {
             log.is_complete().then(|| self.begin(log, log.positions.end()))?;
         }
         if matches!(self.start, Start::Undecided) && log.positions.end() > 0 {
@@ -274,35 +277,29 @@ impl Reader {
     /// The records before `end` are older than the reader.
     fn begin(&mut self, log: &Log, end: u64) {
         let mut keep = log.settings.keep;
-        keep.events = keep.events.min(self.selection.last.filter(|&last| last > 0).unwrap_or(u64::MAX));
-        // Positions count the events, unless some are compacted or newer than the reader.
-        let is_counted = self.unordered_place.is_none()
-            && !keep.removes_single()
-            && !(end..log.positions.end()).contains(&log.first_live);
+        keep.events = keep.events.min(self.selection.tail().unwrap_or(u64::MAX));
+        // Total order decides which events are the last, unless some are newer than the reader.
+        let is_by_order = self.unordered_place.is_none() && !(end..log.positions.end()).contains(&log.first_live);
+        let has_vacancies = log.positions.is_compacted || self.selection.tail().is_some() && !log.positions.is_dense;
+        let mut tail = None;
         if let Some((order, last)) =
-            self.order.as_mut().zip(log.order.last_position(log.known()).filter(|_| is_counted))
+            self.order.as_mut().zip(log.order.last_position(log.known()).filter(|_| is_by_order))
         {
-            order.expired_until = last.saturating_sub(core::mem::replace(&mut keep.events, u64::MAX));
+            if !has_vacancies {
+                order.expired_until = last.saturating_sub(core::mem::replace(&mut keep.events, u64::MAX));
+            } else if self.backlog.is_some() && keep.events < log.current_events() {
+                tail = Some(Tail { count: core::mem::replace(&mut keep.events, u64::MAX), end });
+            }
         }
         let mut cutoff = log.cutoff(&keep, if self.rules.lack(Mutant::ShowsExpired) { 0 } else { end });
         cutoff.span.start = cutoff.span.start.min(end);
-        self.start = Start::Within(cutoff);
         if let Some(backlog) = &mut self.backlog {
             let kept = log
                 .settings
                 .keep
                 .removes_single()
                 .then(|| log.last_ones.current(0).take_while(|&at| at < end).collect());
-            *backlog = Backlog {
-                end,
-                kept,
-                superseded: log
-                    .last_ones
-                    .superseded()
-                    .chain(log.unremoved.iter().copied())
-                    .filter(|&at| at < end)
-                    .collect(),
-            };
+            *backlog = Backlog { end, kept, superseded: cutoff.superseded.range(..end).copied().collect() };
             self.next = self.next.max(log.positions.start().min(end));
             let sought = self.selection.seek(log).min(if self.new_since.is_some() { self.created_at } else { end });
             if sought > self.next {
@@ -311,17 +308,26 @@ impl Reader {
             }
         }
         self.order.iter_mut().for_each(|order| order.floor = log.floor().clone());
+        self.start = Start::Within(cutoff, tail);
     }
 
     /// Passes what retention does not keep. In total order those events are dropped when their turn comes.
     fn skip_expired(&mut self, extent: &Extent, store: &dyn Store) -> Stored<()> {
-        let Start::Within(cutoff) = &self.start else { return Ok(()) };
+        let Start::Within(cutoff, tail) = &self.start else { return Ok(()) };
         // If that span has been removed since, the reader gets a gap for it.
         let start = if cutoff.span.start < extent.positions.start() {
             cutoff.span.start
         } else {
             cutoff.clone().find(store, &extent.positions)?
         };
+        if let Some(order) = &mut self.order {
+            if let Some(tail) = tail {
+                order.expired_until = tail.find(store, self.next, &cutoff.superseded)?;
+            }
+            if self.selection.tail().is_some() {
+                order.skip_expired(&extent.announced);
+            }
+        }
         self.start = Start::At(start);
         if self.backlog.is_some() && self.order.is_none() {
             self.next = self.next.max(start);

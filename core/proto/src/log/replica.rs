@@ -233,7 +233,7 @@ impl Log {
         self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
     }
 
-    fn current_events(&self) -> u64 {
+    pub(super) fn current_events(&self) -> u64 {
         self.index.events().saturating_sub(self.superseded())
     }
 
@@ -243,12 +243,13 @@ impl Log {
 
     /// What retention does not keep of the records before `until`.
     pub(super) fn cutoff(&self, keep: &Keep, until: u64) -> Cutoff {
-        let mut cutoff = self.index.cutoff(keep, self.current_events(), self.wall, until);
+        let mut cutoff = self.index.cutoff(keep, self.last_ones.superseded().collect(), self.wall, until);
+        cutoff.superseded.extend(&self.unremoved);
         if !self.floor().covers_all(&self.groups.purged) {
             let kept = self.index.first_unknown(&self.groups.purged, 0).unwrap_or(u64::MAX);
             let purged = self.index.closed_before(kept.min(until));
             if purged > cutoff.span.start {
-                cutoff = Cutoff { span: purged..purged, ..Cutoff::default() };
+                cutoff = Cutoff { span: purged..purged, superseded: cutoff.superseded, ..Cutoff::default() };
             }
         }
         // After a crash during a cut, the index may count records that are gone.

@@ -3,6 +3,7 @@
 //! The store loses whole spans, once all their events are beyond a limit. A new reader finds the exact boundary in the first span that
 //! stays ([`Cutoff`]). A reader that is already open gets whatever is still stored.
 
+use alloc::collections::BTreeSet;
 use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -79,6 +80,8 @@ pub struct Cutoff {
     pub older_than: u64,
     /// The last event of the log stays even if it exceeds `keep_bytes`.
     pub others: u64,
+    /// The positions of compacted events that are still in the store. They do not count as events.
+    pub superseded: BTreeSet<u64>,
 }
 
 impl Cutoff {
@@ -102,6 +105,7 @@ impl Cutoff {
             }
             if let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(bytes)
                 && event.topic != CUT_TOPIC
+                && !self.superseded.contains(&position)
             {
                 let is_surplus = self.events > 0 || self.bytes > 0 && self.others > 0;
                 if !is_surplus && self.older_than <= self.times.clamp(event.created) {

@@ -44,6 +44,22 @@ impl Selection {
             && self.member.as_ref().is_none_or(|member| member == event.author)
     }
 
+    /// How many stored events a reader of the last ones wants.
+    pub(super) fn tail(&self) -> Option<u64> {
+        self.last.filter(|&last| last > 0)
+    }
+
+    /// Whether the records that the disk has lost without a trace may have had selected events.
+    pub(super) fn reaches_loss(&self, log: &Log) -> bool {
+        log.loss.as_ref().is_some_and(|loss| match self.last {
+            None => true,
+            Some(0) => false,
+            // Without compaction, only a loss before the first record leaves no hole.
+            Some(last) if !log.positions.is_compacted => log.current_events() < last,
+            Some(last) => (log.last_ones.current(loss.position).count() as u64) < last,
+        })
+    }
+
     /// No selected event lies before this position.
     pub(super) fn seek(&self, log: &Log) -> u64 {
         let first =

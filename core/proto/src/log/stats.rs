@@ -66,8 +66,7 @@ impl Log {
     pub fn outline(&self) -> Outline {
         let (end, purged) = (self.range().end, self.groups.purged.clone());
         let writers = self.stored.iter().filter(|&dot| !self.floor().covers(dot) && !purged.covers(dot)).count() as u64;
-        let events = self.index.events().saturating_sub(self.superseded());
-        let stats = LogStats { events, writers, bytes: self.size().1, ..LogStats::default() };
+        let stats = LogStats { events: self.current_events(), writers, bytes: self.size().1, ..LogStats::default() };
         Outline {
             stats,
             positions: self.positions.clone(),
@@ -102,6 +101,9 @@ impl Outline {
     pub fn stats(&self, store: &dyn Store, first: u64) -> Stored<LogStats> {
         let (start, mut stats) = (self.cutoff.clone().find(store, &self.positions)?, self.stats);
         each_event(store, first..self.tail.end, |position, event, _| {
+            if self.cutoff.superseded.contains(&position) {
+                return true;
+            }
             stats.oldest = (position >= start && !self.purged.covers(event.dot)).then_some(event.created);
             stats.events = stats.events.saturating_sub(stats.oldest.is_none().into());
             stats.oldest.is_none()
@@ -119,8 +121,8 @@ impl Outline {
         let (mut lags, mut lag, mut end) =
             (BTreeMap::from_iter(readers.iter().map(|reader| (reader.2, 0))), 0, self.tail.end);
         for (&from, counted) in lags.iter_mut().rev() {
-            each_event(store, from.max(start)..end, |_, event, _| {
-                lag += u64::from(!self.purged.covers(event.dot));
+            each_event(store, from.max(start)..end, |position, event, _| {
+                lag += u64::from(!self.purged.covers(event.dot) && !self.cutoff.superseded.contains(&position));
                 true
             })?;
             (*counted, end) = (lag.min(self.stats.events), from.min(end));
@@ -146,8 +148,12 @@ impl Outline {
         each_event(
             store,
             span.start.max(self.cutoff.clone().find(store, &self.positions)?)..span.end,
-            |_, event, has_data| {
-                if event.dot == dot && has_data && !self.purged.covers(dot) {
+            |position, event, has_data| {
+                if event.dot == dot
+                    && has_data
+                    && !self.cutoff.superseded.contains(&position)
+                    && !self.purged.covers(dot)
+                {
                     found = NodeName::new(event.author).ok().map(|member| LogEvent::new(event, member, is_own));
                 }
                 event.dot != dot

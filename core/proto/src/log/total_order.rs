@@ -10,15 +10,18 @@
 //! | `progress` | what a replica remembers of all cuts, despite retention |
 //! | `sorter` | holds events until their cut arrives |
 //! | `numbering` | what a reader gets of a cut: events and gaps |
+//! | `tail` | where the last events begin, if positions are vacant |
 
 mod cut;
 mod draft;
 mod numbering;
 mod progress;
 mod sorter;
+mod tail;
 
 pub use cut::{CUT_TOPIC, Cut, List, Note};
 pub use draft::{Draft, Drafted};
 pub(super) use numbering::{Item, Numbering};
 pub(super) use progress::{Announced, ORDER, Progress};
 pub use sorter::{Known, Slot, Sorter};
+pub(super) use tail::Tail;

@@ -74,6 +74,11 @@ impl Numbering {
         self.position
     }
 
+    /// A reader of the last events gets no gaps from before them.
+    pub fn skip_expired(&mut self, announced: &Announced) {
+        self.position = self.expired_until.min(announced.until);
+    }
+
     /// The next event or note of the store. `event`: `None` if the reader does not want it.
     pub fn push(&mut self, known: Known, event: Option<LogEvent>, is_expired: bool) {
         self.sorter.push(known, event.map(|event| Held { event, is_expired, is_live: self.is_ready }));
