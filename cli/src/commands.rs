@@ -253,11 +253,15 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "identity",
         also: "",
-        words: "new|show|certify|install|revoke FILE|KEY [CERTIFICATE]",
-        about: "Create, show, certify or revoke an identity",
+        words: "new|show|certify|install|revoke|baseline [FILE|KEY] [CERTIFICATE]",
+        about: "Create, show, certify or revoke an identity, or list unsigned data",
         options: &[
             opt("authority", "FILE", "With certify or revoke: the authority's identity file"),
-            opt("name", "NAME", "With certify: the holder's name. With revoke: a listed member, instead of its key"),
+            opt(
+                "name",
+                "NAME",
+                "With certify: the holder's name. With revoke: a listed member, instead of its key. With baseline: ask only this member; repeatable",
+            ),
             opt("role", "ROLE", "With certify: admin, voter, member or read-only (default: member)"),
             opt(
                 "lifetime",

@@ -193,6 +193,13 @@ fn compare(findings: &[Finding], problems: &mut Vec<String>) {
     differs("version", "members run different versions of bruit");
     differs("app_version", "members run different application versions");
     differs("membership", "members with different `membership` settings cannot form one cluster");
+    let signs = |info: &&Value| info["authorship"] == "sign" || info["authorship"] == "require";
+    if infos.iter().any(|info| info["authorship"] == "require") && !infos.iter().all(signs) {
+        differs(
+            "authorship",
+            "members that require signatures reject the data of those that do not sign; set `authorship`",
+        );
+    }
     let live =
         |info: &Value| ["alive", "suspect"].iter().filter_map(|state| info["members"][state].as_u64()).sum::<u64>();
     let counts: SortedSet<u64> = infos.iter().map(|info| live(info)).collect();
@@ -263,6 +270,7 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
         ("receive_overflow", "the kernel dropped datagrams because the node was too slow or recv_buffer is too small"),
         ("rejected_key", "packets with an unknown key or cluster label were rejected"),
         ("rejected_version", "packets from an incompatible bruit version or another protocol were rejected"),
+        ("forgeries_refused", "data was rejected as forged, or as unsigned and missing from authorship_baseline"),
         ("broadcasts_lost", "broadcasts were lost permanently"),
         ("hand_overs_failed", "collections or logs were closed, or expired while parked, without another copy"),
         ("members_full", "members were not listed because max_members was reached"),

@@ -1,4 +1,6 @@
-//! `identity`: creates, shows, certifies and revokes identities. Only `revoke` contacts a node, and only `new` creates a file.
+//! `identity`: creates, shows, certifies and revokes identities. Only `revoke` and `baseline` contact a node, and only `new` creates a file.
+
+mod baseline;
 
 use std::path::Path;
 
@@ -22,7 +24,8 @@ pub fn identity(args: &Args) -> Result<u8> {
             install_certificate(file, certificate).map_err(Failure::wrong).and_then(|()| show(args, file))
         }
         "revoke" => revoke(args),
-        _ => Err(Failure::new(WRONG, "expected new, show, certify, install or revoke")),
+        "baseline" => baseline::baseline(args),
+        _ => Err(Failure::new(WRONG, "expected new, show, certify, install, revoke or baseline")),
     }
 }
 

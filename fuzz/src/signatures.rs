@@ -77,7 +77,8 @@ fn values(script: &mut Script<'_>, by_page: bool) {
     let [mut author, mut receiver] = [0, 1].map(|i| {
         let mut replica = Replica::new(settings(Kind::Map, Duration::ZERO, i, 1 + i as u64), 0);
         let verifier = ProofVerifier::new(&CONFIG.cluster, &CONFIG.authorities());
-        replica.peers_mut().notary = Some(Box::new(Notary::new(SIGNERS[i].clone(), Some(verifier))));
+        replica.peers_mut().notary =
+            Some(Box::new(Notary::new(SIGNERS[i].clone(), Some(verifier), Default::default())));
         replica
     });
     TEXTS.iter().for_each(|text| _ = author.put(NOW, text, text, None));

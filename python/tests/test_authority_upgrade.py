@@ -9,6 +9,7 @@ import ast
 import os
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import bruit
 from authority import Realm
@@ -55,6 +56,11 @@ def test_no_step_of_the_upgrade_loses_data(tmp_path):
         for name in "abc":
             bruit.certify(tmp_path / "authority", tmp_path / name, name=name)
             restart(name, os.environ.get("BRUIT_PREVIOUS", sys.executable))
-        for authorship in "sign", "require":
-            for name in "abc":
-                restart(name, sys.executable, authorship=authorship)
+        for name in "abc":
+            restart(name, sys.executable, authorship="sign")
+        realm.certify("d", "member")
+        listing = realm.tool("d", SimpleNamespace(address=ask(members["a"], "node.address")), "identity", "baseline")
+        assert (listing.returncode, listing.stderr) == (0, "")
+        (tmp_path / "baseline").write_text(listing.stdout)
+        for name in "abcd":
+            restart(name, sys.executable, authorship="require", authorship_baseline=str(tmp_path / "baseline"))

@@ -51,12 +51,17 @@ def test_counts_leave_out_compacted_events(bruit_cluster, order, limit):
     events = [(f"t{i % 7 if i % 5 else i + 10}", b"%d" % i) for i in range(600)]
     for write in [logs[at // 10 % 2].append_all(events[at : at + 10]) for at in range(0, 600, 10)]:
         write.wait(1, 30)
+    count = limit.get("keep_events", 134)
     for log in logs:
-        until(lambda log=log: log.stats().events == limit.get("keep_events", 134), 30)
+        # A read waits until this member's own events are ordered, and the exchange until the other member has those cuts.
+        list(log.read(timeout=60))
+        log.exchange(timeout=30)
+    for log in logs:
+        until(lambda log=log: sum(1 for _ in log.read(timeout=60)) == count, 30)
         kept = read(log)
         assert len(kept) == log.stats().events
-        for count in 1, 7, 50:
-            assert read(log, last=count) == kept[-count:]
+        for last in 1, 7, 50:
+            assert read(log, last=last) == kept[-last:]
 
 
 @in_both_orders

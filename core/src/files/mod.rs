@@ -3,6 +3,7 @@
 //! | file | |
 //! |---|---|
 //! | `backup` | backs up and restores a data directory |
+//! | `baseline` | the digests of unsigned data |
 //! | `certificates` | issues certificates and revocations with an authority's file |
 //! | `data_dir` | exclusive ownership of the data directory |
 //! | `identity` | the identity file and its certificate |
@@ -14,6 +15,7 @@
 //! | `voter_store` | the thread that writes a durable voter's Raft state |
 
 pub mod backup;
+pub(crate) mod baseline;
 pub(crate) mod certificates;
 pub(crate) mod data_dir;
 pub(crate) mod identity;

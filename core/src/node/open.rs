@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock, RwLock};
 use zeroize::Zeroizing;
 
 use super::Shared;
+use crate::files::baseline;
 use crate::files::data_dir::list_stores;
 use crate::files::identity::IdentityFile;
 use crate::net::bind::{Bound, bind_sockets, resolve_option};
@@ -146,6 +147,7 @@ pub(super) fn open(
         let proof = identity.proof(&config.cluster, name, &run_key);
         engine.prove_identity(identity, start, &proof);
         engine.trust(authorities);
+        engine.set_baseline(baseline::load(&config.authorship_baseline)?);
         engine.restore_revocations(node.services.revocations.load(config)?);
         if config.seats().any(|seat| seat == *name) {
             engine.require(Role::Voter, "be named in the option quorum")?;

@@ -61,7 +61,17 @@ class Option:
     group: str
 
 
-PATHS = ("data_dir", "http_cert", "http_key", "identity", "remember", "websocket_ca", "websocket_cert", "websocket_key")
+PATHS = (
+    "authorship_baseline",
+    "data_dir",
+    "http_cert",
+    "http_key",
+    "identity",
+    "remember",
+    "websocket_ca",
+    "websocket_cert",
+    "websocket_key",
+)
 """The options that also accept a `pathlib.Path`."""
 
 OPTIONS: dict[str, Option] = {row[0]: Option(*row) for row in _native.options()}

@@ -16,6 +16,7 @@ class Options(TypedDict, total=False):
     app_version: Union[int, str]
     app_version_min: Union[int, str]
     authorship: str
+    authorship_baseline: Union[str, PathLike[str]]
     broadcast: str
     broadcast_keep: Duration
     broadcast_window: Union[int, str]

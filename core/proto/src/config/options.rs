@@ -177,6 +177,8 @@ group "Identity and addresses" {
     identity_authority: String as Name = "", from "trust on first use";
     /// With an authority, `sign` signs this node's broadcasts, collection writes and log events, and `require` also rejects those without their author's signature. See docs/operations/security.md#signed-data.
     authorship: Authorship as Authorship = "off", from "signatures cost time and space";
+    /// A file from `bruit identity baseline`. With `authorship = require`, the node accepts the values and events that it lists without a signature.
+    authorship_baseline: String as Path = "", from "only for data that predates signing";
     /// How a node with a key treats unencrypted packets: `refused` rejects them, `opened` accepts them, and `sent` also sends them. To encrypt a running cluster, roll out the key with `sent`, then `opened`, then `refused`, finishing each step on all members. Anyone can forge packets until the last step.
     plaintext: Plaintext as Plaintext = "refused", from "memberlist's GossipVerifyIncoming and GossipVerifyOutgoing", live;
     /// The cipher that this node encrypts with. It decrypts both, so members may differ. `auto` uses ChaCha20-Poly1305, and AES-256-GCM for bulk traffic between processors that accelerate it.

@@ -3,6 +3,7 @@
 //! A delta's broadcast is signed as a whole. Each value also has its own [proof](super::proofs), because any replica may serve it in a
 //! page later. That covers the key, the dot, the stamp, the value and its owner, but not the TTL, which changes on the way.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::entries::Sibling;
@@ -11,7 +12,9 @@ use super::mutants::Mutant;
 use super::proofs::Packer;
 use super::replica::{Replica, stored};
 use super::tenure::Tenure;
+use crate::blob::Blob;
 use crate::id::{NodeName, RunId};
+use crate::replication::baseline::Item;
 use crate::replication::version_vector::Dot;
 use crate::time::Instant;
 use crate::wire::authorship::{Hash, Proof, Subject};
@@ -57,6 +60,7 @@ impl Replica {
                     );
                     write.stored.is_none_or(|stored| {
                         notary.verify(self.settings.id, name, proof, content(write.key, dot, stored))
+                            || notary.is_in_baseline(self.settings.id, name, content(write.key, dot, stored))
                     })
                 })
         })
@@ -75,24 +79,51 @@ impl Replica {
     pub(super) fn accepts_page(&mut self, from: RunId, page: &Page<'_>) -> bool {
         let mut is_verified = false;
         let accepts = self.rules.lack(Mutant::TrustsPages)
-            || self.peers.accepts_fetched(from, |notary| {
+            || self.peers.accepts(from, |notary| {
                 is_verified = true;
+                let (id, claimed) = (self.settings.id, BTreeMap::from_iter(page.names.iter().copied()));
                 let mut last = Vec::new();
                 page.values.iter().zip(&page.proofs).all(|(&(key, dot, stored), proof)| {
                     let proof = proof.unpack(&mut last).unwrap_or_default();
                     if self.known.common().covers(dot) || self.entries.value(key, dot).is_some() {
                         return true;
                     }
-                    let Some(Proof { author, .. }) = Proof::read(proof) else { return false };
-                    let is_signed = self.names.get(Tenure::of(dot)).is_none_or(|name| **name == *author)
-                        && notary.verify(self.settings.id, author, proof, content(key, dot, stored));
-                    is_signed.then(|| self.names.learn(Tenure::of(dot), author)).is_some()
+                    let tenure = Tenure::of(dot);
+                    let fits =
+                        |author: &str| author.is_empty() || self.names.get(tenure).is_none_or(|name| **name == *author);
+                    let signer = Proof::read(proof).map(|proof| proof.author);
+                    let author = signer
+                        .filter(|author| fits(author) && notary.verify(id, author, proof, content(key, dot, stored)))
+                        .or_else(|| {
+                            let author = claimed.get(&tenure).copied().unwrap_or_default();
+                            (fits(author) && notary.is_in_baseline(id, author, content(key, dot, stored)))
+                                .then_some(author)
+                        });
+                    author.map(|author| self.names.learn(tenure, author)).is_some()
                 })
             });
         if !is_verified {
             self.learn_names(&page.names);
         }
         accepts
+    }
+
+    /// Copies a page of values for an audit. Returns them with the key after which to continue.
+    pub fn audited_values(&self, after: Option<&[u8]>) -> (Vec<Item>, Option<Blob>) {
+        let (mut items, mut size) = (Vec::new(), 0);
+        for entry in self.entries.after(after) {
+            for value in entry.siblings() {
+                let (mut bytes, proof) = (Vec::new(), self.entries.proofs.get(value.dot).unwrap_or_default());
+                content(&entry.key, value.dot, stored(value, Instant::ZERO))(&mut Bytes(&mut bytes));
+                size += bytes.len() + proof.len();
+                let author = self.names.get(Tenure::of(value.dot)).map_or("", |name| &**name).into();
+                items.push(Item { author, signed_len: bytes.len(), content: bytes, proof: proof.into() });
+            }
+            if size >= self.settings.page {
+                return (items, Some(entry.key.clone()));
+            }
+        }
+        (items, None)
     }
 
     /// Call it after a page is taken. No page replaces a proof, because only those of new values are verified.

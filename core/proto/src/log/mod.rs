@@ -51,7 +51,7 @@ pub mod retention;
 pub mod scrub;
 pub mod selection;
 pub mod sequencer;
-mod signing;
+pub mod signing;
 pub mod stats;
 pub mod store;
 pub mod total_order;

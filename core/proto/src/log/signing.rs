@@ -3,14 +3,18 @@
 //! A signed record is an event with its whole trailer, then the [proof](crate::wire::authorship) over those bytes, then the proof's length
 //! (2 B). Members that do not verify store and forward it unchanged.
 
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::batch::Batch;
 use super::messages::{self, Message};
 use super::mutants::Mutant;
 use super::record::Record;
 use super::replica::Log;
+use super::store::{Found, Store, Stored};
 use crate::id::RunId;
+use crate::replication::baseline::Item;
 use crate::replication::notary::Notary;
 use crate::wire::authorship::Subject;
 
@@ -43,17 +47,57 @@ impl Log {
                 let Ok(Record::Event(event)) = Record::read(record) else { return true };
                 split_proof(record).is_some_and(|(signed, proof)| {
                     notary.verify(id, event.author, proof, |w| w.0.extend_from_slice(signed))
-                })
+                }) || notary.is_in_baseline(id, event.author, |w| w.0.extend_from_slice(record))
             })
         };
         match message {
             Message::Events(records) => self.peers.accepts(from, |notary| are_signed(records, notary)),
             _ if self.rules.lack(Mutant::TrustsFetchedEvents) => true,
             Message::Page(messages::Page { records, .. }) | Message::Found(_, records) => {
-                self.peers.accepts_fetched(from, |notary| are_signed(records, notary))
+                self.peers.accepts(from, |notary| are_signed(records, notary))
             }
             _ => true,
         }
+    }
+}
+
+/// A part of a log, copied for an audit.
+#[derive(Debug, Default)]
+pub struct AuditedEvents {
+    /// Each with its topic.
+    pub events: Vec<(String, Item)>,
+    pub damaged: u64,
+    /// The position at which to continue.
+    pub next: Option<u64>,
+}
+
+impl AuditedEvents {
+    /// Chosen.
+    const BYTES: usize = 256 << 10;
+
+    pub fn read(store: &dyn Store, range: Range<u64>) -> Stored<AuditedEvents> {
+        let (mut part, mut size) = (AuditedEvents::default(), 0);
+        store.read(range.start, &mut |position, found| {
+            match found {
+                _ if position >= range.end => return false,
+                _ if size >= Self::BYTES => part.next = Some(position),
+                Found::Damaged => part.damaged += 1,
+                Found::Record(record) => {
+                    let Ok(Record::Event(event)) = Record::read(record) else { return true };
+                    let (signed, proof) = split_proof(record).unwrap_or_default();
+                    let item = Item {
+                        author: event.author.into(),
+                        content: record.into(),
+                        signed_len: signed.len(),
+                        proof: proof.into(),
+                    };
+                    part.events.push((event.topic.into(), item));
+                    size += record.len();
+                }
+            }
+            part.next.is_none()
+        })?;
+        Ok(part)
     }
 }
 

@@ -19,8 +19,6 @@ pub struct Census {
     /// Runs that an operator has forgotten.
     pub forgotten: Vec<RunId>,
     pub exits: Vec<Exit>,
-    /// The live members whose certificate has the role admin.
-    pub admins: Vec<RunId>,
     pub seeds: Seeds,
     /// The live members that a newcomer asks which replicas they list.
     pub witnesses: Vec<Witness>,

@@ -9,6 +9,7 @@
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`audience`] | the members that may have a restricted write |
 //! | [`notary`] | signing and verifying data |
+//! | [`baseline`] | the data that is accepted without a signature |
 //! | [`replica_set`] | the members over which a majority is counted |
 //! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
 //! | [`hand_over`], [`parking`] | waiting for another copy before a replica leaves, and finding a member to hold it |
@@ -17,6 +18,7 @@
 pub mod ack_messages;
 pub mod acks;
 pub mod audience;
+pub mod baseline;
 pub mod census;
 pub mod enrollment;
 pub mod exchange;

@@ -1,30 +1,43 @@
 //! Signs a replica's own data, and verifies the [authorship](crate::wire::authorship) of what its peers send.
-//!
-//! Data from before signing began has no proof, and neither has that of a retired authority. A replica takes it only in a catch-up or a
-//! repair from an admin, who may act in any member's name anyway.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::baseline::{Audit, Baseline, digest};
 use super::messages::CollectionId;
 use super::peers::Peers;
 use crate::id::RunId;
 use crate::wire::authorship::{Proof, ProofVerifier, Signer, Subject};
 use crate::wire::cursor::Writer as Bytes;
+use crate::wire::identity::PublicKey;
 
 #[derive(Debug)]
 pub struct Notary {
     signer: Arc<Signer>,
     /// With `authorship = require`.
     verifier: Option<ProofVerifier>,
+    baseline: Baseline,
     scratch: Vec<u8>,
     /// The sender of a rejected message that was not reported yet.
     forger: Option<RunId>,
 }
 
 impl Notary {
-    pub fn new(signer: Arc<Signer>, verifier: Option<ProofVerifier>) -> Notary {
-        Notary { signer, verifier, scratch: Vec::new(), forger: None }
+    pub fn new(signer: Arc<Signer>, verifier: Option<ProofVerifier>, baseline: Baseline) -> Notary {
+        Notary { signer, verifier, baseline, scratch: Vec::new(), forger: None }
+    }
+
+    /// An audit for the next baseline. `None` unless one of the authorities has certified this member.
+    pub fn audit(&self, label: &str, authorities: &[PublicKey]) -> Option<Audit> {
+        Some(Audit::new(
+            ProofVerifier::new(label, authorities),
+            self.signer.issuer(authorities)?,
+            self.baseline.clone(),
+        ))
+    }
+
+    pub fn is_in_baseline(&mut self, id: CollectionId, author: &str, content: impl FnOnce(&mut Bytes<'_>)) -> bool {
+        self.baseline.contains(|| digest(&mut self.scratch, id, author, content))
     }
 
     /// Whether `author` has signed this content.
@@ -52,18 +65,12 @@ impl Peers {
         self.notary.as_ref().is_some_and(|notary| notary.verifier.is_some())
     }
 
-    /// Whether to accept new data. `is_proven` runs only if proofs are required.
+    /// Whether to accept data. `is_proven` runs only if proofs are required.
     #[inline]
     pub fn accepts(&mut self, from: RunId, is_proven: impl FnOnce(&mut Notary) -> bool) -> bool {
         let Some(notary) = self.notary.as_mut().filter(|notary| notary.verifier.is_some()) else { return true };
         notary.forger = (!is_proven(notary)).then_some(from);
         notary.forger.is_none()
-    }
-
-    /// The same for data that this replica has asked for.
-    pub fn accepts_fetched(&mut self, from: RunId, is_proven: impl FnOnce(&mut Notary) -> bool) -> bool {
-        let is_admin = self.acks.replicas.census().is_some_and(|census| census.admins.contains(&from));
-        is_admin || self.accepts(from, is_proven)
     }
 
     /// Call it after each message.

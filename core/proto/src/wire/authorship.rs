@@ -48,6 +48,8 @@ pub enum Subject {
     Broadcasts(RunId),
     /// A collection or a log, by its id.
     Data(u64),
+    /// The same in a baseline, which nobody signs.
+    Baseline(u64),
 }
 
 /// A proof, not yet verified.
@@ -85,6 +87,7 @@ impl Subject {
         let (kind, id) = match self {
             Subject::Broadcasts(origin) => (1, origin.get()),
             Subject::Data(id) => (2, id),
+            Subject::Baseline(id) => (3, id),
         };
         scratch.clear();
         scratch.push(kind);
@@ -108,6 +111,11 @@ impl<'a> Proof<'a> {
             head,
             steps,
         })
+    }
+
+    /// The name, the key and the certificate.
+    pub fn credential(&self) -> &'a [u8] {
+        &self.head[..self.head.len() - self.signature.len()]
     }
 
     /// Splits a broadcast's extensions into its proof, which comes first, and the others.
@@ -168,6 +176,12 @@ impl Signer {
         }
     }
 
+    /// The one of these authorities that has certified this signer.
+    pub fn issuer(&self, authorities: &[PublicKey]) -> Option<PublicKey> {
+        let (certificate, public) = (self.identity.certificate?, self.identity.public());
+        authorities.iter().copied().find(|&one| certificate.is_from(&[one], &self.label, &self.name, &public))
+    }
+
     fn head(&self, root: &Hash) -> Vec<u8> {
         let mut head = Vec::with_capacity(self.proof_max());
         Writer(&mut head).text(&self.name);
@@ -218,6 +232,15 @@ impl ProofVerifier {
         })
     }
 
+    /// The trusted authority that has issued the proof's certificate.
+    pub fn issuer_of(&self, proof: &Proof<'_>) -> Option<PublicKey> {
+        let certificate = Certificate::read(proof.certificate)?;
+        self.authorities
+            .iter()
+            .copied()
+            .find(|&one| certificate.is_from(&[one], &self.label, proof.author, proof.public))
+    }
+
     fn is_signed(&mut self, proof: &Proof<'_>, root: &Hash) -> bool {
         let &Proof { author, public, certificate, signature, head, .. } = proof;
         let ProofVerifier { label, authorities, verified, .. } = self;
@@ -229,7 +252,7 @@ impl ProofVerifier {
             verified.contains(&key) || check() && verified.insert(key)
         };
         let may_write = |it: Certificate| it.role() >= Role::Member && it.is_from(authorities, label, author, public);
-        once(&head[..head.len() - signature.len()], &|| Certificate::read(certificate).is_some_and(may_write))
+        once(proof.credential(), &|| Certificate::read(certificate).is_some_and(may_write))
             && once(&[head, root].concat(), &|| is_signed(public, &signed(label, author, root), signature))
     }
 }

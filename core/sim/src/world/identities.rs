@@ -9,7 +9,7 @@ use bruit_proto::config::{Authorship, Config};
 use bruit_proto::engine::Engine;
 use bruit_proto::hex::hex;
 use bruit_proto::id::RunId;
-use bruit_proto::wire::certificate::{Certificate, Role};
+use bruit_proto::wire::certificate::{Certificate, Revocation, Role};
 use bruit_proto::wire::envelope::run_of;
 use bruit_proto::wire::identity::{Identity, Verifier};
 
@@ -30,6 +30,10 @@ pub fn identity(config: &Config, name: &str) -> Identity {
     identity.certificate = role(config)
         .map(|role| Certificate::issue(&authority(), &config.cluster, name, &identity.public(), role, None));
     identity
+}
+
+pub fn revocation(config: &Config, name: &str) -> Revocation {
+    Revocation::issue(&authority(), &config.cluster, &identity(config, name).public())
 }
 
 /// A certified run's id follows from its key.

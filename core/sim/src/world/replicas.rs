@@ -27,6 +27,7 @@ use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
 use bruit_proto::log::reader::Reader;
 use bruit_proto::log::replica::Log;
+use bruit_proto::log::signing::AuditedEvents;
 use bruit_proto::log::store::Store;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::replication::peers::Demand;
@@ -234,6 +235,13 @@ impl World {
     }
 
     /// Where a named reader resumes.
+    /// The first events of a log, for an audit.
+    pub fn audited_events(&mut self, i: NodeIndex, id: CollectionId) -> Result<AuditedEvents> {
+        self.with_host(i, |host| {
+            AuditedEvents::read(&*host.log(id).ok_or_else(not_open)?.storage().store, 0..u64::MAX).map_err(io)
+        })
+    }
+
     pub fn place(&mut self, i: NodeIndex, id: CollectionId, reader: &str) -> Result<Option<u64>> {
         self.with_host(i, |host| logs::place(host.log(id).ok_or_else(not_open)?, reader).map_err(io))
     }

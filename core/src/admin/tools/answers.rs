@@ -76,6 +76,7 @@ fn info(node: &Node) -> Result<Value> {
         "membership": config.get("membership")?,
         "transport": config.get("transport")?,
         "max_datagram": config.max_datagram,
+        "authorship": config.get("authorship")?,
         "tools": config.get("tools")?,
         "voters": names(&node.voters().unwrap_or_default()),
         "proposed_voters": shared.peek(|live| live.engine.proposed_voters()).flatten().as_deref().map(names),

@@ -7,6 +7,7 @@
 //! `relay` forwards to another member, and the other files are the handlers.
 
 mod answers;
+mod baseline;
 mod callers;
 mod changes;
 mod consensus;
@@ -213,6 +214,7 @@ impl CommandServer {
             Request::Consensus { call, timeout_ms } => {
                 consensus::answer(&node, job, call, Duration::from_millis(timeout_ms), data)
             }
+            Request::Baseline {} => baseline::answer(shared, job),
             Request::Identity { member } => callers::describe_identity(&node, job, &member),
             request if request.is_about_data() => data::answer(&node, &self.relays, job, request, data),
             request if request.changes() => changes::answer(&node, job, request, data),

@@ -154,6 +154,8 @@ pub enum Request {
     Identity {
         member: String,
     },
+    /// Items whose data are the digests of this member's unsigned values and events, and an item for each `problem`.
+    Baseline {},
     /// The data are the tool's credential. One item with a `token` for later requests, and the node's credential as data. Without data,
     /// the item may name the node's `identity` file.
     Authenticate {},
@@ -255,7 +257,7 @@ impl Request {
             MapPut { .. } | MapDelete { .. } | LogAppend { .. } | Lock { .. } => true,
             Send { .. } | Ask { .. } | Broadcast { .. } | Query { .. } | Tags { .. } => true,
             ChangeKeys { .. } | Forget { .. } | Revoke {} => true,
-            Identity { .. } | Authenticate {} => false,
+            Identity { .. } | Baseline {} | Authenticate {} => false,
             Log { call, .. } => matches!(call, LogCall::AppendOnce { .. } | LogCall::Purge {}),
             Consensus { call, .. } => call.changes(),
             Relay { request, .. } => request.changes(),

@@ -8,6 +8,7 @@ use crate::engine::Engine;
 use crate::engine::application::view::Warning;
 use crate::id::RunId;
 use crate::outbox::Outbox;
+use crate::replication::baseline::Baseline;
 use crate::replication::notary::Notary;
 use crate::time::Now;
 use crate::wire::authorship::{Proof, ProofVerifier};
@@ -20,7 +21,16 @@ impl Engine {
     pub fn notary(&self) -> Option<Box<Notary>> {
         let signer = self.broadcasts.tree.signer.clone()?;
         let verifier = || ProofVerifier::new(&self.config.cluster, self.authorities());
-        Some(Box::new(Notary::new(signer, (self.config.authorship == Authorship::Require).then(verifier))))
+        Some(Box::new(Notary::new(
+            signer,
+            (self.config.authorship == Authorship::Require).then(verifier),
+            self.identities.baseline.clone(),
+        )))
+    }
+
+    /// It applies to the collections and logs that are opened afterwards.
+    pub fn set_baseline(&mut self, baseline: Baseline) {
+        self.identities.baseline = baseline;
     }
 
     #[cold]
@@ -30,7 +40,7 @@ impl Engine {
         let text = || {
             let from = from.as_deref().unwrap_or("an unlisted member");
             format!(
-                "rejected {what} from {from}: its author's signature is missing or invalid. It is forged, or its author does not set authorship, or it is older data that only an admin may serve"
+                "rejected {what} from {from}: its author's signature is missing or invalid. It is forged, or its author does not set authorship, or it is older data that authorship_baseline lacks"
             )
         };
         self.views.warn(now, Warning::Forgery, text, out);

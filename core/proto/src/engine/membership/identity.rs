@@ -22,6 +22,7 @@ use crate::membership::entry_frames;
 use crate::membership::metadata::{ApplyResult, Metadata};
 use crate::membership::table::Entry;
 use crate::outbox::{Destination, Outbox};
+use crate::replication::baseline::Baseline;
 use crate::time::{Now, Wall};
 use crate::wire::authorship::Signer;
 use crate::wire::certificate::Role;
@@ -38,6 +39,7 @@ const FORWARDS_BINDING: u32 = 3;
 pub(in crate::engine) struct Identities {
     own: Option<OwnIdentity>,
     pub(super) authorities: Vec<PublicKey>,
+    pub(super) baseline: Baseline,
     pub(super) revocations: Revocations,
     /// What has failed verification in the present packet.
     pub(super) unproven: Vec<Unproven>,

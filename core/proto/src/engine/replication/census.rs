@@ -109,14 +109,12 @@ impl Engine {
             can_answer: entry.metadata.traits().flags & LISTS_REPLICAS != 0,
             is_seed: is_seed(entry),
         };
-        let is_admin = |entry: &&&Entry| !self.authorities().is_empty() && self.role_in(entry) == Role::Admin;
         Arc::new(Census {
             taken_at: now.mono,
             me: self.listed(me),
             members,
             forgotten: self.departed.forgotten.runs(now.mono).collect(),
             exits: self.open.exits.proven.iter().copied().collect(),
-            admins: live.iter().filter(is_admin).map(|entry| entry.run).collect(),
             seeds: self.seeds_reached(),
             witnesses: oldest.iter().chain(seeds).map(witness).collect(),
             forget_dead: self.config.forget_dead,
