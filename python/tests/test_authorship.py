@@ -113,6 +113,8 @@ def test_older_data_reaches_only_newcomers_with_a_baseline(realm, before):
     author = realm.start("author", data_dir=data_dir, authorship="sign", identity_authority=f"{realm.authority},{new}")
     assert realm.tool("author", author, "identity", "baseline").stderr.count("is not open") == 4
     opened = author.map("m"), author.log("l"), author.counter("c"), author.text("t").settled(30)
+    author.rate("r", window=900).add()
+    until(lambda: list(data_dir.glob("counter-r*.bruit")), 30)
     baseline, options = take_baseline(realm, author), {"authorship": "require", "identity_authority": new}
     opened[2].add(1)
     opened[3].insert(2, "-")

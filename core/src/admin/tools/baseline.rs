@@ -11,7 +11,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::{Host, SessionLock};
 use bruit_proto::log::signing::AuditedEvents;
 use bruit_proto::replication::baseline::{Audit, Verdict};
-use bruit_proto::replication::store_names::{journal_stem, key, key_of_entry, log_directory};
+use bruit_proto::replication::store_names::key_of_entry;
 
 const ALTERED: &str = "do not match their signatures, so this replica has accepted forgeries; replace it";
 
@@ -24,11 +24,11 @@ pub(super) fn answer(node: &Arc<Shared>, job: &mut Job) -> Result<()> {
     let mut audited = Vec::new();
     for collection in Member(node).collections() {
         audit_collection(&collection, &mut audit, job)?;
-        audited.push(key(&journal_stem(collection.kind.name(), &collection.name)));
+        audited.push(collection.session(|session| session.acks().store_key));
     }
     for log in Member(node).logs() {
         audit_log(&log, &mut audit, job)?;
-        audited.push(key(&log_directory(log.name())));
+        audited.push(log.session(|session| session.acks().store_key));
     }
     for entry in std::fs::read_dir(&config.data_dir).into_iter().flatten().flatten().map(|entry| entry.file_name()) {
         if entry.to_str().and_then(key_of_entry).is_some_and(|key| !audited.contains(&key)) {
