@@ -50,6 +50,12 @@ fn signed_data_survives_all_faults_and_a_forger() {
     crate::seeds(4).for_each(|seed| assert_passes(&Plan { is_signed: true, ..Plan::draw(seed) }));
 }
 
+/// The sole replica confirmed a write that it was still holding back, and the checker counted no copy.
+#[test]
+fn a_sole_replica_is_its_own_majority() {
+    assert_passes(&Plan::draw(19_001_348));
+}
+
 /// A group changes the timing that these seeds depend on.
 fn without_group(seed: u64) -> Plan {
     Plan { has_group: false, ..Plan::draw(seed) }

@@ -87,7 +87,7 @@ impl Trial<'_> {
         let holders = (0..self.machines.len()).filter(has).count();
         let lacking = self.round.set.iter().filter(|j| !has(j)).count();
         // A sole replica confirms a write before it has flushed it, and only then counts as a holder here.
-        if lacking > 0 && holders <= lacking {
+        if self.round.set.iter().any(|j| *j != i && !has(j)) && holders <= lacking {
             let replicas = self.world.session(i, self.ids[object]).map(|session| &session.acks().replicas);
             self.note(i, &format!("has the seeds {:?} and {replicas:?}", self.world.config(i).seeds));
             return Err(format!(
