@@ -78,3 +78,44 @@ def test_a_reader_from_the_end_gets_no_earlier_gap(bruit_cluster, tmp_path):
         log.append(b"new")
         event = next(reader)
         assert (event.data, event.missing) == (b"new", 0)
+
+
+def data_of(log, **selection):
+    return [event.data for event in log.read(timeout=30, **selection)]
+
+
+def test_compacted_events_stay_gone_when_compaction_is_turned_off(bruit_cluster, tmp_path):
+    nodes = bruit_cluster(1)
+    options, log = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}, nodes[0].log("log")
+    with bruit.Node("b", **options) as node:
+        copy = node.log("log", keep_of_topic=1)
+        log.append_all([("other", b"first")] + [("t", b"old")] * 5).wait(1, timeout=30)
+        copy.append(b"new", topic="t")
+        until(lambda: node.stats()["event_log_records"] == 2, 30)
+    with bruit.Node("b", **options) as node:
+        assert data_of(node.log("log")) == [b"first", b"new"]
+
+
+def test_two_compaction_limits_keep_the_same_events_at_a_late_joiner(bruit_cluster):
+    (a, late), limits = bruit_cluster(2), {"keep_of_topic": 1, "keep_of_member": 2}
+    log = a.log("log", **limits)
+    log.append_all([(topic, b"%d" % i) for i, topic in enumerate("wzzzz")])
+    until(lambda: a.stats()["event_log_records"] < 5, 30)
+    assert data_of(log) == data_of(late.log("log", **limits)) == [b"4"]
+
+
+def test_a_repaired_event_is_compacted_in_total_order(bruit_cluster, tmp_path):
+    nodes = bruit_cluster(1, quorum="n0", one_order=True, keep_of_topic=1)
+    options, log = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}, nodes[0].log("log")
+    log.append_all([("a", b"first"), ("b", b"damaged"), ("c", b"third")])
+    with bruit.Node("b", **options) as node:
+        until(lambda: len(data_of(node.log("log"))) == 3, 30)
+        node.log("log").follow("reader").next(30).done()
+    [segment] = [file for file in tmp_path.glob("log*/seg*") if b"damaged" in file.read_bytes()]
+    segment.write_bytes(segment.read_bytes().replace(b"damaged", b"dAmaged"))
+    with bruit.Node("b", **options) as node:
+        copy = node.log("log")
+        assert b"damaged" in data_of(copy)
+        copy.append(b"new", topic="b")
+        until(lambda: data_of(copy) == [b"first", b"third", b"new"], 30)
+        assert copy.readers()[0].lag == 2

@@ -4,6 +4,8 @@
 //!
 //! An event that says everything its writer had stays in the store as long as a later event builds on it ([`Event::back`]), because
 //! events could not be compared without it. New readers skip it.
+//!
+//! So does an event that is beyond only one of two limits. It still displaces older events under the other, also at a member that gets it later.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
@@ -36,6 +38,8 @@ pub struct LastOnes {
     topics: Group,
     members: Group,
     events: BTreeMap<u64, Noted>,
+    /// Those that are beyond one of two limits.
+    hidden: BTreeMap<u64, Noted>,
     /// The events that say everything their writers had.
     whole: BTreeMap<Dot, Whole>,
     /// The last of them of each member. The next event may build on it.
@@ -119,11 +123,11 @@ impl Group {
         (self.max < u64::MAX).then(shared)
     }
 
-    /// Returns the position that is one too many.
+    /// Removes and returns the position that is one too many.
     fn add(&mut self, key: Option<Arc<str>>, rank: Rank) -> Option<u64> {
         let ranks = self.positions.entry(key?).or_default();
         ranks.insert(rank);
-        ranks.first().filter(|_| ranks.len() as u64 > self.max).map(|&(.., position)| position)
+        (ranks.len() as u64 > self.max).then(|| ranks.pop_first())?.map(|(.., position)| position)
     }
 
     fn remove(&mut self, key: Option<Arc<str>>, rank: Rank) {
@@ -171,9 +175,10 @@ impl LastOnes {
         self.add(position, record, true);
     }
 
-    /// A repair has put a record back. If others may need it, or it competes in total order, it stays until the next opening.
-    pub fn restore(&mut self, position: u64, record: &[u8]) {
+    /// A repair has put a record back. `number`: its position in total order. If others may need it, it stays until the next opening.
+    pub fn restore(&mut self, position: u64, record: &[u8], number: Option<u64>) {
         self.add(position, record, false);
+        number.filter(|_| self.unranked.is_some()).into_iter().for_each(|number| self.rank(position, number));
     }
 
     /// These positions have lost their records. Returns those that it knew of.
@@ -247,15 +252,30 @@ impl LastOnes {
     fn rank(&mut self, position: u64, number: u64) {
         let Some(Noted { topic, member, rank, .. }) = self.events.get_mut(&position) else { return };
         rank.0 = number;
-        let surplus = [self.topics.add(topic.clone(), *rank), self.members.add(member.clone(), *rank)];
-        surplus.into_iter().flatten().for_each(|position| self.give_up(position));
+        let (of_topic, of_member) = (self.topics.add(topic.clone(), *rank), self.members.add(member.clone(), *rank));
+        of_topic.into_iter().for_each(|position| self.displace(position, |noted| noted.topic = None));
+        of_member.into_iter().for_each(|position| self.displace(position, |noted| noted.member = None));
+    }
+
+    /// An event has fallen out of the group whose key `clear` removes.
+    fn displace(&mut self, position: u64, clear: fn(&mut Noted)) {
+        let Some(mut noted) = self.take(position) else { return };
+        clear(&mut noted);
+        match (&noted.topic, &noted.member) {
+            (None, None) => self.discard(noted),
+            _ => _ = self.hidden.insert(position, noted),
+        }
+    }
+
+    fn take(&mut self, position: u64) -> Option<Noted> {
+        self.events.remove(&position).or_else(|| self.hidden.remove(&position))
     }
 
     fn give_up(&mut self, position: u64) {
-        let Some(Noted { topic, member, rank: rank @ (_, _, dot, _), whole, bytes }) = self.events.remove(&position)
-        else {
-            return;
-        };
+        self.take(position).into_iter().for_each(|noted| self.discard(noted));
+    }
+
+    fn discard(&mut self, Noted { topic, member, rank: rank @ (_, _, dot, position), whole, bytes }: Noted) {
         self.topics.remove(topic, rank);
         self.members.remove(member, rank);
         self.unranked.iter_mut().for_each(|unranked| _ = unranked.remove(&dot));
@@ -278,7 +298,9 @@ impl LastOnes {
     /// The positions of the events that are beyond the limits, but still in the store.
     pub fn superseded(&self) -> impl Iterator<Item = u64> {
         let stored = self.whole.values().map(|whole| &whole.at).chain(&self.surplus).map(|at| at.position);
-        stored.filter(|position| !self.events.contains_key(position))
+        stored
+            .filter(|at| !self.events.contains_key(at) && !self.hidden.contains_key(at))
+            .chain(self.hidden.keys().copied())
     }
 
     /// The positions of the events that are within the limits, from a position on.
@@ -298,7 +320,7 @@ impl LastOnes {
 
     /// All records before a position are gone.
     pub fn cut(&mut self, before: u64) {
-        while let Some((&position, _)) = self.events.first_key_value().filter(|(position, _)| **position < before) {
+        while let Some((&position, _)) = self.events.range(..before).chain(self.hidden.range(..before)).next() {
             self.give_up(position);
         }
         self.whole.retain(|_, whole| whole.at.position >= before);

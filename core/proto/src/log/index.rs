@@ -189,7 +189,8 @@ impl Index {
         })?;
         is_damaged |= index.add_lost(is_note, lost(next..until.min(checkpoint.position)));
         // A writer's last records may be damaged or compacted away, and then no later event names them.
-        if (is_damaged || settings.keep.removes_single()) && checkpoint.position <= range.end {
+        let is_compacted = settings.keep.removes_single() || positions.is_some_and(|positions| positions.is_compacted);
+        if (is_damaged || is_compacted) && checkpoint.position <= range.end {
             for dot in checkpoint.dots() {
                 if !known.covers(dot) {
                     known.raise(dot);

@@ -13,7 +13,7 @@ use super::record::{Event, Record};
 use super::replica::Log;
 use super::retention::Cutoff;
 use super::store::{Found, Store, Stored};
-use super::total_order::CUT_TOPIC;
+use super::total_order::{CUT_TOPIC, Tail};
 use crate::id::NodeName;
 use crate::replication::version_vector::{Dot, VersionVector};
 
@@ -116,7 +116,18 @@ impl Outline {
     }
 
     /// Counts for all readers in one pass.
-    pub fn readers(&self, store: &dyn Store, readers: Vec<LagOutline>) -> Stored<Vec<ReaderStats>> {
+    pub fn readers(&self, store: &dyn Store, mut readers: Vec<LagOutline>) -> Stored<Vec<ReaderStats>> {
+        // In total order, a lag is a difference of positions, of which some may be vacant.
+        if self.positions.is_compacted && readers.iter().any(|reader| reader.0.lag > 0) {
+            let places = Tail { count: u64::MAX, end: self.tail.end }.places(
+                store,
+                self.positions.start(),
+                &self.cutoff.superseded,
+            )?;
+            for LagOutline(ReaderStats { lag, position, .. }, ..) in &mut readers {
+                *lag = ((places.len() - places.partition_point(|&place| Some(place) < *position)) as u64).min(*lag);
+            }
+        }
         let start = self.cutoff.clone().find(store, &self.positions)?;
         let (mut lags, mut lag, mut end) =
             (BTreeMap::from_iter(readers.iter().map(|reader| (reader.2, 0))), 0, self.tail.end);

@@ -11,6 +11,7 @@ use super::Damage;
 use super::shuffles::SHUFFLES;
 use crate::log::record::{Event, Record};
 use crate::log::store::{Found, Store, Stored, short_sum};
+use crate::log::total_order::{CUT_TOPIC, Note};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::sort_by_key;
 
@@ -37,6 +38,8 @@ pub enum Placed {
 #[derive(Debug)]
 pub struct Refill {
     pub records: Vec<(u64, Vec<u8>)>,
+    /// In a restoration, the positions of their events in total order.
+    pub numbers: BTreeMap<Dot, u64>,
     pub index: Option<Vec<u8>>,
     /// The positions within which the order may have changed.
     pub shuffled: Option<Range<u64>>,
@@ -63,8 +66,35 @@ impl Placement {
         if mended > 0 || !self.is_final {
             return Ok(Placed::Written(mended));
         }
-        let refill = self.schedule(self.constrain(store)?);
+        let mut refill = self.schedule(self.constrain(store)?);
+        if self.damage.is_whole {
+            refill.numbers = self.numbers(store)?;
+        }
         Ok(if refill.records.is_empty() { Placed::Written(0) } else { Placed::Planned(refill) })
+    }
+
+    /// Looks up the fetched events in all cuts, stored or fetched.
+    fn numbers(&self, store: &dyn Store) -> Stored<BTreeMap<Dot, u64>> {
+        let mut numbers = BTreeMap::new();
+        let mut look_up = |record: &[u8]| {
+            let note =
+                event(record).filter(|event| event.topic == CUT_TOPIC).and_then(|event| Note::read(event.payload));
+            let Some(Note::Announcement(cut)) = note else { return };
+            let mut number = cut.start() + 1;
+            for &(first, count) in cut.runs() {
+                let listed = self.found.range(first..Dot { seq: first.seq.saturating_add(count), ..first });
+                numbers.extend(listed.map(|(&dot, _)| (dot, number + dot.seq - first.seq)));
+                number += count;
+            }
+        };
+        self.found.values().for_each(|record| look_up(record));
+        store.read(self.damage.span.start, &mut |_, found| {
+            if let Found::Record(record) = found {
+                look_up(record);
+            }
+            true
+        })?;
+        Ok(numbers)
     }
 
     /// Offers the last records first, because a store recognizes a record by those behind it.
@@ -146,7 +176,7 @@ impl Placement {
             Some(&(first, _)) => first..latest.min(last + 1),
             None => first..last + 1,
         });
-        Refill { records, index: None, shuffled, shuffles: None }
+        Refill { records, numbers: BTreeMap::new(), index: None, shuffled, shuffles: None }
     }
 }
 

@@ -4,11 +4,13 @@
 //! it has had all those events, and is intact, so the ones that it lacks were compacted.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Examination, Placed, Refill};
 use crate::log::mutants::Mutant;
 use crate::log::pages::Job;
+use crate::log::record::Record;
 use crate::log::replica::{Log, Outcome};
 use crate::replication::version_vector::Dot;
 
@@ -21,15 +23,15 @@ pub enum Restoration {
     #[default]
     Unneeded,
     Due,
-    /// With the records that are being written.
-    Running(Vec<(u64, Vec<u8>)>),
+    /// With the records that are being written, and their [numbers](Refill::numbers).
+    Running(Vec<(u64, Vec<u8>)>, BTreeMap<Dot, u64>),
     Over,
 }
 
 impl Log {
     /// Readers wait meanwhile.
     pub(in crate::log) fn is_restoring(&self) -> bool {
-        matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(_))
+        matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(..))
     }
 
     /// Returns false if it is not possible.
@@ -69,14 +71,14 @@ impl Log {
         refill.records.retain(|&(position, _)| position >= self.positions.start());
         let ends = refill.records.first().zip(refill.records.last());
         refill.index = ends.map(|(first, last)| self.index.merge_all(first.0..last.0 + 1, &self.stored));
-        self.scrub.restoration = Restoration::Running(refill.records.clone());
+        self.scrub.restoration = Restoration::Running(refill.records.clone(), core::mem::take(&mut refill.numbers));
     }
 
     pub(super) fn end_restoration(&mut self, key: u64, placed: &Placed, out: &mut Outcome) {
         let Some(repair) = self.scrub.repairs.remove(&key) else { return };
-        let records = match core::mem::replace(&mut self.scrub.restoration, Restoration::Over) {
-            Restoration::Running(records) if matches!(placed, Placed::Written(1..)) => records,
-            _ => Vec::new(),
+        let (records, numbers) = match core::mem::replace(&mut self.scrub.restoration, Restoration::Over) {
+            Restoration::Running(records, numbers) if matches!(placed, Placed::Written(1..)) => (records, numbers),
+            _ => Default::default(),
         };
         let is_whole = repair.is_vouched && records.len() == repair.found.len();
         let is_filled = |position: &u64| records.binary_search_by_key(position, |&(at, _)| at).is_ok();
@@ -87,7 +89,7 @@ impl Log {
         void.extend(repair.damage.damaged.iter().copied().filter(is_void));
         for (position, record) in &records {
             self.index.count(*position, record.len() as u64);
-            self.last_ones.restore(*position, record);
+            self.last_ones.restore(*position, record, Record::dot(record).and_then(|dot| numbers.get(&dot).copied()));
         }
         void.iter().for_each(|&position| self.index.remove(position, 0));
         self.unremoved.retain(|position| !is_filled(position));

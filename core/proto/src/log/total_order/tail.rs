@@ -17,6 +17,12 @@ pub struct Tail {
 impl Tail {
     /// Returns the position in total order before the first of them, or 0 if the records from `start` on have fewer.
     pub fn find(&self, store: &dyn Store, start: u64, superseded: &BTreeSet<u64>) -> Stored<u64> {
+        let last = self.places(store, start, superseded)?;
+        Ok(last.iter().copied().min().filter(|_| last.len() as u64 == self.count).unwrap_or(0))
+    }
+
+    /// The position in total order before each of them.
+    pub fn places(&self, store: &dyn Store, start: u64, superseded: &BTreeSet<u64>) -> Stored<VecDeque<u64>> {
         let (mut unordered, mut last, mut end) = (BTreeSet::new(), VecDeque::new(), 0);
         let mut push = |before: u64| {
             last.push_back(before);
@@ -45,7 +51,7 @@ impl Tail {
             true
         })?;
         (end..).take(unordered.len()).for_each(push);
-        Ok(last.iter().copied().min().filter(|_| last.len() as u64 == self.count).unwrap_or(0))
+        Ok(last)
     }
 }
 
