@@ -271,6 +271,7 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
         ("rejected_key", "packets with an unknown key or cluster label were rejected"),
         ("rejected_version", "packets from an incompatible bruit version or another protocol were rejected"),
         ("forgeries_refused", "data was rejected as forged, or as unsigned and missing from authorship_baseline"),
+        ("cache_resets", "a cache dropped its entries after a pause, a network partition or an unfinished hand-over"),
         ("broadcasts_lost", "broadcasts were lost permanently"),
         ("hand_overs_failed", "collections or logs were closed, or expired while parked, without another copy"),
         ("members_full", "members were not listed because max_members was reached"),

@@ -28,6 +28,7 @@
 //! | [`storage`] | the file interface that the real and the simulated disk implement |
 //! | [`replication`] [`crdt`] [`log`] | replica sets and acknowledgements; maps, sets, counters and texts; the event log and its sequencer |
 //! | [`session`] | one open collection or log: batching, waits, flushes and the hand-over |
+//! | [`cache`] | the partitioned cache. Unlike a session it runs inside the engine: it has no disk, and passes values by reference |
 //! | [`membership`] [`messaging`] [`broadcast`] [`consensus`] | SWIM and HyParView; ordered lanes, requests and streams; Plumtree; Raft, leases and locks. None calls another |
 //! | [`engine`] | the only place where protocols meet |
 //! | [`executor`] | carries out the sessions' actions, for the runtime, the simulator and the endpoint |

@@ -10,6 +10,7 @@ pub use crate::api::agreed::lookups::ClaimedKey;
 pub use crate::api::agreed::transaction::{Lifetime, Transaction};
 pub use crate::api::agreed::watch::AgreedWatch;
 pub use crate::api::agreed::{AgreedEntry, AgreedKeys, AgreedWrite};
+pub use crate::api::cache::{Cache, CacheCall};
 pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, Flag, Nested, Register, SharedText, Watch};
 #[doc(hidden)]
 pub use crate::api::completion::{Completion, DoneFn};
@@ -52,6 +53,7 @@ pub use crate::stats::{RuntimeCounters, StatDesc, Stats};
 pub use crate::types::{Adopt, NodeState, Reach, Synced, Wait};
 pub use bruit_os::fork::Born;
 pub use bruit_proto::blob::Blob;
+pub use bruit_proto::cache::Stats as CacheStats;
 pub use bruit_proto::crdt::batch::{Operation, Write};
 pub use bruit_proto::crdt::exchange::Exchange;
 pub use bruit_proto::crdt::replica::Kind as CollectionKind;
@@ -66,5 +68,8 @@ pub use bruit_proto::replication::partners::Choice;
 pub use bruit_proto::replication::peers::Copies;
 pub use bruit_proto::view::about::GossipEvent;
 pub use bruit_proto::wire::agreement::Compare;
+pub use bruit_proto::wire::cache::{
+    Action as CacheAction, Operation as CacheOperation, Outcome as CacheOutcome, Value as CacheValue,
+};
 pub use bruit_proto::wire::certificate::Role;
 pub use bruit_store as store;

@@ -129,6 +129,9 @@ pub use bruit_core::runtime::{
     Compare, HistoryEvent, Leader, Lifetime, Transaction, Work,
 };
 
+// The partitioned cache.
+pub use bruit_core::runtime::{Cache, CacheAction, CacheCall, CacheOperation, CacheOutcome, CacheStats, CacheValue};
+
 // Event logs, and logical clocks.
 pub use bruit_core::replication::version_vector::Dot;
 pub use bruit_core::runtime::{

@@ -3,8 +3,11 @@
 use alloc::sync::Arc;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
+use core::hash::{Hash, Hasher};
 use core::ops::Deref;
 use core::{fmt, iter};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// So many bytes lie in a [`Blob`] itself. Most keys are as short, and so are many values.
 const SHORT: usize = 21;
@@ -70,6 +73,24 @@ impl PartialEq for Blob {
 }
 
 impl Eq for Blob {}
+
+impl Hash for Blob {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (**self).hash(state);
+    }
+}
+
+impl Serialize for Blob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Blob, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(Blob::new)
+    }
+}
 
 impl PartialOrd for Blob {
     fn partial_cmp(&self, other: &Blob) -> Option<Ordering> {

@@ -629,8 +629,18 @@ impl Config {
     /// The options for one log: this node's, except for those that `own` sets.
     #[doc(hidden)]
     pub fn for_log(&self, own: Option<&Config>) -> Result<Config> {
+        self.merge(own, &["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "one_order"])
+    }
+
+    /// The same for a cache.
+    #[doc(hidden)]
+    pub fn for_cache(&self, own: Option<&Config>) -> Result<Config> {
+        self.merge(own, &["cache_bytes", "cache_copies"])
+    }
+
+    fn merge(&self, own: Option<&Config>, keys: &[&str]) -> Result<Config> {
         let mut merged = Config::new();
-        for key in ["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "one_order"] {
+        for key in keys {
             let row = row(key).expect("it is an option");
             let (get, set) = (ACCESS[row].get, ACCESS[row].set);
             let source = own.filter(|own| own.explicit[row] || get(own) != get(&merged)).unwrap_or(self);

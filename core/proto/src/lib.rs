@@ -11,6 +11,7 @@ extern crate alloc;
 pub mod application;
 pub mod blob;
 pub mod broadcast;
+pub mod cache;
 pub mod config;
 pub mod consensus;
 pub mod crdt;

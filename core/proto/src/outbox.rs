@@ -77,6 +77,8 @@ pub enum Completion {
     LeaveDone { told: bool },
     /// The member has a message for which a receipt was wanted (`status` 0), or nothing confirms that (an error code).
     Received { id: u64, status: i32 },
+    /// A call on a cache has ended, with an outcome for each operation or with the first error.
+    Cached { id: u64, outcomes: crate::error::Result<Vec<crate::wire::cache::Outcome>> },
     /// A request has ended, with a reply or an error.
     Replied { id: u64, answer: core::result::Result<Body, Error> },
     /// A member answered a query.

@@ -33,6 +33,8 @@ const GAUGES: &[&str] = &[
     "bytes_out_peak",
     "bytes_out_rate",
     "collection_bytes",
+    "cache_entries",
+    "cache_bytes",
     "collection_keys",
     "collections",
     "collections_unsaved",

@@ -97,6 +97,8 @@ impl Node {
     /// over, and [`Node::stop`] may lose them.
     pub fn has_volatile_writes(&self) -> bool {
         let shared = self.shared();
-        shared.check().is_ok() && shared.services.replicas.has_volatile_writes(shared)
+        shared.check().is_ok()
+            && (shared.services.replicas.has_volatile_writes(shared)
+                || shared.peek(|live| live.engine.has_cached_entries()) == Some(true))
     }
 }

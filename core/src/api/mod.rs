@@ -12,6 +12,7 @@
 //! | `messages`, `backpressure` | messages, broadcasts, their validation and replay; blocking on a full send queue |
 //! | `requests`, `queries`, `streams` | request and reply; scatter-gather and acknowledged broadcasts; byte streams |
 //! | `collection`, `log` | CRDT maps, sets, counters and texts; the event log |
+//! | `cache` | the partitioned cache, and exact rate limits |
 //! | `agreed` | Raft-backed keys, locks, elections and voters |
 //! | `keys`, `revocation` | encryption keys and their rotation; revoking identities |
 //! | `transport` | custom dialers, packet transports, compressors and peer stores |
@@ -20,6 +21,7 @@
 
 pub(crate) mod agreed;
 mod backpressure;
+pub(crate) mod cache;
 pub(crate) mod collection;
 pub(crate) mod completion;
 mod configure;

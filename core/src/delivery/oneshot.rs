@@ -68,6 +68,11 @@ impl<T> Receiver<T> {
         timeout(deadline, received).await.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Disconnected)
     }
 
+    /// Whether [`Receiver::receive`] would return at once.
+    pub fn is_ready(&self) -> bool {
+        self.0.lock().is_closed
+    }
+
     /// Returns the result if it has arrived.
     pub fn try_receive(&self) -> Option<T> {
         self.0.lock().value.take()

@@ -48,7 +48,7 @@ impl Shared {
 
     /// Passes each completion to its pending operation. Returns whether results were queued for handlers.
     fn complete(self: &Arc<Self>, live: &mut Live, out: &mut Outbox, wakes: &mut Vec<Wake>) -> bool {
-        let Pending { membership, requests, queries, senders, agreements, .. } = &mut live.pending;
+        let Pending { membership, requests, queries, senders, agreements, caches, .. } = &mut live.pending;
         let (inbox, mut answers) = (&self.delivery.inbox, false);
         let mut completions = std::mem::take(&mut out.completions);
         for completion in completions.drain(..) {
@@ -72,6 +72,7 @@ impl Shared {
                 Completion::Stuck { by, topic, is_answer } => {
                     senders.on_stuck(&mut live.engine, &self.delivery, (&by, &topic), is_answer, out);
                 }
+                Completion::Cached { id, outcomes } => caches.on_finished(id, outcomes, wakes),
                 Completion::Writable { to } => senders.on_writable(&to, wakes),
                 // A RECEIPT event reports it.
                 Completion::Received { .. } => {}
@@ -134,6 +135,9 @@ impl Shared {
                 Wake::Admission => self.schedule_admission(),
                 Wake::Replied(thread, waiter, answer) => {
                     self.call_waiter(Awaited::Answer(thread), || _ = waiter.try_send(answer));
+                }
+                Wake::Cached(thread, waiter, outcomes) => {
+                    self.call_waiter(Awaited::Answer(thread), || waiter.send(outcomes))
                 }
                 Wake::Writable(waiter) | Wake::Agreed(waiter) => waiter.send(()),
                 Wake::Reader(inbox) => inbox.announce(),

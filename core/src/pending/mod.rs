@@ -11,8 +11,10 @@
 //! | `senders` | space in a send queue |
 //! | `streams` | data and credit on a byte stream |
 //! | `agreements` | decisions of the Raft voters |
+//! | `caches` | the owners of cached keys |
 
 pub(crate) mod agreements;
+pub(crate) mod caches;
 pub(crate) mod membership;
 pub(crate) mod queries;
 pub(crate) mod requests;
@@ -24,6 +26,7 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 
 use self::agreements::Agreements;
+use self::caches::{CacheCalls, Outcomes};
 use self::membership::{JoinResult, Membership};
 use self::queries::{Gatherer, Queries};
 use self::requests::Requests;
@@ -50,6 +53,7 @@ pub(crate) struct Pending {
     pub senders: Senders,
     pub streams: Streams,
     pub agreements: Agreements,
+    pub caches: CacheCalls,
 }
 
 /// Work that a turn defers until it has released the engine's lock.
@@ -62,6 +66,7 @@ pub(crate) enum Wake {
     /// The voter has something to store.
     VoterStore,
     Replied(spawn::Id, Sender<Result<Body>>, Result<Body>),
+    Cached(spawn::Id, oneshot::Sender<Outcomes>, Outcomes),
     /// The reply to a ping or a sync.
     Answered(oneshot::Sender<Result<Body>>, Result<Body>),
     Writable(oneshot::Sender<()>),

@@ -28,6 +28,7 @@ const PROTO: Layers = &[
     "crdt",
     "log",
     "session",
+    "cache",
     "membership",
     "messaging",
     "broadcast",

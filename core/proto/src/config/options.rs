@@ -382,6 +382,10 @@ group "Shared collections" {
     open: String as OpenList = "", from "most programs open what they use";
     /// Whether a watch callback that resumes from a position skips the change at that position. Watches that you iterate always do.
     exact_resume: bool as Bool = false, from "earlier releases repeat that change";
+    /// The memory that this node gives to one cache, including backup copies. Beyond it, the least recently used entries are evicted.
+    cache_bytes: usize as Size = "64MiB", in "64KiB" to "1024GiB", from "memcached's default";
+    /// How many members hold each cache entry. With 2, a crash causes no misses, and a write waits for the backup.
+    cache_copies: usize as Count = 1, in 1 to 2, unit "members", from "as memcached and Olric";
     /// The memory in which this node parks collections whose last replica leaves. 0 disables parking, also of this node's own collections.
     park_bytes: usize as Size = "256MiB", in "0" to "1024GiB", from "heuristic: a million small values";
     /// How long a parked collection waits for a member to open it.

@@ -16,6 +16,7 @@
 //! | 35 | FRAGMENT | answers PULL | a piece of a large PAGE, or the request for the next piece |
 //! | 36 | PARK | to any member | asks it to open the collection, because its last replica is leaving (`parking`) |
 //! | 38 | TOMBSTONES | precedes a PAGE | deleted values that its vector does not cover (`orphans`) |
+//! | 40 | | | all packets of caches (`wire::cache`) |
 //!
 //! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
 //! as well, and have further messages of their own (`log::messages`).

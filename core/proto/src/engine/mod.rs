@@ -11,12 +11,14 @@
 //! | `broadcast` | broadcasts |
 //! | `consensus` | locks, agreed keys and Raft membership |
 //! | `replication` | which members replicate a collection or a log, and routing between them |
+//! | `caches` | partitioned caches |
 //! | `application` | the application's calls, views and events |
 //! | `stats` | counters and other statistics |
 //! | `faults` | mutants and the imitation of memberlist, for tests |
 
 mod application;
 mod broadcast;
+mod caches;
 mod consensus;
 mod faults;
 mod frames;
@@ -130,6 +132,7 @@ pub struct Engine {
     broadcasts: Broadcasts,
     agreement: consensus::Agreement,
     open: replication::Open,
+    caches: caches::Caches,
     /// When collections next need to be woken.
     wake_at: Option<Instant>,
 
@@ -207,6 +210,7 @@ impl Engine {
             broadcasts: Broadcasts::new(now.mono, me.run),
             agreement: consensus::Agreement::new(&config, &me, now, &mut rng),
             open: replication::Open::default(),
+            caches: Default::default(),
             wake_at: None,
             rules: Default::default(),
             #[cfg(feature = "testing")]
@@ -259,6 +263,9 @@ impl Engine {
     fn finish(&mut self, now: Now, out: &mut Outbox) {
         self.look_for_voters(now, out);
         self.witness_replicas(out);
+        if self.caches.deadline.is_some() {
+            self.run_caches(now, out);
+        }
         self.continue_closing(now, out);
         self.observe_exchanges(now, out);
         if self.dissemination.anti_entropy.has_changed(&self.members) {
@@ -310,6 +317,7 @@ impl Engine {
             self.leave.deadline(),
             self.departed.next_sweep,
             self.wake_at,
+            self.caches.deadline,
             self.lifetimes.deadline(),
             self.agreement.deadline(&self.config),
         ])
@@ -317,8 +325,8 @@ impl Engine {
 
     /// The part of [`Engine::deadline`] that a message, request or reply to a single member can bring forward.
     pub fn messages_deadline(&self, now: Instant) -> Option<Instant> {
-        // Any turn can review the voters or publish their status, which sets other timers.
-        if !self.agreement.is_unused() {
+        // Any turn can review the voters, publish their status or run a cache, which sets other timers.
+        if !self.agreement.is_unused() || self.caches.deadline.is_some() {
             return self.deadline(now);
         }
         // The receipt of a message to this node itself may be due.
@@ -370,7 +378,7 @@ impl Engine {
             quorum_term: self.agreement.group.as_ref().map_or(0, |group| group.raft().term().0),
             ..self.counters.clone()
         };
-        self.broadcasts.add_counters(counters)
+        self.broadcasts.add_counters(self.caches.add_counters(counters))
     }
 
     /// How many messages, requests and broadcasts this node has received and sent.

@@ -42,6 +42,7 @@ const SAMPLE_BYTES: usize = 1 << 20;
 
 /// Hashes the names of logs apart from those of all [`Kind`]s.
 const LOG_KIND: u64 = 4;
+const CACHE_KIND: u64 = 40;
 
 pub struct Opening<'a> {
     pub name: &'a str,
@@ -271,6 +272,10 @@ pub fn announce_collections(host: &impl Host, new: Option<(CollectionId, Writer)
 /// Identifies a log in messages.
 pub fn log_id(name: &str) -> CollectionId {
     id(LOG_KIND, name)
+}
+
+pub fn cache_id(name: &str) -> CollectionId {
+    id(CACHE_KIND, name)
 }
 
 /// Where a log keeps its events.

@@ -8,6 +8,7 @@
 pub mod agreement;
 pub mod announcement;
 pub mod authorship;
+pub mod cache;
 pub mod certificate;
 pub mod cursor;
 pub mod envelope;

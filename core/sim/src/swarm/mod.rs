@@ -12,6 +12,7 @@
 mod actions;
 mod agreement;
 mod broadcasts;
+pub mod cache;
 mod claims;
 mod collections;
 mod coverage;

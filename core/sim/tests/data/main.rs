@@ -2,6 +2,7 @@
 //! order of messages pass them [by hand](by_hand) between two replicas.
 
 mod by_hand;
+mod cache;
 mod collections;
 mod files;
 mod journals;

@@ -27,6 +27,8 @@ pub(in crate::engine) enum Warning {
     Held,
     Revoked,
     Forgery,
+    /// A cache has dropped its entries.
+    Cache,
     /// No seed accepts this node.
     Alone,
     /// The option `quorum` conflicts with the cluster.

@@ -8,6 +8,7 @@
 //!
 //! - messages that members have not acknowledged yet, unless those members are gone;
 //! - the hand-over of its collections and logs, if the driver asks for that;
+//! - the hand-over of its cache entries;
 //! - large broadcasts whose parts are not all sent;
 //! - requests that the application received before, and has yet to answer;
 //! - the end of its claims, and of its lead, in the quorum group. Claims stay valid while the application still works.
@@ -118,6 +119,7 @@ impl Engine {
             self.refuse_leaving(now, run, id, kind, "was stopped before it had answered", out);
         }
         self.abort_streams(now, out);
+        self.end_caches(now, out);
         self.retire(now, self.leave.work > 0, out);
         self.finish(now, out);
     }
@@ -141,7 +143,7 @@ impl Engine {
         }
     }
 
-    fn is_awaiting_application(&self) -> bool {
+    pub(in crate::engine) fn is_awaiting_application(&self) -> bool {
         !self.leave.unanswered.is_empty() || self.is_working_under_claims()
     }
 
@@ -214,10 +216,11 @@ impl Engine {
             || self.leave.unanswered() > 0
             || !self.messaging.receipts.is_empty()
             || self.messaging.lanes.has(|item| is_owed(item) || is_deposit(item));
-        let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send();
+        let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send() || !self.caches.is_empty();
         if now.mono < until && (waits || self.is_handing_over() || self.has_unheard_broadcasts(now, out)) {
             return;
         }
+        self.end_caches(now, out);
         let lost = self.messaging.lanes.count(is_owed);
         self.leave.lost_messages = lost > 0;
         self.counters.leave_messages_lost += lost as u64;

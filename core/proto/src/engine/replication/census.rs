@@ -20,6 +20,7 @@ use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
 use crate::time::{Duration, Instant, Now};
 use crate::view::MemberState;
+use crate::wire::cache;
 use crate::wire::certificate::Role;
 use crate::wire::frame::{ItemKind, LISTS_REPLICAS, Traits};
 
@@ -152,8 +153,11 @@ impl Engine {
         }
     }
 
-    /// Passes a message on to the replicas, unless it is a question for the member table.
+    /// Passes a message on to the replicas, unless it is for a cache or the member table.
     pub(in crate::engine) fn on_data(&mut self, now: Now, delivery: Delivery, out: &mut Outbox) {
+        if cache::Packet::is_one(delivery.body.data()) {
+            return self.on_cache_packet(now, delivery.run, delivery.body.data(), out);
+        }
         let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };
         let Some(to) = self.route_to(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else {
             return;

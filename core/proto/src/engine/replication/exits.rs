@@ -43,6 +43,10 @@ impl Engine {
         }
     }
 
+    pub(in crate::engine) fn proven_exits(&self) -> impl Iterator<Item = RunId> {
+        self.open.exits.proven.iter().map(|exit| exit.run)
+    }
+
     pub(in crate::engine) fn on_replica_exit(&mut self, run: RunId) {
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer)).filter(|entry| !entry.has_left());
         let Some((_, has_store)) = entry.and_then(|entry| entry.metadata.replica_process()) else { return };

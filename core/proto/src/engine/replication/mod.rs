@@ -105,7 +105,20 @@ impl Engine {
         self.open.logs.iter().any(|&(_, writer)| writer == opening)
     }
 
+    /// Call it within a turn, when a cache has been opened or has ended.
+    pub(super) fn announce_caches(&mut self, now: Now) -> Result<bool> {
+        self.publish_open(now, &[&self.open.collections[..], &self.open.logs].concat())
+    }
+
     fn say_open(&mut self, now: Now, open: &[(CollectionId, Writer)], out: &mut Outbox) -> Result<()> {
+        if self.publish_open(now, open)? && !matches!(self.life, Life::New) {
+            self.finish(now, out);
+        }
+        Ok(())
+    }
+
+    /// Lists these collections and logs, and all caches, in this node's metadata. Returns whether that is a change.
+    fn publish_open(&mut self, now: Now, open: &[(CollectionId, Writer)]) -> Result<bool> {
         if self.config.membership == Membership::Partial {
             let text = "collections need a list of all members: set membership = full; nothing changed";
             return Err(Error::new(Code::Unsupported, text));
@@ -118,18 +131,16 @@ impl Engine {
             return Err(Error::new(Code::State, "the node has left; nothing changed"));
         }
         // Nobody may rely on its copies.
-        let open = if self.is_read_only() { &[] } else { open };
+        let open = &Vec::from_iter(open.iter().copied().chain(self.caches.openings()).filter(|_| !self.is_read_only()));
         let me = self.members.me();
         let process =
             self.open.process.map(|process| (process, self.open.has_store || !self.config.data_dir.is_empty()));
         let changed = self.change(me, |entry| entry.metadata.set_collections(now.mono, open, process));
-        if changed.expect("a node is always in its own table")? {
+        let has_changed = changed.expect("a node is always in its own table")?;
+        if has_changed {
             self.spread(now, me, Aspect::Metadata);
-            if !matches!(self.life, Life::New) {
-                self.finish(now, out);
-            }
         }
-        Ok(())
+        Ok(has_changed)
     }
 
     /// The other members that have a collection open, dead ones included, in the order of their names.
@@ -164,9 +175,14 @@ impl Engine {
 
     /// Sends what a replica has to say to others. What cannot be sent now is dropped: the replica repeats it.
     pub fn send_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
-        if outgoing.is_empty() || self.must_be_there().is_err() {
-            return;
+        if !outgoing.is_empty() && self.must_be_there().is_ok() {
+            self.queue_data(now, outgoing, out);
+            self.finish(now, out);
         }
+    }
+
+    /// The same within a turn.
+    pub(super) fn queue_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
         for Outgoing { to, bytes, may_be_lost } in outgoing {
             let Some(route) = self.route_to(*to, Via::Datagram) else { continue };
             if self.is_read_only() && as_read_only(bytes).is_none() {
@@ -180,7 +196,6 @@ impl Engine {
             let credit = self.messaging.credit(&self.config);
             let _ = self.messaging.lanes.push(cx!(self, now, out), route, lane_item, credit);
         }
-        self.finish(now, out);
     }
 
     /// Sets [`Outbox::wake`] at that time. A later call replaces the time.

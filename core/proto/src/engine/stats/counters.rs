@@ -143,4 +143,11 @@ counters! {
     views: "distinct member lists now among recently compared members; 1 if all agree",
     messages_waiting: "message bytes now unacknowledged",
     broadcasts_missing: "broadcasts now known to be missing",
+    cache_entries: "cache entries now held by this node, including backup copies",
+    cache_bytes: "memory now used by those entries",
+    cache_hits: "cache reads of this node that found a value",
+    cache_misses: "cache reads of this node that found none",
+    cache_evictions: "cache entries evicted at cache_bytes",
+    cache_resets: "times that a cache dropped its entries after a pause, a network partition or an unfinished hand-over",
+    cache_calls_canceled: "cache calls that timed out or were canceled",
 }

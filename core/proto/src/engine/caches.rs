@@ -1,0 +1,354 @@
+//! Runs the open [caches](crate::cache): gives them the member table, carries their packets, and ends them after their hand-over.
+//!
+//! A cache is announced like a collection, so only members that know caches are ever sent its packets. When its last member leaves, a few
+//! others *park* it: they open it without an application, for `park_time`.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::application::view::Warning;
+use super::{Counters, Engine};
+use crate::cache::mutants::Rules;
+use crate::cache::{Cache, Listing, Loss, Output, PAUSE_MAX, Settings, Stats};
+use crate::crdt::messages::CollectionId;
+use crate::error::{Code, Error, Result};
+use crate::id::RunId;
+use crate::membership::table::Entry;
+use crate::outbox::{Completion, Outbox};
+use crate::replication::version_vector::Writer;
+use crate::time::{Duration, Instant, Now};
+use crate::wire::cache::{Action, KEY_MAX, Operation, Packet, VALUE_MAX};
+use crate::wire::certificate::Role;
+use crate::wire::frame::LISTS_REPLICAS;
+
+/// The unfinished operations of one cache. Further calls fail with `E_LIMIT`. Chosen.
+const IN_FLIGHT_MAX: usize = 1 << 20;
+
+/// How many members are asked to park a cache, how long they have to respond, and how many caches one parks. Chosen.
+const PARKERS: usize = 3;
+const PARKING_WAIT: Duration = Duration::from_secs(1);
+const PARKED_MAX: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Caches {
+    open: BTreeMap<CollectionId, OpenCache>,
+    out: Output,
+    /// The last number of an opening or an operation.
+    last_id: u64,
+    /// The [`Engine::replicas_version`] that the caches have seen.
+    version: Option<u64>,
+    pub deadline: Option<Instant>,
+}
+
+struct OpenCache {
+    cache: Cache,
+    /// Empty while it is parked.
+    name: String,
+    handles: usize,
+    parked_until: Option<Instant>,
+    /// Until when it waits for a member that parks it.
+    offered_until: Option<Instant>,
+}
+
+impl Engine {
+    /// Opens a cache, or adds a handle to it. `E_STATE` if it is open with other settings; otherwise the errors of a collection.
+    pub fn open_cache(
+        &mut self,
+        now: Now,
+        id: CollectionId,
+        name: &str,
+        settings: Settings,
+        out: &mut Outbox,
+    ) -> Result<()> {
+        self.must_stay()?;
+        self.require(Role::Member, "use a cache")?;
+        let open = self.find_or_create_cache(now, id, settings)?;
+        if open.handles == 0 {
+            open.cache.configure(settings);
+        } else if open.cache.settings() != settings {
+            let Settings { max_bytes, copies } = open.cache.settings();
+            let text = format!(
+                "it is already open with {max_bytes} bytes and {copies} copies; pass the same options, or none"
+            );
+            return Err(Error::new(Code::State, text));
+        }
+        (open.name, open.handles, open.parked_until, open.offered_until) = (name.into(), open.handles + 1, None, None);
+        self.finish(now, out);
+        Ok(())
+    }
+
+    /// Closes a handle. After the last one, other members take the entries in the background.
+    pub fn close_cache(&mut self, now: Now, id: CollectionId, out: &mut Outbox) {
+        if let Some(open) = self.caches.open.get_mut(&id) {
+            open.handles = open.handles.saturating_sub(1);
+            self.finish(now, out);
+        }
+    }
+
+    /// The settings of a cache that the application has open.
+    pub fn cache_settings(&self, id: CollectionId) -> Option<Settings> {
+        self.caches.open.get(&id).filter(|open| open.handles > 0).map(|open| open.cache.settings())
+    }
+
+    pub fn cache_stats(&self, id: CollectionId) -> Option<Stats> {
+        self.caches.open.get(&id).map(|open| open.cache.stats())
+    }
+
+    pub fn has_cached_entries(&self) -> bool {
+        self.caches.open.values().any(|open| open.cache.stats().entries > 0)
+    }
+
+    pub fn set_cache_rules(&mut self, rules: Rules) {
+        self.caches.open.values_mut().for_each(|open| open.cache.set_rules(rules));
+    }
+
+    /// Begins operations, or with `None` clears the cache. Returns the number of the [`Completion::Cached`] that follows.
+    pub fn call_cache(
+        &mut self,
+        now: Now,
+        id: CollectionId,
+        operations: Option<Vec<Operation>>,
+        out: &mut Outbox,
+    ) -> Result<u64> {
+        self.must_be_there()?;
+        operations.iter().flatten().try_for_each(check)?;
+        let open = self
+            .caches
+            .open
+            .get_mut(&id)
+            .ok_or_else(|| Error::new(Code::State, "the node is leaving; nothing changed"))?;
+        let (call, count) = (self.caches.last_id + 1, operations.as_ref().map_or(1, Vec::len));
+        if open.cache.in_flight() + count > IN_FLIGHT_MAX {
+            return Err(Error::new(
+                Code::Limit,
+                format!("at most {IN_FLIGHT_MAX} operations can be in flight; nothing changed"),
+            ));
+        }
+        self.caches.last_id += count.max(1) as u64;
+        open.cache.call(call, operations);
+        self.finish(now, out);
+        Ok(call)
+    }
+
+    /// Ends a call without a completion. Returns the error for a caller that has timed out.
+    pub fn cancel_cache_call(&mut self, now: Now, id: CollectionId, call: u64) -> Error {
+        let awaited = self.caches.open.get_mut(&id).and_then(|open| open.cache.cancel(now.mono, call));
+        self.counters.cache_calls_canceled += 1;
+        let cause = match awaited.and_then(|run| self.name_of(run)) {
+            Some(name) => format!("{name} did not answer in time"),
+            None if !self.has_first_view() => "the node is still joining".into(),
+            None => "the members have not agreed on the owners yet".into(),
+        };
+        Error::new(Code::Timeout, format!("{cause}; the operation may still be applied"))
+    }
+
+    pub(super) fn on_cache_packet(&mut self, now: Now, from: RunId, bytes: &[u8], out: &mut Outbox) {
+        let Some((id, packet, rest)) = Packet::read(bytes) else { return self.counters.malformed += 1 };
+        let id = CollectionId(id);
+        match (packet, self.caches.open.get_mut(&id)) {
+            (Packet::RollCall { nonce }, _) => {
+                let listed = self.members.iter().map(|(_, entry)| (entry.run, self.cache_listing(id, entry)));
+                let openings =
+                    listed.filter(|(_, it)| !it.has_ended).filter_map(|(run, it)| Some((run, it.opening?))).collect();
+                self.caches.out.send(from, Packet::Roster { nonce, openings }.bytes(id.0), false);
+            }
+            (Packet::Park { max_bytes }, None) => self.park_cache(now, id, max_bytes),
+            (packet, Some(open)) => open.cache.on_packet(now.mono, from, packet, rest, &mut self.caches.out),
+            (_, None) => {}
+        }
+        self.deliver_cache_output(now, id, out);
+    }
+
+    /// Part of every turn while [`Caches::deadline`] is set.
+    #[inline(never)]
+    pub(super) fn run_caches(&mut self, now: Now, out: &mut Outbox) {
+        if self.must_be_there().is_err() {
+            self.end_caches(now, out);
+        }
+        let version = self.replicas_version();
+        let has_new_members = core::mem::replace(&mut self.caches.version, version) != version;
+        let is_node_leaving = self.is_closing() && !self.is_awaiting_application();
+        let mut next = self.caches.open.keys().next().copied();
+        while let Some(id) = next {
+            let table = has_new_members.then(|| (self.cache_table(id), self.has_first_view()));
+            let mut rest = self.caches.open.range_mut(id..);
+            let (_, open) = rest.next().expect("it was found just now");
+            next = rest.next().map(|(&id, _)| id);
+            table.into_iter().for_each(|(table, is_complete)| {
+                open.cache.on_members(now.mono, table, is_complete, &mut self.caches.out)
+            });
+            let is_leaving = is_node_leaving || open.handles == 0 && open.parked_until.is_none_or(|at| at <= now.mono);
+            open.cache.set_leaving(is_leaving);
+            open.cache.step(now.mono, &mut self.caches.out);
+            if is_leaving && (open.cache.has_handed_over() || !open.cache.has_owners() && !self.offer_cache(now, id)) {
+                self.end_cache(now, id, out);
+            }
+            self.deliver_cache_output(now, id, out);
+        }
+        let is_freeing = self.caches.out.garbage.pop().is_some();
+        self.caches.deadline =
+            self.caches.open.values().map(|open| open.cache.deadline()).chain(is_freeing.then_some(now.mono)).min();
+    }
+
+    /// The node stops serving, whether or not its entries have been handed over.
+    pub(super) fn end_caches(&mut self, now: Now, out: &mut Outbox) {
+        while let Some(&id) = self.caches.open.keys().next() {
+            self.end_cache(now, id, out);
+        }
+    }
+
+    fn find_or_create_cache(&mut self, now: Now, id: CollectionId, settings: Settings) -> Result<&mut OpenCache> {
+        if !self.caches.open.contains_key(&id) {
+            self.caches.last_id += 1;
+            let cache = Cache::new(now.mono, (id.0, self.run(), self.caches.last_id), settings, &mut self.rng);
+            self.caches.open.insert(
+                id,
+                OpenCache { cache, name: String::new(), handles: 0, parked_until: None, offered_until: None },
+            );
+            self.announce_caches(now).inspect_err(|_| _ = self.caches.open.remove(&id))?;
+            (self.caches.version, self.caches.deadline) = (None, Some(now.mono));
+        }
+        Ok(self.caches.open.get_mut(&id).expect("it exists now"))
+    }
+
+    fn end_cache(&mut self, now: Now, id: CollectionId, out: &mut Outbox) {
+        let Some(OpenCache { cache, name, .. }) = self.caches.open.remove(&id) else { return };
+        add_totals(&mut self.counters, &cache.stats());
+        cache.end(&mut self.caches.out);
+        self.report_cache_losses(now, &name, out);
+        self.deliver_cache_output(now, id, out);
+        // A node that has left need not tell other members; then this fails.
+        let _ = self.announce_caches(now);
+    }
+
+    /// Asks members to park a cache that all are leaving. Returns whether one may still do so.
+    fn offer_cache(&mut self, now: Now, id: CollectionId) -> bool {
+        let OpenCache { cache, parked_until, offered_until, .. } = &self.caches.open[&id];
+        if cache.stats().entries == 0 || self.config.park_bytes == 0 || parked_until.is_some_and(|at| at <= now.mono) {
+            return false;
+        }
+        if let Some(until) = *offered_until {
+            return now.mono < until;
+        }
+        let request = Packet::Park { max_bytes: cache.settings().max_bytes as u64 }.bytes(id.0);
+        let is_free = |it: Listing| it.is_live && it.can_answer && it.opening.is_none();
+        let free = self.members.live().filter(|(_, entry)| is_free(self.cache_listing(id, entry)));
+        // In a rolling restart, the youngest members stay.
+        let by_age = BTreeMap::from_iter(free.map(|(_, entry)| ((entry.epoch, entry.run), entry.run)));
+        by_age.values().rev().take(PARKERS).for_each(|&run| self.caches.out.send(run, request.clone(), false));
+        self.caches.open.entry(id).and_modify(|open| open.offered_until = Some(now.mono + PARKING_WAIT));
+        !by_age.is_empty()
+    }
+
+    fn park_cache(&mut self, now: Now, id: CollectionId, max_bytes: u64) {
+        let (max_bytes, until) =
+            (max_bytes.min(self.parking_space() as u64) as usize, now.mono + self.config.park_time);
+        if max_bytes > 0
+            && self.caches.open.values().filter(|open| open.parked_until.is_some()).count() < PARKED_MAX
+            && let Ok(open) = self.find_or_create_cache(now, id, Settings { max_bytes, copies: 2 })
+        {
+            open.parked_until = Some(until);
+        }
+    }
+
+    fn cache_table(&self, id: CollectionId) -> BTreeMap<RunId, Listing> {
+        let exited = self.proven_exits().map(|run| (run, Listing { has_ended: true, ..Listing::default() }));
+        let others = self.members.iter().filter(|(_, entry)| entry.run != self.run());
+        exited.chain(others.map(|(_, entry)| (entry.run, self.cache_listing(id, entry)))).collect()
+    }
+
+    fn cache_listing(&self, id: CollectionId, entry: &Entry) -> Listing {
+        let has_ended = entry.has_left()
+            || self.proven_exits().any(|run| run == entry.run)
+            || self.role_in(entry) == Role::ReadOnly;
+        Listing {
+            is_live: entry.is_live() && !has_ended,
+            has_ended,
+            can_answer: entry.metadata.traits().flags & LISTS_REPLICAS != 0,
+            opening: entry.metadata.collections().find(|&(open, _)| open == id).map(|(_, opening)| opening.get()),
+        }
+    }
+
+    fn deliver_cache_output(&mut self, now: Now, id: CollectionId, out: &mut Outbox) {
+        let mut packets = core::mem::take(&mut self.caches.out.packets);
+        if self.must_be_there().is_ok() {
+            self.queue_data(now, &packets, out);
+        }
+        packets.clear();
+        self.caches.out.packets = packets;
+        out.completions
+            .extend(self.caches.out.finished.drain(..).map(|(id, outcomes)| Completion::Cached { id, outcomes }));
+        self.counters.malformed += core::mem::take(&mut self.caches.out.malformed);
+        if !self.caches.out.losses.is_empty() {
+            self.report_cache_losses(
+                now,
+                &self.caches.open.get(&id).map(|open| open.name.clone()).unwrap_or_default(),
+                out,
+            );
+        }
+    }
+
+    fn report_cache_losses(&mut self, now: Now, name: &str, out: &mut Outbox) {
+        for loss in self.caches.out.losses.drain(..) {
+            let cause = match loss {
+                Loss::Pause => {
+                    format!("this node did not run for {PAUSE_MAX:?} or longer; check its CPU load, or keep 2 copies")
+                }
+                Loss::Merge => {
+                    "its members have been serving it without each other; check the network for partitions".into()
+                }
+                Loss::HandOver => {
+                    "the leave timed out before other members had taken them; allow a longer timeout".into()
+                }
+            };
+            self.counters.cache_resets += 1;
+            self.views.warn(
+                now,
+                Warning::Cache,
+                || format!("cache {name:?} has dropped its entries here, because {cause}"),
+                out,
+            );
+        }
+    }
+}
+
+impl Caches {
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub fn openings(&self) -> impl Iterator<Item = (CollectionId, Writer)> {
+        self.open.iter().filter_map(|(&id, open)| Some((id, Writer::new(open.cache.opening())?)))
+    }
+
+    pub fn add_counters(&self, mut counters: Counters) -> Counters {
+        for stats in self.open.values().map(|open| open.cache.stats()) {
+            add_totals(&mut counters, &stats);
+            counters.cache_entries += stats.entries;
+            counters.cache_bytes += stats.bytes;
+        }
+        counters
+    }
+}
+
+fn add_totals(counters: &mut Counters, stats: &Stats) {
+    counters.cache_hits += stats.hits;
+    counters.cache_misses += stats.misses;
+    counters.cache_evictions += stats.evictions;
+}
+
+fn check(Operation { key, action, value }: &Operation) -> Result<()> {
+    let (code, text) = match action {
+        _ if key.len() > KEY_MAX => (Code::TooBig, format!("a key of {} bytes: expected at most {KEY_MAX}", key.len())),
+        _ if value.len() > VALUE_MAX => {
+            (Code::TooBig, format!("key {key:?}: a value of {} bytes: expected at most 16 MiB", value.len()))
+        }
+        Action::Acquire { window: Duration::ZERO, .. } => {
+            (Code::Invalid, format!("key {key:?}: expected a window above 0"))
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::new(code, text + "; nothing changed"))
+}
