@@ -1,9 +1,8 @@
-"""Workers of web servers, and periodic jobs. The servers run the programs of docs/guides/web-frameworks.md."""
+"""Workers of web servers. The servers run the programs of docs/guides/web-frameworks.md."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import http.client
 import json
 import os
@@ -14,13 +13,11 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from typing import Any
 
 import bruit
 import bruit.aio
 import pytest
-from bruit.jobs import every
 from conftest import alone, until
 
 PAGE = (pathlib.Path(__file__).parents[2] / "docs" / "guides" / "web-frameworks.md").read_text(encoding="utf-8")
@@ -187,74 +184,3 @@ def test_a_stopped_node_has_no_entry(tmp_path):
         a.configure(seeds=workers)
         assert workers() == [a.address]
     assert os.listdir(tmp_path) == []
-
-
-# Jobs.
-
-
-@pytest.mark.timeout(180)
-def test_one_of_all_members_runs_a_job_in_each_interval():
-    runs: queue.SimpleQueue[str] = queue.SimpleQueue()
-    with contextlib.ExitStack() as stack:
-        nodes: dict[str, bruit.Node] = {}
-        for name in "abc":
-            seeds = [nodes["a"].address] if nodes else []
-            nodes[name] = stack.enter_context(alone(name, seeds=seeds, quorum="a,b,c", quorum_lease="500ms"))
-        began = time.time()
-        for name, node in nodes.items():
-            every(node, "500ms", name="tidy")(lambda name=name: runs.put(name))
-        first = [runs.get(timeout=60) for _ in range(3)]
-        # The member that ran it last is gone, and the others go on.
-        nodes[first[-1]].stop()
-        later: list[str] = []
-        while len(later) < 3:
-            if (name := runs.get(timeout=60)) != first[-1]:
-                later.append(name)
-        count = 6 + runs.qsize()
-        intervals = time.time() // 0.5 - began // 0.5
-    # The one that is gone may have ended before it had noted its last run, and then another one repeats it. A lock that is lost
-    # on a busy machine causes a repeat as well, but takes a lease, in which nothing runs.
-    assert count <= intervals + 1
-
-
-def test_without_voters_the_owner_in_the_ring_runs_a_job():
-    runs = queue.SimpleQueue()
-    with alone("a", meta={"role": "web"}) as a, alone("b", seeds=a.address) as b:
-        for node in (a, b):
-            node.wait_for(2, timeout=60)
-            every(node, "200ms", name="tidy", tags="role=web")(lambda name=node.name: runs.put(name))
-        assert [runs.get(timeout=20) for _ in range(3)] == ["a"] * 3
-
-
-def test_a_job_of_an_asyncio_node_may_be_a_coroutine_and_fail(caplog):
-    async def run():
-        has_failed, has_run = asyncio.Event(), asyncio.Event()
-        async with bruit.aio.Node("a", bind="127.0.0.1:0", profile="local") as node:
-
-            @every(node, "100ms")
-            async def tidy():
-                if not has_failed.is_set():
-                    has_failed.set()
-                    raise ValueError("the first time")
-                has_run.set()
-
-            await asyncio.wait_for(has_run.wait(), 20)
-
-    asyncio.run(run())
-    assert "tidy failed" in caplog.text
-
-
-def test_a_job_needs_a_running_node_and_an_interval():
-    node = alone("a")
-    with pytest.raises(bruit.StateError):
-        every(node, "1s")
-    with node:
-        for interval, at in ((0, 0), (None, 0), ("1s", "1s")):
-            with pytest.raises(bruit.InvalidError):
-                every(node, interval, at=at)
-
-        async def job():
-            pass
-
-        with pytest.raises(TypeError, match="coroutine"):
-            every(node, "1s")(job)

@@ -82,8 +82,8 @@ class Node(NodeBase):
     cluster: the cluster's name. Nodes with different cluster names ignore each other.
     profile: the set of defaults: ``"lan"`` (the default), ``"wan"`` or ``"local"``.
     meta: the initial metadata; see `meta`.
-    leave_timeout: how long the end of the ``with`` block waits for handlers to finish pending messages and requests, and then
-        again for other members to confirm the leave.
+    leave_timeout: how long the end of the ``with`` block waits for each of these in turn: running periodic jobs, handlers with
+        pending messages and requests, and other members' confirmation of the leave.
     runtime: a `bruit.Runtime` whose threads the node shares with other nodes. By default the node has its own threads.
     resolver: a function that replaces the system resolver: ``lambda host: ["10.0.0.7"]``. Each call runs on its own thread. If it
         raises, the lookup fails and is retried later.
@@ -862,6 +862,8 @@ class Node(NodeBase):
             return
         try:
             if self._native.state == 1 and not (kind is not None and issubclass(kind, KeyboardInterrupt)):
+                if self._jobs.close():
+                    self._jobs.wait(self._leave_timeout)
                 if self._callbacks is not None:
                     self._callbacks.finish(self._leave_timeout)
                 try:

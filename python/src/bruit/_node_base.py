@@ -23,6 +23,7 @@ from bruit._finding import Addresses, Finding, Resolver, SeedsFunction
 from bruit._groups import GroupBase
 from bruit._insight import About, DeltaWatch, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query, Stream
+from bruit._job_table import JobTable
 from bruit._logstore import LogRules, LogStore
 from bruit._message import ALL_TOPICS, Data, Message, Payload, Sent
 from bruit._metadata import Meta, MetaWatch
@@ -171,8 +172,7 @@ class NodeBase:
         self._opened: dict[tuple[int, str, Optional[float]], _native.Collection] = {}
         self._rates: dict[tuple[str, float], Rate] = {}
         self._agreed: dict[str, _native.Agreed] = {}
-        # Periodic jobs that are running under a lock, by thread ID.
-        self._jobs: dict[int, _native.Work] = {}
+        self._jobs = JobTable()
         self._logs: dict[str, _native.EventLog] = {}
         self._groups: list[GroupBase[Any]] = []
         # Cached rings by tags, each with the view that it was built from.
@@ -811,8 +811,8 @@ class NodeBase:
         blocks: the caller will wait for the leave, so the leave cannot wait for the caller.
         """
         self._check_fork()
-        if blocks and (job := self._jobs.get(_threads.current_id())) is not None:
-            job.abandon_claims()
+        if blocks:
+            self._jobs.abandon_current()
         if self._callbacks is not None:
             self._callbacks.declare_work(self._native, blocks)
 
