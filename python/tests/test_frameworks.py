@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import http.client
-import json
 import os
 import pathlib
 import queue
 import re
-import signal
-import socket
-import subprocess
-import sys
 from typing import Any
 
 import bruit
 import bruit.aio
 import pytest
 from conftest import alone, until
+from web_server import Server
 
 PAGE = (pathlib.Path(__file__).parents[2] / "docs" / "guides" / "web-frameworks.md").read_text(encoding="utf-8")
 
@@ -27,51 +22,7 @@ def from_page(name: str, folder: pathlib.Path) -> None:
     """Write a program of the page into a file: the first one after the file's name."""
     text = re.search(rf"`{re.escape(name)}`.*?```python\n(.*?)```", PAGE, re.DOTALL)
     assert text, f"docs/guides/web-frameworks.md has no {name}"
-    (folder / name).write_text(text[1].replace("/run/shop", str(folder / "workers")).replace("timeout=5", "timeout=20"))
-
-
-class Server(http.client.HTTPConnection):
-    """A web server that listens at the Unix socket `web` in its folder, with several workers."""
-
-    def __init__(self, folder: pathlib.Path, *command: str, **environment: str) -> None:
-        super().__init__("localhost", timeout=60)
-        self._folder = folder
-        self._process = subprocess.Popen(
-            [sys.executable, "-m", *command],
-            cwd=folder,
-            env={**os.environ, **environment},
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-        )
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.connect(str(self._folder / "web"))
-
-    def ask(self, path: str, method: str = "GET") -> Any:
-        """The answer of any worker: None as long as none listens."""
-        try:
-            # Each request has a connection of its own, so the workers take turns.
-            self.request(method, path, headers={"Connection": "close"})
-            answer = self.getresponse()
-            text = answer.read().decode()
-            return json.loads(text) if answer.status == 200 and text[0] in "{[n" else text
-        except (FileNotFoundError, ConnectionError):
-            return None
-        finally:
-            self.close()
-
-    def __enter__(self) -> Server:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._process.send_signal(signal.SIGTERM)
-        try:
-            said, _ = self._process.communicate(timeout=30)
-        finally:
-            self._process.kill()
-        assert "Traceback" not in said, said
+    (folder / name).write_text(text[1].replace("/var/lib/shop", str(folder / "workers")).replace("timeout=5", "timeout=20"))
 
 
 def alive(members: dict[str, Any]) -> int:
@@ -83,7 +34,7 @@ def test_fastapi_workers_find_each_other_and_share_flags(tmp_path):
     pytest.importorskip("fastapi")
     from_page("app.py", tmp_path)
     with Server(tmp_path, "uvicorn", "app:app", "--workers", "2", "--uds", "web") as web:
-        until(lambda: (seen := web.ask("/cluster/members")) and alive(seen) == 2, 90)
+        until(lambda: (seen := web.ask("/cluster/members")) and alive(seen) == 3, 90)
         assert web.ask("/flags/sale?value=on", "PUT") is None
         # Whichever worker answers. On a busy machine one may learn late that the other has the map.
         until(lambda: all(web.ask("/flags") == {"sale": "on"} for _ in range(10)), 60)
@@ -94,7 +45,7 @@ def test_fastapi_workers_find_each_other_and_share_flags(tmp_path):
 @pytest.mark.timeout(120)
 def test_django_workers_find_each_other_and_share_flags(tmp_path):
     pytest.importorskip("django")
-    for name in ("cluster.py", "wsgi.py", "views.py", "gunicorn.conf.py"):
+    for name in ("cluster.py", "wsgi.py", "views.py"):
         from_page(name, tmp_path)
     (tmp_path / "settings.py").write_text(
         "SECRET_KEY = 'test'\nDEBUG_PROPAGATE_EXCEPTIONS = True\nROOT_URLCONF = 'urls'\nALLOWED_HOSTS = ['*']\n"
@@ -102,10 +53,10 @@ def test_django_workers_find_each_other_and_share_flags(tmp_path):
     (tmp_path / "urls.py").write_text(
         "import views\nfrom django.urls import path\nurlpatterns = [path('flags', views.flags)]\n"
     )
-    with alone("watcher", profile="lan", seeds=bruit.SameMachine(tmp_path / "workers")) as watcher:
+    with bruit.worker(tmp_path / "workers") as watcher:
         command = ("gunicorn", "--workers", "2", "--bind", "unix:web", "wsgi:application")
         with Server(tmp_path, *command, DJANGO_SETTINGS_MODULE="settings") as web:
-            watcher.wait_for(3, timeout=90)
+            watcher.wait_for(4, timeout=90)
             assert web.ask("/flags?name=sale&value=on", "PUT") == {"sale": "on"}
             until(lambda: all(web.ask("/flags") == {"sale": "on"} for _ in range(10)), 60)
         # They have left, and did not just end.

@@ -58,6 +58,7 @@ from bruit._same_machine import SameMachine
 from bruit._states import MemberState, NodeState
 from bruit._text import Edit, Insertion, Text, TextWatch
 from bruit._transactions import Comparison, Delete, Operand, Put
+from bruit._workers.node import worker
 from bruit._workqueue import Consumer, Job
 from bruit.errors import (
     AddressError,
@@ -281,6 +282,7 @@ __all__ = [
     "testing",
     "to_meta",
     "typed",
+    "worker",
 ]
 
 _Sequence.register(Members)

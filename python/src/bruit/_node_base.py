@@ -32,6 +32,8 @@ from bruit._options import AllOptions, Options
 from bruit._plugins import Compressor, PeerStore, Plugins
 from bruit._sockets import Adopted, Sockets
 from bruit._states import NODE_STATES, NodeState
+from bruit._workers.on_demand import ensure_voter
+from bruit._workers.voter import VoterHost
 from bruit.errors import (
     BruitError,
     DeadlockError,
@@ -145,6 +147,9 @@ class NodeBase:
         if config_file is not None:
             self._made = self._made.over_file(config_file, has_seeds=seeds != (), has_keys=keys != ())
         self._log_level = _logging.native_level(_convert.level(log_level))
+        self._voter_host: Optional[VoterHost] = None
+        # Only a worker has this list, and only until it starts. It holds the jobs that were registered before a fork.
+        self._deferred: Optional[list[Callable[[], None]]] = None
         self._make()
 
     def _finders(self, seeds: Union[Addresses, SeedsFunction]) -> tuple[list[str], Optional[SeedsFunction]]:
@@ -496,6 +501,8 @@ class NodeBase:
             if not is_new:
                 restart = self._native.configure(new.options, new.seeds, new.keys, new.meta)
                 self._made = new
+                if self._voter_host is not None:
+                    self._voter_host.worker = new
                 if function is not old_function:
                     self._finding.seeds = function
                     self._finding.attach(self._native)
@@ -757,6 +764,8 @@ class NodeBase:
         if not isinstance(name, str):
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()
+        if given.get("one_order"):
+            ensure_voter(self)
         with self._lock:
             log = self._logs.get(name)
             if log is None or log.is_closed:
@@ -772,6 +781,7 @@ class NodeBase:
         if not isinstance(name, str):
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()
+        ensure_voter(self)
         if not keep:
             return self._native.agreed(name)
         with self._lock:
@@ -821,6 +831,8 @@ class NodeBase:
         self._finding.close()
         self._dialing.close()
         self._carrying.close()
+        if self._voter_host is not None:
+            self._voter_host.close()
         if self._callbacks is not None:
             self._callbacks.close()
 
@@ -852,6 +864,8 @@ class NodeBase:
             has_stopped = stopping.wait(_EXIT_SECONDS)
             if self._callbacks is not None:
                 self._callbacks.join(_EXIT_SECONDS)
+            if self._voter_host is not None:
+                self._voter_host.join()
             if has_stopped:
                 with contextlib.suppress(TimeoutError):
                     stopping.result()

@@ -21,7 +21,8 @@ class SameMachine:
 
         node = bruit.Node(bind="127.0.0.1:0", seeds=bruit.SameMachine("/run/shop"))
 
-    All nodes that use the same directory find each other, whatever their ports and start order.
+    All nodes that use the same directory find each other, whatever their ports and start order. Unnamed nodes on the loopback
+    interface that have no voters start one when they first need it. `bruit.worker` also gives them names and persistent data.
 
     folder: the directory. If it does not exist, it is created for this user only. Anyone who can write to it can add seeds.
     others: additional seeds, for members on other machines.

@@ -7,14 +7,19 @@ process. The rest of the package therefore gets its threads and locks from this 
 from __future__ import annotations
 
 import _thread
+import contextlib
 import errno
 import threading
+import time
 from importlib.machinery import BuiltinImporter
 from importlib.util import module_from_spec
 from types import BuiltinFunctionType, SimpleNamespace
 from typing import Any, Callable, Optional
 
 from bruit.errors import IoError
+
+# In seconds. Not derived.
+_POLL_INTERVAL = 0.01
 
 
 def _unpatched() -> Any:
@@ -51,6 +56,34 @@ def identity() -> object:
     if not hasattr(_local, "identity"):
         _local.identity = _Identity()
     return _local.identity
+
+
+class Latch:
+    """A flag that is set once, and that one thread waits for."""
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._unset = Lock()
+        self._unset.acquire()
+
+    def set(self) -> None:
+        self._is_set = True
+        with contextlib.suppress(RuntimeError):  # It was set before.
+            self._unset.release()
+
+    def wait(self, timeout: Optional[float]) -> bool:
+        """Return whether the flag is set, waiting up to `timeout` for that."""
+        return self._is_set or self._unset.acquire(timeout=-1 if timeout is None else timeout)
+
+
+def poll(condition: Callable[[], bool], timeout: float) -> bool:
+    """Wait for a condition that gives no notice. Returns False on timeout."""
+    until = time.monotonic() + timeout
+    while not condition():
+        if time.monotonic() >= until:
+            return False
+        time.sleep(_POLL_INTERVAL)
+    return True
 
 
 class Thread:

@@ -3,7 +3,7 @@
     import bruit.fastapi
     from fastapi import FastAPI
 
-    app = FastAPI(lifespan=bruit.fastapi.lifespan(bind="127.0.0.1:0", seeds=bruit.SameMachine("/run/shop")))
+    app = FastAPI(lifespan=bruit.fastapi.lifespan("/var/lib/shop"))
     app.mount("/cluster", bruit.fastapi.pages)          # /cluster/members, /cluster/healthz, /cluster/metrics
 
     @app.get("/names")
@@ -25,37 +25,41 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route, Router
 
 from bruit import aio
+from bruit._workers.settings import Directory
 from bruit.errors import BruitError, StateError
 
 __all__ = ["lifespan", "node", "pages", "running"]
 
 
 @contextlib.asynccontextmanager
-async def running(app: Starlette, **options: Any) -> AsyncIterator[aio.Node]:
-    """Run a node inside your own lifespan function. `options` are passed to `bruit.aio.Node`.
+async def running(app: Starlette, directory: Optional[Directory] = None, **options: Any) -> AsyncIterator[aio.Node]:
+    """Run a node inside your own lifespan function. The arguments are as for `lifespan`.
 
     Example:
 
         @contextlib.asynccontextmanager
         async def lifespan(app):
-            async with bruit.fastapi.running(app, bind="127.0.0.1:0") as node:
+            async with bruit.fastapi.running(app, "/var/lib/shop") as node:
                 app.state.flags = await node.map("flags").settled()
                 yield
     """
-    async with aio.Node(**options) as started:
+    async with aio.Node(**options) if directory is None else aio.worker(directory, **options) as started:
         app.state.bruit = started
         yield started
 
 
-def lifespan(**options: Any) -> Callable[[Starlette], contextlib.AbstractAsyncContextManager[None]]:
-    """Return a lifespan that starts and stops a node with the application. `options` are passed to `bruit.aio.Node`.
+def lifespan(
+    directory: Optional[Directory] = None, **options: Any
+) -> Callable[[Starlette], contextlib.AbstractAsyncContextManager[None]]:
+    """Return a lifespan that starts and stops a node with the application.
 
-    Each worker process creates its own node, so bind to a free port (``bind="127.0.0.1:0"``) and do not set a name.
+    With a `directory`, the arguments are those of `bruit.aio.worker`. Without one they are those of `bruit.aio.Node`. Each
+    process creates its own node, so then bind to a free port (``bind="127.0.0.1:0"``) and do not set a name.
     """
 
     @contextlib.asynccontextmanager
     async def run(app: Starlette) -> AsyncIterator[None]:
-        async with running(app, **options):
+        async with running(app, directory, **options):
             yield
 
     return run

@@ -69,7 +69,7 @@ def every(
 
     Raises:
 
-    - `StateError`: the node is not running.
+    - `StateError`: the node is not running. A `bruit.worker` accepts jobs before it starts.
     - `InvalidError`: there are voters, and the node already has a job with this name. Without voters this is a warning.
     - `UnsupportedError`: there are no voters, and the node has ``membership="partial"``.
     """
@@ -99,13 +99,16 @@ def cron(
 def _decorator(
     call: str, node: NodeBase, schedule: Schedule, name: Optional[str], tags: Tags, catch_up: bool
 ) -> Callable[[F], F]:
-    if node.state is not NodeState.RUNNING:
+    if node.state is not NodeState.RUNNING and node._deferred is None:
         raise StateError(f"{call}: the node is not running; start it first")
 
     def register(fn: F) -> F:
         node._check_function(call, fn)
         job = _Job(node, fn, name or f"{fn.__module__}.{fn.__qualname__}", tags, schedule, catch_up)
-        job.start()
+        if node._deferred is None:
+            job.start()
+        else:
+            node._deferred.append(job.start)
         return fn
 
     return register

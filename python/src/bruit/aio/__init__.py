@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, cast, overload
 
@@ -43,6 +43,7 @@ from bruit._native import Member, Members
 from bruit._node import MessageHandler
 from bruit._node_base import NodeBase
 from bruit._wait_for import Want, check_want, ended, is_satisfied, not_in_time
+from bruit._workers.settings import Directory, Settings
 from bruit.aio._agreement import AgreedKeys, Election, Lock, only_one
 from bruit.aio._bytestream import ByteStream
 from bruit.aio._collections import Counter, Flag, Map, Rate, Register, Set, Text, Write
@@ -82,6 +83,7 @@ __all__ = [
     "Subscription",
     "Text",
     "Write",
+    "worker",
 ]
 
 if TYPE_CHECKING:
@@ -190,6 +192,8 @@ class Node(NodeBase):
         except IoError as error:
             unflushed = error
         self._stopped(patience != 0)
+        if self._voter_host is not None and patience != 0:
+            await asyncio.to_thread(self._voter_host.join)
         here = [one for one in self._handlers if one._task is None or one._task.get_loop() is loop]
         if running := {task for one in here for task in one._other_tasks()}:
             await asyncio.wait(running, timeout=None if until is None else max(0.0, until - loop.time()))
@@ -689,6 +693,15 @@ class Node(NodeBase):
             if error is None:
                 raise
             _logging.say(logging.WARNING, "%s", failed)
+
+
+def worker(
+    directory: Directory, *, machine: Optional[str] = None, machines: Optional[Mapping[str, str]] = None, **options: Any
+) -> Node:
+    """Like `bruit.worker`, but the node starts and leaves with a block: ``async with bruit.aio.worker(directory) as node``."""
+    from bruit.aio._worker import Worker
+
+    return Worker(Settings(directory, machine, machines, options))
 
 
 # Its released name, which reprs and `help` show.

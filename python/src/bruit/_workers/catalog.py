@@ -1,0 +1,124 @@
+"""The catalog: the collections and logs that any worker has opened. Every worker keeps all of them open.
+
+A node replicates only what it has open, and a web application opens data when a request needs it. Without the catalog, data would
+stay behind in the slot of an exited worker, or in that of a worker that has not served such a request since its start.
+
+Each entry is a JSON file. Each worker publishes a digest of the entries that it has opened in its metadata.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import os
+import pathlib
+from typing import Any, Union
+
+from bruit import _logging, _native, _threads
+from bruit._workers.files import write_atomically
+from bruit.errors import BruitError
+
+DIGEST_KEY = "worker.catalog"
+
+# Half of the collections that a node can have open.
+ENTRIES_MAX = 512
+
+# Seconds between scans of the directory. Not derived.
+_SCAN = 0.25
+
+Entry = dict[str, Any]
+"""A collection's `name`, `kind` and `window`, or a log's `name`, `options` and `rules`."""
+
+
+class Catalog:
+    def __init__(self, directory: pathlib.Path, scratch: pathlib.Path, native: _native.Node) -> None:
+        directory.mkdir(mode=0o700, exist_ok=True)
+        self._directory, self._scratch, self._native = directory, scratch, native
+        self._lock = _threads.Lock()
+        self._closed = _threads.Latch()
+        # By file name. An entry that cannot be opened has no handle.
+        self._entries: dict[str, Entry] = {}
+        self._handles: dict[str, Union[_native.Collection, _native.EventLog]] = {}
+        self.digest = ""
+        self.scan()
+        _threads.Thread(self._run, "bruit-catalog")
+
+    def yield_to(self, entry: Entry) -> None:
+        """Before the application opens an entry, close a handle with other options, because the first opening sets them."""
+        file = _file_name(entry)
+        with self._lock:
+            if self._entries.get(file, entry) != entry:
+                self._close_handle(file)
+
+    def add(self, entry: Entry) -> None:
+        """Record what the application has opened."""
+        file = _file_name(entry)
+        with self._lock:
+            if self._entries.get(file) == entry:
+                return
+            try:
+                if file not in self._entries and len(self._entries) >= ENTRIES_MAX:
+                    raise OSError(f"it has {ENTRIES_MAX} entries; delete those that are obsolete")
+                write_atomically(self._directory / file, json.dumps(entry), scratch=self._scratch)
+            except OSError as error:
+                text = "%r may not survive a reload, because it cannot be added to %s: %s"
+                return _logging.say(logging.ERROR, text, entry["name"], self._directory, error)
+            self._open(file)
+
+    def scan(self) -> None:
+        """Open new entries, and close deleted ones."""
+        with self._lock:
+            files = set(os.listdir(self._directory))
+            for file in self._entries.keys() - files:
+                del self._entries[file]
+                self._close_handle(file)
+            for file in sorted(files - self._entries.keys()):
+                self._open(file)
+            if (digest := _hash(sorted(files))) != self.digest:
+                self._native.set_meta([(DIGEST_KEY, digest.encode())])
+                self.digest = digest
+
+    def has_caught_up(self) -> bool:
+        handles = list(self._handles.values())
+        return all(one.is_complete if isinstance(one, _native.EventLog) else one._is_complete for one in handles)
+
+    def close(self) -> None:
+        """Stop scanning. The handles stay open, so that `leave` hands their data over."""
+        self._closed.set()
+
+    def _run(self) -> None:
+        reported = ""
+        while not self._closed.wait(_SCAN):
+            try:
+                self.scan()
+            except (BruitError, OSError) as error:
+                if str(error) != reported and not self._closed.wait(0):
+                    _logging.say(logging.ERROR, "cannot follow the catalog %s: %s", self._directory, reported := str(error))
+
+    def _open(self, file: str) -> None:
+        self._entries[file] = {}
+        try:
+            entry = self._entries[file] = json.loads((self._directory / file).read_bytes())
+            if "kind" in entry:
+                self._handles[file] = self._native.collection(entry["kind"], entry["name"], entry["window"])
+            else:
+                options, rules = [tuple(one) for one in entry["options"]], [tuple(one) for one in entry["rules"]]
+                self._handles[file] = _native.EventLog(self._native, entry["name"], options, rules, None)
+        except (BruitError, OSError, ValueError, KeyError, TypeError) as error:
+            _logging.say(logging.ERROR, "cannot open %s: %s; delete that file if it is obsolete", self._directory / file, error)
+
+    def _close_handle(self, file: str) -> None:
+        handle = self._handles.pop(file, None)
+        if isinstance(handle, _native.EventLog):
+            handle.close()
+        elif handle is not None:
+            handle._close()
+
+
+def _file_name(entry: Entry) -> str:
+    return _hash([entry["name"], entry.get("kind"), entry.get("window")]) + ".json"
+
+
+def _hash(value: object) -> str:
+    return hashlib.blake2b(json.dumps(value).encode(), digest_size=8).hexdigest()

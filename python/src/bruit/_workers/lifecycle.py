@@ -1,0 +1,148 @@
+"""The steps around a worker's start and exit, shared by the blocking and the asyncio node. They block.
+
+A machine's workers start and leave one at a time, inside the *gate*. A new worker stays there until it has caught up, and an old
+one until it has handed over and freed its slot. So however a reload interleaves them, a new worker either copies the data from a
+running one, or takes the slot of the last one to leave.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Mapping
+from typing import Optional
+
+from bruit import _convert, _logging, _native, _threads
+from bruit._convert import OptionValue
+from bruit._logstore import LogRules, LogStore
+from bruit._node_base import NodeBase
+from bruit._same_machine import SameMachine
+from bruit._states import NodeState
+from bruit._workers.catalog import DIGEST_KEY, Catalog
+from bruit._workers.files import FileLock
+from bruit._workers.settings import TAG, Settings
+from bruit._workers.slots import Slot
+from bruit._workers.voter import VoterHost
+from bruit.errors import BruitError, StateError, TimeoutError
+
+# Seconds to wait for the gate, and for each step inside it. Together they stay below gunicorn's timeouts of 30 s.
+_GATE, _STEP = 15.0, 3.0
+
+
+class WorkerBase(NodeBase):
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._gate: Optional[FileLock] = None
+        self._slot: Optional[Slot] = None
+        self._catalog: Optional[Catalog] = None
+        super().__init__(**settings.options)
+        self._deferred = []
+
+    def _before_start(self) -> None:
+        """Take a slot, and offer to run the voter. If this or a later step of the start fails, call `_vacate`."""
+        settings = self._settings
+        self._enter_gate()
+        slot = self._slot = Slot(settings.directory / "slots")
+        seeds = SameMachine(settings.directory / "addresses", *settings.seeds)
+        keys = settings.shared_key(slot.scratch) if settings.needs_key else None
+        self.configure(name=f"{settings.machine}-{slot.number}", data_dir=str(slot.path / "data"), seeds=seeds, keys=keys)
+        if settings.voter is not None:
+            self._voter_host = VoterHost(settings.directory / "voter", seeds, self._made, **settings.voter)
+
+    def _check_is_new(self) -> None:
+        if self.state is not NodeState.NEW:
+            raise StateError(f"worker {self.name} has already been started; omit this call, or pass start=False to bruit.worker")
+
+    def _after_start(self) -> None:
+        assert self._slot is not None, "taken before the start"
+        self._catalog = Catalog(self._settings.directory / "catalog", self._slot.scratch, self._native)
+        # The first worker has the newest slot, and requests are waiting for it.
+        if self._settings.seeds or not self._slot.is_only_one_in_use():
+            self._catch_up(self._catalog)
+        self._slot.mark_in_use()
+        self._exit_gate()
+        deferred, self._deferred = self._deferred, None
+        for start_job in deferred or ():
+            start_job()
+
+    def _catch_up(self, catalog: Catalog) -> None:
+        try:
+            self._native.settled(_STEP).wait_result()
+        except TimeoutError as error:
+            _logging.say(logging.WARNING, "%s has not joined yet: %s", self.name, error)
+        if not _threads.poll(catalog.has_caught_up, _STEP):
+            _logging.say(logging.WARNING, "%s has not caught up after %g s, so its first reads may be stale", self.name, _STEP)
+
+    def _before_leave(self, timeout: Optional[float]) -> None:
+        """Wait until the other workers have opened the whole catalog, because `leave` hands data over only to replicas."""
+        catalog = self._catalog
+        if catalog is None or timeout == 0 or self.state is not NodeState.RUNNING:
+            return
+
+        def is_shared() -> bool:
+            catalog.scan()
+            peers = [one for one in self.members().alive if one.meta.get(TAG) == self._settings.machine and not one.is_local]
+            return not peers or any(peer.meta.get(DIGEST_KEY) == catalog.digest for peer in peers)
+
+        try:
+            self._enter_gate()
+            if not _threads.poll(is_shared, _STEP):
+                raise TimeoutError("no other worker has opened its collections and logs")
+        except (BruitError, OSError) as error:
+            _logging.say(logging.WARNING, "%s: %s; its last writes may stay in its slot until that is reused", self.name, error)
+        catalog.close()
+
+    def _after_leave(self) -> None:
+        if self._slot is not None and self._gate is not None:
+            # Without the mark, the slot counts as crashed and is reused first, which is safe.
+            with contextlib.suppress(OSError):
+                self._slot.mark_departed()
+
+    def _vacate(self) -> None:
+        """Free all that this process holds in the directory. Idempotent."""
+        if self._voter_host is not None:
+            self._voter_host.close()
+            self._voter_host.join()
+        if self._slot is not None:
+            self._slot.release()
+        self._exit_gate()
+
+    def _enter_gate(self) -> None:
+        if self._gate is None:
+            path = self._settings.directory / "gate"
+            self._gate = FileLock(path)
+            if not _threads.poll(self._gate.try_acquire, _GATE):
+                _logging.say(logging.WARNING, "other workers have held %s for %g s; continuing without it", path, _GATE)
+
+    def _exit_gate(self) -> None:
+        gate, self._gate = self._gate, None
+        if gate is not None:
+            gate.close()
+
+    def _quiet(self) -> None:
+        super()._quiet()
+        if self._catalog is not None:
+            self._catalog.close()
+
+    def _collection(self, kind: int, name: str, window: Optional[float] = None) -> _native.Collection:
+        count = len(self._opened)
+        collection = super()._collection(kind, name, window)
+        if len(self._opened) > count and self._catalog is not None:
+            self._catalog.add({"name": name, "kind": kind, "window": window})
+        return collection
+
+    def _event_log(
+        self, name: str, given: Mapping[str, Optional[OptionValue]], rules: Optional[LogRules], store: Optional[LogStore]
+    ) -> _native.EventLog:
+        if self._catalog is None or not isinstance(name, str) or name in self._logs and not self._logs[name].is_closed:
+            return super()._event_log(name, given, rules, store)
+        self._check_fork()
+        if store is not None:
+            self._catalog.yield_to({"name": name})
+            return super()._event_log(name, given, rules, store)
+        options = [[key, _convert.option(key, value)] for key, value in given.items() if value is not None]
+        entry = {"name": name, "options": options, "rules": [[topic, *rule] for topic, rule in (rules or {}).items()]}
+        self._catalog.yield_to(entry)
+        log = super()._event_log(name, given, rules, store)
+        self._catalog.add(entry)
+        return log

@@ -1,0 +1,59 @@
+"""Hooks into gunicorn and uvicorn. Neither lets an application register one, so each wraps a method of the server."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import functools
+import importlib
+import sys
+import traceback
+from typing import Any, Callable
+
+_exit_hooks: dict[Callable[[], None], None] = {}
+
+
+def is_gunicorn_master() -> bool:
+    """Return whether gunicorn is importing the caller before it forks, as it does with ``--preload``."""
+    calls = {(frame.f_globals.get("__name__"), frame.f_code.co_name) for frame, _ in traceback.walk_stack(sys._getframe())}
+    return any(module == "gunicorn.app.base" for module, _ in calls) and ("gunicorn.arbiter", "spawn_worker") not in calls
+
+
+def in_each_gunicorn_worker(hook: Callable[[], object]) -> None:
+    """Call `hook` where a worker would import the application: after it has dropped privileges and gevent has patched it."""
+    worker = importlib.import_module("gunicorn.workers.base").Worker
+    original = worker.load_wsgi
+
+    @functools.wraps(original)
+    def load_wsgi(self: Any) -> Any:
+        hook()
+        return original(self)
+
+    worker.load_wsgi = load_wsgi
+
+
+def add_exit_hook(hook: Callable[[], None]) -> None:
+    """Call `hook` when the process exits gracefully."""
+    _exit_hooks[hook] = None
+    atexit.register(hook)
+    if "uvicorn.server" in sys.modules:
+        _wrap_shutdown(sys.modules["uvicorn.server"].Server)
+
+
+def remove_exit_hook(hook: Callable[[], None]) -> None:
+    _exit_hooks.pop(hook, None)
+    atexit.unregister(hook)
+
+
+@functools.cache
+def _wrap_shutdown(server: Any) -> None:
+    """After a graceful shutdown, uvicorn raises the signal again, which kills the process without running `atexit`."""
+    original = server.shutdown
+
+    @functools.wraps(original)
+    async def shutdown(self: Any, *args: Any, **kwargs: Any) -> None:
+        await original(self, *args, **kwargs)
+        for hook in list(_exit_hooks) if getattr(self, "_captured_signals", None) else ():
+            await asyncio.to_thread(hook)
+
+    server.shutdown = shutdown

@@ -1,0 +1,70 @@
+"""Slots: the names and data directories that successive worker processes reuse.
+
+A worker takes the free slot with the newest data: one whose process crashed, or else the one that was vacated last. A new slot is
+created only if all are taken, so there are never more slots than there were simultaneous workers.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import pathlib
+
+from bruit._workers.files import FileLock, write_atomically
+
+
+class Slot:
+    def __init__(self, slots: pathlib.Path) -> None:
+        """Take a slot in this directory."""
+        existing = _departures(slots)
+        for number in itertools.chain(sorted(existing, key=lambda n: (-existing[n], n)), itertools.count()):
+            self.number, self.path = number, slots / str(number)
+            self._lock = FileLock(self.path / "lock")
+            if self._lock.try_acquire():
+                break
+            self._lock.close()
+        self.scratch = self.path / "scratch"
+        if self.number not in existing:
+            write_atomically(self.path / "departure", "0", scratch=self.scratch)
+
+    def is_only_one_in_use(self) -> bool:
+        self._mark_crashed()
+        return all(number == self.number or at < math.inf for number, at in _departures(self.path.parent).items())
+
+    def mark_in_use(self) -> None:
+        """Record that this slot has caught up."""
+        self._mark_crashed()
+        (self.path / "departure").unlink(missing_ok=True)
+
+    def mark_departed(self) -> None:
+        self._mark_crashed()
+        self._mark(self.path)
+
+    def release(self) -> None:
+        self._lock.close()
+
+    def _mark_crashed(self) -> None:
+        """Count crashed workers as departed. A slot that nobody reuses would otherwise seem the newest forever."""
+        for number, departure in _departures(self.path.parent).items():
+            slot = self.path.with_name(str(number))
+            with contextlib.closing(FileLock(slot / "lock")) as lock:
+                if departure == math.inf and lock.try_acquire():
+                    self._mark(slot)
+
+    def _mark(self, slot: pathlib.Path) -> None:
+        # Departures are numbered, because the clock can step.
+        last = max(filter(math.isfinite, _departures(slot.parent).values()), default=0)
+        write_atomically(slot / "departure", str(last + 1), scratch=self.scratch)
+
+
+def _departures(slots: pathlib.Path) -> dict[int, float]:
+    """Return the number of each slot's departure, or infinity if it is in use or its process crashed."""
+    return {int(slot.name): _departure(slot) for slot in slots.glob("*") if slot.name.isdecimal()}
+
+
+def _departure(slot: pathlib.Path) -> float:
+    try:
+        return int((slot / "departure").read_bytes())
+    except (FileNotFoundError, ValueError):
+        return math.inf

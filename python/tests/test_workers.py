@@ -1,0 +1,208 @@
+"""`bruit.worker`: slots, the machine's voter and the catalog, in one process and under real servers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import signal
+
+import bruit
+import bruit.aio
+import pytest
+from bruit._workers.slots import Slot
+from conftest import alone, until
+from servers import reserved_port
+from web_server import Server
+
+APP = """
+import contextlib, json, os
+import bruit, bruit.jobs
+
+node = bruit.worker("state", quorum_lease="1s", profile="local")
+
+@bruit.jobs.every(node, "200ms")
+def tick():
+    node.map("shop").put("job", str(os.getpid()))
+
+def answer(path):
+    fence, shop = 0, node.map("shop")
+    if path == "/write":
+        shop.put("sale", "on")
+        node.log("orders").append(b"17")
+    elif path == "/lock":
+        with contextlib.suppress(bruit.LostError), node.lock("stock", timeout=30) as lock:
+            fence = lock.fence
+    data = [shop.get("sale", b"").decode(), len(node.log("orders"))]
+    return json.dumps({"pid": os.getpid(), "fence": fence, "job": int(shop.get("job", 0)), "data": data}).encode()
+
+def wsgi(environ, start_response):
+    start_response("200 OK", [])
+    return [answer(environ["PATH_INFO"])]
+
+async def asgi(scope, receive, send):
+    await send({"type": "http.response.start", "status": 200})
+    await send({"type": "http.response.body", "body": answer(scope["path"])})
+"""
+
+GUNICORN = "gunicorn app:wsgi --workers 2 --bind unix:web"
+SERVERS = {
+    "sync": f"{GUNICORN} --max-requests 20",
+    "threads": f"{GUNICORN} --threads 2 --preload",
+    "gevent": f"{GUNICORN} --worker-class gevent --preload",
+    "uvicorn": "uvicorn app:asgi --workers 2 --uds web --lifespan off --no-access-log --timeout-worker-healthcheck 60",
+}
+
+
+def worker(directory, **options):
+    return bruit.worker(directory, **{"quorum_lease": "1s", "profile": "local", **options})
+
+
+def fence(node):
+    """Take and release a lock, which a busy machine can lose in between."""
+    with contextlib.suppress(bruit.LostError), node.lock("stock", timeout=60) as lock:
+        token = lock.fence
+    return token
+
+
+def check_reload(web, reload):
+    first = until(lambda: web.ask("/lock"), 90)
+    writer = until(lambda: web.ask("/write"), 60)["pid"]
+    until(lambda: reload() or not os.path.exists(f"/proc/{writer}"), 90)
+    later = until(lambda: web.ask("/lock"), 90)
+    assert later["fence"] > first["fence"]
+    until(lambda: (seen := web.ask("/")) and seen["data"] == ["on", 1] and seen["job"] not in (0, writer), 60)
+
+
+@pytest.mark.parametrize("server", SERVERS)
+def test_locks_data_and_jobs_survive_a_reload(tmp_path, server):
+    (tmp_path / "app.py").write_text(APP)
+    with Server(tmp_path, *SERVERS[server].split()) as web:
+        check_reload(web, functools.cache(web.reload))
+    assert any(int(path.read_text()) for path in tmp_path.glob("state/slots/*/departure"))
+    with worker(tmp_path / "state") as node:
+        assert (node.map("shop")["sale"], len(node.log("orders"))) == (b"on", 1)
+
+
+def test_djangos_development_server_reloads(tmp_path):
+    (tmp_path / "app.py").write_text(APP)
+    (tmp_path / "settings.py").write_text("SECRET_KEY = 'test'\nDEBUG = True\nWSGI_APPLICATION = 'app.wsgi'\n")
+    with contextlib.ExitStack() as stack:
+        port = reserved_port(stack)
+        with Server(tmp_path, "django", "runserver", f"127.0.0.1:{port}", "--settings", "settings", port=port) as web:
+            check_reload(web, (tmp_path / "app.py").touch)
+
+
+def test_data_reaches_workers_that_never_opened_it_and_survives_a_restart(tmp_path):
+    first = worker(tmp_path)
+    with worker(tmp_path), first:
+        first.map("flags").put("sale", "on")
+        first.log("orders", keep_events=3).append_all([("", b"1"), ("", b"2")])
+    with worker(tmp_path) as node:
+        assert (node.name, node.map("flags")["sale"]) == ("worker-1", b"on")
+        # The application's options replace those in the catalog.
+        assert [event.data for event in node.log("orders", keep_events=1).read()] == [b"2"]
+
+
+def test_recycled_workers_add_no_members_and_no_files(tmp_path):
+    with worker(tmp_path) as steady:
+        counts = set()
+        for _ in range(4):
+            with worker(tmp_path) as node:
+                node.counter("starts").add(1)
+            counts.add(len([*tmp_path.glob("*/*")]))
+        assert len(counts) == 1
+        assert [member.name for member in steady.members()] == ["voter", "worker-0", "worker-1"]
+        assert steady.ring("worker").owner("any key").is_local
+        assert steady.counter("starts").value == 4
+
+
+def test_a_killed_worker_frees_its_slot_its_lock_and_the_voter_although_its_child_lives(tmp_path, script):
+    code = """
+    import os, signal, sys, bruit
+    node = bruit.worker(sys.argv[1], quorum_lease="1s", profile="local")
+    node.agreed("config").put("limit", "7", timeout=60)
+    fence = node.lock("stock").acquire(60)
+    if os.fork() == 0:
+        print("holds", fence, os.getpid())
+    signal.alarm(150)
+    signal.pause()
+    """
+    victim = script(code, str(tmp_path))
+    held, child = map(int, victim.expect("holds", 90).split())
+    try:
+        with worker(tmp_path) as survivor:
+            victim.process.kill()
+            victim.process.wait()
+            with worker(tmp_path) as successor:
+                assert successor.name == "worker-0"
+                assert held < fence(survivor) < fence(successor)
+                assert successor.agreed("config").get("limit", consistent=True) == b"7"
+    finally:
+        os.kill(child, signal.SIGKILL)
+
+
+def test_a_crashed_slot_that_was_not_reused_does_not_count_as_the_newest(tmp_path):
+    crashed = [Slot(tmp_path), Slot(tmp_path)]
+    for step in (Slot.mark_in_use, Slot.release):
+        for slot in crashed:
+            step(slot)
+    for _ in range(2):
+        slot = Slot(tmp_path)
+        slot.mark_in_use()
+        slot.mark_departed()
+        slot.release()
+        assert slot.number == 0
+
+
+def test_three_machines_keep_granting_locks_without_one_of_them(tmp_path):
+    with contextlib.ExitStack() as stack:
+        machines = {name: f"127.0.46.{number}:{reserved_port(stack)}" for number, name in enumerate("abc", 1)}
+        options = {"machines": machines, "keys": bruit.generate_key(), "leave_timeout": 1}
+        a, b, c, second = (stack.enter_context(worker(tmp_path / name, machine=name, **options)) for name in "abcb")
+        before = fence(a)
+        assert (second.name, c.voters) == ("b-1", ["a-voter", "b-voter", "c-voter"])
+        until(lambda: all(node._voter_host._node.is_ready_voter for node in (a, b, c)), 60)
+        with a, b:
+            pass
+        assert before < fence(c) < fence(second)
+
+
+def test_a_cancelled_asyncio_worker_frees_its_slot(tmp_path):
+    async def main():
+        starting = asyncio.ensure_future(bruit.aio.worker(tmp_path).start())
+        await asyncio.sleep(0)
+        starting.cancel()
+        await asyncio.wait([starting])
+        async with bruit.aio.worker(tmp_path) as node:
+            assert node.name == "worker-0"
+            await node.agreed("config").put("limit", "7", timeout=60)
+
+    asyncio.run(main())
+
+
+def test_unnamed_nodes_on_the_same_machine_start_a_voter_when_they_need_one(tmp_path):
+    options = {"seeds": bruit.SameMachine(tmp_path), "quorum_lease": "500ms"}
+    with alone("named", **options) as named, pytest.raises(bruit.StateError):
+        fence(named)
+    with alone(**options) as b:
+        with alone(**options) as a:
+            assert (len(a.wait_for(2, timeout=60)), a.voters) == (2, [])
+            before = fence(a)
+        assert fence(b) > before
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"name": "a"}, "name cannot be shared"),
+        ({"bind": "127.0.0.1:1"}, "use port 0"),
+        ({"seeds": "127.0.0.1:1"}, "its own locks"),
+        ({"machines": {"a": "127.0.0.1:1"}, "machine": "b"}, "is not among"),
+        ({"machines": {"a": "127.0.0.1"}, "machine": "a"}, "IP:port"),
+    ],
+)
+def test_options_that_cannot_work_are_refused(tmp_path, options, text):
+    with pytest.raises(bruit.InvalidError, match=text):
+        bruit.worker(tmp_path, **options)

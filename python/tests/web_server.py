@@ -1,0 +1,68 @@
+"""Runs gunicorn, uvicorn or Django's development server in a test."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+from typing import Any
+
+
+class Server(http.client.HTTPConnection):
+    """A web server that listens at the Unix socket `web` in its folder, or at a loopback `port`."""
+
+    def __init__(self, folder: pathlib.Path, *command: str, port: int = 0, **environment: str) -> None:
+        super().__init__("127.0.0.1", port, timeout=60)
+        self._folder = folder
+        self._log = (folder / "output").open("w+")
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", *command],
+            cwd=folder,
+            env={**os.environ, **environment},
+            stdout=self._log,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+        )
+
+    def connect(self) -> None:
+        if self.port:
+            return super().connect()
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.connect(str(self._folder / "web"))
+
+    def ask(self, path: str, method: str = "GET") -> Any:
+        """The answer of any worker: None as long as none listens."""
+        try:
+            # Each request has a connection of its own, so the workers take turns.
+            self.request(method, path, headers={"Connection": "close"})
+            answer = self.getresponse()
+            text = answer.read().decode()
+            return json.loads(text) if answer.status == 200 and text[0] in "{[n" else text
+        except (FileNotFoundError, ConnectionError, http.client.IncompleteRead):
+            return None
+        finally:
+            self.close()
+
+    def reload(self) -> None:
+        self._process.send_signal(signal.SIGHUP)
+
+    def __enter__(self) -> Server:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._process.send_signal(signal.SIGTERM)
+        try:
+            self._process.wait(timeout=30)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+            with self._log:
+                self._log.seek(0)
+                print(said := self._log.read())
+        assert "Traceback" not in said, said
