@@ -33,11 +33,14 @@ def alive(members: dict[str, Any]) -> int:
 def test_fastapi_workers_find_each_other_and_share_flags(tmp_path):
     pytest.importorskip("fastapi")
     from_page("app.py", tmp_path)
+    with (tmp_path / "app.py").open("a") as app:
+        app.write("v2, inner = FastAPI(), FastAPI()\napp.mount('/v2', v2)\nv2.mount('/inner', inner)\ninner.get('/')(flags)\n")
     with Server(tmp_path, "uvicorn", "app:app", "--workers", "2", "--uds", "web") as web:
         until(lambda: (seen := web.ask("/cluster/members")) and alive(seen) == 3, 90)
         assert web.ask("/flags/sale?value=on", "PUT") is None
         # Whichever worker answers. On a busy machine one may learn late that the other has the map.
         until(lambda: all(web.ask("/flags") == {"sale": "on"} for _ in range(10)), 60)
+        until(lambda: web.ask("/v2/inner/") == {"sale": "on"}, 60)
         until(lambda: web.ask("/cluster/healthz") == "ok\n", 60)
         assert "\nbruit_healthy 1\n" in web.ask("/cluster/metrics")
 

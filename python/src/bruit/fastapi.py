@@ -44,7 +44,7 @@ async def running(app: Starlette, directory: Optional[Directory] = None, **optio
                 yield
     """
     async with aio.Node(**options) if directory is None else aio.worker(directory, **options) as started:
-        app.state.bruit = started
+        app.state.bruit = app.router._bruit_node = started
         yield started
 
 
@@ -68,12 +68,13 @@ def lifespan(
 def node(connection: HTTPConnection) -> aio.Node:
     """Return the node of the application that handles this request or WebSocket: ``Depends(bruit.fastapi.node)``.
 
-    Raises `StateError` if the application has no node.
+    A mounted application gets the node of the outermost one. Raises `StateError` if there is none.
     """
-    # A mounted sub-application has its own state, but its lifespan does not run.
     found: Optional[aio.Node] = getattr(connection.app.state, "bruit", None)
+    # Starlette runs only the outermost lifespan, and the scope keeps only the outermost router.
+    found = found or getattr(connection.scope.get("router"), "_bruit_node", None)
     if found is None:
-        raise StateError("this application has no node, or has not started; pass lifespan=bruit.fastapi.lifespan(...)")
+        raise StateError("no node has started; pass lifespan=bruit.fastapi.lifespan(...) to the outermost application")
     return found
 
 
