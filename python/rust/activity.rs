@@ -1,7 +1,7 @@
 //! Event log activity and exchange results. `bruit._exchange` wraps them in the public classes.
 
 use std::sync::Arc;
-use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Instant;
 
 use bruit_core::error::{Code, Result};
@@ -14,7 +14,7 @@ use crate::log_event::{RawEvent, raw_event};
 use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::owner::Owner;
 use crate::subscription::{Next, ReadyFn, Source, converted};
-use crate::wait::{canceled, receive, seconds};
+use crate::wait::{canceled, channel, receive, seconds};
 
 /// (received, sent, seconds, peer)
 pub type RawExchange = (u64, u64, f64, String);
@@ -50,8 +50,8 @@ pub fn exchange(
     stop: impl FnOnce(u64) + Send,
 ) -> PyResult<RawExchange> {
     let until = seconds(timeout)?.map(|time| Instant::now() + time);
-    let (sender, mut receiver) = channel();
-    let id = py.detach(|| begin(Box::new(move |result| _ = sender.send(result)))).or_raise()?;
+    let (sender, mut receiver) = channel(py)?;
+    let id = py.detach(|| begin(Box::new(move |result| sender.send(result)))).or_raise()?;
     match receive(py, owner, &mut receiver, until, move || stop(id))? {
         Ok(result) => result.map(|done| raw_exchange(&done)).or_raise(),
         Err(RecvTimeoutError::Disconnected) => Err(exception(&canceled())),

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use bruit_core::engine;
 use bruit_core::error::{Code, Error, Result};
@@ -13,11 +13,12 @@ use bruit_core::runtime::{self, AgreedEntry, AgreedHistory, AgreedKeys, Claimed,
 use pyo3::prelude::*;
 
 use crate::errors::OrRaise;
+use crate::greenlet::Greenlet;
 use crate::loop_waker::LoopWaker;
 use crate::owner::Owner;
 use crate::pending::Pending;
 use crate::subscription::{Next, ReadyFn, Source, Subscription, converted};
-use crate::wait::{SLICE, seconds, wait};
+use crate::wait::{SLICE, left, seconds, wait};
 
 /// The agreed keys under one name.
 #[pyclass(frozen, module = "bruit._native")]
@@ -145,10 +146,22 @@ fn of(claimed: &Mutex<Option<Arc<Claimed>>>) -> Result<Arc<Claimed>> {
 
 /// Waits for one time slice. Returns None if the claim is not granted yet and time remains.
 fn slice(claimed: &Claimed, until: Option<Instant>) -> Option<Result<u64>> {
-    let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+    let left = left(until);
     match claimed.wait(Wait::For(left.min(SLICE))) {
         Err(Error { code: Code::Timeout | Code::NoQuorum, .. }) if left > SLICE => None,
         done => Some(done),
+    }
+}
+
+impl Claim {
+    fn poll_with(&self, waker: &Waker) -> PyResult<Option<u64>> {
+        self.owner.check()?;
+        let claimed = of(&self.claimed).or_raise()?;
+        let polled = pin!(claimed.wait_async()).poll(&mut Context::from_waker(waker));
+        match polled {
+            Poll::Ready(granted) => granted.map(Some).or_raise(),
+            Poll::Pending => Ok(None),
+        }
     }
 }
 
@@ -171,6 +184,12 @@ impl Claim {
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
         self.owner.check()?;
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
+        if let Some(greenlet) = Greenlet::current(py)? {
+            // The loop below then has the outcome without waiting.
+            while self.poll_with(&greenlet.waker)?.is_none() && !left(until).is_zero() {
+                greenlet.park(left(until))?;
+            }
+        }
         loop {
             // Another thread may release the claim meanwhile.
             let claimed = of(&self.claimed).or_raise()?;
@@ -191,13 +210,7 @@ impl Claim {
     /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `waker` once when
     /// that may have changed.
     fn poll(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<Option<u64>> {
-        self.owner.check()?;
-        let (claimed, waker) = (of(&self.claimed).or_raise()?, waker.get().for_token(token));
-        let polled = pin!(claimed.wait_async()).poll(&mut Context::from_waker(&waker));
-        match polled {
-            Poll::Ready(granted) => granted.map(Some).or_raise(),
-            Poll::Pending => Ok(None),
-        }
+        self.poll_with(&waker.get().for_token(token))
     }
 
     /// Transfers the key to another member that is waiting for it.

@@ -28,6 +28,7 @@ use crate::log_store::OwnStore;
 use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::node::Node;
 use crate::owner::Owner;
+use crate::pending::Pending;
 use crate::subscription::Subscription;
 use crate::wait::{acknowledgement, seconds};
 
@@ -287,6 +288,12 @@ impl EventLog {
         let log = self.log()?;
         let all = py.detach(|| log.readers()).or_raise()?.into_iter();
         Ok(all.map(|one| (one.name, one.lag, one.position, one.topic, one.unacked, one.members)).collect())
+    }
+
+    /// The wait with which `purge` and an append with a key begin.
+    fn catch_up(&self, py: Python<'_>) -> PyResult<Pending> {
+        let log = self.log()?.clone();
+        Ok(Pending::begin(py, async move { log.catch_up_task().await }))
     }
 
     fn purge(&self, py: Python<'_>) -> PyResult<()> {

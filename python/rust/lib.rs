@@ -7,6 +7,7 @@
 //!    a ring buffer.
 //! 2. No thread blocks on the library while it holds the GIL. A blocking call runs inside `detach` in time slices, and checks
 //!    for signals after each so that Ctrl-C interrupts it. Only the short single-key calls in `collection` keep the GIL.
+//!    Under gevent it parks its `greenlet` instead.
 //! 3. A forked child never touches its parent's objects: calls raise, and objects are leaked instead of dropped.
 
 mod activity;
@@ -17,6 +18,7 @@ mod dialing;
 mod errors;
 mod event_log;
 mod finding;
+mod greenlet;
 mod group;
 mod hybrid_clock;
 mod identity;
@@ -64,6 +66,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<agreed::Work>()?;
     module.add_class::<transaction::Transaction>()?;
     module.add_class::<loop_waker::LoopWaker>()?;
+    module.add_class::<loop_waker::Notifier>()?;
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;
     module.add_class::<collection::KeyIterator>()?;

@@ -1,6 +1,6 @@
 //! Messages as Python objects, and blocking requests.
 
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use pyo3::types::PyBytes;
 
 use crate::errors::{OrRaise, error};
 use crate::owner::Owner;
-use crate::wait::SLICE;
+use crate::wait::channel;
 
 /// A message from a member.
 ///
@@ -232,23 +232,14 @@ pub fn request<'py>(
     message: (&str, &str, &[u8]),
     timeout: Option<Duration>,
 ) -> PyResult<Bound<'py, PyBytes>> {
-    let (sender, mut answers) = mpsc::channel();
-    let id = py.detach(|| ask(node, message, timeout, move |answer| _ = sender.send(answer))).or_raise()?;
+    let (sender, mut answers) = channel(py)?;
+    let id = py.detach(|| ask(node, message, timeout, move |answer| sender.send(answer))).or_raise()?;
     loop {
-        let next;
-        (answers, next) = py.detach(move || {
-            let next = answers.recv_timeout(SLICE);
-            (answers, next)
-        });
-        match next {
+        // `cancel` fails only if the request has just ended.
+        match answers.wait(py, Duration::MAX).inspect_err(|_| _ = py.detach(|| node.cancel(id)))? {
             Ok(answer) => return Ok(PyBytes::new(py, answer.or_raise()?.data())),
             Err(RecvTimeoutError::Disconnected) => return Err(error(Code::Canceled, "the node has stopped")),
             Err(RecvTimeoutError::Timeout) => {}
-        }
-        if let Err(interrupt) = py.check_signals() {
-            // An error means that the request has just ended.
-            let _ = py.detach(|| node.cancel(id));
-            return Err(interrupt);
         }
     }
 }

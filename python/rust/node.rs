@@ -24,6 +24,7 @@ use crate::collection::Collection;
 use crate::dialing::{Dials, duplicate};
 use crate::errors::{OrRaise, exception};
 use crate::finding::Searches;
+use crate::greenlet::Greenlet;
 use crate::keys;
 use crate::log::LogRing;
 use crate::loop_waker::LoopWaker;
@@ -766,14 +767,21 @@ fn sending(reliable: bool, receipt: bool) -> Sending {
     }
 }
 
+/// How often a greenlet checks a full queue. Not derived.
+const SEND_RETRY: Duration = Duration::from_millis(5);
+
 /// Waits for queue space in time slices, checking for signals after each. If a signal handler raises, nothing is sent.
 fn patiently<T: Send>(py: Python<'_>, timeout: Option<f64>, send: impl Fn(Wait) -> Result<T> + Sync) -> PyResult<T> {
     let until = seconds(timeout)?.map(|d| Instant::now() + d);
+    let greenlet = if timeout == Some(0.0) { None } else { Greenlet::current(py)? };
     loop {
         let left = until.map_or(Duration::MAX, |u| u.saturating_duration_since(Instant::now()));
-        let wait = if left.is_zero() { Wait::Now } else { Wait::For(left.min(SLICE)) };
+        let wait = if left.is_zero() || greenlet.is_some() { Wait::Now } else { Wait::For(left.min(SLICE)) };
         match py.detach(|| send(wait)) {
-            Err(Error { code: Code::Busy, .. }) if wait != Wait::Now => py.check_signals()?,
+            Err(Error { code: Code::Busy, .. }) if !left.is_zero() => match &greenlet {
+                Some(greenlet) => greenlet.park(left.min(SEND_RETRY))?,
+                None => py.check_signals()?,
+            },
             sent => return sent.or_raise(),
         }
     }

@@ -16,8 +16,9 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error, exception};
+use crate::greenlet::Greenlet;
 use crate::loop_waker::{LoopWaker, Readiness};
-use crate::wait::{SLICE, seconds};
+use crate::wait::seconds;
 
 /// How often `leave` or `stop` is checked if no thread can be started for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -120,14 +121,20 @@ impl Pending {
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<bool> {
         self.check_process()?;
         let until = seconds(timeout)?.map(|time| Instant::now() + time);
+        let greenlet = Greenlet::current(py)?;
         loop {
             let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-            let is_finished =
-                py.detach(|| self.advance().map(|next| self.readiness.wait(next.min(left).min(SLICE))).is_none());
-            if is_finished || left.is_zero() {
-                return Ok(is_finished);
-            }
-            let signals = py.check_signals();
+            let block = |next: &Duration| self.readiness.block(left.min(*next));
+            let next = if greenlet.is_some() {
+                py.detach(|| self.advance())
+            } else {
+                py.detach(|| self.advance().inspect(block))
+            };
+            let Some(next) = next.filter(|_| !left.is_zero()) else { return Ok(next.is_none()) };
+            let signals = match &greenlet {
+                Some(greenlet) => self.readiness.park(greenlet, left.min(next)),
+                None => py.check_signals(),
+            };
             // A signal handler may have forked.
             self.check_process()?;
             if let Err(interrupt) = signals {

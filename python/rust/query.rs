@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
 use crate::errors::{OrRaise, exception};
+use crate::greenlet::Greenlet;
 use crate::owner::Owner;
 use crate::wait::{SLICE, seconds};
 
@@ -76,14 +77,19 @@ impl Query {
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<Answer<'py>>> {
         self.owner.check()?;
         let until = seconds(timeout)?.map(|d| Instant::now() + d);
+        let greenlet = Greenlet::current(py)?;
         loop {
             let left = until.map_or(Duration::MAX, |u| u.saturating_duration_since(Instant::now()));
-            let wait = if left.is_zero() { Wait::Now } else { Wait::For(left.min(SLICE)) };
+            let wait = if left.is_zero() || greenlet.is_some() { Wait::Now } else { Wait::For(left.min(SLICE)) };
             let answer = self.pop(py, wait);
             if answer.is_some() || self.is_over() || left.is_zero() {
                 return Ok(answer);
             }
+            if let Some(greenlet) = &greenlet {
+                greenlet.park_until_readable(Some(self.fileno()?), left)?;
+            }
             py.check_signals()?;
+            self.owner.check()?;
         }
     }
 

@@ -12,8 +12,9 @@ use bruit_core::view::{self, Event};
 use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error};
+use crate::greenlet::Greenlet;
 use crate::join::{Decision, Joiner, Joiners};
-use crate::loop_waker::{LoopWaker, ReadySignal};
+use crate::loop_waker::{LoopWaker, Readiness};
 use crate::members::Member;
 use crate::message::Message;
 use crate::owner::Owner;
@@ -31,7 +32,7 @@ pub struct Queue {
     closed: AtomicBool,
     /// True while the thread that calls `take` is handling or fetching an item.
     busy: AtomicBool,
-    signal: Arc<ReadySignal>,
+    signal: Arc<Readiness>,
     joiners: Arc<Joiners>,
     /// Objects queued by `post`.
     posted: Mutex<VecDeque<Py<PyAny>>>,
@@ -133,6 +134,15 @@ impl Queue {
         self.closed.load(Ordering::Acquire) || self.of().is_closed()
     }
 
+    /// Sets the signal whenever the queue is readable, from now on.
+    fn connect_signal(&self) {
+        let signal = self.signal.clone();
+        self.of().on_ready(move || signal.set());
+        if self.is_over() || !self.of().is_empty() {
+            self.signal.set();
+        }
+    }
+
     /// A callback for joiners. It puts a joiner into this queue, and waits until the reader has decided.
     pub fn on_join(&self) -> PyResult<impl Fn(&view::Member) -> Decision + Send + Sync + 'static> {
         self.owner.check()?;
@@ -140,7 +150,7 @@ impl Queue {
         Ok(move |member: &view::Member| {
             joiners.ask(member, || {
                 of.upgrade().iter().for_each(|of| of.wakeup());
-                signal.raise();
+                signal.set();
             })
         })
     }
@@ -170,7 +180,7 @@ impl Queue {
     fn try_next(&self) -> PyResult<Option<Got>> {
         self.owner.check()?;
         Ok(self.pop().or_else(|| {
-            self.signal.rearm();
+            self.signal.event_loop.rearm();
             self.pop()
         }))
     }
@@ -178,14 +188,10 @@ impl Queue {
     /// Signals `token` on `waker` when an item arrives after `try_next` found none, or when the queue ends.
     fn set_waker(&self, py: Python<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
         self.owner.check()?;
-        let (signal, waker) = (self.signal.clone(), waker.get());
+        let waker = waker.get();
         py.detach(|| {
-            signal.set(waker, token);
-            let same = signal.clone();
-            self.of().on_ready(move || same.raise());
-            if self.is_over() || !self.of().is_empty() {
-                signal.raise();
-            }
+            self.signal.event_loop.set(waker, token);
+            self.connect_signal();
         });
         Ok(())
     }
@@ -201,8 +207,14 @@ impl Queue {
             if got.is_some() || over || left.is_zero() {
                 return Ok(got);
             }
-            py.detach(|| self.of().wait(Wait::For(left.min(SLICE))));
+            if let Some(greenlet) = Greenlet::current(py)? {
+                self.connect_signal();
+                self.signal.park(&greenlet, left)?;
+            } else {
+                py.detach(|| self.of().wait(Wait::For(left.min(SLICE))));
+            }
             py.check_signals()?;
+            self.owner.check()?;
         }
     }
 
@@ -227,7 +239,7 @@ impl Queue {
         if !self.is_over() {
             self.posted.lock().expect("no thread panics under this lock").push_back(item);
             self.of().wakeup();
-            self.signal.raise();
+            self.signal.set();
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Byte streams. Reads and writes release the GIL while they block.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::{self, Wait};
@@ -9,7 +9,8 @@ use pyo3::types::PyBytes;
 
 use crate::bytes::payload;
 use crate::errors::OrRaise;
-use crate::wait::{SLICE, seconds};
+use crate::greenlet::Greenlet;
+use crate::wait::{SLICE, left, seconds};
 
 /// The largest buffer for one read. The library sends a stream in parts that are not larger.
 const READ_MAX: usize = 64 << 10;
@@ -38,7 +39,7 @@ impl Stream {
     /// Reads at least one byte, or `b""` at the end of the stream. Returns None if it would block and `timeout` is 0.
     fn read<'py>(&self, py: Python<'py>, size: usize, timeout: Option<f64>) -> PyResult<Option<Bound<'py, PyBytes>>> {
         let mut data = vec![0; size.min(READ_MAX)];
-        let count = patiently(py, timeout, |wait| self.0.read(&mut data, wait))?;
+        let count = patiently(py, timeout, || self.read_fd(), |wait| self.0.read(&mut data, wait))?;
         Ok(count.map(|count| PyBytes::new(py, &data[..count])))
     }
 
@@ -46,14 +47,14 @@ impl Stream {
     fn write(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<Option<usize>> {
         let data = payload(data)?;
         let data = data.as_bytes();
-        patiently(py, timeout, |wait| self.0.write(data, wait))
+        patiently(py, timeout, || self.write_fd(), |wait| self.0.write(data, wait))
     }
 
     /// Writes a whole message, or resumes one. Returns false if it would block and `timeout` is 0.
     fn write_message(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<bool> {
         let data = payload(data)?;
         let data = data.as_bytes();
-        Ok(patiently(py, timeout, |wait| self.0.write_message(data, wait))?.is_some())
+        Ok(patiently(py, timeout, || self.write_fd(), |wait| self.0.write_message(data, wait))?.is_some())
     }
 
     /// Reads a whole message. Returns `(b"", True)` at the end of the stream, or None if it would block and `timeout` is 0.
@@ -63,7 +64,7 @@ impl Stream {
         limit: usize,
         timeout: Option<f64>,
     ) -> PyResult<Option<(Bound<'py, PyBytes>, bool)>> {
-        let message = patiently(py, timeout, |wait| self.0.read_message(limit, wait))?;
+        let message = patiently(py, timeout, || self.read_fd(), |wait| self.0.read_message(limit, wait))?;
         Ok(message.map(|message| (PyBytes::new(py, message.as_deref().unwrap_or_default()), message.is_none())))
     }
 
@@ -94,6 +95,7 @@ impl Stream {
 fn patiently<T: Send>(
     py: Python<'_>,
     timeout: Option<f64>,
+    ready_fd: impl Fn() -> PyResult<i32>,
     mut call: impl FnMut(Wait) -> Result<T> + Send,
 ) -> PyResult<Option<T>> {
     let until = seconds(timeout)?.map(|time| Instant::now() + time);
@@ -103,8 +105,17 @@ fn patiently<T: Send>(
             done => done.map(Some).or_raise(),
         };
     }
+    if let Some(greenlet) = Greenlet::current(py)? {
+        // The loop below then reports the timeout.
+        while !left(until).is_zero() {
+            match py.detach(|| call(Wait::Now)) {
+                Err(Error { code: Code::Busy, .. }) => greenlet.park_until_readable(Some(ready_fd()?), left(until))?,
+                done => return done.map(Some).or_raise(),
+            }
+        }
+    }
     loop {
-        let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+        let left = left(until);
         match py.detach(|| call(Wait::For(left.min(SLICE)))) {
             Err(Error { code: Code::Timeout, .. }) if left > SLICE => py.check_signals()?,
             done => return done.map(Some).or_raise(),

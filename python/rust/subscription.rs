@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 
 use crate::loop_waker::{LoopWaker, Readiness};
 use crate::owner::Owner;
-use crate::wait::{SLICE, seconds};
+use crate::wait::seconds;
 
 pub type ReadyFn = Box<dyn Fn() + Send + Sync>;
 
@@ -124,8 +124,7 @@ impl Subscription {
                 return Ok(next);
             }
             if !source.is_closed() {
-                py.detach(|| self.readiness.wait(left.min(SLICE)));
-                py.check_signals()?;
+                self.readiness.wait(py, left)?;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Timeouts, and how Ctrl-C interrupts a blocking call.
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bruit_core::error::{Code, Error, Result};
@@ -8,6 +9,7 @@ use bruit_core::runtime::Wait;
 use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error};
+use crate::greenlet::Greenlet;
 use crate::owner::Owner;
 
 /// A blocking call checks for signals after each slice, so this bounds the latency of Ctrl-C.
@@ -32,27 +34,78 @@ pub fn canceled() -> Error {
     Error::new(Code::Canceled, "the node was stopped or has left, or the collection or log was closed")
 }
 
+/// The time until a deadline; None means forever.
+pub fn left(until: Option<Instant>) -> Duration {
+    until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()))
+}
+
+/// Creates a channel for one result, from a callback to the calling thread or greenlet.
+pub fn channel<T>(py: Python<'_>) -> PyResult<(Sender<T>, Receiver<'_, T>)> {
+    let ((to, from), greenlet) = (mpsc::channel(), Greenlet::current(py)?);
+    let wake = WakeOnDrop(greenlet.as_ref().map(|greenlet| greenlet.waker.clone()));
+    Ok((Sender { to, _wake: wake }, Receiver { from, greenlet }))
+}
+
+pub struct Sender<T> {
+    to: mpsc::Sender<T>,
+    /// Dropped after `to`, so that the greenlet finds the result or a closed channel.
+    _wake: WakeOnDrop,
+}
+
+impl<T> Sender<T> {
+    pub fn send(self, result: T) {
+        // The caller may have given up.
+        let _ = self.to.send(result);
+    }
+}
+
+struct WakeOnDrop(Option<Waker>);
+
+impl Drop for WakeOnDrop {
+    fn drop(&mut self) {
+        self.0.iter().for_each(Waker::wake_by_ref);
+    }
+}
+
+pub struct Receiver<'py, T> {
+    from: mpsc::Receiver<T>,
+    greenlet: Option<Greenlet<'py>>,
+}
+
+impl<T: Send> Receiver<'_, T> {
+    /// Waits for at most `time`, and checks for signals. It may time out early.
+    pub fn wait(&mut self, py: Python<'_>, time: Duration) -> PyResult<std::result::Result<T, RecvTimeoutError>> {
+        let from = &mut self.from;
+        let received = match &self.greenlet {
+            Some(greenlet) => greenlet.park(time).map(|()| from.recv_timeout(Duration::ZERO))?,
+            None => py.detach(move || from.recv_timeout(time.min(SLICE))),
+        };
+        if matches!(received, Err(RecvTimeoutError::Timeout)) {
+            py.check_signals()?;
+        }
+        Ok(received)
+    }
+}
+
 /// Blocks until a callback sends its result. `stop` withdraws the callback after the deadline or Ctrl-C.
 pub fn receive<T: Send>(
     py: Python<'_>,
     owner: &Owner,
-    from: &mut Receiver<T>,
+    receiver: &mut Receiver<'_, T>,
     until: Option<Instant>,
     stop: impl FnOnce() + Send,
 ) -> PyResult<std::result::Result<T, RecvTimeoutError>> {
     loop {
-        let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
-        let borrowed = &mut *from;
-        match py.detach(move || borrowed.recv_timeout(left.min(SLICE))) {
-            Err(RecvTimeoutError::Timeout) => {}
-            received => return Ok(received),
-        }
-        let signals = py.check_signals();
-        // A signal handler may have forked.
+        let signals = match receiver.wait(py, left(until)) {
+            Ok(Err(RecvTimeoutError::Timeout)) => Ok(()),
+            Ok(received) => return Ok(received),
+            Err(interrupt) => Err(interrupt),
+        };
+        // A signal handler or another greenlet may have forked.
         owner.check()?;
-        if signals.is_err() || left <= SLICE {
+        if signals.is_err() || left(until).is_zero() {
             py.detach(stop);
-            return signals.map(|()| from.try_recv().map_err(|_| RecvTimeoutError::Timeout));
+            return signals.map(|()| receiver.from.try_recv().map_err(|_| RecvTimeoutError::Timeout));
         }
     }
 }
@@ -68,8 +121,8 @@ pub fn acknowledgement(
     check: impl FnOnce() -> Result<()> + Send,
 ) -> PyResult<()> {
     let until = seconds(timeout)?.map(|time| Instant::now() + time);
-    let (sender, mut receiver) = channel();
-    let Some(id) = py.detach(|| begin(Box::new(move || _ = sender.send(())))).or_raise()? else { return Ok(()) };
+    let (sender, mut receiver) = channel(py)?;
+    let Some(id) = py.detach(|| begin(Box::new(move || sender.send(())))).or_raise()? else { return Ok(()) };
     let Err(failure) = receive(py, owner, &mut receiver, until, move || stop(id))? else { return Ok(()) };
     let explained = py.detach(check).map_err(|error| match (failure, error.code) {
         (RecvTimeoutError::Disconnected, Code::State | Code::Timeout) => canceled(),

@@ -1,4 +1,4 @@
-"""Under gevent the library uses the threads and locks of the system, whatever was patched, and whenever."""
+"""Under gevent the library uses the threads and locks of the system, whatever was patched, and waits yield."""
 
 from __future__ import annotations
 
@@ -54,6 +54,66 @@ def test_a_node_starts_answers_and_lets_greenlets_run(script, order):
         lines.reverse()
     program = "\n".join("    " + line for line in lines) + SERVICE
     assert script("\n" + program).succeed(50) == "hi\nstopped\n"
+
+
+WAITS = """
+    import os, sys, gevent.monkey
+    if sys.argv[1] == "patched":
+        gevent.monkey.patch_all()
+    import bruit, bruit.testing
+
+    def meet(wait, satisfy):
+        # Without a yield in `wait`, this never returns.
+        other = gevent.spawn(satisfy)
+        result = wait()
+        other.get()
+        return result
+
+    def interrupt(wait):
+        with gevent.Timeout(0.01, False):
+            wait()
+            raise AssertionError("the call has returned")
+
+    with bruit.testing.cluster(2, quorum="n0", quorum_lease="2s", inbox_bytes="64KiB", send_queue="64KiB") as (a, b):
+        inbox, changes = b.messages("ask"), b.map("m").watch()
+        assert meet(inbox.next, lambda: a.send("n1", b"1", topic="ask", reliable=True)).data == b"1"
+        assert meet(lambda: a.request("n1", b"", topic="ask", timeout=None), lambda: inbox.next().reply(b"2")).data == b"2"
+        assert meet(a.query(b"", topic="ask", timeout=30).next, lambda: inbox.next().reply(b"3")).data == b"3"
+        assert meet(changes.next, lambda: a.map("m").put("k", b"4")).value == b"4"
+        meet(lambda: a.map("late").put("k", b"").wait(1), lambda: b.map("late"))
+        meet(lambda: a.log("log").append(b"", idempotency_key="k").wait(1), lambda: b.log("log"))
+        meet(
+            lambda: [a.send("n1", bytes(30_000), topic="ask", reliable=True, timeout=30) for _ in range(200)],
+            lambda: [inbox.next().topic for _ in range(200)],
+        )
+        b.on_stream("echo", lambda stream: stream.write(stream.read(1)))
+        with a.open_stream("n1", "echo") as stream:
+            interrupt(lambda: stream.read(1))
+            assert meet(lambda: stream.read(1), lambda: stream.write(b"5")) == b"5"
+        interrupt(inbox.next)
+        interrupt(lambda: a.request("n1", b"", topic="ask", timeout=None))
+
+        def use(lock):
+            with lock:
+                gevent.sleep(0)
+                return lock.fence
+
+        shared = a.lock("stock")
+        with shared:
+            interrupt(b.lock("stock").acquire)
+            threads = len(os.listdir("/proc/self/task"))
+            users = [gevent.spawn(use, shared if number % 2 else a.lock("stock")) for number in range(100)]
+            gevent.idle()
+            assert len(os.listdir("/proc/self/task")) < threads + 10
+        assert len({user.get() for user in users}) == 100
+        a.stop()
+        interrupt(lambda: b.agreed("config").put("k", b"", timeout=None))
+"""
+
+
+@pytest.mark.parametrize("mode", ["patched", "unpatched"])
+def test_waits_yield_to_other_greenlets(script, mode):
+    script(WAITS, mode).succeed(90)
 
 
 @pytest.mark.skipif(importlib.util.find_spec("gunicorn") is None, reason="gunicorn is not installed")

@@ -45,6 +45,9 @@ pub use bruit_proto::log::reader::{LogEvent, LogNews, Place};
 
 const CATCH_UP: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// How often a task checks that, because only threads are notified. Not derived.
+const CATCH_UP_POLL: std::time::Duration = std::time::Duration::from_millis(20);
+
 /// A replicated, append-only event log that members share by name. It closes when its last handle is closed or dropped.
 ///
 /// An event is stored before [`EventLog::append`] returns and before it is sent. Every member that has the log open
@@ -98,9 +101,11 @@ impl Handle {
 
     fn catch_up(&self) -> Result<()> {
         self.check()?;
-        if Member(&self.node).wait(CATCH_UP, || self.check().is_err() || self.log.read(Log::is_current)) {
-            return self.check();
-        }
+        let is_over = Member(&self.node).wait(CATCH_UP, || self.check().is_err() || self.log.read(Log::is_current));
+        if is_over { self.check() } else { self.not_caught_up() }
+    }
+
+    fn not_caught_up(&self) -> Result<()> {
         let text = "this member has not caught up; nothing changed. Check that it reaches its seeds, and try again";
         Err(Error::new(Code::Timeout, format!("log {:?}: {text}", self.log.name())))
     }
@@ -223,6 +228,23 @@ impl EventLog {
     pub fn purge(&self) -> Result<()> {
         self.0.catch_up()?;
         logs::purge(&Member(&self.0.node), &*self.0.log)
+    }
+
+    /// The wait with which [`EventLog::append_once`] and [`EventLog::purge`] begin.
+    #[doc(hidden)]
+    pub async fn catch_up_task(&self) -> Result<()> {
+        let began = std::time::Instant::now();
+        while self.0.check().is_ok() && !self.0.log.read(Log::is_current) {
+            if began.elapsed() >= CATCH_UP {
+                return self.0.not_caught_up();
+            }
+            crate::delivery::task::timeout(
+                Some(std::time::Instant::now() + CATCH_UP_POLL),
+                std::future::pending::<()>(),
+            )
+            .await;
+        }
+        self.0.check()
     }
 
     pub(crate) fn access(&self) -> Option<Access> {

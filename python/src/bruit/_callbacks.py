@@ -251,7 +251,7 @@ class Callbacks:
             if until is not None and time.monotonic() >= until:
                 break
             # Poll, because a notification from the queue would add overhead to every message.
-            time.sleep(0.001)
+            _threads.sleep(0.001)
 
     def declare_work(self, native: _native.Node, blocks: bool) -> None:
         """Make a leave keep the node's claims until the running handlers return.
@@ -348,7 +348,7 @@ class Callbacks:
             ended.acquire()
             self._waiters.append(ended)
             if self._running is subscription:
-                ended.acquire()
+                _threads.acquire(ended, None)
 
     def _list(self, subscription: Subscription) -> None:
         self._subscriptions[subscription] = None

@@ -288,20 +288,23 @@ class EventLog(EventLogBase):
         `IoError` means that the store has failed. Its message says what happened to the event, and further appends fail until you
         reopen the log.
         """
-        return Appended(self._log, *self._log.append([(topic, data)], key_bytes(idempotency_key)))
+        return self.append_all([(topic, data)], idempotency_key=idempotency_key)
 
     def append_all(self, events: Iterable[tuple[str, Payload]], *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """Append a batch of ``(topic, data)`` events in order: ``orders.append_all([("paid", b"17"), ("sent", b"17")])``.
 
         This is much faster than separate appends. If one event is rejected, none is appended. Errors are as for `append`.
         """
-        return Appended(self._log, *self._log.append(list(events), key_bytes(idempotency_key)))
+        if (key := key_bytes(idempotency_key)) is not None:
+            self._log.catch_up().wait_result()
+        return Appended(self._log, *self._log.append(list(events), key))
 
     def purge(self) -> None:
         """Remove the events that this member has from all replicas. Concurrent appends stay, and readers that lag get a gap.
 
         It first waits until this member has caught up, and raises `TimeoutError` after 30 s.
         """
+        self._log.catch_up().wait_result()
         self._log.purge()
 
     def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:

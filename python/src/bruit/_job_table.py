@@ -62,6 +62,6 @@ class JobTable:
         """Wait until the runs on other threads have ended, or the timeout expires."""
         began = time.monotonic()
         for thread, run in self._running.copy().items():
-            left = -1 if timeout is None else max(0.0, began + timeout - time.monotonic())
-            if thread != _threads.current_id() and run.busy.acquire(timeout=left):
+            left = None if timeout is None else max(0.0, began + timeout - time.monotonic())
+            if thread != _threads.current_id() and _threads.acquire(run.busy, left):
                 run.busy.release()

@@ -399,12 +399,11 @@ class Lock(LockBase):
         self._end(error)
 
     def _attempt(self, waits: bool, patience: Optional[float]) -> Union[Acquisition, Refusal]:
-        deadline, woken = Deadline(patience), _threads.Lock()
-        woken.acquire()
+        deadline, woken = Deadline(patience), _native.Notifier()
         with self._acquiring() as acquisition:
-            acquisition.wake = woken.release
+            acquisition.wake = woken.notify
             while (pause := self._slot_wait(acquisition, waits, deadline)) is not None:
-                woken.acquire(timeout=pause)
+                woken.wait(pause)
             claim = self._submit(acquisition, waits)
             try:
                 return self._granted(acquisition, claim.wait(deadline.left()))
@@ -418,7 +417,7 @@ class Lock(LockBase):
         """
         deadline = Deadline(seconds(self._timeout, "timeout"))
         while isinstance(outcome := self._attempt(False, deadline.left(ASKING)), Refusal) and outcome.is_premature:
-            time.sleep(RETRY)
+            _threads.sleep(RETRY)
         if isinstance(outcome, Refusal) and deadline.left() != 0:
             with contextlib.suppress(TimeoutError):
                 outcome = self._attempt(True, deadline.left())

@@ -9,6 +9,7 @@ from __future__ import annotations
 import _thread
 import contextlib
 import errno
+import math
 import threading
 import time
 from importlib.machinery import BuiltinImporter
@@ -16,6 +17,7 @@ from importlib.util import module_from_spec
 from types import BuiltinFunctionType, SimpleNamespace
 from typing import Any, Callable, Optional
 
+from bruit import _gevent
 from bruit.errors import IoError
 
 # In seconds. Not derived.
@@ -52,7 +54,10 @@ class _Identity:
 
 
 def identity() -> object:
-    """Return an object that stands for this thread. Unlike `current_id`, it is never reused for a later thread."""
+    """Return an object that stands for this thread or greenlet. Unlike `current_id`, it is never reused for a later one."""
+    # A thread's main greenlet keeps its identity when a hub is created.
+    if (greenlet := _gevent.current()) is not None and greenlet.parent is not None:
+        return greenlet
     if not hasattr(_local, "identity"):
         _local.identity = _Identity()
     return _local.identity
@@ -76,13 +81,26 @@ class Latch:
         return self._is_set or self._unset.acquire(timeout=-1 if timeout is None else timeout)
 
 
+def sleep(seconds: float) -> None:
+    """Like `time.sleep`, but a greenlet yields even without monkey-patching."""
+    parker = _gevent.parker()
+    time.sleep(seconds) if parker is None else parker.park(seconds)
+
+
+def acquire(lock: threading.Lock, timeout: Optional[float]) -> bool:
+    """Acquire a lock that another thread may hold for long. A greenlet yields meanwhile. Returns False on timeout."""
+    if _gevent.current() is None:
+        return lock.acquire(timeout=-1 if timeout is None else timeout)
+    return poll(lambda: lock.acquire(blocking=False), math.inf if timeout is None else timeout)
+
+
 def poll(condition: Callable[[], bool], timeout: float) -> bool:
     """Wait for a condition that gives no notice. Returns False on timeout."""
     until = time.monotonic() + timeout
     while not condition():
         if time.monotonic() >= until:
             return False
-        time.sleep(_POLL_INTERVAL)
+        sleep(_POLL_INTERVAL)
     return True
 
 
@@ -123,7 +141,7 @@ class Thread:
 
     def join(self, timeout: Optional[float]) -> bool:
         """Wait for the thread to exit. Returns False on timeout."""
-        if not self._running.acquire(timeout=-1 if timeout is None else timeout):
+        if not acquire(self._running, timeout):
             return False
         self._running.release()
         if self._listed is not None and _thread.start_new_thread is _start:

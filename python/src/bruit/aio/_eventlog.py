@@ -14,7 +14,7 @@ from bruit._eventlog import EventLogBase
 from bruit._exchange import Exchange
 from bruit._logquery import IdempotencyKey, key_bytes
 from bruit._logreader import EventHandler
-from bruit._loop_waker import expecting
+from bruit._loop_waker import expecting, finished
 from bruit._message import Payload, check_handler
 from bruit.aio._collections import confirmed, exchanged
 from bruit.aio._handlers import Subscription
@@ -84,7 +84,8 @@ class EventLog(EventLogBase):
         await self._when_current(self._log.purge)
 
     async def _when_current(self, call: Callable[[], T]) -> T:
-        """Make a native call that blocks until this replica has caught up."""
+        """Wait until this replica has caught up, and then make a native call that blocks on the disk."""
+        await finished(self._log.catch_up())
         return await asyncio.to_thread(call)
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
