@@ -357,7 +357,7 @@ impl Reader {
 
     /// Returns the number of items dropped because the queue was full.
     pub fn lost(&self) -> u64 {
-        if self.born.elsewhere() { 0 } else { self.inbox().losses().0 }
+        if self.born.elsewhere() { 0 } else { self.inbox().losses().0 + self.inbox().shed() }
     }
 
     /// The number of items in the queue.

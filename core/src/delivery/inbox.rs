@@ -5,8 +5,8 @@
 //! the application must learn of a restart, and so do JOIN and FORGOTTEN. When other events exceed the capacity, the
 //! oldest is dropped, and one OVERFLOW event reports how many were lost.
 //!
-//! Messages are limited in bytes. Flow-controlled messages and broadcasts are never dropped, because the sender or the
-//! engine applies backpressure. Best-effort messages are dropped oldest first.
+//! Messages are limited in bytes. Flow-controlled messages are never dropped, because the sender gets backpressure.
+//! Best-effort messages are dropped oldest first. The engine or [`slow_readers`](super::slow_readers) limits broadcasts.
 
 use std::collections::VecDeque;
 use std::io;
@@ -64,6 +64,10 @@ pub(crate) enum Item {
 }
 
 impl Item {
+    fn broadcast_weight(&self) -> usize {
+        if let Item::Message(message) = self { broadcast_weight(message) } else { 0 }
+    }
+
     /// The bytes that count against the sender's flow control, if the item is a message to this node alone.
     pub(crate) fn weight(&self) -> usize {
         match self {
@@ -110,6 +114,14 @@ struct State {
     ends_readable: bool,
 }
 
+/// Which broadcasts a slow reader loses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shed {
+    Oldest,
+    /// For an inbox that also has events: the GAP is queued next, and must precede every broadcast that follows the loss.
+    Newest,
+}
+
 /// Why `wait` returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Woke {
@@ -125,7 +137,7 @@ impl Inbox {
     pub(crate) fn new(bounds: Bounds, ends_readable: bool) -> Inbox {
         let state = State {
             queue: Queue::new(bounds),
-            messages: Messages { items: VecDeque::new(), loose: 0, max: bounds.bytes },
+            messages: Messages { items: VecDeque::new(), loose: 0, broadcasts: 0, shed: 0, max: bounds.bytes },
             poked: false,
             closed: false,
             ends_readable,
@@ -289,10 +301,43 @@ impl Inbox {
         let (kept, unheard): (VecDeque<_>, VecDeque<_>) =
             state.messages.items.drain(..).partition(|(number, item)| is_heard(*number, item));
         state.messages.loose = kept.iter().map(|(_, item)| loose_of(item)).sum();
+        state.messages.broadcasts = kept.iter().map(|(_, item)| item.broadcast_weight()).sum();
         state.messages.items = kept;
         drop(state);
         self.level();
         unheard.into_iter().map(|(_, item)| item).collect()
+    }
+
+    pub(crate) fn broadcast_bytes(&self) -> usize {
+        self.state.lock().messages.broadcasts
+    }
+
+    /// Removes and returns broadcasts until at most `keep` bytes are left. The last one stays, because a reader that keeps up can have
+    /// one of any size.
+    pub(crate) fn shed_broadcasts(&self, keep: usize, end: Shed) -> Vec<Message> {
+        let Messages { items, broadcasts, shed, .. } = &mut self.state.lock().messages;
+        let (mut removed, mut spared) = (Vec::new(), Vec::new());
+        while *broadcasts > keep
+            && let Some((number, item)) = if end == Shed::Oldest { items.pop_front() } else { items.pop_back() }
+        {
+            match (item.broadcast_weight(), item) {
+                (weight, Item::Message(message)) if weight > 0 && weight < *broadcasts => {
+                    *broadcasts -= weight;
+                    removed.push(message);
+                }
+                (_, item) => spared.push((number, item)),
+            }
+        }
+        for item in spared.into_iter().rev() {
+            if end == Shed::Oldest { items.push_front(item) } else { items.push_back(item) }
+        }
+        *shed += removed.len() as u64;
+        removed
+    }
+
+    /// How many broadcasts were shed so far.
+    pub(crate) fn shed(&self) -> u64 {
+        self.state.lock().messages.shed
     }
 
     /// The number that the next item will have.
@@ -457,6 +502,9 @@ struct Messages {
     items: VecDeque<(u64, Item)>,
     /// Bytes of the messages that may be dropped.
     loose: usize,
+    /// Bytes of the broadcasts, and the number that were shed.
+    broadcasts: usize,
+    shed: u64,
     max: usize,
 }
 
@@ -465,6 +513,7 @@ impl Messages {
     fn push(&mut self, number: u64, message: Message) -> u64 {
         let mut dropped = 0;
         self.loose += loose(&message);
+        self.broadcasts += broadcast_weight(&message);
         self.items.push_back((number, Item::Message(message)));
         while self.loose > self.max {
             let may_go = |(_, item): &(u64, Item)| matches!(item, Item::Message(m) if loose(m) > 0);
@@ -481,6 +530,7 @@ impl Messages {
         let item = self.items.pop_front()?;
         if let Item::Message(message) = &item.1 {
             self.loose -= loose(message);
+            self.broadcasts -= broadcast_weight(message);
         }
         if self.items.is_empty() && self.items.capacity() > KEPT_MESSAGES {
             self.items = VecDeque::new();
@@ -493,11 +543,17 @@ impl Messages {
         match self.items.remove(at)? {
             (_, Item::Message(message)) => {
                 self.loose -= loose(&message);
+                self.broadcasts -= broadcast_weight(&message);
                 Some(message)
             }
             _ => None,
         }
     }
+}
+
+/// 0 for other messages, and for the marker that ends a history, which must arrive.
+fn broadcast_weight(message: &Message) -> usize {
+    if message.is_broadcast() && !message.is_end_of_history() { message.body().len() + WEIGHT } else { 0 }
 }
 
 fn loose_of(item: &Item) -> usize {

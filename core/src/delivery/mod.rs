@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `router` | routes the engine's output to the inbox and the queues |
 //! | `queue`, `registry` | a queue that the application reads itself; all of them, indexed by topic |
+//! | `slow_readers` | drops broadcasts for the readers that are furthest behind |
 //! | `history`, `admission` | listeners that await a replay; joiners that await a verdict |
 //! | `view_watches`, `gossip_watches` | the watches of the member table and of gossip |
 //! | `taps` | copies of events and messages for tools, which are not subscribers |
@@ -56,6 +57,7 @@ pub(crate) mod queue;
 pub(crate) mod receive;
 pub(crate) mod registry;
 pub(crate) mod router;
+pub(crate) mod slow_readers;
 pub(crate) mod stream;
 pub(super) mod stream_compression;
 pub(super) mod stream_messages;

@@ -22,6 +22,8 @@ pub(crate) struct Queue {
     pub is_late: AtomicBool,
     /// The kinds of events that the queue takes; 0 for a queue of messages.
     pub mask: u32,
+    /// The one topic of a message queue. Other queues have none.
+    pub topic: Option<Box<str>>,
     /// The topics of messages, of streams that members open, and of broadcasts to validate. A topic that was added
     /// twice is listed twice.
     topics: [Mutex<Topics<()>>; 3],
@@ -39,6 +41,7 @@ impl Queue {
             id: Queue::next_id(),
             is_late: AtomicBool::new(false),
             mask,
+            topic: topic.map(Box::from),
             topics: Default::default(),
             inbox: Inbox::new(Bounds { capacity, members: 0, bytes }, true),
         };

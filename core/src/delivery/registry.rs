@@ -154,6 +154,10 @@ impl Index {
         self.by_id.is_empty()
     }
 
+    pub fn has_message_queue(&self) -> bool {
+        self.iter().any(|queue| queue.topic.is_some())
+    }
+
     pub fn any_for(&self, subject: Subject, topic: &str) -> bool {
         self.listeners[subject as usize].has(topic)
     }

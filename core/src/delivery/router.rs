@@ -17,6 +17,7 @@ use super::logging::LogRing;
 use super::message::Message;
 use super::queue::Subject;
 use super::registry::Queues;
+use super::slow_readers::SlowReaders;
 use super::stream::Stream;
 use super::taps::Taps;
 use super::task_runner::TaskRunner;
@@ -38,6 +39,7 @@ pub(crate) struct Router {
     /// The items for `callbacks`.
     pub inbox: Inbox,
     pub queues: Queues,
+    pub slow_readers: SlowReaders,
     pub late_listeners: LateListeners,
     pub joiners: Joiners,
     pub view_watches: ViewWatches,
@@ -64,6 +66,7 @@ impl Router {
             callbacks: Callbacks::new(NEXT.fetch_add(1, Relaxed), log),
             inbox: Inbox::new(bounds, false),
             queues: Queues::default(),
+            slow_readers: SlowReaders::default(),
             late_listeners: LateListeners::default(),
             joiners: Joiners::default(),
             view_watches: ViewWatches::default(),

@@ -146,6 +146,11 @@ impl Shared {
                 live.engine.report_gossip(now, self.delivery.gossip_watches.mask());
             }
             f(live, out);
+            // A delivery can set timers, which a sender's turn must not.
+            if origin != Origin::Sender && live.engine.holds_back_broadcasts() {
+                let router = &self.delivery;
+                router.slow_readers.relieve(&router.inbox, &router.queues, &mut live.engine, now, out);
+            }
             live.engine.report_sent(out);
             let mut wakes = Vec::new();
             self.delivery.gossip_watches.on_events(&mut out.gossip, |queue| wakes.push(Wake::Watch(queue)));

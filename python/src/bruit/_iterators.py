@@ -235,7 +235,8 @@ class MessageStream(Stream[Message]):
     It ends like an `EventStream`. Cancelling ``__anext__`` loses no message.
 
     `inbox_bytes` limits the backlog of a slow reader. At the limit, senders of reliable messages and requests get backpressure,
-    while the oldest best-effort messages and broadcasts are dropped and counted in `lost`.
+    while the oldest best-effort messages are dropped and counted in `lost`. So are its oldest broadcasts, once the node's
+    readers together are a further `broadcast_window` behind. Other readers keep receiving theirs.
 
     The stream also yields requests. Answer them with `Message.reply` or `Message.fail`.
     """

@@ -8,6 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::Lost;
+use crate::id::RunId;
 use crate::message::{DATA_TOPIC, Delivery, Manner, WEIGHT};
 use crate::sorted::SortedMap;
 
@@ -63,24 +64,37 @@ impl DeliveryQueue {
         self.bytes
     }
 
+    /// The bytes queued here, and those that the application holds beyond `quota`.
+    pub fn backlog(&self, quota: usize) -> usize {
+        self.bytes + self.handed.saturating_sub(quota)
+    }
+
     /// Drops the oldest broadcasts if the queue exceeds `max` bytes.
     pub fn trim(&mut self, max: usize) -> Vec<Lost> {
         if self.bytes <= max {
             return Vec::new();
         }
-        let mut lost: SortedMap<_, Lost> = SortedMap::new();
+        let mut lost = Vec::new();
         while self.bytes > max - max / 4
             && let Some(delivery) = self.waiting.pop_front()
         {
             self.bytes -= size(&delivery);
             // Queries are not reported as lost, because their senders time out.
             let Manner::Broadcast { seq } = delivery.manner else { continue };
-            let origin = delivery.run;
-            let of_it = lost.entry(origin).or_insert(Lost { origin, first: seq, last: seq, count: 0 });
-            (of_it.first, of_it.last, of_it.count) = (of_it.first.min(seq), of_it.last.max(seq), of_it.count + 1);
+            lost.push((delivery.run, seq));
         }
-        lost.into_values().collect()
+        by_origin(&lost)
     }
+}
+
+/// Summarizes lost broadcasts, given by origin and number.
+pub(super) fn by_origin(broadcasts: &[(RunId, u64)]) -> Vec<Lost> {
+    let mut lost: SortedMap<_, Lost> = SortedMap::new();
+    for &(origin, seq) in broadcasts {
+        let of_it = lost.entry(origin).or_insert(Lost { origin, first: seq, last: seq, count: 0 });
+        (of_it.first, of_it.last, of_it.count) = (of_it.first.min(seq), of_it.last.max(seq), of_it.count + 1);
+    }
+    lost.into_values().collect()
 }
 
 fn size(delivery: &Delivery) -> usize {

@@ -293,6 +293,17 @@ impl Plumtree {
         lost
     }
 
+    /// Counts and summarizes broadcasts that were delivered, but dropped unread.
+    pub fn on_shed(&mut self, broadcasts: &[(RunId, u64)]) -> Vec<Lost> {
+        self.counts.overrun += broadcasts.len() as u64;
+        delivery_queue::by_origin(broadcasts)
+    }
+
+    /// The bytes of unread broadcasts beyond the application's `quota`.
+    pub fn backlog(&self, quota: usize) -> usize {
+        self.ready.backlog(quota)
+    }
+
     /// Sends a local broadcast.
     pub fn broadcast(&mut self, cx: &mut Cx<'_>, members: &Members, body: Body, ordered: bool) -> Delivery {
         if large::is_large(&body) {

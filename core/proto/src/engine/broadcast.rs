@@ -5,6 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use super::application::view::Warning;
 use super::faults::mutants::Mutant;
 use super::frames::Sender;
 use super::membership::partial_view::Neighbourhood;
@@ -499,7 +500,7 @@ impl Engine {
     #[inline]
     pub(super) fn deliver_broadcasts(&mut self, now: Now, out: &mut Outbox) {
         if self.broadcasts.tree.has_deliveries() {
-            self.deliver_waiting(now, out);
+            self.deliver_waiting(now, self.config.inbox_bytes, out);
         }
         if self.broadcasts.broadcaster_waits || self.broadcasts.collections_wait || self.broadcasts.large_waits {
             self.report_credit(now, out);
@@ -522,7 +523,39 @@ impl Engine {
         }
     }
 
-    fn deliver_waiting(&mut self, now: Now, out: &mut Outbox) {
+    /// Whether broadcasts are waiting for the application.
+    #[inline]
+    pub fn holds_back_broadcasts(&self) -> bool {
+        self.broadcasts.tree.waiting_bytes() > 0
+    }
+
+    /// The most bytes of unread broadcasts that the node may keep.
+    pub fn broadcast_budget(&self) -> usize {
+        self.config.inbox_bytes.saturating_add(self.config.broadcast_window)
+    }
+
+    /// Delivers the broadcasts that `inbox_bytes` holds back, to a driver that bounds them itself. Returns their bytes.
+    pub fn deliver_beyond_quota(&mut self, now: Now, out: &mut Outbox) -> usize {
+        let before = self.broadcasts.tree.waiting_bytes();
+        self.deliver_waiting(now, usize::MAX, out);
+        self.finish(now, out);
+        before.saturating_sub(self.broadcasts.tree.waiting_bytes())
+    }
+
+    /// Reports the broadcasts, by origin and number, that such a driver has dropped. `topic` is that of one of them.
+    pub fn report_shed(&mut self, now: Now, topic: &str, broadcasts: &[(RunId, u64)], out: &mut Outbox) {
+        for lost in self.broadcasts.tree.on_shed(broadcasts) {
+            self.report_gap(lost, out);
+        }
+        let text = || {
+            alloc::format!(
+                "a slow reader of topic {topic:?} has lost broadcasts; close unused readers, or raise inbox_bytes"
+            )
+        };
+        self.views.warn(now, Warning::SlowReader, text, out);
+    }
+
+    fn deliver_waiting(&mut self, now: Now, quota: usize, out: &mut Outbox) {
         while let Some(lost) = self.broadcasts.tree.given_up() {
             self.report_gap(lost, out);
         }
@@ -532,7 +565,7 @@ impl Engine {
             }
         }
         let (parrot, first) = (self.is(Mutant::Parrot), out.messages.len());
-        while let Some(delivery) = self.broadcasts.tree.next_delivery(self.config.inbox_bytes) {
+        while let Some(delivery) = self.broadcasts.tree.next_delivery(quota) {
             let again = parrot && matches!(delivery.manner, Manner::Broadcast { seq } if seq % 4 == 1);
             out.messages.extend(again.then(|| delivery.clone()));
             self.confirm(now, &delivery, None, out);
@@ -565,7 +598,7 @@ impl Broadcasts {
     }
 
     /// Adds what the overlay and the trees count.
-    pub(super) fn add_counters(&self, counters: Counters) -> Counters {
+    pub(super) fn add_counters(&self, config: &Config, counters: Counters) -> Counters {
         let Counts { delivered, copies, pushed, repaired, answered, .. } = self.tree.counts;
         let Counts { grafts, prunes, shortcuts, gone, lost, .. } = self.tree.counts;
         let Counts { before, stale, unlisted, refused, vectors, forgotten, held, overrun, .. } = self.tree.counts;
@@ -596,7 +629,7 @@ impl Broadcasts {
             validations_rejected: rejected,
             broadcast_origins: self.tree.load().0 as u64,
             origins_forgotten: forgotten,
-            broadcasts_waiting: self.tree.waiting_bytes() as u64,
+            broadcasts_waiting: self.tree.backlog(config.inbox_bytes) as u64,
             broadcasts_overrun: overrun,
             broadcasts_missing: self.tree.missing(),
             rumor_rounds: rounds,

@@ -378,7 +378,7 @@ impl Engine {
             quorum_term: self.agreement.group.as_ref().map_or(0, |group| group.raft().term().0),
             ..self.counters.clone()
         };
-        self.broadcasts.add_counters(self.caches.add_counters(counters))
+        self.broadcasts.add_counters(&self.config, self.caches.add_counters(counters))
     }
 
     /// How many messages, requests and broadcasts this node has received and sent.

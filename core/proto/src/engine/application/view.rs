@@ -37,6 +37,8 @@ pub(in crate::engine) enum Warning {
     Rival,
     /// `reset_voters` was refused.
     Reset,
+    /// A reader has lost broadcasts.
+    SlowReader,
     /// Claims were left to their lease.
     Claims,
     /// Ephemeral keys have ended with the lease.
