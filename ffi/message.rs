@@ -20,7 +20,7 @@ use crate::node::{bruit_node, handle_of, node_of};
 
 /// The maximum length of a topic in bytes, excluding the NUL. It will never change.
 ///
-/// "*" matches every topic. Topics that contain '*' or start with "bruit/" are reserved for later versions.
+/// A trailing '*' subscribes to a prefix, so "*" matches every topic. Any other '*', and the prefix "bruit/", are reserved.
 pub const BRUIT_TOPIC_MAX: usize = 64;
 
 /// bruit_node_send(): deliver once and in order, retransmitting if a connection breaks. Without this flag the

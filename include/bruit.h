@@ -1626,7 +1626,7 @@ int bruit_ring_moved(const bruit_ring *ring, const bruit_ring *before, const voi
 /**
  * The maximum length of a topic in bytes, excluding the NUL. It will never change.
  *
- * "*" matches every topic. Topics that contain '*' or start with "bruit/" are reserved for later versions.
+ * A trailing '*' subscribes to a prefix, so "*" matches every topic. Any other '*', and the prefix "bruit/", are reserved.
  */
 #define BRUIT_TOPIC_MAX 64
 

@@ -359,7 +359,7 @@ void test_logging(void) {
     EVENTUALLY(hearer_lines(&two) > 0);
     /* A later version may give these topics another meaning. */
     OK(bruit_node_on_message(node, "*", ignores, NULL, NULL, NULL));
-    OK(bruit_node_on_message(node, "user/*", ignores, NULL, NULL, NULL));
+    OK(bruit_node_on_message(node, "user/*/name", ignores, NULL, NULL, NULL));
     OK(bruit_node_on_validate(node, "bruit/news", accepts, NULL, NULL, NULL));
     EVENTUALLY(hearer_reserved(&two) == 2);
     OK(bruit_node_free(peer));

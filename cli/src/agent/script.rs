@@ -6,7 +6,7 @@
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 
-use bruit_core::message::{ALL_TOPICS, Manner};
+use bruit_core::message::{ALL_TOPICS, Manner, topic_matches};
 use bruit_core::runtime::{Heard, Message, Node};
 use bruit_core::view::{Event, EventKind, Member, MemberState};
 
@@ -46,7 +46,7 @@ impl Script {
     }
 
     fn is_for(&self, event: &str, name: &str) -> bool {
-        self.event == "*" || self.event == event && (self.name.is_empty() || self.name == name)
+        self.event == "*" || self.event == event && (self.name.is_empty() || topic_matches(&self.name, name))
     }
 
     pub fn run(&self, node: &Node, heard: &Heard) {

@@ -220,6 +220,11 @@ impl Chunk {
 /// The wildcard that subscribes to all topics.
 pub const ALL_TOPICS: &str = "*";
 
+/// Whether a subscription covers a topic. A trailing `*` matches any suffix.
+pub fn topic_matches(subscription: &str, topic: &str) -> bool {
+    subscription.strip_suffix('*').map_or(subscription == topic, |prefix| topic.starts_with(prefix))
+}
+
 /// A validator's decision on a broadcast, made before it is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {

@@ -10,7 +10,7 @@ use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::node::{Node, Shared};
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::message::{ALL_TOPICS, Body};
+use bruit_proto::message::Body;
 use bruit_proto::view::{Event, EventKind};
 
 impl Node {
@@ -129,7 +129,7 @@ impl Node {
 
 /// Warns of topics that will have another meaning in a later version: patterns, and bruit's own topics.
 fn warn_of_reserved(node: &Arc<Shared>, topic: &str) {
-    if topic.starts_with("bruit/") || topic != ALL_TOPICS && topic.contains('*') {
+    if topic.starts_with("bruit/") || topic.strip_suffix('*').unwrap_or(topic).contains('*') {
         node.log(level::WARNING, "bruit::node", || {
             format!("the topic {topic:?} is reserved: later versions refuse '*' inside a topic, and names that begin with \"bruit/\"")
         });

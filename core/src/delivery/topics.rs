@@ -1,4 +1,4 @@
-//! Indexes listeners by topic, so that dispatching a message takes one lookup.
+//! Indexes listeners by topic, so that dispatching a message takes one lookup, and one more per length of prefix in use.
 
 use bruit_proto::message::ALL_TOPICS;
 use bruit_proto::sorted::SortedMap;
@@ -11,20 +11,34 @@ pub(crate) struct Topics<T> {
     default: Vec<T>,
     /// The listeners of all topics.
     all: Vec<T>,
+    /// The listeners of prefixes, by the prefix's length and then by the prefix.
+    prefixes: SortedMap<usize, SortedMap<Box<str>, Wildcard<T>>>,
+}
+
+#[derive(Debug)]
+struct Wildcard<T> {
+    /// The prefix and its `*`.
+    name: Box<str>,
+    listeners: Vec<T>,
 }
 
 impl<T> Default for Topics<T> {
     fn default() -> Topics<T> {
-        Topics { of: SortedMap::new(), default: Vec::new(), all: Vec::new() }
+        Topics { of: SortedMap::new(), default: Vec::new(), all: Vec::new(), prefixes: SortedMap::new() }
     }
 }
 
 impl<T: PartialEq> Topics<T> {
-    /// Adds a listener to a topic, or to all topics (`"*"`). A listener that is added twice is in the list twice.
+    /// Adds a listener to a topic, a prefix (`"room/*"`) or all topics (`"*"`). A listener that is added twice is in the list twice.
     pub(crate) fn add(&mut self, topic: &str, listener: T) {
         match topic {
             ALL_TOPICS => self.all.push(listener),
             "" => self.default.push(listener),
+            _ if topic.ends_with('*') => {
+                let prefix = &topic[..topic.len() - 1];
+                let wildcard = self.prefixes.entry(prefix.len()).or_default().entry(prefix.into());
+                wildcard.or_insert(Wildcard { name: topic.into(), listeners: Vec::new() }).listeners.push(listener);
+            }
             _ => self.of.entry(topic.into()).or_default().push(listener),
         }
     }
@@ -33,6 +47,7 @@ impl<T: PartialEq> Topics<T> {
         match topic {
             ALL_TOPICS => remove_one(&mut self.all, listener),
             "" => remove_one(&mut self.default, listener),
+            _ if topic.ends_with('*') => self.remove_prefix(&topic[..topic.len() - 1], listener),
             _ => {
                 if let Some(listeners) = self.of.get_mut(topic) {
                     remove_one(listeners, listener);
@@ -44,13 +59,30 @@ impl<T: PartialEq> Topics<T> {
         }
     }
 
-    pub(crate) fn has(&self, topic: &str) -> bool {
-        !self.all.is_empty() || !self.under(topic).is_empty()
+    fn remove_prefix(&mut self, prefix: &str, listener: &T) {
+        let Some(of_length) = self.prefixes.get_mut(&prefix.len()) else { return };
+        let Some(Wildcard { listeners, .. }) = of_length.get_mut(prefix) else { return };
+        remove_one(listeners, listener);
+        if listeners.is_empty() {
+            of_length.remove(prefix);
+        }
+        if of_length.is_empty() {
+            self.prefixes.remove(&prefix.len());
+        }
     }
 
-    /// The listeners of the topic, followed by those of all topics.
+    pub(crate) fn has(&self, topic: &str) -> bool {
+        !self.all.is_empty() || !self.under(topic).is_empty() || self.by_prefix(topic).next().is_some()
+    }
+
+    /// The listeners of the topic, followed by those of its prefixes and of all topics.
     pub(crate) fn get(&self, topic: &str) -> impl Iterator<Item = &T> {
-        self.under(topic).iter().chain(&self.all)
+        self.under(topic).iter().chain(self.by_prefix(topic)).chain(&self.all)
+    }
+
+    fn by_prefix(&self, topic: &str) -> impl Iterator<Item = &T> {
+        let wildcards = self.prefixes.iter().filter_map(|(&length, of_length)| of_length.get(topic.get(..length)?));
+        wildcards.flat_map(|wildcard| &wildcard.listeners)
     }
 
     fn under(&self, topic: &str) -> &[T] {
@@ -62,7 +94,9 @@ impl<T: PartialEq> Topics<T> {
 
     /// Each topic, as often as it has listeners.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        let names = self.of.iter().flat_map(|(name, listeners)| listeners.iter().map(|_| &**name));
+        let wildcards = self.prefixes.values().flat_map(|of_length| of_length.values());
+        let named = self.of.iter().chain(wildcards.map(|wildcard| (&wildcard.name, &wildcard.listeners)));
+        let names = named.flat_map(|(name, listeners)| listeners.iter().map(|_| &**name));
         names.chain(self.default.iter().map(|_| "")).chain(self.all.iter().map(|_| ALL_TOPICS))
     }
 }
@@ -82,6 +116,21 @@ fn remove_one<T: PartialEq>(listeners: &mut Vec<T>, listener: &T) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_trailing_star_matches_any_suffix() {
+        let (mut topics, all) = (Topics::default(), [("a*", 1), ("ab*", 2), ("a*c", 3)]);
+        all.iter().for_each(|&(topic, listener)| topics.add(topic, listener));
+        for (topic, expected) in
+            [("abc", &[1, 2][..]), ("a", &[1]), ("a*", &[1]), ("a*c", &[3, 1]), ("é", &[]), ("", &[])]
+        {
+            assert_eq!(topics.get(topic).copied().collect::<Vec<_>>(), expected, "{topic}");
+            assert_eq!(topics.has(topic), !expected.is_empty());
+        }
+        assert_eq!(topics.names().collect::<Vec<_>>(), ["a*c", "a*", "ab*"]);
+        all.iter().for_each(|(topic, listener)| topics.remove(topic, listener));
+        assert!(topics.prefixes.is_empty());
+    }
 
     #[test]
     fn listeners_are_added_and_removed() {

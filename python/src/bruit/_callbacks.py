@@ -18,7 +18,7 @@ from typing import Any, Callable, Optional, Union
 from bruit import _logging, _message, _native, _threads
 from bruit._bytestream import ByteStream, error_text
 from bruit._iterators import KIND_BITS, Stream
-from bruit._message import ALL_TOPICS, Message
+from bruit._message import Message
 from bruit._native import Member
 from bruit.errors import Refuse
 from bruit.events import Event, EventsLost, Raw, from_raw
@@ -168,8 +168,12 @@ class _ByTopic:
 
     def __init__(self) -> None:
         self._by_topic: dict[str, tuple[Subscription, ...]] = {}
+        # The lengths of all prefixes that were ever subscribed to. A topic's length bounds their number.
+        self._lengths: frozenset[int] = frozenset()
 
     def add(self, topic: str, subscription: Subscription) -> None:
+        if topic.endswith("*"):
+            self._lengths |= {len(topic) - 1}
         self._by_topic[topic] = (*self._by_topic.get(topic, ()), subscription)
 
     def remove(self, topic: str, subscription: Subscription) -> None:
@@ -180,11 +184,12 @@ class _ByTopic:
             self._by_topic.pop(topic, None)
 
     def of(self, topic: str) -> Sequence[Subscription]:
-        """Return the subscriptions to `topic` and to all topics, in registration order."""
-        own, all_topics = self._by_topic.get(topic, ()), self._by_topic.get(ALL_TOPICS, ())
-        if not all_topics or topic == ALL_TOPICS:
-            return own
-        return sorted((*own, *all_topics), key=lambda subscription: subscription._number) if own else all_topics
+        """Return the subscriptions to `topic` and to its prefixes, in registration order."""
+        found: Sequence[Subscription] = self._by_topic.get(topic, ())
+        for length in self._lengths:
+            if more := self._by_topic.get(topic[:length] + "*"):
+                found = sorted({*found, *more}, key=lambda subscription: subscription._number) if found else more
+        return found
 
 
 class Callbacks:

@@ -515,7 +515,8 @@ class Node(NodeBase):
             def add(message):
                 return str(sum(map(int, message.data.split(b"+")))).encode()
 
-        Without a topic, the handler receives only the default topic ``""``, unlike `messages`. Pass ``"*"`` for all topics.
+        Without a topic, the handler receives only the default topic ``""``, unlike `messages`. Pass ``"*"`` for all topics,
+        or ``"room/*"`` for those with a prefix.
 
         Every matching handler runs, in registration order. Message and event handlers share one thread and one queue, so a
         member's `MemberJoined` event precedes its first message.

@@ -635,7 +635,7 @@ class NodeBase:
     ) -> MessageStream:
         """Return a stream of the messages that arrive on `topic` from now on. The default, ``"*"``, matches all topics.
 
-        Note that `on_message` has a different default: the topic ``""`` only.
+        ``"room/*"`` matches a prefix. Note that `on_message` has a different default: the topic ``""`` only.
 
         timeout: stop iterating after this long without a message. None waits forever.
         history: first replay the broadcasts that the cluster still retains, as in `on_message`.

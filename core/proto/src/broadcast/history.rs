@@ -24,7 +24,7 @@ use super::window::KeptBroadcast;
 use super::{Cx, Plumtree, large};
 use crate::id::{Epoch, NodeName, RunId};
 use crate::membership::table::Members;
-use crate::message::{ALL_TOPICS, Body, Delivery, Listener, Manner, Passage, WEIGHT};
+use crate::message::{ALL_TOPICS, Body, Delivery, Listener, Manner, Passage, WEIGHT, topic_matches};
 use crate::outbox::{Destination, Via};
 use crate::sorted::{SortedMap, SortedSet, sort, sort_by_key};
 use crate::time::{Duration, Instant, Now, Wall};
@@ -391,6 +391,8 @@ impl History {
         let until = cx.now.mono + cx.config.gossip_interval * PATIENCE;
         search.open = Some(PageRequest { to: run, id: self.asked, after, until });
         self.next = Some(until);
+        // Earlier releases take a prefix literally, so this node filters the pages itself.
+        let topic: &str = if topic.ends_with('*') { ALL_TOPICS } else { topic };
         send(cx, to, &Kept::Ask { id: self.asked, topic, after });
     }
 
@@ -459,7 +461,7 @@ fn is_under(wanted: &str, body: &Body) -> bool {
 
 /// Internal topics match no listener.
 fn is_topic_of(wanted: &str, topic: &str) -> bool {
-    !topic.starts_with("bruit/") && (wanted == ALL_TOPICS || wanted == topic)
+    !topic.starts_with("bruit/") && topic_matches(wanted, topic)
 }
 
 /// The memory overhead of a fetched broadcast, in bytes.

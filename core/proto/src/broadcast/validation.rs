@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use super::window::KeptBroadcast;
 use super::{Cx, Plumtree};
 use crate::id::RunId;
-use crate::message::{ALL_TOPICS, Delivery, ValidationResult, WEIGHT};
+use crate::message::{Delivery, ValidationResult, WEIGHT, topic_matches};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::frame::{Frame, Ihave, Way};
@@ -23,6 +23,8 @@ use crate::wire::frame::{Frame, Ihave, Way};
 #[derive(Debug, Default)]
 pub(super) struct Validations {
     topics: SortedSet<String>,
+    /// Those that end in `*`.
+    wildcards: Vec<String>,
     cases: SortedMap<(RunId, u64), PendingValidation>,
     /// When each pending validation times out.
     due: SortedSet<(Instant, RunId, u64)>,
@@ -41,7 +43,8 @@ struct PendingValidation {
 
 impl Validations {
     pub fn concerns(&self, topic: &str) -> bool {
-        !self.topics.is_empty() && (self.topics.contains(topic) || self.topics.contains(ALL_TOPICS))
+        !self.topics.is_empty()
+            && (self.topics.contains(topic) || self.wildcards.iter().any(|wildcard| topic_matches(wildcard, topic)))
     }
 
     pub fn bytes(&self) -> usize {
@@ -102,6 +105,7 @@ impl Plumtree {
 
     /// Sets the validated topics. Pending broadcasts on other topics are accepted.
     pub fn validate_topics(&mut self, cx: &mut Cx<'_>, topics: SortedSet<String>) {
+        self.validations.wildcards = topics.iter().filter(|topic| topic.ends_with('*')).cloned().collect();
         self.validations.topics = topics;
         let validations = &self.validations;
         let free = validations.cases.iter().filter(|(_, case)| !validations.concerns(case.delivery.body.topic()));

@@ -59,7 +59,8 @@ class Backend(Process, StandIn):
         self.notify()
 
     def _route(self, message: Message) -> None:
-        is_heard = self.publish(("message", message.topic), message) | self.publish(("message", ALL_TOPICS), message)
+        wildcards = (message.topic[:length] + "*" for length in range(len(message.topic) + 1))
+        is_heard = any([self.publish(("message", topic), message) for topic in dict.fromkeys([message.topic, *wildcards])])
         if message.is_request and not is_heard:
             text = f'the member has no handler for topic "{message.topic}"'
             self.clean_up(lambda: message.fail(text, code=NoHandlerError.code))
