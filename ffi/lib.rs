@@ -100,6 +100,7 @@ mod events;
 mod data;
 
 mod keyspace;
+mod rate;
 
 mod scalars;
 

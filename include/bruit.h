@@ -3194,6 +3194,26 @@ int bruit_data_ttl(const bruit_data *data, const void *key, size_t key_len, uint
  */
 int bruit_data_touch(bruit_data *data, const void *key, size_t key_len, uint64_t ttl_ms);
 
+/**
+ * Adds `cost` to a key of a counter with a window, unless its count would exceed `limit`. The decision is local and atomic
+ * on this node, so members can together exceed the limit by the additions in flight.
+ *
+ * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+ * \param remaining receives how much more the limit admits now.
+ * \param retry_after_ms receives the time until the request fits, rounded up: 0 if it was admitted, and UINT64_MAX if
+ *        `cost` exceeds `limit`.
+ * \return 1 if the request was admitted, 0 if it was refused, or:
+ *         - BRUIT_E_UNSUPPORTED: the collection is not a counter with a window.
+ *         - the errors of bruit_data_add().
+ */
+int bruit_data_acquire(bruit_data *data,
+                       const void *key,
+                       size_t key_len,
+                       uint32_t cost,
+                       uint64_t limit,
+                       uint64_t *remaining,
+                       uint64_t *retry_after_ms);
+
 /** Writes a register. Arguments and results are as for bruit_data_put(). */
 int bruit_register_put(bruit_data *data, const void *value, size_t len);
 

@@ -2885,6 +2885,21 @@ private:
 class rate : public collection {
 public:
     rate(const node &at, const std::string &name, std::chrono::milliseconds window) : rate(at, name, options(at, window)) {}
+    struct verdict {
+        bool allowed;
+        std::uint64_t remaining;
+        /// Zero if the request was admitted, and the maximum if its cost exceeds the limit.
+        std::chrono::milliseconds retry_after;
+        explicit operator bool() const { return allowed; }
+    };
+    /// Counts a request only if it fits under `limit`. See bruit_data_acquire().
+    verdict acquire(std::string_view key, std::uint64_t limit, std::uint32_t cost = 1) {
+        using std::chrono::milliseconds;
+        std::uint64_t remaining = 0, ms = 0;
+        const int status = bruit_data_acquire(raw_, key.data(), key.size(), cost, limit, &remaining, &ms);
+        detail::check(status);
+        return {status == 1, remaining, ms == UINT64_MAX ? (milliseconds::max)() : milliseconds(static_cast<milliseconds::rep>(ms))};
+    }
     /// Adds to a key and returns its total in the window, including this addition.
     std::int64_t add(std::string_view key, std::int64_t number = 1) {
         detail::check(bruit_data_add(raw_, key.data(), key.size(), number));

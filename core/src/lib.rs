@@ -27,6 +27,7 @@
 //! | [`view`] [`outbox`] [`link`] [`cx`] | what applications see; the output of one call; one end of a connection; a protocol's context |
 //! | [`storage`] | the file interface that the real and the simulated disk implement |
 //! | [`replication`] [`crdt`] [`log`] | replica sets and acknowledgements; maps, sets, counters and texts; the event log and its sequencer |
+//! | [`rate_limit`] | admits requests against a sliding-window counter |
 //! | [`session`] | one open collection or log: batching, waits, flushes and the hand-over |
 //! | [`cache`] | the partitioned cache. Unlike a session it runs inside the engine: it has no disk, and passes values by reference |
 //! | [`membership`] [`messaging`] [`broadcast`] [`consensus`] | SWIM and HyParView; ordered lanes, requests and streams; Plumtree; Raft, leases and locks. None calls another |

@@ -1,6 +1,9 @@
 //! Cluster-wide rates: counters over a sliding time window.
 
+use std::time::Duration;
+
 use bruit_core::error::Code;
+use bruit_core::rate_limit;
 use pyo3::prelude::*;
 
 use crate::bytes::key_bytes;
@@ -9,8 +12,8 @@ use crate::errors::{OrRaise, error};
 
 /// A cluster-wide sliding-window counter, for rate limiting: ``requests = node.rate("api", window=1.0)``.
 ///
-///     if requests.add() > 100: ...                     # across all clients
-///     if requests.add(key=client_address) > 5: ...     # for this client
+///     if not requests.acquire(limit=100): ...                      # across all clients
+///     if not requests.acquire(key=client_address, limit=5): ...    # for this client
 ///
 /// An event counts for at least the window, and at most a tenth longer. Other members' events count as soon as they reach this
 /// node. Members' clocks do not need to be synchronized.
@@ -34,14 +37,31 @@ impl Rate {
         Ok(this)
     }
 
+    /// Count a request only if it fits under `limit`, and return a `RateVerdict`. The call is local and never waits.
+    ///
+    /// cost: how much the request counts.
+    /// key: each key has its own count.
+    #[pyo3(signature = (cost = 1, *, key = None, limit))]
+    fn acquire(&self, cost: i64, key: Option<&Bound<'_, PyAny>>, limit: i64) -> PyResult<RateVerdict> {
+        let cost = events("cost", cost)?;
+        let limit =
+            limit.try_into().map_err(|_| error(Code::Invalid, &format!("limit = {limit}: expected 0 or more")))?;
+        let key = key.map(key_bytes).transpose()?;
+        let key = key.as_ref().map_or(&b""[..], |key| key.as_bytes());
+        self.0.get().checked()?.acquire(key, cost, limit).map(RateVerdict).or_raise()
+    }
+
     /// Record events, and return the count in the current window, including them.
     ///
     /// number: the number of events. 0 only reads the count.
     /// key: each key has its own count.
-    #[pyo3(signature = (number = 1, *, key = None))]
-    fn add(&self, number: i64, key: Option<&Bound<'_, PyAny>>) -> PyResult<u64> {
-        if u32::try_from(number).is_err() {
-            return Err(error(Code::Invalid, &format!("number = {number}: expected 0 to {}", u32::MAX)));
+    /// limit: record nothing if the result exceeds this, as in `acquire`.
+    #[pyo3(signature = (number = 1, *, key = None, limit = None))]
+    fn add(&self, number: i64, key: Option<&Bound<'_, PyAny>>, limit: Option<i64>) -> PyResult<u64> {
+        let cost = events("number", number)?;
+        if let Some(limit) = limit {
+            let RateVerdict(verdict) = self.acquire(number, key, limit)?;
+            return Ok(verdict.used + if verdict.allowed { 0 } else { cost.into() });
         }
         let key = key.map(key_bytes).transpose()?;
         let key = key.as_ref().map_or(&b""[..], |key| key.as_bytes());
@@ -52,5 +72,43 @@ impl Rate {
         // A program in another language may have added a negative number.
         let sum = counter.read(key, |entry| entry.number).or_raise()?.unwrap_or(0);
         Ok(sum.max(0).unsigned_abs())
+    }
+}
+
+fn events(name: &str, number: i64) -> PyResult<u32> {
+    number.try_into().map_err(|_| error(Code::Invalid, &format!("{name} = {number}: expected 0 to {}", u32::MAX)))
+}
+
+/// The result of `Rate.acquire`. It is true if the request was admitted.
+#[pyclass(frozen, module = "bruit")]
+pub struct RateVerdict(rate_limit::RateVerdict);
+
+#[pymethods]
+impl RateVerdict {
+    /// True if the request was admitted and counted.
+    #[getter]
+    fn allowed(&self) -> bool {
+        self.0.allowed
+    }
+
+    /// How much more the limit admits now.
+    #[getter]
+    fn remaining(&self) -> u64 {
+        self.0.remaining
+    }
+
+    /// Seconds until the request fits, unless others come first: 0 if it was admitted, and infinity if its cost exceeds the limit.
+    #[getter]
+    fn retry_after(&self) -> f64 {
+        if self.0.retry_after == Duration::MAX { f64::INFINITY } else { self.0.retry_after.as_secs_f64() }
+    }
+
+    fn __bool__(&self) -> bool {
+        self.0.allowed
+    }
+
+    fn __repr__(&self) -> String {
+        let outcome = if self.0.allowed { "allowed" } else { "refused" };
+        format!("<bruit.RateVerdict {outcome} remaining={} retry_after={:.3}>", self.0.remaining, self.retry_after())
     }
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 
 import bruit
@@ -34,6 +35,28 @@ def test_each_key_and_each_window_counts_for_itself(node):
         rate.add(key=key)
     assert [rate.add(0, key=key) for key in ("10.0.0.7", "10.0.0.70", "10.0.0.", "")] == [2, 1, 0, 1]
     assert rate.add(0) == 1 and node.rate("api", window=30).add(0) == 0 and node.rate("other", window=60).add(0) == 0
+
+
+def test_acquire_counts_only_what_it_admits(bruit_cluster):
+    a, b = (node.rate("api", window=3600) for node in bruit_cluster(2))
+    first = a.acquire(3, key="ann", limit=5)
+    assert (first.allowed, first.remaining, first.retry_after) == (True, 2, 0)
+    until(lambda: b.add(0, key="ann") == 3)
+    refused = b.acquire(3, key="ann", limit=5)
+    assert not refused and refused.remaining == 2 and 3400 < refused.retry_after <= 3960
+    assert [b.add(key="ann", limit=5) for _ in range(4)] == [4, 5, 6, 6]
+    assert b.acquire(key="ann", limit=2).remaining == 0 and b.acquire(key="ben", limit=1)
+    assert b.acquire(6, key="ann", limit=5).retry_after == math.inf
+    with pytest.raises(bruit.InvalidError, match="limit = -1"):
+        b.acquire(limit=-1)
+
+
+def test_a_refused_request_fits_after_retry_after(node):
+    rate = node.rate("api", window=0.1)
+    for cost in (1, 2, 3) * 3:
+        if not (verdict := rate.acquire(cost, limit=3)):
+            time.sleep(verdict.retry_after)
+            assert rate.acquire(cost, limit=3)
 
 
 def test_what_is_no_rate_is_refused(node):

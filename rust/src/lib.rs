@@ -112,6 +112,7 @@ pub use bruit_core::view::{
 // Messages.
 pub use bruit_core::engine::{Question, Sending};
 pub use bruit_core::message::{ALL_TOPICS, Body, Gathered, Manner, ToAll, Verdict};
+pub use bruit_core::rate_limit::RateVerdict;
 pub use bruit_core::runtime::{
     Each, EventQueue, Heard, Message, MessageQueue, MixedQueue, Parcel, PendingRequest, Progress, Query, Reach, Reader,
     Reply, Sent, Stream, To,

@@ -625,6 +625,7 @@ static void call_about_data(bruit_node *node) {
         R(bruit_data_wait_durable(*data, 0, 1, 0));
         R(bruit_data_ttl(*data, key, key_len, &ttl_ms));
         R(bruit_data_touch(*data, key, key_len, ttl_ms));
+        R(bruit_data_acquire(*data, key, key_len, 1, 3, &ttl_ms, &ttl_ms));
         break;
     }
     case 11:

@@ -226,6 +226,7 @@ void test_siblings(void) {
     OK(bruit_data_touch(data[1], "ann", T, 600000));
     OK(bruit_data_ttl(data[1], "ann", T, &ttl_ms));
     CHECK(ttl_ms > 0 && ttl_ms <= 600000);
+    EQ(bruit_data_acquire(data[1], "ann", T, 1, 1, &ttl_ms, &ttl_ms), BRUIT_E_UNSUPPORTED);
     EQ(bruit_data_touch(data[1], "nobody", T, 1), BRUIT_E_NOT_FOUND);
     OK(bruit_data_put(data[1], "bob", T, "tea", T));
     OK(bruit_data_scan(data[1], NULL, 0, "ann", T, 5, &all));

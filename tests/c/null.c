@@ -409,6 +409,10 @@ void test_null_pointers(void) {
     ROW(bruit_data_ttl(NULL, "k", 1, &ttl_ms), BRUIT_E_HANDLE);
     ROW(bruit_data_ttl(data, NULL, 1, &ttl_ms), BRUIT_E_INVALID);
     ROW(bruit_data_ttl(data, "k", 1, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_acquire(NULL, "k", 1, 1, 1, &ttl_ms, &ttl_ms), BRUIT_E_HANDLE);
+    ROW(bruit_data_acquire(data, NULL, 1, 1, 1, &ttl_ms, &ttl_ms), BRUIT_E_INVALID);
+    ROW(bruit_data_acquire(data, "k", 1, 1, 1, NULL, &ttl_ms), BRUIT_E_INVALID);
+    ROW(bruit_data_acquire(data, "k", 1, 1, 1, &ttl_ms, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_range(NULL, "k", 1, NULL, 0, 1, &entries), BRUIT_E_HANDLE);
     ROW(bruit_data_range(data, NULL, 1, NULL, 0, 1, &entries), BRUIT_E_INVALID);
     ROW(bruit_data_range(data, "k", 1, NULL, 0, 1, NULL), BRUIT_E_INVALID);

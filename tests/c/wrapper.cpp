@@ -1210,6 +1210,10 @@ static void rates_and_maps_of_collections_have_classes() {
     for (int n = 1; n < 5; n++)
         CHECK(requests.add("ann") == n);
     CHECK(requests["ann"] == 4 && requests["ben"] == 0);
+    CHECK(requests.acquire("ann", 6).remaining == 1);
+    const bruit::rate::verdict refused = requests.acquire("ann", 6, 2);
+    CHECK(!refused && refused.retry_after > 30min && refused.retry_after <= 66min && requests["ann"] == 5);
+    CHECK(requests.acquire("ben", 0).retry_after == std::chrono::milliseconds::max());
 
     bruit::map_of<bruit::set> carts(a, "carts");
     const std::string odd("\0\1\2x", 4);

@@ -31,6 +31,7 @@ pub mod message;
 pub mod messaging;
 pub mod mutation;
 pub mod outbox;
+pub mod rate_limit;
 pub mod replication;
 pub mod rng;
 pub mod session;

@@ -20,6 +20,7 @@ use bruit_proto::crdt::batch::{Operation, Write};
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::rate_limit::{self, RateVerdict};
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::{Copies, Demand};
 use bruit_proto::time::Duration;
@@ -190,6 +191,14 @@ impl Collection {
     /// Adds to a counter. Returns `E_LIMIT` if the sum of this member's additions would overflow 64 bits.
     pub fn add(&self, key: &[u8], number: i64) -> Result<u64> {
         self.write(key, |replica| replica.add(clock::now(), key, number))
+    }
+
+    /// Adds `cost` to a key of a counter with a window, unless its count would exceed `limit`. The decision is local and atomic on
+    /// this node, so members can together exceed the limit by the additions in flight.
+    ///
+    /// Returns `E_UNSUPPORTED` for any other collection, and otherwise fails like [`Collection::add`].
+    pub fn acquire(&self, key: &[u8], cost: u32, limit: u64) -> Result<RateVerdict> {
+        self.write(key, |replica| rate_limit::acquire(replica, clock::now(), key, cost, limit))
     }
 
     /// Deletes a map key or a set element. A concurrent write by another member survives. Returns `None` if there was

@@ -27,6 +27,7 @@ const PROTO: Layers = &[
     "replication",
     "crdt",
     "log",
+    "rate_limit",
     "session",
     "cache",
     "membership",

@@ -51,7 +51,7 @@ from bruit._logstore import LogStore
 from bruit._mapof import MapOf
 from bruit._message import Gathered, Reach, Reply, Sent, Synced
 from bruit._metadata import Meta, MetaChange, MetaWatch
-from bruit._native import HybridClock, Member, Members, Message, Rate, Ring, Runtime, VectorClock
+from bruit._native import HybridClock, Member, Members, Message, Rate, RateVerdict, Ring, Runtime, VectorClock
 from bruit._node import Node
 from bruit._plugins import Compressor, PeerStore
 from bruit._same_machine import SameMachine
@@ -236,6 +236,7 @@ __all__ = [
     "Put",
     "Query",
     "Rate",
+    "RateVerdict",
     "Reach",
     "ReaderStats",
     "Receipt",

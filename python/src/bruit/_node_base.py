@@ -738,7 +738,7 @@ class NodeBase:
     def rate(self, name: str, window: Duration = 1.0) -> Rate:
         """Return a cluster-wide counter over a time window, for rate limiting. See `Rate`.
 
-            if node.rate("api", window=1.0).add() > 100:
+            if not node.rate("api", window=1.0).acquire(limit=100):
                 return "429 Too Many Requests"
 
         Rates with the same name and different windows are independent. In other languages, a rate is a counter with the
