@@ -20,7 +20,6 @@ Every call is safe to cancel:
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Awaitable, Iterable, Mapping
 from types import TracebackType
@@ -36,7 +35,7 @@ from bruit._insight import Ticks
 from bruit._iterators import EventStream, MessageStream
 from bruit._keys import MemberKeys
 from bruit._logstore import LogRules, LogStore
-from bruit._loop_waker import expecting, finished
+from bruit._loop_waker import finished
 from bruit._mapof import number_of
 from bruit._message import Message, Payload, Reach, Reply, Synced
 from bruit._native import Member, Members
@@ -59,8 +58,9 @@ from bruit.aio._handlers import (
     ValidationSubscription,
 )
 from bruit.aio._mapof import INNER, MapOf
-from bruit.errors import BruitError, BusyError, IoError, TimeoutError
-from bruit.events import Kinds, Writable
+from bruit.aio._sending import request, when_writable
+from bruit.errors import BruitError, IoError, TimeoutError
+from bruit.events import Kinds
 
 __all__ = [
     "AgreedKeys",
@@ -313,7 +313,7 @@ class Node(NodeBase):
     ) -> Optional[int]:
         """See `bruit.Node.send`. If the call is cancelled while it waits for queue space, nothing is sent."""
         _convert.member_name(to, "to")
-        return await self._when_writable(lambda: self._native.send(to, data, topic, reliable, receipt, 0.0), timeout)
+        return await when_writable(self, lambda: self._native.send(to, data, topic, reliable, receipt, 0.0), timeout)
 
     @overload
     async def broadcast(
@@ -358,8 +358,8 @@ class Node(NodeBase):
         if receipt:
             patience = seconds(timeout, "timeout")
             return Reach(*await finished(self._native.broadcast_wait(data, topic, loopback, ordered, names, patience)))
-        return await self._when_writable(
-            lambda: self._native.broadcast(data, topic, loopback, ordered, names, 0.0), timeout
+        return await when_writable(
+            self, lambda: self._native.broadcast(data, topic, loopback, ordered, names, 0.0), timeout
         )
 
     async def broadcast_many(
@@ -373,28 +373,7 @@ class Node(NodeBase):
     ) -> list[int]:
         """See `bruit.Node.broadcast_many`. If the call is cancelled while it waits for queue space, nothing is sent."""
         batch = _message.batch(messages)
-        return await self._when_writable(lambda: self._native.broadcast_many(batch, topic, loopback, ordered, 0.0), timeout)
-
-    async def _when_writable(self, now: Callable[[], T], timeout: Optional[Duration]) -> T:
-        """Retry `now` until it stops raising `BusyError` or the timeout expires."""
-        patience = _convert.patience(timeout)
-        try:
-            return now()
-        except BusyError:
-            if patience == 0:
-                raise
-        loop = asyncio.get_running_loop()
-        until = None if patience is None else loop.time() + patience
-        with self.events(kinds=Writable) as writable:
-            while True:
-                try:
-                    return now()
-                except BusyError:
-                    left = None if until is None else max(0.0, until - loop.time())
-                    if left == 0:
-                        raise
-                # The event may concern another member, or the node may have stopped. The next attempt will tell.
-                await writable.anext(left)
+        return await when_writable(self, lambda: self._native.broadcast_many(batch, topic, loopback, ordered, 0.0), timeout)
 
     async def ping(self, member: str, *, timeout: Optional[Duration] = 1.0) -> float:
         """See `bruit.Node.ping`."""
@@ -408,19 +387,7 @@ class Node(NodeBase):
 
     async def request(self, to: str, data: Payload, *, topic: str = "", timeout: Optional[Duration] = 1.0) -> Reply:
         """See `bruit.Node.request`. Cancelling the call cancels the request, but the member may still act on it."""
-        patience = seconds(timeout, "timeout")
-        _convert.member_name(to, "to")
-        with expecting() as (waker, token, reply):
-            request = self._native.request_start(to, data, topic, patience, waker, token)
-            try:
-                outcome = await reply
-            except asyncio.CancelledError:
-                with contextlib.suppress(BruitError):
-                    self._native.cancel(request)
-                raise
-        if isinstance(outcome, BaseException):
-            raise outcome
-        return Reply(outcome, to, topic)
+        return await request(self, to, data, topic, timeout)
 
     @overload
     def on_message(
