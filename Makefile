@@ -118,6 +118,13 @@ $(VENV)/tested-with: $(VENV)/maturin tests/requirements.txt python/requirements-
 	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement tests/requirements.txt
 	@touch $@
 
+# Other projects' own tests of the interfaces that bruit implements, and the pytest plugins that only they may see.
+$(VENV)/upstream/fetched: $(VENV)/made
+	$(SAY) 'fetching the tests of channels_redis into .venv'
+	@$(BIN)/pip download --quiet --disable-pip-version-check --no-deps --no-binary channels-redis --dest $(@D) channels-redis==4.3.0
+	@$(BIN)/pip install --quiet --disable-pip-version-check --upgrade --target $(@D)/packages 'pytest-asyncio>=1,<2' 'async-timeout>=5,<6'
+	@touch $@
+
 ## The demo, tests and benchmarks.
 
 demo: build/demo/node $(VENV)/wheel
@@ -205,7 +212,7 @@ test-c: tools
 	$(TEST_RUST) --lib $(addprefix --test ,$(basename $(notdir $(wildcard tests/*.rs)))) $(TEST_FLAGS)
 
 # More workers than cores, because most of these tests wait for their nodes.
-test-python: $(VENV)/wheel $(VENV)/tested-with
+test-python: $(VENV)/wheel $(VENV)/tested-with $(VENV)/upstream/fetched
 	$(SAY) 'Python tests'
 	$(BIN)/python -m pytest -q -n 4 --dist worksteal python/tests
 	$(BIN)/python -m pytest -q bench/tests

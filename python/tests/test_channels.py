@@ -1,0 +1,120 @@
+"""The channel layer: channels_redis's own tests, and what they cannot show in one process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pathlib
+import subprocess
+import sys
+import tarfile
+
+import pytest
+from bruit.channels import ChannelLayer
+from channels.exceptions import ChannelFull, MessageTooLarge
+from conftest import until
+
+UPSTREAM = pathlib.Path(sys.prefix) / "upstream"
+
+# docs/guides/websockets.md gives the reasons.
+EXCLUDED = ["group_key_format", "receive_buffer_respects_capacity", "reject_bad_client_prefix", "one_channel_expires_message"]
+
+ADAPTER = """
+import sys, types, uuid
+import bruit, bruit.channels
+
+node = bruit.Node(bind="127.0.0.1:0", log_level=40).start()
+
+class Layer(bruit.channels.ChannelLayer):
+    def __init__(self, hosts=None, **config):
+        super().__init__(node=node, prefix=uuid.uuid4().hex, **config)
+
+    async def close_pools(self):
+        pass
+
+sys.modules["channels_redis.core"] = types.SimpleNamespace(ChannelFull=bruit.channels.ChannelFull, RedisChannelLayer=Layer)
+"""
+
+
+def test_the_tests_of_channels_redis_pass(tmp_path):
+    if not (UPSTREAM / "fetched").exists():
+        pytest.skip("`make test-python` fetches the tests of channels_redis")
+    with tarfile.open(UPSTREAM / "channels_redis-4.3.0.tar.gz") as archive:
+        (tmp_path / "test_core.py").write_bytes(archive.extractfile("channels_redis-4.3.0/tests/test_core.py").read())
+    (tmp_path / "conftest.py").write_text(ADAPTER)
+    excluded = " or ".join(EXCLUDED if os.environ.get("UPSTREAM_TIMING") else [*EXCLUDED, "message_expiry"])
+    command = [sys.executable, "-m", "pytest", "-q", "--asyncio-mode=auto", "--runxfail", "-k", f"not ({excluded})"]
+    subprocess.run(command, cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(UPSTREAM / "packages")}, timeout=150, check=True)
+
+
+def test_channels_and_groups_span_members(bruit_cluster):
+    async def main(a, b, c):
+        stalled, healthy = await b.new_channel(), await c.new_channel()
+        for channel in (stalled, healthy):
+            await a.group_add("room", channel)
+        for number in range(2):
+            await a.send(stalled, {"n": number})
+        with pytest.raises(ChannelFull):
+            await a.send(stalled, {})
+        for number in range(5):
+            await a.group_send("room", {"n": number, "data": b"\xff"})
+            assert await c.receive(healthy) == {"n": number, "data": b"\xff"}
+        assert [await b.receive(stalled) for _ in range(2)] == [{"n": 0}, {"n": 1}]
+
+        await b.group_discard("room", healthy)
+        await b.group_add("hall", healthy)
+        for group in ("room", "hall"):
+            await a.group_send(group, {"in": group})
+        assert await c.receive(healthy) == {"in": "hall"}
+
+        with pytest.raises(MessageTooLarge, match="max_broadcast"):
+            await a.group_send("room", {"data": bytes(1 << 20)})
+        with pytest.raises(ValueError, match="another process"):
+            await a.receive(healthy)
+        with c.node:
+            pass
+        await a.send(healthy, {})
+
+    asyncio.run(main(*(ChannelLayer(node=node, capacity=2) for node in bruit_cluster(3))))
+
+
+def test_a_normal_channel_holds_its_messages_until_it_has_a_receiver(bruit_cluster):
+    async def main(a, b):
+        for batch in (range(3), range(3, 6)):
+            for number in batch:
+                await a.send("thumbnails", {"n": number})
+            assert [(await b.receive("thumbnails"))["n"] for _ in batch] == list(batch)
+
+    asyncio.run(main(*(ChannelLayer(node=node) for node in bruit_cluster(2))))
+
+
+def test_abandoned_channels_and_groups_leave_nothing_behind(node):
+    async def main():
+        channel = await layer.new_channel()
+        with pytest.raises(asyncio.TimeoutError):
+            await asyncio.wait_for(layer.receive(channel), 0.01)
+        await layer.group_add("room", channel)
+        await layer.send(channel, {})
+
+    layer = ChannelLayer(node=node, expiry=0.01, group_expiry=0.01)
+    asyncio.run(main())
+    boxes = layer._mailboxes
+    until(lambda: not (boxes.sweep() or boxes._queues or boxes._groups or boxes._waiters))
+
+
+def test_a_short_lived_django_process_reaches_a_group(tmp_path, script):
+    code = """
+    import sys, asgiref.sync, channels.layers, django.conf
+    layer = {"BACKEND": "bruit.channels.ChannelLayer", "CONFIG": {"directory": sys.argv[1]}}
+    django.conf.settings.configure(CHANNEL_LAYERS={"default": layer})
+    asgiref.sync.async_to_sync(channels.layers.get_channel_layer().group_send)("room", {"type": "hello"})
+    """
+
+    async def main():
+        await layer.group_add("room", channel := await layer.new_channel())
+        script(code, str(tmp_path)).succeed(90)
+        assert await layer.receive(channel) == {"type": "hello"}
+
+    layer = ChannelLayer(tmp_path)
+    with layer.node:
+        asyncio.run(main())
