@@ -13,6 +13,7 @@
 mod activity;
 mod agreed;
 mod bytes;
+mod cache;
 mod collection;
 mod dialing;
 mod errors;
@@ -67,6 +68,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<transaction::Transaction>()?;
     module.add_class::<loop_waker::LoopWaker>()?;
     module.add_class::<loop_waker::Notifier>()?;
+    module.add_class::<cache::CacheClient>()?;
+    module.add_class::<cache::CacheHandle>()?;
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;
     module.add_class::<collection::KeyIterator>()?;

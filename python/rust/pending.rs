@@ -147,7 +147,7 @@ impl Pending {
     }
 
     /// Waits for the call and returns its result.
-    fn wait_result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+    pub fn wait_result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         self.wait(py, None)?;
         self.result(py)
     }

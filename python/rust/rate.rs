@@ -43,12 +43,8 @@ impl Rate {
     /// key: each key has its own count.
     #[pyo3(signature = (cost = 1, *, key = None, limit))]
     fn acquire(&self, cost: i64, key: Option<&Bound<'_, PyAny>>, limit: i64) -> PyResult<RateVerdict> {
-        let cost = events("cost", cost)?;
-        let limit =
-            limit.try_into().map_err(|_| error(Code::Invalid, &format!("limit = {limit}: expected 0 or more")))?;
-        let key = key.map(key_bytes).transpose()?;
-        let key = key.as_ref().map_or(&b""[..], |key| key.as_bytes());
-        self.0.get().checked()?.acquire(key, cost, limit).map(RateVerdict).or_raise()
+        let rate_limit::RateVerdict { allowed, remaining, retry_after, .. } = self.admit(cost, key, limit)?;
+        Ok(RateVerdict { allowed, remaining, retry_after })
     }
 
     /// Record events, and return the count in the current window, including them.
@@ -60,7 +56,7 @@ impl Rate {
     fn add(&self, number: i64, key: Option<&Bound<'_, PyAny>>, limit: Option<i64>) -> PyResult<u64> {
         let cost = events("number", number)?;
         if let Some(limit) = limit {
-            let RateVerdict(verdict) = self.acquire(number, key, limit)?;
+            let verdict = self.admit(number, key, limit)?;
             return Ok(verdict.used + if verdict.allowed { 0 } else { cost.into() });
         }
         let key = key.map(key_bytes).transpose()?;
@@ -75,40 +71,55 @@ impl Rate {
     }
 }
 
-fn events(name: &str, number: i64) -> PyResult<u32> {
+impl Rate {
+    fn admit(&self, cost: i64, key: Option<&Bound<'_, PyAny>>, limit: i64) -> PyResult<rate_limit::RateVerdict> {
+        let cost = events("cost", cost)?;
+        let limit =
+            limit.try_into().map_err(|_| error(Code::Invalid, &format!("limit = {limit}: expected 0 or more")))?;
+        let key = key.map(key_bytes).transpose()?;
+        let key = key.as_ref().map_or(&b""[..], |key| key.as_bytes());
+        self.0.get().checked()?.acquire(key, cost, limit).or_raise()
+    }
+}
+
+pub fn events(name: &str, number: i64) -> PyResult<u32> {
     number.try_into().map_err(|_| error(Code::Invalid, &format!("{name} = {number}: expected 0 to {}", u32::MAX)))
 }
 
-/// The result of `Rate.acquire`. It is true if the request was admitted.
+/// The result of `Rate.acquire` and `Cache.acquire`. It is true if the request was admitted.
 #[pyclass(frozen, module = "bruit")]
-pub struct RateVerdict(rate_limit::RateVerdict);
+pub struct RateVerdict {
+    pub allowed: bool,
+    pub remaining: u64,
+    pub retry_after: Duration,
+}
 
 #[pymethods]
 impl RateVerdict {
     /// True if the request was admitted and counted.
     #[getter]
     fn allowed(&self) -> bool {
-        self.0.allowed
+        self.allowed
     }
 
     /// How much more the limit admits now.
     #[getter]
     fn remaining(&self) -> u64 {
-        self.0.remaining
+        self.remaining
     }
 
     /// Seconds until the request fits, unless others come first: 0 if it was admitted, and infinity if its cost exceeds the limit.
     #[getter]
     fn retry_after(&self) -> f64 {
-        if self.0.retry_after == Duration::MAX { f64::INFINITY } else { self.0.retry_after.as_secs_f64() }
+        if self.retry_after == Duration::MAX { f64::INFINITY } else { self.retry_after.as_secs_f64() }
     }
 
     fn __bool__(&self) -> bool {
-        self.0.allowed
+        self.allowed
     }
 
     fn __repr__(&self) -> String {
-        let outcome = if self.0.allowed { "allowed" } else { "refused" };
-        format!("<bruit.RateVerdict {outcome} remaining={} retry_after={:.3}>", self.0.remaining, self.retry_after())
+        let outcome = if self.allowed { "allowed" } else { "refused" };
+        format!("<bruit.RateVerdict {outcome} remaining={} retry_after={:.3}>", self.remaining, self.retry_after())
     }
 }

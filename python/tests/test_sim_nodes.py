@@ -152,6 +152,7 @@ def test_what_is_not_simulated_says_so(world):
             lambda: node.on_validate(print),
             lambda: node.configure(probe_interval=1),
             lambda: node.keys(),
+            lambda: node.cache("pages"),
             lambda: node.log("l").stats(),
             lambda: node.map("flags").exchange(),
             lambda: node.agreed("a").watch(since=0),

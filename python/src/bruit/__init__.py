@@ -32,6 +32,7 @@ except ImportError as _error:  # pragma: no cover - only in an interpreter that 
 from bruit import _logging, errors, events
 from bruit._agreement import AgreedChange, AgreedEntry, AgreedHistory, AgreedKeys, AgreedWatch
 from bruit._bytestream import ByteStream
+from bruit._cache import Cache, CacheEntry, CacheStats
 from bruit._callbacks import Subscription
 from bruit._claims import Grant
 from bruit._collections import Counter, Entry, Flag, Map, Register, Set, Watch, Write
@@ -149,6 +150,9 @@ __all__ = [
     "BufferError",
     "BusyError",
     "ByteStream",
+    "Cache",
+    "CacheEntry",
+    "CacheStats",
     "CanceledError",
     "Changed",
     "ChangedError",

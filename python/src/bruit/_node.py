@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Uni
 from bruit import _collections, _convert, _keys, _locks, _logging, _mapof, _message, _text
 from bruit._agreement import AgreedKeys
 from bruit._bytestream import ByteStream
+from bruit._cache import Cache
 from bruit._callbacks import Handler, OwnThread, Subscription, check_is_function
 from bruit._claims import delayed
 from bruit._collections import Counter, Flag, Map, Register, Set
@@ -632,6 +633,24 @@ class Node(NodeBase):
         if handler is None:
             return lambda given: self.on_stream(given, topic=topic)
         return self._subscribed("on_stream", handler, streams=topic)
+
+    def cache(
+        self,
+        name: str,
+        *,
+        max_bytes: Union[int, str, None] = None,
+        copies: Optional[int] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> Cache:
+        """Open the partitioned cache with this name. See `Cache`. This node holds a part of it until it is closed.
+
+        max_bytes: the memory for this node's part, such as ``"256MiB"``. By default the option ``cache_bytes``.
+        copies: 2 keeps a backup of each entry, so that a crash causes no misses. By default the option ``cache_copies``.
+        timeout: for each operation through the returned object.
+
+        Raises `StateError` if the cache is open with another `max_bytes` or `copies`. Other errors are as for `map`.
+        """
+        return Cache(self._cache(name, max_bytes, copies), timeout)
 
     def map(self, name: str) -> Map:
         """Open the replicated map with this name. See `Map`.

@@ -179,6 +179,8 @@ class NodeBase:
         self._agreed: dict[str, _native.Agreed] = {}
         self._jobs = JobTable()
         self._logs: dict[str, _native.EventLog] = {}
+        # Each with the arguments that are known to match it.
+        self._caches: dict[str, tuple[_native.CacheHandle, set[object]]] = {}
         self._groups: list[GroupBase[Any]] = []
         # Cached rings by tags, each with the view that it was built from.
         self._rings: dict[tuple[str, ...], tuple[int, Ring]] = {}
@@ -773,6 +775,27 @@ class NodeBase:
                 table = [(topic, *of_topic) for topic, of_topic in (rules or {}).items()]
                 log = self._logs[name] = _native.EventLog(self._native, name, options, table, store)
             return log
+
+    def _cache(self, name: str, max_bytes: Union[int, str, None], copies: Optional[int]) -> _native.CacheHandle:
+        """Open a cache or return the open one. The node keeps it open, so callers need not hold a reference."""
+        if not isinstance(name, str):
+            raise TypeError(f"name: expected a str, not {name!r}")
+        self._check_fork()
+        with self._lock:
+            handle, matching = self._caches.get(name) or (None, set())
+            if handle is None or handle.is_closed or (max_bytes, copies) not in matching:
+                given = {"cache_bytes": max_bytes, "cache_copies": copies}
+                options = {key: _convert.option(key, value) for key, value in given.items() if value is not None}
+                if handle is None or handle.is_closed:
+                    handle, matching = self._caches[name] = self._open_cache(name, options), set()
+                else:
+                    # The core compares the options.
+                    _native.CacheHandle(self._native, name, [*options.items()]).close()
+                matching.add((max_bytes, copies))
+            return handle
+
+    def _open_cache(self, name: str, options: dict[str, str]) -> _native.CacheHandle:
+        return _native.CacheHandle(self._native, name, [*options.items()])
 
     # Consensus.
 

@@ -21,6 +21,8 @@ class Options(TypedDict, total=False):
     broadcast_keep: Duration
     broadcast_window: Union[int, str]
     buddy: Union[bool, str]
+    cache_bytes: Union[int, str]
+    cache_copies: Union[int, str]
     cipher: str
     collection_bytes: Union[int, str]
     collection_own_bytes: Union[int, str]

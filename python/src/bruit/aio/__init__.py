@@ -45,6 +45,7 @@ from bruit._wait_for import Want, check_want, ended, is_satisfied, not_in_time
 from bruit._workers.settings import Directory, Settings
 from bruit.aio._agreement import AgreedKeys, Election, Lock, only_one
 from bruit.aio._bytestream import ByteStream
+from bruit.aio._cache import Cache
 from bruit.aio._collections import Counter, Flag, Map, Rate, Register, Set, Text, Write
 from bruit.aio._eventlog import Appended, EventLog
 from bruit.aio._groups import Group, MemberChanges
@@ -66,6 +67,7 @@ __all__ = [
     "AgreedKeys",
     "Appended",
     "ByteStream",
+    "Cache",
     "Counter",
     "Election",
     "EventLog",
@@ -494,6 +496,17 @@ class Node(NodeBase):
         return self._subscribed(StreamSubscription(self, handler, OpenedStreams(self, topic), None))
 
     # Opening a collection does not wait for other members, so these are plain methods.
+
+    def cache(
+        self,
+        name: str,
+        *,
+        max_bytes: Union[int, str, None] = None,
+        copies: Optional[int] = None,
+        timeout: Optional[Duration] = 10.0,
+    ) -> Cache:
+        """See `bruit.Node.cache`."""
+        return Cache(self._cache(name, max_bytes, copies), timeout)
 
     def map(self, name: str) -> Map:
         """See `bruit.Node.map`."""

@@ -86,6 +86,9 @@ class Node(aio.Node):
             self._logs[name] = cast(_native.EventLog, Log(self._backend, name, native))
         return self._logs[name]
 
+    def _open_cache(self, name: str, options: dict[str, str]) -> _native.CacheHandle:
+        raise unsupported(f"cache {name!r}")
+
     def __del__(self) -> None:
         """There is nothing to release."""
 
