@@ -5,13 +5,15 @@ use std::ptr;
 use std::sync::{Arc, OnceLock};
 
 use bruit_core::error::Result;
-use bruit_core::runtime::{Completion, Copies, DoneFn, Node, Wait};
+use bruit_core::runtime::{Completion, Copies, DoneFn, Wait};
 use zeroize::Zeroizing;
 
 use crate::callback::{User, bruit_free_fn};
 use crate::claim::list;
 use crate::convert::{bytes, bytes_or_text, check_flags, function, nonzero_wait, text, texts, wait};
-use crate::data::{Shared, agreed_write_of, bruit_data, bruit_write, convert, event_of, shared_of, write_of};
+use crate::data::{
+    Shared, agreed_write_of, bruit_data, bruit_write, convert, event_of, not_in_cache, shared_of, write_of,
+};
 use crate::entry::{Entry, bruit_entry};
 use crate::error::{BRUIT_OK, Running, guard, remember};
 use crate::exchange::{exchange_task, no_exchanges};
@@ -197,6 +199,7 @@ pub unsafe extern "C" fn bruit_data_write_async(
                 let writes = convert(&writes, |write| unsafe { agreed_write_of(write) })?;
                 return run(begin()?, agreed.keys.owned_write_task(&writes, wait));
             }
+            Shared::Cache(cache) => return Err(not_in_cache(cache, "atomic batches")),
         };
         run(completion, async move {
             let ticket = written?;
@@ -316,7 +319,7 @@ pub unsafe extern "C" fn bruit_data_get_consistent_async(
         let show = |found: &Option<Entry>| found.as_ref().map_or(ptr::null(), Entry::as_ptr);
         let (callback, node) = (function(callback)?, shared.agreed()?.node.clone());
         let read = async move { shared.agreed()?.get_consistent_task(&key, wait).await };
-        run_lending(&node, callback, user, free_fn, show, read)
+        run_lending(|done| node.completion(done), callback, user, free_fn, show, read)
     })
 }
 
@@ -580,12 +583,12 @@ pub unsafe extern "C" fn bruit_keys_list_async(
         let (node, scope) = (node_of(node)?, scope(flags, nonzero_wait(timeout_ms)?)?);
         let asking = node.clone();
         let list = async move { asking.keys_task(scope).await.map(bruit_keys::new) };
-        run_lending(&node, function(callback)?, user, free_fn, ptr::from_ref, list)
+        run_lending(|done| node.completion(done), function(callback)?, user, free_fn, ptr::from_ref, list)
     })
 }
 
 /// Once this has succeeded the callback will run, so the call must not fail any more.
-fn register(
+pub(crate) fn register(
     callback: bruit_done_fn,
     user: *mut c_void,
     free_fn: bruit_free_fn,
@@ -605,14 +608,14 @@ fn register(
     })
 }
 
-fn run(completion: Completion, task: impl Future<Output = Result<u64>> + Send + 'static) -> Result<c_int> {
+pub(crate) fn run(completion: Completion, task: impl Future<Output = Result<u64>> + Send + 'static) -> Result<c_int> {
     completion.run(Box::pin(task));
     Ok(BRUIT_OK)
 }
 
 /// Like `register` and `run`, for a callback that borrows the task's result through the pointer that `show` returns.
-fn run_lending<T: Send + Sync + 'static, Shown: 'static>(
-    node: &Node,
+pub(crate) fn run_lending<T: Send + Sync + 'static, Shown: 'static>(
+    with: impl FnOnce(DoneFn) -> Result<Completion>,
     callback: unsafe extern "C" fn(c_int, *const Shown, *mut c_void),
     user: *mut c_void,
     free_fn: bruit_free_fn,
@@ -622,7 +625,7 @@ fn run_lending<T: Send + Sync + 'static, Shown: 'static>(
     let result = Arc::new(OnceLock::new());
     let lent = result.clone();
     let completion = User::offer(user, free_fn, |user| {
-        node.completion(Box::new(move |outcome| {
+        with(Box::new(move |outcome| {
             let (status, shown) = match outcome.inspect_err(remember) {
                 Ok(_) => (BRUIT_OK, show(lent.get().expect("set before the task succeeded"))),
                 Err(error) => (error.code as c_int, ptr::null()),
@@ -643,6 +646,7 @@ fn completion_of(shared: &Shared, done: DoneFn) -> Result<Completion> {
         Shared::Gossiped(collection) => collection.completion(done),
         Shared::Log(log) => log.completion(done),
         Shared::Agreed(keys) => keys.node.completion(done),
+        Shared::Cache(cache) => Err(not_in_cache(cache, "replication")),
     }
 }
 
@@ -651,5 +655,6 @@ async fn wait_task(shared: &Shared, ticket: u64, copies: Copies, wait: Wait) -> 
         Shared::Gossiped(collection) => collection.wait_task(ticket, copies, false, wait).await,
         Shared::Log(log) => log.wait_task(ticket, copies, wait).await,
         Shared::Agreed(keys) => keys.refresh_task(wait).await,
+        Shared::Cache(cache) => Err(not_in_cache(cache, "replicas to wait for")),
     }
 }

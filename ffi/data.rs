@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::{
-    AgreedWrite, Change, Collection, CollectionKind, Copies, EventLog, Operation, Place, Position, Write,
+    AgreedWrite, Cache, Change, Collection, CollectionKind, Copies, EventLog, Operation, Place, Position, Write,
 };
 
 use crate::agreed::Agreed;
@@ -39,6 +39,9 @@ pub const BRUIT_DATA_LOG: u32 = 4;
 pub const BRUIT_DATA_AGREED: u32 = 5;
 /// A collaboratively edited text. It has no keys; use the bruit_text_*() functions.
 pub const BRUIT_DATA_TEXT: u32 = 6;
+/// A cache that is partitioned over its members instead of replicated. Use the bruit_cache_*() functions; of
+/// bruit_data_*(), only bruit_data_open() and bruit_data_close() apply.
+pub const BRUIT_DATA_CACHE: u32 = 7;
 
 /// bruit_write.flags: delete the key.
 pub const BRUIT_WRITE_DELETE: u32 = 1;
@@ -68,8 +71,9 @@ pub const BRUIT_ALL: c_int = -2;
 /// A handle to a replicated collection of any BRUIT_DATA_* kind. Every member that opens it holds a replica, so
 /// reads are local. A write is in the local replica when the call returns, and replicates asynchronously. With
 /// BRUIT_DATA_AGREED, a write is instead committed when the call returns, and the replicas follow.
+/// BRUIT_DATA_CACHE has no replicas, and has its own functions.
 ///
-/// All kinds use the same functions; an operation that a kind lacks returns BRUIT_E_UNSUPPORTED. In an event log,
+/// Other kinds use the same functions; an operation that a kind lacks returns BRUIT_E_UNSUPPORTED. In an event log,
 /// the key is the topic and the value is the payload: bruit_data_put() appends, and bruit_data_on_entry() or
 /// bruit_data_follow() reads.
 ///
@@ -131,6 +135,8 @@ pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry,
 /// - "keep_time", "keep_bytes", "keep_events", "keep_of_topic" and "keep_of_member" set a log's retention.
 /// - "one_order" gives a log total order.
 /// - bruit_config_add_rule() sets a log's access rules.
+/// - "cache_bytes" limits this member's part of a cache, and "cache_copies" = 2 keeps a backup of each entry. Values
+///   that differ from those of a cache that is open on this node fail with BRUIT_E_STATE.
 ///
 /// \param kind one of BRUIT_DATA_*.
 /// \param name 1 to 255 bytes, without control characters.
@@ -147,6 +153,7 @@ pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry,
 ///         - BRUIT_E_IO: "data_dir" cannot be read or written.
 ///         - BRUIT_E_BUSY: another node is using "data_dir".
 ///         - BRUIT_E_CORRUPT: the file in "data_dir" holds something else.
+///         - BRUIT_E_REFUSED: the kind is BRUIT_DATA_CACHE, and this member is read-only.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_open(
     node: *mut bruit_node,
@@ -168,6 +175,7 @@ pub unsafe extern "C" fn bruit_data_open(
                     Shared::Log(node.log_for(name, rules.unwrap_or_default(), options.as_deref(), None)?)
                 }
                 BRUIT_DATA_AGREED => Shared::Agreed(Agreed::open(node, name)?),
+                BRUIT_DATA_CACHE => Shared::Cache(node.cache_with(name, options.as_deref())?),
                 _ => Shared::Gossiped(node.collection_with(kind_of(kind)?, name, options.as_deref())?),
             },
         )
@@ -181,6 +189,9 @@ pub unsafe extern "C" fn bruit_data_open(
 /// one of their callbacks is running on another thread. Threads blocked on this handle in bruit_data_wait() or
 /// bruit_data_claim() get BRUIT_E_CANCELED. For pending completion callbacks, see bruit_done_fn.
 ///
+/// After a node's last handle of a cache is closed, other members take over its entries. Calls in progress continue
+/// until then, and get BRUIT_E_CANCELED if they have not finished.
+///
 /// \return BRUIT_OK, BRUIT_E_HANDLE, or BRUIT_E_IO if the handle was closed but the final flush of its file in
 ///         "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
@@ -190,6 +201,7 @@ pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
             Shared::Gossiped(collection) => collection.close(),
             Shared::Log(log) => log.close(),
             Shared::Agreed(keys) => keys.close(),
+            Shared::Cache(cache) => close_cache(cache),
         };
         let flushed = crate::error::unless_refused(closed)?;
         SHARED.remove(data.addr())?;
@@ -237,6 +249,7 @@ pub unsafe extern "C" fn bruit_data_put(
             Shared::Gossiped(collection) => collection.put(key, value, None),
             Shared::Log(log) => log.append(topic_text(key)?, value),
             Shared::Agreed(keys) => keys.write(&[AgreedWrite::new(key, Some(value))]),
+            Shared::Cache(cache) => Err(not_in_cache(cache, "local writes")),
         }
         .map(|_| 0)
     })
@@ -284,6 +297,7 @@ pub unsafe extern "C" fn bruit_data_delete(data: *mut bruit_data, key: *const c_
             Shared::Gossiped(collection) => collection.delete(key).map(|deleted| deleted.is_some().into()),
             Shared::Log(_) => Err(unsupported("keys to delete")),
             Shared::Agreed(keys) => keys.delete(key).map(c_int::from),
+            Shared::Cache(cache) => Err(not_in_cache(cache, "local deletes")),
         }
     })
 }
@@ -331,6 +345,7 @@ pub unsafe extern "C" fn bruit_data_write(
             Shared::Log(log) => log.append_all(&convert(&writes, |write| unsafe { event_of(write) })?)?,
             // SAFETY: as above.
             Shared::Agreed(keys) => keys.write(&convert(&writes, |write| unsafe { agreed_write_of(write) })?)?,
+            Shared::Cache(cache) => return Err(not_in_cache(cache, "atomic batches")),
         });
         Ok(0)
     })
@@ -367,6 +382,7 @@ pub extern "C" fn bruit_data_wait(data: *mut bruit_data, ticket: u64, copies: c_
             Shared::Gossiped(collection) => collection.wait(ticket, copies, wait),
             Shared::Log(log) => log.wait(ticket, copies, wait),
             Shared::Agreed(keys) => keys.refresh(wait),
+            Shared::Cache(cache) => Err(not_in_cache(cache, "replicas to wait for")),
         }
         .map(|()| 0)
     })
@@ -394,6 +410,7 @@ pub unsafe extern "C" fn bruit_data_get(
             Shared::Gossiped(collection) => collection.read(key, |view| out.put_with(|| Entry::put(&view).give()))?,
             Shared::Log(_) => return Err(unsupported("keys to get: bruit_data_on_entry() reads events")),
             Shared::Agreed(keys) => keys.get(key)?.map(|entry| out.put_with(|| entry.give())),
+            Shared::Cache(cache) => return Err(not_in_cache(cache, "local reads")),
         };
         Ok(found.is_some().into())
     })
@@ -426,6 +443,7 @@ pub unsafe extern "C" fn bruit_data_list(
             Shared::Gossiped(collection) => collection.read_all(prefix, |view| Entry::put(&view))?,
             Shared::Log(_) => return Err(unsupported("keys to list: bruit_data_on_entry() reads events")),
             Shared::Agreed(keys) => keys.list(prefix)?,
+            Shared::Cache(cache) => return Err(not_in_cache(cache, "list of keys")),
         }));
         Ok(0)
     })
@@ -505,6 +523,7 @@ pub unsafe extern "C" fn bruit_data_on_entry(
                 "from is {from}: expected 0, because agreed keys have no positions; use bruit_data_watch_since()"
             ))),
             Shared::Agreed(keys) => keys.on_change(prefix, report),
+            Shared::Cache(cache) => Err(not_in_cache(cache, "watches")),
         })?;
         subscription.put(id);
         Ok(0)
@@ -541,6 +560,7 @@ pub enum Shared {
     Gossiped(Collection),
     Log(EventLog),
     Agreed(Agreed),
+    Cache(Cache),
 }
 
 impl Shared {
@@ -556,17 +576,21 @@ impl Shared {
 
     /// Converts the `copies` of a wait.
     pub(crate) fn copies(&self, copies: c_int) -> Result<Copies> {
+        if let Shared::Cache(cache) = self {
+            return Err(not_in_cache(cache, "replicas to wait for"));
+        }
         if matches!(self, Shared::Agreed(_)) && copies != BRUIT_MAJORITY {
             return Err(invalid(format!("copies is {copies}: expected BRUIT_MAJORITY for BRUIT_DATA_AGREED")));
         }
         copies_of(copies)
     }
 
-    /// For calls that logs and agreed keys do not have.
+    /// For calls that logs, agreed keys and caches do not have.
     pub(crate) fn gossiped(&self, what: &str) -> Result<&Collection> {
         match self {
             Shared::Gossiped(collection) => Ok(collection),
             Shared::Log(_) => Err(unsupported(what)),
+            Shared::Cache(cache) => Err(not_in_cache(cache, what)),
             Shared::Agreed(_) => {
                 let text =
                     format!("BRUIT_DATA_AGREED has no {what}: expected another kind of collection; nothing changed");
@@ -607,6 +631,25 @@ pub fn with_log<T>(data: *const bruit_data, f: impl FnOnce(&EventLog) -> Result<
     }
 }
 
+pub(crate) fn cache_of(data: *const bruit_data) -> Result<Cache> {
+    match &*shared_of(data)? {
+        Shared::Cache(cache) => Ok(cache.clone()),
+        _ => Err(Error::new(Code::Unsupported, "this operation needs a cache: expected a BRUIT_DATA_CACHE collection")),
+    }
+}
+
+/// The error for a function of another kind, which provides `what`.
+pub(crate) fn not_in_cache(cache: &Cache, what: &str) -> Error {
+    let remedy = "expected another kind of collection, or a bruit_cache_*() function; nothing changed";
+    Error::new(Code::Unsupported, format!("cache {:?} does not support this function ({what}): {remedy}", cache.name()))
+}
+
+/// As with other kinds, a forked child is refused, and a stopped node is no error.
+fn close_cache(cache: &Cache) -> Result<()> {
+    cache.close();
+    cache.stats().err().filter(|error| error.code == Code::Forked).map_or(Ok(()), Err)
+}
+
 /// Gives the application a handle.
 pub fn give(out: Out<*mut bruit_data>, shared: Shared) -> Result<c_int> {
     let token = SHARED.insert(Arc::new(shared))?;
@@ -620,7 +663,9 @@ fn kind_of(kind: u32) -> Result<CollectionKind> {
         BRUIT_DATA_SET => Ok(CollectionKind::Set),
         BRUIT_DATA_COUNTER => Ok(CollectionKind::Counter),
         BRUIT_DATA_TEXT => Ok(CollectionKind::Text),
-        _ => Err(invalid(format!("kind is {kind}: expected BRUIT_DATA_MAP, _SET, _COUNTER, _LOG, _AGREED or _TEXT"))),
+        _ => Err(invalid(format!(
+            "kind is {kind}: expected BRUIT_DATA_MAP, _SET, _COUNTER, _LOG, _AGREED, _TEXT or _CACHE"
+        ))),
     }
 }
 

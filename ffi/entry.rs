@@ -92,8 +92,8 @@ pub unsafe extern "C" fn bruit_entry_ref(entry: *const bruit_entry) -> *const br
     entry
 }
 
-/// Releases an entry from bruit_data_get(), bruit_text_read() or bruit_entry_ref(). NULL is a no-op. Releasing more
-/// references than you hold is undefined behavior.
+/// Releases an entry from bruit_data_get(), bruit_text_read(), a cache or bruit_entry_ref(). NULL is a no-op.
+/// Releasing more references than you hold is undefined behavior.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_entry_unref(entry: *const bruit_entry) {
     if let Some(place) = NonNull::new(entry.cast_mut()) {

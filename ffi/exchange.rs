@@ -9,7 +9,7 @@ use bruit_core::runtime::{Activity, ActivityFilter, Choice, Exchange, Wait};
 
 use crate::callback::{User, bruit_free_fn};
 use crate::convert::{Out, bytes_or_text, c_string, function, invalid, known_bits, text, wait};
-use crate::data::{Shared, bruit_data, with_log, with_shared};
+use crate::data::{Shared, bruit_data, not_in_cache, with_log, with_shared};
 use crate::entry::bruit_entry;
 use crate::error::{Running, guard};
 use crate::events::{event_entry, topic_text};
@@ -147,6 +147,7 @@ pub extern "C" fn bruit_data_choose_by(data: *mut bruit_data, choice: u32) -> c_
         with_shared(data, |shared| match shared {
             Shared::Gossiped(collection) => collection.choose_by(choice),
             Shared::Log(log) => log.choose_by(choice),
+            Shared::Cache(cache) => Err(not_in_cache(cache, "anti-entropy")),
             Shared::Agreed(_) => Err(no_exchanges()),
         })?;
         Ok(0)
@@ -218,6 +219,7 @@ pub(crate) async fn exchange_task(shared: &Shared, member: Option<&str>, wait: W
     match shared {
         Shared::Gossiped(collection) => collection.exchange_task(member, wait).await,
         Shared::Log(log) => log.exchange_task(member, wait).await,
+        Shared::Cache(cache) => Err(not_in_cache(cache, "anti-entropy")),
         Shared::Agreed(_) => Err(no_exchanges()),
     }
 }

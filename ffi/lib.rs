@@ -150,6 +150,13 @@ mod transaction;
 // bruit_done_fn states the rules that they share.
 mod completion;
 
+// # Partitioned cache
+//
+// A cache with TTLs, eviction and exact rate limits, opened as BRUIT_DATA_CACHE. Each key lives on one of the members
+// that have it open. A read may miss, but returns no stale value unless the network is partitioned. See
+// docs/guides/cache.md.
+mod cache;
+
 // # Logical clocks
 //
 // Vector clocks and hybrid logical clocks for your own data. These functions need no node.
@@ -176,8 +183,8 @@ mod insight;
 mod testing;
 
 pub use {
-    callback::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*, event_log::*, exchange::*,
-    finding::*, group::*, insight::*, keys::*, log_inspection::*, members::*, membership::*, message::*, metadata::*,
-    node::*, ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*,
-    transaction::*, transport::*, vector_clock::*, version::*, work_queue::*,
+    cache::*, callback::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*, event_log::*,
+    exchange::*, finding::*, group::*, insight::*, keys::*, log_inspection::*, members::*, membership::*, message::*,
+    metadata::*, node::*, ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*,
+    text::*, transaction::*, transport::*, vector_clock::*, version::*, work_queue::*,
 };

@@ -85,9 +85,10 @@
  * 17. Locks and leader election
  * 18. Transactions and revisions
  * 19. Completion callbacks
- * 20. Logical clocks
- * 21. Metrics and diagnostics
- * 22. Fault injection
+ * 20. Partitioned cache
+ * 21. Logical clocks
+ * 22. Metrics and diagnostics
+ * 23. Fault injection
  */
 
 #ifndef BRUIT_H
@@ -2731,6 +2732,12 @@ int bruit_node_revoke(bruit_node *node, const char *revocation);
 /** A collaboratively edited text. It has no keys; use the bruit_text_*() functions. */
 #define BRUIT_DATA_TEXT 6
 
+/**
+ * A cache that is partitioned over its members instead of replicated. Use the bruit_cache_*() functions; of
+ * bruit_data_*(), only bruit_data_open() and bruit_data_close() apply.
+ */
+#define BRUIT_DATA_CACHE 7
+
 /** bruit_write.flags: delete the key. */
 #define BRUIT_WRITE_DELETE 1
 
@@ -2786,8 +2793,9 @@ int bruit_node_revoke(bruit_node *node, const char *revocation);
  * A handle to a replicated collection of any BRUIT_DATA_* kind. Every member that opens it holds a replica, so
  * reads are local. A write is in the local replica when the call returns, and replicates asynchronously. With
  * BRUIT_DATA_AGREED, a write is instead committed when the call returns, and the replicas follow.
+ * BRUIT_DATA_CACHE has no replicas, and has its own functions.
  *
- * All kinds use the same functions; an operation that a kind lacks returns BRUIT_E_UNSUPPORTED. In an event log,
+ * Other kinds use the same functions; an operation that a kind lacks returns BRUIT_E_UNSUPPORTED. In an event log,
  * the key is the topic and the value is the payload: bruit_data_put() appends, and bruit_data_on_entry() or
  * bruit_data_follow() reads.
  *
@@ -2882,8 +2890,8 @@ typedef void (*bruit_entry_fn)(const bruit_entry *entry, void *user);
 BRUIT_MUST_USE const bruit_entry *bruit_entry_ref(const bruit_entry *entry);
 
 /**
- * Releases an entry from bruit_data_get(), bruit_text_read() or bruit_entry_ref(). NULL is a no-op. Releasing more
- * references than you hold is undefined behavior.
+ * Releases an entry from bruit_data_get(), bruit_text_read(), a cache or bruit_entry_ref(). NULL is a no-op.
+ * Releasing more references than you hold is undefined behavior.
  */
 void bruit_entry_unref(const bruit_entry *entry);
 
@@ -2915,6 +2923,8 @@ void bruit_entries_free(bruit_entries *entries);
  * - "keep_time", "keep_bytes", "keep_events", "keep_of_topic" and "keep_of_member" set a log's retention.
  * - "one_order" gives a log total order.
  * - bruit_config_add_rule() sets a log's access rules.
+ * - "cache_bytes" limits this member's part of a cache, and "cache_copies" = 2 keeps a backup of each entry. Values
+ *   that differ from those of a cache that is open on this node fail with BRUIT_E_STATE.
  *
  * \param kind one of BRUIT_DATA_*.
  * \param name 1 to 255 bytes, without control characters.
@@ -2931,6 +2941,7 @@ void bruit_entries_free(bruit_entries *entries);
  *         - BRUIT_E_IO: "data_dir" cannot be read or written.
  *         - BRUIT_E_BUSY: another node is using "data_dir".
  *         - BRUIT_E_CORRUPT: the file in "data_dir" holds something else.
+ *         - BRUIT_E_REFUSED: the kind is BRUIT_DATA_CACHE, and this member is read-only.
  */
 int bruit_data_open(bruit_node *node,
                     uint32_t kind,
@@ -2945,6 +2956,9 @@ int bruit_data_open(bruit_node *node,
  * Closing releases the handle's locks and cancels its subscriptions. Like bruit_node_unsubscribe(), it blocks while
  * one of their callbacks is running on another thread. Threads blocked on this handle in bruit_data_wait() or
  * bruit_data_claim() get BRUIT_E_CANCELED. For pending completion callbacks, see bruit_done_fn.
+ *
+ * After a node's last handle of a cache is closed, other members take over its entries. Calls in progress continue
+ * until then, and get BRUIT_E_CANCELED if they have not finished.
  *
  * \return BRUIT_OK, BRUIT_E_HANDLE, or BRUIT_E_IO if the handle was closed but the final flush of its file in
  *         "data_dir" failed. bruit_last_error() names the file.
@@ -4691,7 +4705,231 @@ int bruit_keys_list_async(bruit_node *node,
                           bruit_free_fn free_fn);
 
 /* ==================================================================================================================
- * 20. Logical clocks
+ * 20. Partitioned cache
+ *
+ * A cache with TTLs, eviction and exact rate limits, opened as BRUIT_DATA_CACHE. Each key lives on one of the members
+ * that have it open. A read may miss, but returns no stale value unless the network is partitioned. See
+ * docs/guides/cache.md.
+ * ================================================================================================================== */
+
+/** bruit_cache_op.kind: read the value. Succeeds if the key exists. */
+#define BRUIT_CACHE_GET 1
+
+/** Store `value` for `ttl_ms`. */
+#define BRUIT_CACHE_SET 2
+
+/** Like BRUIT_CACHE_SET, but succeeds only if the key does not exist. */
+#define BRUIT_CACHE_ADD 3
+
+/** Delete the key. Succeeds if it existed. */
+#define BRUIT_CACHE_DELETE 4
+
+/** Read the value and delete the key. Succeeds if it existed. */
+#define BRUIT_CACHE_POP 5
+
+/** Add `number` to a decimal integer, and keep its TTL. A missing key starts at 0, and gets `ttl_ms`. */
+#define BRUIT_CACHE_INCR 6
+
+/** Replace the TTL with `ttl_ms`. Succeeds if the key exists. */
+#define BRUIT_CACHE_TOUCH 7
+
+/**
+ * An exact rate limit over all members: admit a request whose cost is `number`, unless that would exceed `limit` in
+ * any `window_ms`. Refused requests do not count. bruit_data_acquire() is the local, approximate alternative.
+ */
+#define BRUIT_CACHE_ACQUIRE 8
+
+/**
+ * bruit_cache_op.flags, for BRUIT_CACHE_SET and BRUIT_CACHE_DELETE: compare-and-set. Succeed only if the key still has
+ * `version`.
+ */
+#define BRUIT_CACHE_IF_VERSION 1
+
+/** bruit_cache_op.flags, for BRUIT_CACHE_INCR: succeed only if the key exists. */
+#define BRUIT_CACHE_IF_EXISTS 2
+
+/**
+ * bruit_cache_op.flags, for BRUIT_CACHE_ACQUIRE with a `number` of 0: count nothing, and report whether a request of
+ * cost 1 would be admitted.
+ */
+#define BRUIT_CACHE_PEEK 4
+
+/** One operation of bruit_cache_run(). Zero-initialize it, then set `size` and the fields that its kind uses. */
+typedef struct bruit_cache_op {
+    /** sizeof(bruit_cache_op). */
+    uint32_t size;
+    /** BRUIT_CACHE_GET or another operation. */
+    uint32_t kind;
+    /** BRUIT_CACHE_IF_VERSION, BRUIT_CACHE_IF_EXISTS, BRUIT_CACHE_PEEK or 0. */
+    uint32_t flags;
+    /** The total cost that a rate limit admits in its window. */
+    uint32_t limit;
+    /** At most 4 KiB. */
+    const void *key;
+    /** The value to store. */
+    const void *value;
+    /** The length of `key` in bytes, or BRUIT_TEXT. */
+    size_t key_len;
+    /** The length of `value` in bytes, or BRUIT_TEXT. */
+    size_t len;
+    /** The amount of an increment, or the cost of a request. */
+    int64_t number;
+    /** With BRUIT_CACHE_IF_VERSION, the expected version. 0 requires the key to be absent. */
+    uint64_t version;
+    /** The entry's TTL. 0 never expires. */
+    uint64_t ttl_ms;
+    /** The sliding window of a rate limit. */
+    uint64_t window_ms;
+} bruit_cache_op;
+
+/** The result of one bruit_cache_op. Times are rounded up. */
+typedef struct bruit_cache_result {
+    /** sizeof(bruit_cache_result). */
+    uint32_t size;
+    /** 1 if the operation succeeded; 0 for a miss, an unmet condition or a refused request. */
+    uint32_t ok;
+    /** The sum after BRUIT_CACHE_INCR, or the remaining quota after BRUIT_CACHE_ACQUIRE. */
+    int64_t number;
+    /** The version of the value that was found or stored, or 0. Compare versions only for equality. */
+    uint64_t version;
+    /** That value's remaining TTL, or 0 if it has none. */
+    uint64_t ttl_ms;
+    /** For a refused request, the time until it fits, or UINT64_MAX if its cost exceeds the limit; otherwise 0. */
+    uint64_t retry_after_ms;
+    /** What BRUIT_CACHE_GET or BRUIT_CACHE_POP has found; otherwise NULL. */
+    const bruit_entry *entry;
+} bruit_cache_result;
+
+/**
+ * Like bruit_done_fn, for bruit_cache_run_async(). `results` is NULL after an error. Otherwise it has one pointer for
+ * each operation, followed by NULL. The results are valid only during the call. Do not release their entries; to
+ * retain one, use bruit_entry_ref().
+ */
+typedef void (*bruit_cache_fn)(int status, const bruit_cache_result *const *results, void *user);
+
+/** This member's part of a cache. Zero-initialize it and set `size` before bruit_cache_get_stats(). */
+typedef struct bruit_cache_stats {
+    /** sizeof(bruit_cache_stats). */
+    uint32_t size;
+    /** 1 if the members agree on the owners and no entries are moving to this one; otherwise 0. */
+    uint32_t is_settled;
+    /** The entries that it holds, including backup copies and expired entries that are not yet freed. */
+    uint64_t entries;
+    /** Their memory, which counts towards "cache_bytes". */
+    uint64_t bytes;
+    /** Its own reads that found a value. */
+    uint64_t hits;
+    /** Its own reads that found none. */
+    uint64_t misses;
+    /** The entries that it has evicted. */
+    uint64_t evictions;
+    /** The members that have the cache open, including this one. */
+    uint64_t members;
+} bruit_cache_stats;
+
+/**
+ * Reads a key from its owner.
+ *
+ * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+ * \param out receives the key, value and version. Release it with bruit_entry_unref(). May be NULL.
+ * \return 1 for a hit, 0 for a miss (`out` is untouched), or the errors of bruit_cache_run().
+ */
+int bruit_cache_get(const bruit_data *data,
+                    const void *key,
+                    size_t key_len,
+                    int timeout_ms,
+                    const bruit_entry **out);
+
+/**
+ * Stores a value at its key's owner. A full cache evicts other entries.
+ *
+ * \param key_len, len the lengths of `key` and `value` in bytes, or BRUIT_TEXT.
+ * \param ttl_ms 0 never expires.
+ * \return BRUIT_OK, or the errors of bruit_cache_run().
+ */
+int bruit_cache_set(bruit_data *data,
+                    const void *key,
+                    size_t key_len,
+                    const void *value,
+                    size_t len,
+                    uint64_t ttl_ms,
+                    int timeout_ms);
+
+/**
+ * Deletes a key.
+ *
+ * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
+ * \return 1 if the key existed, 0 if not, or the errors of bruit_cache_run().
+ */
+int bruit_cache_delete(bruit_data *data, const void *key, size_t key_len, int timeout_ms);
+
+/**
+ * Runs one or more operations at their keys' owners. Each is atomic, but they run concurrently and in no defined
+ * order: after an error of one, the others may have been applied. This example admits 100 requests a minute:
+ *
+ *     bruit_cache_op op = {.size = sizeof op, .kind = BRUIT_CACHE_ACQUIRE, .key = user, .key_len = BRUIT_TEXT,
+ *                          .number = 1, .limit = 100, .window_ms = 60000};
+ *     bruit_cache_result result = {.size = sizeof result};
+ *     if (bruit_cache_run(cache, &op, 1, 5000, &result) == 0)
+ *         refuse(result.retry_after_ms);
+ *
+ * \param timeout_ms must not be 0. When an owner fails, calls wait a few seconds for its successor.
+ * \param results receives `count` results; set the `size` of the first. Release each `entry` with
+ *         bruit_entry_unref(). May be NULL.
+ * \return the number of operations that succeeded, or:
+ *         - BRUIT_E_TOO_BIG: a key exceeds 4 KiB, or a value exceeds 16 MiB or half of its owner's "cache_bytes".
+ *         - BRUIT_E_INVALID: an entry is not the integer or rate limit that the operation needs, or a sum overflows.
+ *         - BRUIT_E_TIMEOUT, BRUIT_E_UNREACHABLE, BRUIT_E_CANCELED: the operations may or may not be applied.
+ *         - BRUIT_E_LIMIT: more than 1,048,576 operations would be in flight.
+ *         - BRUIT_E_UNSUPPORTED: the collection is not a cache.
+ *         - BRUIT_E_STATE: the node is not running.
+ */
+int bruit_cache_run(bruit_data *data,
+                    const bruit_cache_op *ops,
+                    size_t count,
+                    int timeout_ms,
+                    bruit_cache_result *results);
+
+/**
+ * Like bruit_cache_run(), without blocking. This is also the non-blocking way to get, set or delete a key.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_cache_run_async(bruit_data *data,
+                          const bruit_cache_op *ops,
+                          size_t count,
+                          int timeout_ms,
+                          bruit_cache_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
+
+/**
+ * Removes all entries, on all members.
+ *
+ * \return BRUIT_OK, or the errors of bruit_cache_run().
+ */
+int bruit_cache_clear(bruit_data *data, int timeout_ms);
+
+/**
+ * Like bruit_cache_clear(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_cache_clear_async(bruit_data *data,
+                            int timeout_ms,
+                            bruit_done_fn callback,
+                            void *user,
+                            bruit_free_fn free_fn);
+
+/**
+ * Describes this member's part of a cache, without asking other members.
+ *
+ * \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a cache, or BRUIT_E_STATE if the node is not running.
+ */
+int bruit_cache_get_stats(const bruit_data *data, bruit_cache_stats *out);
+
+/* ==================================================================================================================
+ * 21. Logical clocks
  *
  * Vector clocks and hybrid logical clocks for your own data. These functions need no node.
  *
@@ -4766,7 +5004,7 @@ int bruit_clock_get(const char *clock, const char *name, uint64_t *count);
 int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
 
 /* ==================================================================================================================
- * 21. Metrics and diagnostics
+ * 22. Metrics and diagnostics
  *
  * Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
  * ================================================================================================================== */
@@ -5218,7 +5456,7 @@ int bruit_node_on_gossip_with(bruit_node *node,
                               uint64_t *subscription);
 
 /* ==================================================================================================================
- * 22. Fault injection
+ * 23. Fault injection
  *
  * Simulate network partitions between the nodes of one process, to test your application.
  * ================================================================================================================== */

@@ -32,6 +32,7 @@
 // 12. Rate limits, nested maps and text: rate, map_of, text
 // 13. Consensus, locks and leader election: agreed, lock, election
 // 14. Typed messages: codec, to_message, from_message, on_object
+// 15. The partitioned cache: cache, cache_op, cache_result
 
 #ifndef BRUIT_HPP
 #define BRUIT_HPP
@@ -3539,6 +3540,185 @@ std::uint64_t on_object(node &at, std::function<void(const T &, const message &)
         hear(*value, given);
     });
 }
+
+// ==== 15. The partitioned cache ======================================================================================
+
+/// One operation of cache::run(). See BRUIT_CACHE_GET and the constants after it. A `ttl` of zero never expires.
+class cache_op {
+public:
+    static cache_op get(std::string_view key) { return {BRUIT_CACHE_GET, key}; }
+    static cache_op set(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
+        return {BRUIT_CACHE_SET, key, value, ttl};
+    }
+    static cache_op add(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
+        return {BRUIT_CACHE_ADD, key, value, ttl};
+    }
+    static cache_op erase(std::string_view key) { return {BRUIT_CACHE_DELETE, key}; }
+    static cache_op pop(std::string_view key) { return {BRUIT_CACHE_POP, key}; }
+    static cache_op incr(std::string_view key, std::int64_t by = 1, std::chrono::milliseconds ttl = {}) {
+        return {BRUIT_CACHE_INCR, key, {}, ttl, by};
+    }
+    static cache_op touch(std::string_view key, std::chrono::milliseconds ttl) { return {BRUIT_CACHE_TOUCH, key, {}, ttl}; }
+    /// A `cost` of 0 only reads the quota.
+    static cache_op acquire(std::string_view key, std::uint32_t limit, std::chrono::milliseconds window, std::uint32_t cost = 1) {
+        cache_op made(BRUIT_CACHE_ACQUIRE, key, {}, {}, cost);
+        made.raw_.flags = cost == 0 ? BRUIT_CACHE_PEEK : 0;
+        made.raw_.limit = limit;
+        made.raw_.window_ms = static_cast<std::uint64_t>(window.count());
+        return made;
+    }
+    /// Makes set() or erase() a compare-and-set. Version 0 requires the key to be absent.
+    cache_op &if_version(std::uint64_t version) noexcept {
+        raw_.flags |= BRUIT_CACHE_IF_VERSION;
+        raw_.version = version;
+        return *this;
+    }
+    /// Keeps incr() from creating the key.
+    cache_op &if_exists() noexcept {
+        raw_.flags |= BRUIT_CACHE_IF_EXISTS;
+        return *this;
+    }
+    /// The result is valid until this object is moved or destroyed.
+    bruit_cache_op raw() const noexcept {
+        bruit_cache_op shown = raw_;
+        shown.key = key_.data();
+        shown.key_len = key_.size();
+        shown.value = value_.data();
+        shown.len = value_.size();
+        return shown;
+    }
+
+private:
+    cache_op(std::uint32_t kind, std::string_view key, std::string_view value = {}, std::chrono::milliseconds ttl = {},
+             std::int64_t number = 0)
+        : key_(key), value_(value) {
+        raw_.size = sizeof raw_;
+        raw_.kind = kind;
+        raw_.number = number;
+        raw_.ttl_ms = static_cast<std::uint64_t>(ttl.count());
+    }
+
+    std::string key_, value_;
+    bruit_cache_op raw_{};
+};
+
+/// The result of a cache_op. See bruit_cache_result.
+struct cache_result {
+    /// False for a miss, an unmet condition or a refused request.
+    bool ok;
+    /// The sum after incr(), or the remaining quota after acquire().
+    std::int64_t number;
+    std::uint64_t version;
+    /// Zero if the value never expires.
+    std::chrono::milliseconds ttl;
+    /// As in rate::verdict.
+    std::chrono::milliseconds retry_after;
+    /// What get() or pop() has read.
+    std::optional<entry> found;
+    explicit operator bool() const noexcept { return ok; }
+};
+
+/// A cache that is partitioned over the members that have it open. A read may miss, but returns no stale value unless
+/// the network is partitioned. A `ttl` of zero never expires. The destructor closes this node's handle.
+///
+///     bruit::cache pages(node, "pages");
+///     pages.set("/home", html, 60s);
+///     if (auto page = pages.get("/home"))
+///         std::cout << page->value() << '\n';
+class cache : private collection {
+public:
+    /// `options` may set "cache_bytes" and "cache_copies". `timeout` limits each blocking call.
+    cache(const node &at, const std::string &name, const config *options = nullptr,
+          std::chrono::milliseconds timeout = std::chrono::seconds(10))
+        : collection(at, BRUIT_DATA_CACHE, name, options), timeout_ms_(detail::milliseconds(timeout)) {}
+
+    /// Returns the key's value and version, or std::nullopt for a miss.
+    std::optional<entry> get(std::string_view key) const {
+        const bruit_entry *found = nullptr;
+        detail::check(bruit_cache_get(raw_, key.data(), key.size(), timeout_ms_, &found));
+        return adopt(found);
+    }
+    void set(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
+        const auto ttl_ms = static_cast<std::uint64_t>(ttl.count());
+        detail::check(bruit_cache_set(raw_, key.data(), key.size(), value.data(), value.size(), ttl_ms, timeout_ms_));
+    }
+    /// Stores a value unless the key exists, and returns whether it did.
+    bool add(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
+        return run(cache_op::add(key, value, ttl)).ok;
+    }
+    /// Deletes a key and returns whether it existed.
+    bool erase(std::string_view key) { return detail::check(bruit_cache_delete(raw_, key.data(), key.size(), timeout_ms_)) == 1; }
+    /// Deletes a key and returns its entry.
+    std::optional<entry> pop(std::string_view key) { return run(cache_op::pop(key)).found; }
+    /// Adds to a decimal integer and returns the sum. A missing key starts at 0, and gets `ttl`.
+    std::int64_t incr(std::string_view key, std::int64_t by = 1, std::chrono::milliseconds ttl = {}) {
+        return run(cache_op::incr(key, by, ttl)).number;
+    }
+    /// Replaces a key's TTL and returns whether the key exists.
+    bool touch(std::string_view key, std::chrono::milliseconds ttl) { return run(cache_op::touch(key, ttl)).ok; }
+    /// Like rate::acquire(), but exact, because the key's owner decides.
+    rate::verdict acquire(std::string_view key, std::uint32_t limit, std::chrono::milliseconds window, std::uint32_t cost = 1) {
+        const cache_result result = run(cache_op::acquire(key, limit, window, cost));
+        return {result.ok, static_cast<std::uint64_t>(result.number), result.retry_after};
+    }
+    /// Runs any one operation, such as `cache_op::set(key, value).if_version(old->version())`.
+    cache_result run(const cache_op &op) { return run_many({op}).front(); }
+    /// Runs operations concurrently, and returns a result for each. See bruit_cache_run().
+    std::vector<cache_result> run_many(const std::vector<cache_op> &ops) {
+        bruit_cache_result blank{};
+        blank.size = sizeof blank;
+        std::vector<bruit_cache_result> filled(ops.size(), blank);
+        std::vector<cache_result> results;
+        results.reserve(ops.size()); // so that no exception can leak an entry
+        detail::check(bruit_cache_run(raw_, detail::raw_array(ops).data(), ops.size(), timeout_ms_, filled.data()));
+        for (const bruit_cache_result &result : filled)
+            results.push_back(convert(result, result.entry));
+        return results;
+    }
+    /// Like run_many(), without blocking. After an error there are no results. The rules of done_function apply.
+    void run_async(const std::vector<cache_op> &ops, std::chrono::milliseconds timeout,
+                   std::function<void(const outcome &, std::vector<cache_result>)> callback) {
+        auto done = [hear = std::move(callback)](const outcome &status, const bruit_cache_result *const *next) {
+            std::vector<cache_result> results;
+            for (; next != nullptr && *next != nullptr; ++next)
+                results.push_back(convert(**next, bruit_entry_ref((*next)->entry)));
+            hear(status, std::move(results));
+        };
+        detail::completion_of<const bruit_cache_result *const *>::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_cache_run_async(raw_, detail::raw_array(ops).data(), ops.size(), rest...);
+        });
+    }
+    /// Removes all entries, on all members.
+    void clear() { detail::check(bruit_cache_clear(raw_, timeout_ms_)); }
+    /// Like clear(), without blocking.
+    void clear_async(std::chrono::milliseconds timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_cache_clear_async(raw_, rest...);
+        });
+    }
+    /// Describes this member's part.
+    bruit_cache_stats stats() const {
+        bruit_cache_stats filled{};
+        filled.size = sizeof filled;
+        detail::check(bruit_cache_get_stats(raw_, &filled));
+        return filled;
+    }
+    using collection::close;
+    using collection::raw;
+
+private:
+    static std::optional<entry> adopt(const bruit_entry *owned) noexcept {
+        return owned ? std::optional<entry>(std::in_place, owned) : std::nullopt;
+    }
+    static cache_result convert(const bruit_cache_result &from, const bruit_entry *owned) noexcept {
+        auto time = [](std::uint64_t ms) {
+            return std::chrono::milliseconds(static_cast<std::int64_t>(std::min<std::uint64_t>(ms, INT64_MAX)));
+        };
+        return {from.ok != 0, from.number, from.version, time(from.ttl_ms), time(from.retry_after_ms), adopt(owned)};
+    }
+
+    int timeout_ms_;
+};
 
 } // inline namespace
 } // namespace bruit

@@ -30,6 +30,7 @@ suite! {
     messages broadcasts large_broadcasts late_listeners dealings random_members gossip_events neighbours validation requests pulled_messages queries streams
     maps sets_and_counters rates map_of_counters siblings batches refused_data data_limits saved_data forked_data closed_waits watches dispatched_watches
     logs log_handlers log_readers log_stores store_promises log_exchanges log_rules work_queues log_inspection vector_clocks hybrid_clocks
+    cache_operations cache_batches cache_limits cache_errors cache_async cache_endings
     any_calls
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
     async_locks async_writes async_voters async_endings async_limit hopeless_try_lock
@@ -160,6 +161,7 @@ fn every_pointer_of_every_function_is_tested_with_null() {
                 "bruit_done_fn",
                 "bruit_read_fn",
                 "bruit_keys_fn",
+                "bruit_cache_fn",
             ]
             .iter()
             .any(|callback| parameter.contains(callback));
@@ -607,6 +609,23 @@ fn example_worker() {
     second.line_after("started 600000, attempt 2");
     second.end_input();
     second.passed();
+}
+
+#[test]
+fn example_page_cache() {
+    let program = c::example("page_cache.c");
+    let mut first = Process::start(&program, &["a", "127.0.0.1:0"]);
+    let address = first.line_after("a is at ");
+    first.send("/home\n");
+    first.line_after("miss: /home, rendered by a");
+    let mut second = Process::start(&program, &["b", "127.0.0.1:0", &address]);
+    second.send("/home\n/home\n/home\n");
+    second.line_after("hit: /home, rendered by a");
+    second.line_after("too many requests");
+    for mut process in [second, first] {
+        process.end_input();
+        process.passed();
+    }
 }
 
 #[test]

@@ -8,14 +8,14 @@ find_package(Threads REQUIRED)
 set(CMAKE_C_STANDARD 11)
 set(CMAKE_CXX_STANDARD 17)
 
-foreach(program hello epoll_service wait_loop thread_callbacks request_reply rate_limit in_memory primary orders worker)
+foreach(program hello epoll_service wait_loop thread_callbacks request_reply rate_limit in_memory primary orders worker page_cache)
   add_executable(${program} ${program}.c)
 endforeach()
 add_executable(watch watch.cpp)
 add_executable(chat chat.cpp)
 add_executable(presence presence.cpp)
 
-foreach(program hello epoll_service wait_loop thread_callbacks request_reply rate_limit in_memory primary orders worker watch chat presence)
+foreach(program hello epoll_service wait_loop thread_callbacks request_reply rate_limit in_memory primary orders worker page_cache watch chat presence)
   target_link_libraries(${program} PRIVATE bruit::bruit Threads::Threads)
 endforeach()
 

@@ -491,6 +491,44 @@ SIZE(bruit_anchor, 16);
 
 ASSERT(BRUIT_DATA_TEXT == 6);
 
+AT(bruit_cache_op, size, 0);
+AT(bruit_cache_op, kind, 4);
+AT(bruit_cache_op, flags, 8);
+AT(bruit_cache_op, limit, 12);
+AT(bruit_cache_op, key, 16);
+AT(bruit_cache_op, value, 24);
+AT(bruit_cache_op, key_len, 32);
+AT(bruit_cache_op, len, 40);
+AT(bruit_cache_op, number, 48);
+AT(bruit_cache_op, version, 56);
+AT(bruit_cache_op, ttl_ms, 64);
+AT(bruit_cache_op, window_ms, 72);
+SIZE(bruit_cache_op, 80);
+
+AT(bruit_cache_result, size, 0);
+AT(bruit_cache_result, ok, 4);
+AT(bruit_cache_result, number, 8);
+AT(bruit_cache_result, version, 16);
+AT(bruit_cache_result, ttl_ms, 24);
+AT(bruit_cache_result, retry_after_ms, 32);
+AT(bruit_cache_result, entry, 40);
+SIZE(bruit_cache_result, 48);
+
+AT(bruit_cache_stats, size, 0);
+AT(bruit_cache_stats, is_settled, 4);
+AT(bruit_cache_stats, entries, 8);
+AT(bruit_cache_stats, bytes, 16);
+AT(bruit_cache_stats, hits, 24);
+AT(bruit_cache_stats, misses, 32);
+AT(bruit_cache_stats, evictions, 40);
+AT(bruit_cache_stats, members, 48);
+SIZE(bruit_cache_stats, 56);
+
+ASSERT(BRUIT_DATA_CACHE == 7);
+ASSERT(BRUIT_CACHE_GET == 1 && BRUIT_CACHE_SET == 2 && BRUIT_CACHE_ADD == 3 && BRUIT_CACHE_DELETE == 4);
+ASSERT(BRUIT_CACHE_POP == 5 && BRUIT_CACHE_INCR == 6 && BRUIT_CACHE_TOUCH == 7 && BRUIT_CACHE_ACQUIRE == 8);
+ASSERT(BRUIT_CACHE_IF_VERSION == 1 && BRUIT_CACHE_IF_EXISTS == 2 && BRUIT_CACHE_PEEK == 4);
+
 AT(bruit_group_change, size, 0);
 AT(bruit_group_change, kind, 4);
 AT(bruit_group_change, member, 8);

@@ -591,7 +591,7 @@ static void call_about_data(bruit_node *node) {
     case 1:
     case 2:
         R(bruit_data_close(*data));
-        R(bruit_data_open(node, (uint32_t)below(8), ONE_OF("x", "x", "y", text()), NULL, data));
+        R(bruit_data_open(node, (uint32_t)below(9), ONE_OF("x", "x", "y", text()), NULL, data));
         break;
     case 3:
         R(bruit_data_close(*data));
@@ -614,9 +614,17 @@ static void call_about_data(bruit_node *node) {
             R(bruit_data_wait(*data, ticket, (int)below(5) - 2, timeout()));
         break;
     }
-    case 9:
+    case 9: {
+        const bruit_cache_op op = {.size = sizeof op, .kind = (uint32_t)below(10), .key = key, .key_len = key_len, .ttl_ms = number()};
+        bruit_cache_stats stats = {.size = sizeof stats};
         take_entry(R(bruit_data_get(*data, key, key_len, &one)), &one);
+        R(bruit_cache_set(*data, key, key_len, value, len, number(), timeout()));
+        take_entry(R(bruit_cache_get(*data, key, key_len, timeout(), &one)), &one);
+        R(bruit_cache_run(*data, &op, below(2), timeout(), NULL));
+        R(below(2) ? bruit_cache_delete(*data, key, key_len, timeout()) : bruit_cache_clear(*data, timeout()));
+        R(bruit_cache_get_stats(*data, &stats));
         break;
+    }
     case 10: {
         uint64_t ttl_ms = 0;
         take_entries(R(bruit_data_list(*data, key, key_len, &all)), &all);

@@ -574,7 +574,7 @@ void test_saved_data(void) {
 void test_forked_data(void) {
     bruit_node *node = test_started("parent", "thread");
     bruit_data *data = opened(node, BRUIT_DATA_MAP, "m"), *another = NULL;
-    bruit_data *log = opened(node, BRUIT_DATA_LOG, "l");
+    bruit_data *log = opened(node, BRUIT_DATA_LOG, "l"), *cache = opened(node, BRUIT_DATA_CACHE, "c");
     OK(bruit_data_put(data, "a", T, "b", T));
     OK(bruit_data_put(log, "a", T, "b", T));
     const bruit_entry *entry = NULL;
@@ -601,6 +601,8 @@ void test_forked_data(void) {
         EQ(bruit_data_done(log, "billing", 1), BRUIT_E_FORKED);
         EQ(bruit_data_follow(log, "billing", NULL, 0, forked_entry, NULL, NULL, NULL), BRUIT_E_FORKED);
         EQ(bruit_data_close(log), BRUIT_E_FORKED);
+        EQ(bruit_cache_get(cache, "a", T, PATIENCE_MS, NULL), BRUIT_E_FORKED);
+        EQ(bruit_data_close(cache), BRUIT_E_FORKED);
         STREQ(entry->value, "b");
         bruit_entry_unref(entry);
         _exit(0);
@@ -611,6 +613,7 @@ void test_forked_data(void) {
     CHECK(has(data, "a", "b"));
     bruit_entry_unref(entry);
     OK(bruit_data_put(log, "a", T, "c", T));
+    OK(bruit_data_close(cache));
     OK(bruit_data_close(log));
     OK(bruit_data_close(data));
     OK(bruit_node_free(node));

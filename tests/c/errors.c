@@ -26,6 +26,49 @@ static void ignore_answer(const bruit_answer *answer, void *user) {
     (void)user;
 }
 
+static void wrong_cache_arguments(bruit_node *node) {
+    const struct {
+        bruit_cache_op op;
+        const char *words;
+    } rows[] = {
+        {{.kind = 0}, "ops[1]: kind is 0"},
+        {{.kind = BRUIT_CACHE_GET, .flags = 64}, "unknown bits 0x40"},
+        {{.kind = BRUIT_CACHE_GET, .key_len = 1}, "key is NULL"},
+        {{.kind = BRUIT_CACHE_GET, .value = "v", .len = 1}, "len is set"},
+        {{.kind = BRUIT_CACHE_GET, .ttl_ms = 1}, "ttl_ms is set"},
+        {{.kind = BRUIT_CACHE_POP, .flags = BRUIT_CACHE_IF_VERSION}, "BRUIT_CACHE_IF_VERSION is set"},
+        {{.kind = BRUIT_CACHE_POP, .flags = BRUIT_CACHE_PEEK}, "BRUIT_CACHE_PEEK is set"},
+        {{.kind = BRUIT_CACHE_SET, .flags = BRUIT_CACHE_IF_EXISTS}, "BRUIT_CACHE_IF_EXISTS is set"},
+        {{.kind = BRUIT_CACHE_SET, .len = 1}, "value is NULL"},
+        {{.kind = BRUIT_CACHE_SET, .version = 7}, "version is 7"},
+        {{.kind = BRUIT_CACHE_SET, .ttl_ms = UINT64_MAX}, "ttl_ms is -1"},
+        {{.kind = BRUIT_CACHE_ADD, .number = 1}, "number is set"},
+        {{.kind = BRUIT_CACHE_INCR, .limit = 1}, "limit is set"},
+        {{.kind = BRUIT_CACHE_INCR, .window_ms = 1}, "window_ms is set"},
+        {{.kind = BRUIT_CACHE_ACQUIRE, .number = 1}, "window_ms is 0"},
+        {{.kind = BRUIT_CACHE_ACQUIRE, .window_ms = 1}, "number is 0"},
+        {{.kind = BRUIT_CACHE_ACQUIRE, .window_ms = 1, .number = -1}, "number is -1"},
+        {{.kind = BRUIT_CACHE_ACQUIRE, .window_ms = 1, .number = 1, .flags = BRUIT_CACHE_PEEK}, "number is 1"},
+    };
+    bruit_cache_op ops[2] = {{.size = sizeof ops[0], .kind = BRUIT_CACHE_SET, .key = "k", .key_len = 1}};
+    bruit_cache_result result = {0};
+    bruit_cache_stats stats = {0};
+    bruit_data *cache;
+    OK(bruit_data_open(node, BRUIT_DATA_CACHE, "pages", NULL, &cache));
+    SAYS(bruit_cache_run(cache, ops, 2, PATIENCE_MS, NULL), BRUIT_E_INVALID, "bruit_cache_op.size is 0");
+    SAYS(bruit_cache_run(cache, ops, 1, PATIENCE_MS, &result), BRUIT_E_INVALID, "bruit_cache_result.size is 0");
+    SAYS(bruit_cache_get_stats(cache, &stats), BRUIT_E_INVALID, "bruit_cache_stats.size is 0");
+    SAYS(bruit_cache_set(cache, "k", 1, "v", 1, 0, 0), BRUIT_E_INVALID, "timeout_ms is 0");
+    SAYS(bruit_cache_clear(cache, -5), BRUIT_E_INVALID, "timeout_ms is -5");
+    for (size_t n = 0; n < sizeof rows / sizeof *rows; n++) {
+        ops[1] = rows[n].op;
+        ops[1].size = sizeof ops[1];
+        SAYS(bruit_cache_run(cache, ops, 2, PATIENCE_MS, NULL), BRUIT_E_INVALID, rows[n].words);
+    }
+    EQ(bruit_cache_get(cache, "k", 1, PATIENCE_MS, NULL), 0); /* the valid operation never ran */
+    OK(bruit_data_close(cache));
+}
+
 void test_wrong_arguments(void) {
     bruit_config *config = test_config("wrong", "thread");
     bruit_node *node = test_started("wrong", "thread");
@@ -35,6 +78,8 @@ void test_wrong_arguments(void) {
     uint64_t number;
     char buf[8];
     size_t len;
+
+    wrong_cache_arguments(node);
 
     /* Configuration */
     SAYS(bruit_config_add_seed(config, "node1:port"), BRUIT_E_ADDRESS, "node1:port");

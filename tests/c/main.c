@@ -58,6 +58,12 @@
     X(streams) \
     X(queries) \
     X(shared_texts) \
+    X(cache_operations) \
+    X(cache_batches) \
+    X(cache_limits) \
+    X(cache_errors) \
+    X(cache_async) \
+    X(cache_endings) \
     X(maps) \
     X(sets_and_counters) \
     X(rates) \

@@ -90,6 +90,10 @@ static void null_read(int status, const bruit_entry *entry, void *user) {
     null_done(status, entry != NULL, user);
 }
 
+static void null_results(int status, const bruit_cache_result *const *results, void *user) {
+    (void)status, (void)results, (void)user;
+}
+
 static void null_keys(int status, const bruit_keys *keys, void *user) {
     null_done(status, keys != NULL, user);
 }
@@ -856,6 +860,37 @@ void test_null_pointers(void) {
     ROW(bruit_text_on_edit(notes, 0, NULL, NULL, NULL, &number), BRUIT_E_INVALID);
     OK(bruit_text_on_edit(notes, 0, null_edit, NULL, NULL, NULL));
     OK(bruit_data_close(notes));
+
+    /* caches */
+    bruit_data *cache = NULL;
+    bruit_cache_op op = {.size = sizeof op, .kind = BRUIT_CACHE_GET};
+    bruit_cache_result result = {.size = sizeof result};
+    bruit_cache_stats cache_stats = {.size = sizeof cache_stats};
+    bruit_node *owner = test_started("owner", "thread");
+    OK(bruit_data_open(owner, BRUIT_DATA_CACHE, "pages", NULL, &cache));
+    ROW(bruit_cache_set(NULL, "k", 1, "v", 1, 0, 1), BRUIT_E_HANDLE);
+    ROW(bruit_cache_set(cache, NULL, 1, "v", 1, 0, 1), BRUIT_E_INVALID);
+    ROW(bruit_cache_set(cache, "k", 1, NULL, 1, 0, 1), BRUIT_E_INVALID);
+    OK(bruit_cache_set(cache, NULL, 0, NULL, 0, 0, PATIENCE_MS));
+    ROW(bruit_cache_get(NULL, "k", 1, 1, &text), BRUIT_E_HANDLE);
+    ROW(bruit_cache_get(cache, NULL, 1, 1, &text), BRUIT_E_INVALID);
+    EQ(bruit_cache_get(cache, NULL, 0, PATIENCE_MS, NULL), 1);
+    ROW(bruit_cache_delete(NULL, "k", 1, 1), BRUIT_E_HANDLE);
+    ROW(bruit_cache_delete(cache, NULL, 1, 1), BRUIT_E_INVALID);
+    ROW(bruit_cache_run(NULL, &op, 1, 1, &result), BRUIT_E_HANDLE);
+    ROW(bruit_cache_run(cache, NULL, 1, 1, &result), BRUIT_E_INVALID);
+    EQ(bruit_cache_run(cache, &op, 1, PATIENCE_MS, NULL), 1);
+    EQ(bruit_cache_run(cache, NULL, 0, PATIENCE_MS, NULL), 0);
+    ROW(bruit_cache_run_async(NULL, &op, 1, 1, null_results, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_cache_run_async(cache, NULL, 1, 1, null_results, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_cache_run_async(cache, &op, 1, 1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_cache_clear(NULL, 1), BRUIT_E_HANDLE);
+    ROW(bruit_cache_clear_async(NULL, 1, null_done, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_cache_clear_async(cache, 1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_cache_get_stats(NULL, &cache_stats), BRUIT_E_HANDLE);
+    ROW(bruit_cache_get_stats(cache, NULL), BRUIT_E_INVALID);
+    OK(bruit_data_close(cache));
+    OK(bruit_node_free(owner));
 
     /* tests */
     ROW(bruit_node_cut(NULL, node, 0), BRUIT_E_HANDLE);

@@ -1396,8 +1396,59 @@ static void a_program_supplies_its_compressor_and_peer_store() {
     CHECK(saved == std::vector<std::string>{a.address()});
 }
 
+static void members_share_a_cache() {
+    using op = bruit::cache_op;
+    static_assert(!std::is_copy_constructible_v<bruit::cache> && std::is_nothrow_move_constructible_v<bruit::cache>);
+    counter done;
+    bruit::node a(local("a"));
+    a.start();
+    bruit::node b(local("b").seed(a.address()));
+    b.start();
+    b.settled(60s);
+    bruit::config options;
+    options.set("cache_bytes", "64KiB");
+    bruit::cache here(a, "pages", &options, 60s), opened(b, "pages", &options, 60s), there(std::move(opened));
+
+    here.set("k", "one", 1h);
+    const bruit::entry first = there.get("k").value();
+    CHECK(first.value() == "one" && !there.get("none") && there.stats().hits == 1);
+    CHECK(there.run(op::get("k")).ttl > 30min && there.touch("k", 0s) && here.run(op::get("k")).ttl == 0s);
+    CHECK(there.run(op::set("k", "two").if_version(first.version())) && !here.run(op::erase("k").if_version(first.version())));
+    CHECK(!here.add("k", "three") && here.pop("k").value().value() == "two" && !there.pop("k"));
+    CHECK(here.add("k", "three") && there.erase("k") && !here.erase("k"));
+    CHECK(!here.run(op::incr("n").if_exists()) && here.incr("n") == 1 && there.incr("n", 4) == 5);
+    CHECK(here.acquire("ann", 3, 1h, 2).remaining == 1 && there.acquire("ann", 3, 1h, 0) && there.acquire("ann", 3, 1h));
+    CHECK(here.acquire("ann", 3, 1h).retry_after > 30min);
+    CHECK(here.acquire("ann", 3, 1h, 4).retry_after == std::chrono::milliseconds::max());
+    CHECK(code_of([&] { here.set("k", std::string(40000, 'x')); }) == BRUIT_E_TOO_BIG);
+    CHECK(code_of([&] { here.set("k", "v", -1s); }) == BRUIT_E_INVALID);
+
+    std::vector<bruit::cache_result> kept = here.run_many({op::set("x", "text"), op::get("n")});
+    CHECK(kept.size() == 2 && kept[0] && !kept[0].found && kept[1].found->value() == "5" && here.run_many({}).empty());
+    there.run_async({op::get("x"), op::get("none")}, 60s, [&](const bruit::outcome &, auto results) {
+        kept = std::move(results);
+        done.add();
+    });
+    there.run_async({op::incr("x")}, 60s, [&](const bruit::outcome &result, auto results) {
+        CHECK(result.status() == BRUIT_E_INVALID && results.empty());
+        done.add();
+    });
+    done.reach(2);
+    here.clear_async(60s, [&](const bruit::outcome &result) {
+        CHECK(result);
+        done.add();
+    });
+    done.reach(3);
+    CHECK(kept.size() == 2 && kept[0].found->value() == "text" && !kept[1] && there.add("x", "again"));
+    there.clear();
+    CHECK(!here.get("x"));
+    here.close();
+    CHECK(code_of([&] { here.get("x"); }) == BRUIT_E_HANDLE);
+}
+
 int main() {
     alarm(300);
+    members_share_a_cache();
     registers_flags_and_jobs_that_run_once();
     a_program_supplies_its_compressor_and_peer_store();
     rates_and_maps_of_collections_have_classes();
