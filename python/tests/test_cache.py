@@ -113,8 +113,9 @@ def test_a_wait_times_out_yields_to_greenlets_and_ends_at_ctrl_c_or_a_fork(scrip
     import os, socket, bruit, pytest
 
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        # A node serves no cache while it is joining.
-        with bruit.Node(bind="127.0.0.1:0", seeds=["%s:%d" % silent.getsockname()], log_level=40) as node:
+        # A node serves no cache while it is joining, which takes at least three gossip intervals.
+        seeds = ["%s:%d" % silent.getsockname()]
+        with bruit.Node(bind="127.0.0.1:0", seeds=seeds, gossip_interval="1m", leave_timeout=0, log_level=40) as node:
             cache = node.cache("pages", timeout=None)
             with pytest.raises(bruit.TimeoutError, match="pages.*joining"):
                 node.cache("pages", timeout=0.15).get("k")

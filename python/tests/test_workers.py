@@ -20,7 +20,10 @@ APP = """
 import contextlib, json, os
 import bruit, bruit.jobs
 
+# On a busy machine, a new worker takes long to start.
+bruit._workers.lifecycle._SUCCESSOR = 25
 node = bruit.worker("state", quorum_lease="1s", profile="local")
+PAGES = [f"/{number}" for number in range(100)]
 
 @bruit.jobs.every(node, "200ms")
 def tick():
@@ -31,10 +34,13 @@ def answer(path):
     if path == "/write":
         shop.put("sale", "on")
         node.log("orders").append(b"17")
+        node.cache("pages", timeout=60).set_many(dict.fromkeys(PAGES, "<html>"))
     elif path == "/lock":
         with contextlib.suppress(bruit.LostError), node.lock("stock", timeout=30) as lock:
             fence = lock.fence
     data = [shop.get("sale", b"").decode(), len(node.log("orders"))]
+    if path == "/pages":
+        data = len(node.cache("pages", timeout=60).get_many(PAGES))
     return json.dumps({"pid": os.getpid(), "fence": fence, "job": int(shop.get("job", 0)), "data": data}).encode()
 
 def wsgi(environ, start_response):
@@ -76,10 +82,11 @@ def check_reload(web, reload):
 
 
 @pytest.mark.parametrize("server", SERVERS)
-def test_locks_data_and_jobs_survive_a_reload(tmp_path, server):
+def test_locks_data_caches_and_jobs_survive_a_reload(tmp_path, server):
     (tmp_path / "app.py").write_text(APP)
     with Server(tmp_path, *SERVERS[server].split()) as web:
         check_reload(web, functools.cache(web.reload))
+        assert until(lambda: web.ask("/pages"), 60)["data"] == 100
     assert any(int(path.read_text()) for path in tmp_path.glob("state/slots/*/departure"))
     with worker(tmp_path / "state") as node:
         assert (node.map("shop")["sale"], len(node.log("orders"))) == (b"on", 1)
@@ -103,6 +110,22 @@ def test_data_reaches_workers_that_never_opened_it_and_survives_a_restart(tmp_pa
         assert (node.name, node.map("flags")["sale"]) == ("worker-1", b"on")
         # The application's options replace those in the catalog.
         assert [event.data for event in node.log("orders", keep_events=1).read()] == [b"2"]
+
+
+def test_a_cache_moves_to_workers_that_never_opened_it(tmp_path):
+    pages = {f"/{number}": b"<html>" for number in range(100)}
+    first = worker(tmp_path)
+    with worker(tmp_path) as second:
+        with first:
+            first.cache("pages", max_bytes="1MiB").set_many(pages)
+            until(lambda: second.stats()["cache_entries"], 60)
+        with pytest.raises(bruit.TooBigError):
+            second.cache("pages").set("/large", bytes(1 << 20))
+        third = worker(tmp_path)
+    with third:
+        # The application's options replace those in the catalog.
+        assert third.cache("pages", max_bytes="4MiB").get_many(pages) == pages
+        assert third.cache("pages").set("/large", bytes(1 << 20))
 
 
 def test_recycled_workers_add_no_members_and_no_files(tmp_path):

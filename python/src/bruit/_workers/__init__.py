@@ -2,7 +2,7 @@
 
     slots/N/     a name and a `data_dir`, for the process that holds its file lock     `slots`
     voter/       the machine's Raft voter, run by the process that holds its lock      `voter`
-    catalog/     the collections and logs that every worker opens                      `catalog`
+    catalog/     the collections, logs and caches that every worker opens              `catalog`
     addresses/   the running nodes                                                     `SameMachine`
     gate         locked by the one worker that is starting or leaving                  `lifecycle`
     key          the cluster key, unless the application has its own                   `settings`

@@ -1,4 +1,4 @@
-"""The catalog: the collections and logs that any worker has opened. Every worker keeps all of them open.
+"""The catalog: the collections, logs and caches that any worker has opened. Every worker keeps all of them open.
 
 A node replicates only what it has open, and a web application opens data when a request needs it. Without the catalog, data would
 stay behind in the slot of an exited worker, or in that of a worker that has not served such a request since its start.
@@ -16,10 +16,12 @@ import pathlib
 from typing import Any, Union
 
 from bruit import _logging, _native, _threads
+from bruit._cache import CacheStats
 from bruit._workers.files import write_atomically
 from bruit.errors import BruitError
 
 DIGEST_KEY = "worker.catalog"
+CACHE = "cache"
 
 # Half of the collections that a node can have open.
 ENTRIES_MAX = 512
@@ -28,7 +30,7 @@ ENTRIES_MAX = 512
 _SCAN = 0.25
 
 Entry = dict[str, Any]
-"""A collection's `name`, `kind` and `window`, or a log's `name`, `options` and `rules`."""
+"""A collection's `name`, `kind` and `window`; a log's `name`, `options` and `rules`; a cache's `name`, `kind` and `options`."""
 
 
 class Catalog:
@@ -39,10 +41,18 @@ class Catalog:
         self._closed = _threads.Latch()
         # By file name. An entry that cannot be opened has no handle.
         self._entries: dict[str, Entry] = {}
-        self._handles: dict[str, Union[_native.Collection, _native.EventLog]] = {}
+        self._handles: dict[str, Union[_native.Collection, _native.EventLog, _native.CacheHandle]] = {}
         self.digest = ""
         self.scan()
         _threads.Thread(self._run, "bruit-catalog")
+
+    def recorded(self, entry: Entry) -> Entry:
+        """Return the stored entry with this one's name and kind, or an empty one."""
+        file = _file_name(entry)
+        with self._lock:
+            if file not in self._entries and (self._directory / file).exists():
+                self._open(file)
+            return self._entries.get(file, {})
 
     def yield_to(self, entry: Entry) -> None:
         """Before the application opens an entry, close a handle with other options, because the first opening sets them."""
@@ -55,7 +65,7 @@ class Catalog:
         """Record what the application has opened."""
         file = _file_name(entry)
         with self._lock:
-            if self._entries.get(file) == entry:
+            if self._entries.get(file) == entry and file in self._handles:
                 return
             try:
                 if file not in self._entries and len(self._entries) >= ENTRIES_MAX:
@@ -80,8 +90,12 @@ class Catalog:
                 self.digest = digest
 
     def has_caught_up(self) -> bool:
-        handles = list(self._handles.values())
+        handles = [one for one in list(self._handles.values()) if not isinstance(one, _native.CacheHandle)]
         return all(one.is_complete if isinstance(one, _native.EventLog) else one._is_complete for one in handles)
+
+    def has_cached_entries(self) -> bool:
+        with self._lock:
+            return any(CacheStats(*one.stats()).entries for one in self._handles.values() if isinstance(one, _native.CacheHandle))
 
     def close(self) -> None:
         """Stop scanning. The handles stay open, so that `leave` hands their data over."""
@@ -100,7 +114,9 @@ class Catalog:
         self._entries[file] = {}
         try:
             entry = self._entries[file] = json.loads((self._directory / file).read_bytes())
-            if "kind" in entry:
+            if entry.get("kind") == CACHE:
+                self._handles[file] = _native.CacheHandle(self._native, entry["name"], [*dict(entry["options"]).items()])
+            elif "kind" in entry:
                 self._handles[file] = self._native.collection(entry["kind"], entry["name"], entry["window"])
             else:
                 options, rules = [tuple(one) for one in entry["options"]], [tuple(one) for one in entry["rules"]]
@@ -110,7 +126,7 @@ class Catalog:
 
     def _close_handle(self, file: str) -> None:
         handle = self._handles.pop(file, None)
-        if isinstance(handle, _native.EventLog):
+        if isinstance(handle, (_native.EventLog, _native.CacheHandle)):
             handle.close()
         elif handle is not None:
             handle._close()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import time
 from collections.abc import Mapping
 from typing import Optional
 
@@ -18,15 +19,21 @@ from bruit._logstore import LogRules, LogStore
 from bruit._node_base import NodeBase
 from bruit._same_machine import SameMachine
 from bruit._states import NodeState
-from bruit._workers.catalog import DIGEST_KEY, Catalog
+from bruit._workers import servers
+from bruit._workers.catalog import CACHE, DIGEST_KEY, Catalog
 from bruit._workers.files import FileLock
 from bruit._workers.settings import TAG, Settings
 from bruit._workers.slots import Slot
 from bruit._workers.voter import VoterHost
-from bruit.errors import BruitError, StateError, TimeoutError
+from bruit.errors import BruitError, InvalidError, StateError, TimeoutError
 
 # Seconds to wait for the gate, and for each step inside it. Together they stay below gunicorn's timeouts of 30 s.
 _GATE, _STEP = 15.0, 3.0
+
+# Seconds that the last worker waits for a successor, which has to import the application first. Not derived.
+_SUCCESSOR = 10.0
+# A server that has had no other worker process for this many seconds is shutting down. Not derived.
+_RESPAWN = 1.0
 
 
 class WorkerBase(NodeBase):
@@ -81,16 +88,35 @@ class WorkerBase(NodeBase):
 
         def is_shared() -> bool:
             catalog.scan()
-            peers = [one for one in self.members().alive if one.meta.get(TAG) == self._settings.machine and not one.is_local]
+            peers = [one for one in self._other_workers() if one.meta[TAG] == self._settings.machine]
             return not peers or any(peer.meta.get(DIGEST_KEY) == catalog.digest for peer in peers)
 
         try:
             self._enter_gate()
+            if not self._other_workers() and servers.is_supervised() and catalog.has_cached_entries():
+                self._await_successor()
             if not _threads.poll(is_shared, _STEP):
-                raise TimeoutError("no other worker has opened its collections and logs")
+                raise TimeoutError("no other worker has opened its collections, logs and caches")
         except (BruitError, OSError) as error:
             _logging.say(logging.WARNING, "%s: %s; its last writes may stay in its slot until that is reused", self.name, error)
         catalog.close()
+
+    def _await_successor(self) -> None:
+        """A slot does not store caches, and a reloading server stops its old workers before the new ones have started."""
+        self._exit_gate()
+        began = last_sibling = time.monotonic()
+        while not self._other_workers() and (now := time.monotonic()) < last_sibling + _RESPAWN:
+            if now > began + _SUCCESSOR:
+                text = "%s drops its caches, because no other worker has started its node in %g s; call bruit.worker at import"
+                _logging.say(logging.WARNING, text, self.name, _SUCCESSOR)
+                break
+            _threads.sleep(_RESPAWN / 10)
+            if servers.has_sibling():
+                last_sibling = time.monotonic()
+        self._enter_gate()
+
+    def _other_workers(self) -> list[_native.Member]:
+        return [one for one in self.members().alive if TAG in one.meta and not one.is_local]
 
     def _after_leave(self) -> None:
         if self._slot is not None and self._gate is not None:
@@ -130,6 +156,23 @@ class WorkerBase(NodeBase):
         if len(self._opened) > count and self._catalog is not None:
             self._catalog.add({"name": name, "kind": kind, "window": window})
         return collection
+
+    def _open_cache(self, name: str, options: dict[str, str]) -> _native.CacheHandle:
+        if self._catalog is None:
+            return super()._open_cache(name, options)
+        # Omitted options stay as recorded, or else a script that opens the cache by name would shrink it for later workers.
+        recorded = self._catalog.recorded({"name": name, "kind": CACHE})
+        options = {**recorded.get("options", {}), **options}
+        entry = {"name": name, "kind": CACHE, "options": options}
+        self._catalog.yield_to(entry)
+        try:
+            cache = super()._open_cache(name, options)
+        except InvalidError:
+            if recorded:
+                self._catalog.add(recorded)
+            raise
+        self._catalog.add(entry)
+        return cache
 
     def _event_log(
         self, name: str, given: Mapping[str, Optional[OptionValue]], rules: Optional[LogRules], store: Optional[LogStore]

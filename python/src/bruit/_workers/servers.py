@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import contextlib
 import functools
 import importlib
+import os
+import pathlib
 import sys
 import traceback
 from typing import Any, Callable
@@ -30,6 +33,23 @@ def in_each_gunicorn_worker(hook: Callable[[], object]) -> None:
         return original(self)
 
     worker.load_wsgi = load_wsgi
+
+
+def is_supervised() -> bool:
+    """Return whether this process is a worker of a server that may replace it."""
+    parent = sys.modules["multiprocessing"].parent_process() if "multiprocessing" in sys.modules else None
+    return "gunicorn.workers.base" in sys.modules or parent is not None and "uvicorn.server" in sys.modules
+
+
+def has_sibling() -> bool:
+    """Return whether the server is running another worker process. Without /proc, the answer is no."""
+    for process in pathlib.Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError, ValueError):  # It has exited.
+            state, parent, *_ = (process / "stat").read_bytes().rpartition(b")")[2].split()
+            is_sibling = state != b"Z" and int(parent) == os.getppid() and int(process.name) != os.getpid()
+            if is_sibling and b"multiprocessing.resource_tracker" not in (process / "cmdline").read_bytes():
+                return True
+    return False
 
 
 def add_exit_hook(hook: Callable[[], None]) -> None:
