@@ -8,7 +8,7 @@ from typing import Any, Optional
 from bruit._convert import Duration, seconds
 from bruit._node import Node
 from bruit._states import NodeState
-from bruit._workers import servers
+from bruit._workers import registry, servers
 from bruit._workers.lifecycle import WorkerBase
 from bruit._workers.settings import Directory, Settings
 
@@ -25,6 +25,7 @@ def worker(
 
     Processes that share the directory form a cluster with locks and persistent data. Each gets a stable name and a `data_dir`,
     and one of them also runs the machine's voter. The node leaves when the process exits. See docs/guides/workers.md.
+    Backends with the same directory use this node. If one of them has already started it, the call returns that node.
 
     directory: a directory on a local file system, one per application and machine. It is created for this user only.
     machine: this machine's name, which prefixes its members' names. By default the host name, or ``"worker"`` if there is only
@@ -37,7 +38,19 @@ def worker(
     Raises `InvalidError` for an option that workers cannot share, `OSError` if the directory is not writable, `RefusedError` if
     the cluster refuses the node, and the errors of `Node.start`.
     """
-    node = Worker(Settings(directory, machine, machines, options))
+    settings, registration = Settings(directory, machine, machines, options), registry.of(directory)
+    with registration.locked():
+        node = registration.current()
+        if start and registration.is_unclaimed and isinstance(node, Worker):
+            registration.check("worker", settings.arguments)
+            registration.is_unclaimed = False
+        else:
+            registration.offer(node := new_worker(settings, start))
+        return node
+
+
+def new_worker(settings: Settings, start: bool) -> Worker:
+    node = Worker(settings)
     if start and servers.is_gunicorn_master():
         servers.in_each_gunicorn_worker(node.__enter__)
     elif start:

@@ -30,6 +30,8 @@ class Settings:
         self, directory: Directory, machine: Optional[str], machines: Optional[Mapping[str, str]], given: dict[str, Any]
     ) -> None:
         self.directory = pathlib.Path(directory).absolute()
+        named = {"machine": machine, "machines": machines}
+        self.arguments = {**given, **{key: value for key, value in named.items() if value is not None}}
         self.seeds = [*_convert.addresses(given.pop("seeds", ()), "seeds"), *(machines or {}).values()]
         _check(given, bool(machines), bool(self.seeds))
         is_alone = not machines and "quorum" not in given

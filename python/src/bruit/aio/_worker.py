@@ -8,6 +8,7 @@ from typing import Callable, Optional
 
 from bruit._convert import Duration, seconds
 from bruit._states import NodeState
+from bruit._workers import registry
 from bruit._workers.lifecycle import WorkerBase
 from bruit.aio import Node
 
@@ -22,6 +23,7 @@ class Worker(WorkerBase, Node):
         except BaseException:
             await (_step(self._vacate) if self.state is NodeState.NEW else self.stop())
             raise
+        registry.of(self._settings.directory).offer(self)
         return self
 
     async def leave(self, timeout: Optional[Duration] = 5.0) -> None:
