@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import pathlib
-import subprocess
-import sys
-import tarfile
 
 import pytest
+import upstream
 from bruit.channels import ChannelLayer
 from channels.exceptions import ChannelFull, MessageTooLarge
 from conftest import until
-
-UPSTREAM = pathlib.Path(sys.prefix) / "upstream"
 
 # docs/guides/websockets.md gives the reasons.
 EXCLUDED = ["group_key_format", "receive_buffer_respects_capacity", "reject_bad_client_prefix", "one_channel_expires_message"]
@@ -37,14 +31,9 @@ sys.modules["channels_redis.core"] = types.SimpleNamespace(ChannelFull=bruit.cha
 
 
 def test_the_tests_of_channels_redis_pass(tmp_path):
-    if not (UPSTREAM / "fetched").exists():
-        pytest.skip("`make test-python` fetches the tests of channels_redis")
-    with tarfile.open(UPSTREAM / "channels_redis-4.3.0.tar.gz") as archive:
-        (tmp_path / "test_core.py").write_bytes(archive.extractfile("channels_redis-4.3.0/tests/test_core.py").read())
+    upstream.extract("channels_redis", tmp_path, "tests/test_core.py")
     (tmp_path / "conftest.py").write_text(ADAPTER)
-    excluded = " or ".join(EXCLUDED if os.environ.get("UPSTREAM_TIMING") else [*EXCLUDED, "message_expiry"])
-    command = [sys.executable, "-m", "pytest", "-q", "--asyncio-mode=auto", "--runxfail", "-k", f"not ({excluded})"]
-    subprocess.run(command, cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(UPSTREAM / "packages")}, timeout=150, check=True)
+    upstream.run(tmp_path, "tests/test_core.py", excluded=EXCLUDED, timed=["message_expiry"])
 
 
 def test_channels_and_groups_span_members(bruit_cluster):
