@@ -1,0 +1,50 @@
+"""Backends share their process's worker, and start it at their first use."""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import bruit
+import bruit.cachelib
+import bruit.channels
+import bruit.django
+import bruit.limits
+import pytest
+
+
+def test_threads_backends_and_the_application_share_one_worker(tmp_path):
+    backends = [bruit.django.Cache(tmp_path, {}) for _ in range(8)]
+    assert not any(tmp_path.iterdir())
+    with ThreadPoolExecutor(8) as threads:
+        assert sum(threads.map(lambda cache: asyncio.run(cache.aadd("first", 1)), backends)) == 1
+    with pytest.raises(bruit.InvalidError, match="differs in cluster"):
+        bruit.worker(tmp_path, cluster="other")
+    with bruit.worker(f"{tmp_path}/.") as node:
+        assert 0 < node.cache("django").entry(":1:first").ttl <= 300
+        assert bruit.limits.Storage(f"bruit://{tmp_path}").check() and bruit.channels.ChannelLayer(tmp_path).node is node
+        with pytest.raises(bruit.InvalidError, match="differs in cluster"):
+            bruit.cachelib.Cache(tmp_path, cluster="other").get("k")
+    assert [slot.name for slot in tmp_path.glob("slots/*")] == ["0"]
+
+
+def test_a_short_command_and_its_forked_child_lose_no_entry(tmp_path, script):
+    code = """
+    import multiprocessing, sys, bruit, bruit.django
+
+    def increment():
+        for key in range(50):
+            cache.incr(key)
+
+    bruit.worker(sys.argv[1], cluster="shop", log_level=40)
+    cache = bruit.django.Cache(sys.argv[1], {"OPTIONS": {"timeout": 60}})
+    increment()
+    child = multiprocessing.get_context("fork").Process(target=increment)
+    child.start()
+    child.join()
+    """
+    with bruit.worker(tmp_path, cluster="shop"):
+        cache = bruit.django.Cache(tmp_path, {"OPTIONS": {"timeout": 60}})
+        cache.set_many(dict.fromkeys(range(50), 0))
+        script(code, str(tmp_path)).succeed(120)
+        assert cache.get_many(range(50)) == dict.fromkeys(range(50), 2)
