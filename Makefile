@@ -119,9 +119,12 @@ $(VENV)/tested-with: $(VENV)/maturin tests/requirements.txt python/requirements-
 	@touch $@
 
 # Other projects' own tests of the interfaces that bruit implements, and the pytest plugins that only they may see.
-$(VENV)/upstream/fetched: $(VENV)/made
-	$(SAY) 'fetching the tests of channels_redis into .venv'
-	@$(BIN)/pip download --quiet --disable-pip-version-check --no-deps --no-binary channels-redis --dest $(@D) channels-redis==4.3.0
+# Each source distribution has the installed version, except for channels_redis, which is not installed.
+$(VENV)/upstream/fetched: $(VENV)/tested-with
+	$(SAY) 'fetching the tests of the libraries that have a backend into .venv'
+	@rm -f $(@D)/*.tar.gz
+	@$(BIN)/pip download --quiet --disable-pip-version-check --no-deps --no-binary channels-redis,cachelib,django,huey,limits --dest $(@D) \
+	  channels-redis==4.3.0 $$($(BIN)/pip freeze | grep -iE '^(cachelib|django|huey|limits)==')
 	@$(BIN)/pip install --quiet --disable-pip-version-check --upgrade --target $(@D)/packages 'pytest-asyncio>=1,<2' 'async-timeout>=5,<6'
 	@touch $@
 
