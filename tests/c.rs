@@ -297,6 +297,13 @@ const NOT_UNDER_VALGRIND: &[&str] = &[
     "core_dumps",
     "rounds",
     "unheard",
+    // The members of a cache must renew leases of a fixed length. The sanitizers cover these.
+    "cache_operations",
+    "cache_batches",
+    "cache_limits",
+    "cache_errors",
+    "cache_async",
+    "cache_endings",
 ];
 
 /// These tests need a fresh process, or leave nodes running.
