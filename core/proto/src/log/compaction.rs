@@ -31,6 +31,8 @@ pub struct LastOnes {
     /// In an ordered log, the positions of the events that wait for their cut.
     unranked: Option<BTreeMap<Dot, u64>>,
     overdue: Overdue,
+    /// The positions of the events whose cut is lost. They rank too high.
+    guessed: BTreeMap<Dot, u64>,
     /// The highest stamp.
     pub clock: u64,
     /// The store reported a damaged record at the opening.
@@ -175,10 +177,15 @@ impl LastOnes {
         self.add(position, record, true);
     }
 
-    /// A repair has put a record back. `number`: its position in total order. If others may need it, it stays until the next opening.
-    pub fn restore(&mut self, position: u64, record: &[u8], number: Option<u64>) {
-        self.add(position, record, false);
-        number.filter(|_| self.unranked.is_some()).into_iter().for_each(|number| self.rank(position, number));
+    /// A repair has put records back. `numbers`: their positions in total order. One that others may need stays until the next opening.
+    pub fn restore(&mut self, records: &[(u64, Vec<u8>)], numbers: &BTreeMap<Dot, u64>) {
+        records.iter().for_each(|(position, record)| self.add(*position, record, false));
+        // An older event with a guessed rank could displace them.
+        if self.unranked.is_some() && self.guessed.is_empty() {
+            let numbered =
+                records.iter().filter_map(|(position, record)| Some((*position, *numbers.get(&Record::dot(record)?)?)));
+            numbered.for_each(|(position, number)| self.rank(position, number));
+        }
     }
 
     /// These positions have lost their records. Returns those that it knew of.
@@ -233,12 +240,21 @@ impl LastOnes {
             for (dot, position) in present {
                 self.rank(position, number + 1 + dot.seq - first.seq);
             }
+            while let Some((&dot, &position)) =
+                self.guessed.range(first..Dot { seq: first.seq.saturating_add(count), ..first }).next()
+            {
+                self.guessed.remove(&dot);
+                self.correct_rank(position, number + 1 + dot.seq - first.seq);
+            }
             number += count;
         }
         // Those of a cut without a list, or of one that is lost.
         let number = if cut.list.is_none() { cut.end() } else { cut.start() };
         for last in cut.covered.iter() {
-            self.take_unranked(Dot { seq: 0, ..last }, last.seq).into_iter().for_each(|(_, at)| self.rank(at, number));
+            for (dot, position) in self.take_unranked(Dot { seq: 0, ..last }, last.seq) {
+                self.guessed.extend(cut.list.is_some().then_some((dot, position)));
+                self.rank(position, number);
+            }
         }
     }
 
@@ -255,6 +271,16 @@ impl LastOnes {
         let (of_topic, of_member) = (self.topics.add(topic.clone(), *rank), self.members.add(member.clone(), *rank));
         of_topic.into_iter().for_each(|position| self.displace(position, |noted| noted.topic = None));
         of_member.into_iter().for_each(|position| self.displace(position, |noted| noted.member = None));
+    }
+
+    fn correct_rank(&mut self, position: u64, number: u64) {
+        let Some(noted) = self.events.get_mut(&position).or(self.hidden.get_mut(&position)) else { return };
+        let guess = noted.rank;
+        noted.rank.0 = number;
+        for (group, key) in [(&mut self.topics, &noted.topic), (&mut self.members, &noted.member)] {
+            group.remove(key.clone(), guess);
+            group.add(key.clone(), noted.rank);
+        }
     }
 
     /// An event has fallen out of the group whose key `clear` removes.
@@ -279,6 +305,7 @@ impl LastOnes {
         self.topics.remove(topic, rank);
         self.members.remove(member, rank);
         self.unranked.iter_mut().for_each(|unranked| _ = unranked.remove(&dot));
+        self.guessed.remove(&dot);
         if dot != whole {
             self.surplus.push(Surplus { position, bytes });
         }

@@ -56,6 +56,12 @@ fn a_sole_replica_is_its_own_majority() {
     assert_passes(&Plan::draw(19_001_348));
 }
 
+/// An intact event whose cut was lost ranked too high, and displaced a newer event that the repair brought back.
+#[test]
+fn a_restored_cut_corrects_the_ranks_of_its_events() {
+    assert_passes(&Plan::draw(19_010_500));
+}
+
 /// A group changes the timing that these seeds depend on.
 fn without_group(seed: u64) -> Plan {
     Plan { has_group: false, ..Plan::draw(seed) }

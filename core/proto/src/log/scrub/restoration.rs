@@ -10,7 +10,6 @@ use alloc::vec::Vec;
 use super::{Examination, Placed, Refill};
 use crate::log::mutants::Mutant;
 use crate::log::pages::Job;
-use crate::log::record::Record;
 use crate::log::replica::{Log, Outcome};
 use crate::replication::version_vector::Dot;
 
@@ -87,10 +86,8 @@ impl Log {
         };
         let mut void = self.last_ones.forget(is_void);
         void.extend(repair.damage.damaged.iter().copied().filter(is_void));
-        for (position, record) in &records {
-            self.index.count(*position, record.len() as u64);
-            self.last_ones.restore(*position, record, Record::dot(record).and_then(|dot| numbers.get(&dot).copied()));
-        }
+        records.iter().for_each(|(position, record)| self.index.count(*position, record.len() as u64));
+        self.last_ones.restore(&records, &numbers);
         void.iter().for_each(|&position| self.index.remove(position, 0));
         self.unremoved.retain(|position| !is_filled(position));
         out.jobs.push(Job::Remove(void.into_iter().filter(|position| !is_filled(position)).collect()));
