@@ -3,6 +3,7 @@
 
 mod by_hand;
 mod cache;
+mod cache_packets;
 mod collections;
 mod files;
 mod journals;
