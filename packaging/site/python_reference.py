@@ -13,7 +13,7 @@ from c_reference import escaped, slug
 
 # The pages, and the modules of their classes or the names of compiled ones. The longest match counts.
 PAGES = {
-    "Nodes": ["_node", "_metadata", "_insight", "_keys", "_identity", "_same_machine", "_callbacks", "Runtime"],
+    "Nodes": ["_node", "_workers", "_metadata", "_insight", "_keys", "_identity", "_same_machine", "_callbacks", "Runtime"],
     "Members and groups": ["Member", "_groups", "Ring", "_states"],
     "Messages and streams": ["_message", "_iterators", "_bytestream", "Message"],
     "Shared collections": ["_collections", "_mapof", "_text", "Rate"],

@@ -41,6 +41,7 @@ mod pending;
 mod query;
 mod queue;
 mod rate;
+mod readiness;
 mod sim;
 mod stream;
 mod subscription;
@@ -67,9 +68,9 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<agreed::Work>()?;
     module.add_class::<transaction::Transaction>()?;
     module.add_class::<loop_waker::LoopWaker>()?;
-    module.add_class::<loop_waker::Notifier>()?;
     module.add_class::<cache::CacheClient>()?;
     module.add_class::<cache::CacheHandle>()?;
+    module.add_class::<readiness::Notifier>()?;
     module.add_class::<collection::Collection>()?;
     module.add_class::<collection::Counters>()?;
     module.add_class::<collection::KeyIterator>()?;

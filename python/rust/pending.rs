@@ -17,7 +17,8 @@ use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error, exception};
 use crate::greenlet::Greenlet;
-use crate::loop_waker::{LoopWaker, Readiness};
+use crate::loop_waker::LoopWaker;
+use crate::readiness::Readiness;
 use crate::wait::seconds;
 
 /// How often `leave` or `stop` is checked if no thread can be started for it.

@@ -14,10 +14,11 @@ use pyo3::prelude::*;
 use crate::errors::{OrRaise, error};
 use crate::greenlet::Greenlet;
 use crate::join::{Decision, Joiner, Joiners};
-use crate::loop_waker::{LoopWaker, Readiness};
+use crate::loop_waker::LoopWaker;
 use crate::members::Member;
 use crate::message::Message;
 use crate::owner::Owner;
+use crate::readiness::Readiness;
 use crate::stream::Stream;
 use crate::wait::{SLICE, seconds};
 

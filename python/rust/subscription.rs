@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
-use crate::loop_waker::{LoopWaker, Readiness};
+use crate::loop_waker::LoopWaker;
 use crate::owner::Owner;
+use crate::readiness::Readiness;
 use crate::wait::seconds;
 
 pub type ReadyFn = Box<dyn Fn() + Send + Sync>;

@@ -128,6 +128,18 @@ def test_a_cache_moves_to_workers_that_never_opened_it(tmp_path):
         assert third.cache("pages").set("/large", bytes(1 << 20))
 
 
+def test_a_lone_worker_confirms_writes_after_predecessors_that_exited_at_once(tmp_path):
+    first = worker(tmp_path)
+    first.map("flags").put("a", "")
+    with worker(tmp_path), first:
+        pass
+    for _ in range(2):
+        with worker(tmp_path) as node:
+            node.map("flags").put("b", "")
+    with worker(tmp_path) as node:
+        node.map("flags").put("c", "").wait("all", timeout=30)
+
+
 def test_recycled_workers_add_no_members_and_no_files(tmp_path):
     with worker(tmp_path) as steady:
         counts = set()

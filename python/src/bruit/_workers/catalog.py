@@ -17,6 +17,8 @@ from typing import Any, Union
 
 from bruit import _logging, _native, _threads
 from bruit._cache import CacheStats
+from bruit._collections import others_number
+from bruit._locks import Deadline
 from bruit._workers.files import write_atomically
 from bruit.errors import BruitError
 
@@ -96,6 +98,15 @@ class Catalog:
     def has_cached_entries(self) -> bool:
         with self._lock:
             return any(CacheStats(*one.stats()).entries for one in self._handles.values() if isinstance(one, _native.CacheHandle))
+
+    def wait_for_majority(self, timeout: float) -> None:
+        """Wait until a majority has this node's data. Raises `TimeoutError`."""
+        deadline, majority = Deadline(timeout), others_number("majority")
+        for handle in list(self._handles.values()):
+            if isinstance(handle, _native.EventLog):
+                handle.wait(0, majority, deadline.left())
+            elif not isinstance(handle, _native.CacheHandle):
+                handle._wait(0, majority, False, deadline.left())
 
     def close(self) -> None:
         """Stop scanning. The handles stay open, so that `leave` hands their data over."""

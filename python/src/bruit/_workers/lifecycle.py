@@ -97,6 +97,8 @@ class WorkerBase(NodeBase):
                 self._await_successor()
             if not _threads.poll(is_shared, _STEP):
                 raise TimeoutError("no other worker has opened its collections, logs and caches")
+            # A replica that leaves before it knows its replica set stores none, and its successor could confirm nothing alone.
+            catalog.wait_for_majority(_STEP)
         except (BruitError, OSError) as error:
             _logging.say(logging.WARNING, "%s: %s; its last writes may stay in its slot until that is reused", self.name, error)
         catalog.close()

@@ -14,6 +14,7 @@ import traceback
 from typing import Any, Callable
 
 _exit_hooks: dict[Callable[[], None], None] = {}
+_wrapped: set[type] = set()
 
 
 def is_gunicorn_master() -> bool:
@@ -65,9 +66,11 @@ def remove_exit_hook(hook: Callable[[], None]) -> None:
     atexit.unregister(hook)
 
 
-@functools.cache
 def _wrap_shutdown(server: Any) -> None:
     """After a graceful shutdown, uvicorn raises the signal again, which kills the process without running `atexit`."""
+    if server in _wrapped:
+        return
+    _wrapped.add(server)
     original = server.shutdown
 
     @functools.wraps(original)

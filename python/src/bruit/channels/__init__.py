@@ -254,6 +254,5 @@ def _topic(name: str) -> str:
     return f"channels/{name}"
 
 
-@functools.lru_cache(maxsize=4096)
 def _hash(name: str) -> str:
     return hashlib.blake2b(name.encode(), digest_size=8).hexdigest()
