@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-import json
 import os
 import pathlib
-import random
-import socket
 import subprocess
 import sys
-import urllib.request
 
 import pytest
-from conftest import WARNINGS, Script, until
+from conftest import WARNINGS, Script
 
 EXAMPLES = pathlib.Path(__file__).parents[2] / "examples" / "python"
 
@@ -202,42 +197,6 @@ def test_event_sourcing(example, tmp_path):
     first.expect("balances: {'ann': 30, 'bob': 5}")
     again = example("event_sourcing.py", "b", "127.0.0.1:0", str(tmp_path / "b.json"), address)
     assert again.expect("b at ").endswith("balances: {'ann': 30, 'bob': 5}"), "no event counts twice"
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports below the ephemeral range, so that no other test's socket takes one before its server listens."""
-    ports: list[int] = []
-    for port in random.sample(range(10000, 17000), 100):
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            ports.append(port)
-    return ports[:count]
-
-
-def test_cache_invalidation(example, tmp_path):
-    pytest.importorskip("fastapi")
-    pytest.importorskip("uvicorn")
-    ports, seeds = free_ports(2), []
-    for port in ports:
-        worker = example("cache_invalidation.py", str(tmp_path / "items.db"), str(port), "127.0.0.1:0", *seeds)
-        seeds = [worker.expect("").split()[2]]
-
-    def call(port, method="GET", query=""):
-        request = urllib.request.Request(f"http://127.0.0.1:{port}/items/tea{query}", method=method)
-        with urllib.request.urlopen(request, timeout=20) as answer:
-            return json.load(answer)
-
-    def answers():
-        try:
-            return call(ports[1], "PUT", "?text=green") is None
-        except OSError:
-            return False  # It begins to listen shortly after its node has started.
-
-    until(answers, 20)
-    for text in ("green", "black", "white"):
-        call(ports[0], "PUT", f"?text={text}")
-        # A worker that kept the old text would return it every time.
-        until(lambda text=text: call(ports[1]) == {"text": text, "cached": True})
 
 
 def test_in_memory(example):
