@@ -38,7 +38,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers bench-consensus bench-queues counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-c test-counts test-python test-compat test-docs test-faults test-install lint bench bench-peers bench-servers bench-consensus bench-queues bench-web counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -61,6 +61,7 @@ help:
 	@echo 'make bench-servers the same workloads on Redis, etcd, ZooKeeper and NATS, 20 minutes; ARGS=--quick takes four'
 	@echo 'make bench-consensus  durable voters beside etcd and ZooKeeper, about five minutes; ARGS=--help lists the modes'
 	@echo 'make bench-queues  the event log beside NATS JetStream and Valkey, under three minutes; ARGS=--help lists the options'
+	@echo 'make bench-web     Django, Channels and limits on bruit and on Valkey, two minutes; ARGS=--help lists the options'
 	@echo 'make figures       regenerates the published figures from bench/results'
 	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above docs/design/performance.md'
 	@echo 'make papers        the experiments of the papers, scaled down; make papers-full runs them at full size'
@@ -316,6 +317,15 @@ bench-consensus: tools
 
 bench-queues: tools
 	@PYTHONPATH=bench/side_by_side:bench/figures $(PYTHON) bench/servers/queues.py $(ARGS)
+
+# These stay out of .venv, where the tests of other projects would find the Redis clients.
+build/bench/web/installed: $(VENV)/made bench/servers/requirements-web.txt
+	@rm -rf $(@D)
+	@$(BIN)/pip install --quiet --disable-pip-version-check --target $(@D) --requirement bench/servers/requirements-web.txt
+	@touch $@
+
+bench-web: build/bench/wheel build/bench/web/installed
+	@PYTHONPATH=bench/side_by_side:bench/figures:build/bench/python:build/bench/web $(BIN)/python bench/servers/web.py $(ARGS)
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.
 PAPERS = $(HUGE_PAGES) $(CHECK_BENCH) --bench papers

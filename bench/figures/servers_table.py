@@ -1,4 +1,4 @@
-"""The table format of `make bench-consensus` and `make bench-queues`."""
+"""The table format of `make bench-consensus`, `make bench-queues` and `make bench-web`."""
 
 from __future__ import annotations
 
@@ -32,11 +32,12 @@ def ratio_table(
         cells += [number(ours.median / theirs.median) if ours and theirs else "" for theirs in map(found.get, baselines)]
         if any(cells):
             lines.append(f"| {label.format_map(vars(results))} | {' | '.join(cells)} |")
-    disk = f"The disk alone completes {cell(results.summary('sync', 'disk', 'per_second'))} fsyncs per second."
-    return [*lines, "", *filled(f"{provenance(results, systems)} {disk}")]
+    fsyncs = results.summary("sync", "disk", "per_second")
+    disk = f" The disk alone completes {cell(fsyncs)} fsyncs per second." if fsyncs else ""
+    return [*lines, "", *filled(provenance(results, systems) + disk)]
 
 
 def provenance(results: ServerResults, systems: dict[str, str]) -> str:
-    versions = ", ".join(f"{systems[name]} {version}" for name, version in results.versions.items())
+    versions = ", ".join(f"{systems.get(name, name)} {version}" for name, version in results.versions.items())
     machine = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
     return f"Measured on {results.made} with {versions} ({machine})."

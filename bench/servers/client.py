@@ -17,7 +17,10 @@ def build() -> str:
     """Builds the measuring program, which contains bruit. Returns the version of bruit."""
     print("== building the measuring program, with bruit in it (minutes the first time)", flush=True)
     output(["cargo", "build", "--release", "--quiet", "--package", "bench-servers"], limit=3600)
-    version = output(["cargo", "pkgid", "--package", "bruit-core"]).strip().rpartition("@")[2].rpartition("#")[2]
+    return with_commit(output(["cargo", "pkgid", "--package", "bruit-core"]).strip().rpartition("@")[2].rpartition("#")[2])
+
+
+def with_commit(version: str) -> str:
     try:
         return f"{version} ({output(['git', 'rev-parse', '--short', 'HEAD']).strip()})"
     except Trouble:

@@ -1,4 +1,4 @@
-"""The options and results files that `make bench-consensus` and `make bench-queues` have in common."""
+"""The options and results files that `make bench-consensus`, `make bench-queues` and `make bench-web` have in common."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from publish import write_pages
 from samples import Results
 
 
-def parse_selection(parser: argparse.ArgumentParser, systems: Sequence[str], rows: Sequence[str]) -> argparse.Namespace:
+def parse_selection(
+    parser: argparse.ArgumentParser, systems: Sequence[str], rows: Sequence[str], has_client: bool = True
+) -> argparse.Namespace:
     """Adds --only, --rows and --client, and parses the command line."""
     parser.add_argument("--only", default=",".join(systems), help="comma-separated subset of %(default)s")
     parser.add_argument("--rows", default=",".join(rows), help="comma-separated subset of %(default)s")
-    parser.add_argument("--client", metavar="PROGRAM", type=os.path.abspath, help="this bench-servers instead of a release build")
+    if has_client:
+        parser.add_argument("--client", metavar="PROGRAM", type=os.path.abspath, help="this bench-servers, not a release build")
     options = parser.parse_args()
     options.only, options.rows = options.only.split(","), options.rows.split(",")
     for what, chosen, known in ("system", options.only, systems), ("row", options.rows, rows):
