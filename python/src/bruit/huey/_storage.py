@@ -99,7 +99,8 @@ class BruitStorage(BaseStorage):  # type: ignore[misc]
     def flush_queue(self) -> None:
         self._handles.queue.clear()
 
-    def add_to_schedule(self, data: bytes, ts: datetime) -> None:
+    def add_to_schedule(self, data: bytes, ts: datetime, utc: bool = True) -> None:
+        """huey 2.5.0 passes `utc`. It does not matter, because `read_schedule` gets the same time zone."""
         self._handles.schedule.add(data, ts)
 
     def read_schedule(self, ts: datetime) -> list[bytes]:
