@@ -17,6 +17,7 @@ PAGES = {
     "Members and groups": ["Member", "_groups", "Ring", "_states"],
     "Messages and streams": ["_message", "_iterators", "_bytestream", "Message"],
     "Shared collections": ["_collections", "_mapof", "_text", "Rate"],
+    "Caches": ["_cache"],
     "Event logs": ["_eventlog", "_logstore", "_exchange", "HybridClock", "VectorClock"],
     "Locks, elections and agreed keys": ["_agreement", "_transactions", "_locks", "_elections"],
     "Events": ["events"],
