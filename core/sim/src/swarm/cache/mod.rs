@@ -33,6 +33,9 @@ const SEED: NodeIndex = 0;
 
 type Checked<T = ()> = Result<T, String>;
 
+/// An operation on a key, or `None` to clear the cache.
+type Call = Option<(u8, Action)>;
+
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Join,
@@ -53,8 +56,8 @@ struct Trial {
     rules: Rules,
     /// The members that have the cache open.
     users: Vec<NodeIndex>,
-    /// By member and call: when it began, and its operation unless it clears the cache.
-    calls: BTreeMap<(NodeIndex, u64), (u64, Option<(u8, Action)>)>,
+    /// The unfinished ones by member and id, each with its beginning.
+    calls: BTreeMap<(NodeIndex, u64), (u64, Call)>,
     history: History,
     /// How many members have crashed, paused or lost a link in this round.
     failures: usize,
@@ -222,7 +225,7 @@ impl Trial {
         Ok(())
     }
 
-    fn call(&mut self, i: NodeIndex, operation: Option<(u8, Action)>) -> Checked {
+    fn call(&mut self, i: NodeIndex, operation: Call) -> Checked {
         let began = self.history.tick();
         let is_set = matches!(operation, Some((_, Action::Set { .. })));
         written_keys(operation).for_each(|key| self.history.begin_write(key, began, !is_set));
@@ -275,7 +278,7 @@ impl Trial {
     }
 }
 
-fn written_keys(operation: Option<(u8, Action)>) -> core::ops::Range<u8> {
+fn written_keys(operation: Call) -> core::ops::Range<u8> {
     match operation {
         None => 0..KEYS,
         Some((key, Action::Set { .. } | Action::Delete { .. })) => key..key + 1,
