@@ -36,7 +36,8 @@ class Members(contextlib.ExitStack):
 
     def add(self):
         command = [sys.executable, "-c", MEMBER, self.node.address, str(self.copies)]
-        self.others.append(self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)))
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.others.append(self.enter_context(process))
         self.callback(self.others[-1].kill)
         self.settle()
 
