@@ -140,6 +140,16 @@ def test_a_lone_worker_confirms_writes_after_predecessors_that_exited_at_once(tm
         node.map("flags").put("c", "").wait("all", timeout=30)
 
 
+def test_a_cache_survives_uvicorn_workers_that_are_recycled_together(tmp_path):
+    (tmp_path / "app.py").write_text(APP.replace("_SUCCESSOR = 25", "_SUCCESSOR = 55"))
+    with Server(tmp_path, *SERVERS["uvicorn"].replace("60", "10").split(), "--limit-max-requests", "1") as web:
+        pids = {until(lambda: web.ask("/write"), 90)["pid"]}
+        while len(pids) < 3:
+            answer = until(lambda: web.ask("/pages"), 90)
+            assert answer["data"] == 100
+            pids.add(answer["pid"])
+
+
 def test_recycled_workers_add_no_members_and_no_files(tmp_path):
     with worker(tmp_path) as steady:
         counts = set()

@@ -16,6 +16,9 @@ from typing import Any, Callable
 _exit_hooks: dict[Callable[[], None], None] = {}
 _wrapped: set[type] = set()
 
+is_recycled = False
+"""uvicorn is ending this worker without a signal, and has others. Its health check can delay their replacement by seconds."""
+
 
 def is_gunicorn_master() -> bool:
     """Return whether gunicorn is importing the caller before it forks, as it does with ``--preload``."""
@@ -75,6 +78,8 @@ def _wrap_shutdown(server: Any) -> None:
 
     @functools.wraps(original)
     async def shutdown(self: Any, *args: Any, **kwargs: Any) -> None:
+        global is_recycled
+        is_recycled = not self.should_exit and self.config.workers > 1
         await original(self, *args, **kwargs)
         for hook in list(_exit_hooks) if getattr(self, "_captured_signals", None) else ():
             await asyncio.to_thread(hook)
