@@ -36,15 +36,16 @@ def test_only_one_waits_for_new_voters(timeout):
 
 def test_a_job_whose_lock_is_lost_before_it_begins_is_retried(monkeypatch):
     def lost(_):
+        monkeypatch.undo()
+        steps.append("lost")
         raise bruit.LostError("the lease has expired")
 
     with alone("a", quorum="a", quorum_lease="2s") as node:
-        runs = []
-        job = bruit.jobs._Job(node, lambda: runs.append(1), "report", (), 60, 0)
-        with monkeypatch.context() as patch:
-            patch.setattr(bruit.Lock, "check", lost)
-            assert not job._run_once(1) and not runs
-        assert job._run_once(1) and runs == [1]
+        steps = []
+        monkeypatch.setattr(bruit.Lock, "check", lost)
+        job = bruit.jobs._Job(node, lambda: steps.append("run"), "report", (), bruit._schedules.Interval(60, 0), True)
+        assert job._attempt() is None and steps == ["lost"]
+        assert job._attempt() and steps == ["lost", "run"]
 
 
 def test_a_candidate_stands_again_without_any_call():
