@@ -436,6 +436,11 @@ impl Index {
         passed.checked_sub(1).map_or(0, |last| self.spans[last].end)
     }
 
+    /// The start of the first span that may have an event beyond a position in total order.
+    pub fn first_ordered_after(&self, position: u64) -> Option<u64> {
+        self.spans.iter().find(|span| !(1..=position).contains(&span.ordered_until)).map(|span| span.first)
+    }
+
     /// The next record is a note that stands for these events.
     pub fn cover(&mut self, events: &[(Dot, u64)]) {
         events.iter().for_each(|&(first, last)| self.has(Dot { seq: last, ..first }));

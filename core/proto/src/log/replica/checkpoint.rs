@@ -7,6 +7,7 @@ use crate::log::census::{Census, Uncounted};
 use crate::log::pages::Job;
 use crate::log::positions::POSITIONS;
 use crate::log::recovery::{self, Mark};
+use crate::log::retention::Keep;
 use crate::log::total_order::ORDER;
 use crate::replication::version_vector::VersionVector;
 use crate::sorted::sort;
@@ -39,7 +40,7 @@ impl Log {
         // The sequencer needs the events to order them causally.
         let is_ordering = self.order.has_unordered() && !self.is_order_stalled;
         let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();
-        let before = self.cutoff(&self.settings.keep, until.unwrap_or(u64::MAX)).span.start;
+        let before = self.expired_before(until.unwrap_or(u64::MAX));
         let cut = self.index.has_span_before(before).then(|| {
             self.positions.cut(before);
             self.last_ones.cut(before);
@@ -50,6 +51,21 @@ impl Log {
         self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
         out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
         self.verify_next(out);
+    }
+
+    /// The position before which the store may forget its records.
+    ///
+    /// `keep_events` keeps the last events in total order, and some of them can have arrived earlier than expired ones. Their span stays,
+    /// unless it is beyond another limit, or far beyond this one: the index knows only the end of its last cut.
+    fn expired_before(&self, until: u64) -> u64 {
+        let keep = self.settings.keep;
+        let last =
+            self.order.last_position(self.known()).filter(|&last| self.settings.is_ordered && last > keep.events);
+        let Some(needed) = last.and_then(|last| self.index.first_ordered_after(last - keep.events)) else {
+            return self.cutoff(&keep, until).span.start;
+        };
+        let wider = Keep { events: keep.events.saturating_mul(2), ..keep };
+        self.cutoff(&keep, until.min(needed)).span.start.max(self.cutoff(&wider, until).span.start)
     }
 
     /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
