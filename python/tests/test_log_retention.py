@@ -119,3 +119,19 @@ def test_a_repaired_event_is_compacted_in_total_order(bruit_cluster, tmp_path):
         copy.append(b"new", topic="b")
         until(lambda: data_of(copy) == [b"first", b"third", b"new"], 30)
         assert copy.readers()[0].lag == 2
+
+
+def test_an_event_that_arrived_early_is_kept_for_its_late_position(bruit_cluster):
+    a, b = bruit_cluster(2, quorum="n0", one_order=True, keep_events=5000)
+    ours, theirs = a.log("log"), b.log("log")
+    theirs.append(b"first")
+    assert data_of(theirs) == [b"first"]
+    bruit.testing.cut(a, b)
+    theirs.append(b"early")
+    for count in 4200, 5300:
+        ours.append_all([("", b"x")] * count)
+        assert data_of(ours, last=1) == [b"x"]
+    bruit.testing.heal(a, b)
+    # The voter cuts off its first span, in which the other member has its own event.
+    until(lambda: data_of(ours)[-1] == b"early" and a.stats()["event_log_records"] < 9000, 60)
+    until(lambda: data_of(theirs) == data_of(ours), 60)
