@@ -79,6 +79,8 @@ struct Question {
     number: u64,
     /// The part of [`Damage::missing`] that it covers.
     part: Range<usize>,
+    /// How many events had been found when it was sent.
+    had: usize,
 }
 
 /// The runs of positions whose events no member has, by their first. A clone is cheap.
@@ -239,7 +241,8 @@ impl Log {
             return self.ask_next_member(now, key, out);
         };
         self.scrub.number += 1;
-        repair.question = Some(Question { to, number: self.scrub.number, part: indexes[0]..last + 1 });
+        repair.question =
+            Some(Question { to, number: self.scrub.number, part: indexes[0]..last + 1, had: repair.found.len() });
         repair.until = now.mono + self.settings.patience * 4;
         out.outgoing.push(Outgoing {
             to,
@@ -260,11 +263,14 @@ impl Log {
         // A late answer still helps.
         for (&key, Repair { damage, found, question, may_be_vouched, .. }) in &mut self.scrub.repairs {
             let wanted = usable.iter().filter(|(dot, _)| damage.missing.binary_search(dot).is_ok());
-            let count = wanted.map(|&(dot, bytes)| found.insert(dot, bytes.to_vec())).filter(Option::is_none).count();
-            if let Some(Question { part, .. }) = question.take_if(|asked| (asked.to, asked.number) == (from, number)) {
+            found.extend(wanted.map(|&(dot, bytes)| (dot, bytes.to_vec())));
+            if let Some(Question { part, had, .. }) =
+                question.take_if(|asked| (asked.to, asked.number) == (from, number))
+            {
                 // An answer ends when it is full, so only one without news says that the rest is not there.
+                // A late answer may have brought its news first.
                 *may_be_vouched &= vouches;
-                next = Some((key, if count > 0 { part.start } else { part.end }));
+                next = Some((key, if found.len() > had { part.start } else { part.end }));
             }
         }
         next.into_iter().for_each(|(key, index)| self.ask_member(now, key, from, index, out));

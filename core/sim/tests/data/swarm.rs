@@ -62,6 +62,12 @@ fn a_restored_cut_corrects_the_ranks_of_its_events() {
     assert_passes(&Plan::draw(19_010_500));
 }
 
+/// A late answer to an earlier question had brought the events of a full answer, which so looked like the last one.
+#[test]
+fn a_repair_asks_again_after_an_answer_that_another_has_preempted() {
+    assert_passes(&Plan::draw(19_025_769));
+}
+
 /// A group changes the timing that these seeds depend on.
 fn without_group(seed: u64) -> Plan {
     Plan { has_group: false, ..Plan::draw(seed) }
