@@ -48,10 +48,14 @@ $(VENV)/zig: $(VENV)/maturin
 
 WHEEL = maturin build --manifest-path python/Cargo.toml --release --zig --out $(PACKAGES)
 
+# $(call shared_unwinder,GCC): maturin's last arguments for glibc. zig would link LLVM's unwinder statically, which crashes when
+# `pthread_exit` hands it a context from libgcc's. Python calls that on daemon threads at exit.
+shared_unwinder = -- -C link-arg=$$($1 -print-file-name=libgcc_s.so.1)
+
 # Rust's own library needs glibc 2.17, and so does the wheel.
 wheel: $(VENV)/zig
 	$(SAY) 'building the wheel for glibc'
-	@. $(BIN)/activate && $(WHEEL) --compatibility manylinux2014
+	@. $(BIN)/activate && $(WHEEL) --compatibility manylinux2014 $(call shared_unwinder,gcc)
 
 wheel-musl: musl-tools $(VENV)/zig
 	$(SAY) 'building the wheel for musl'

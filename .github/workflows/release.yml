@@ -24,7 +24,7 @@ jobs:
       - name: Install the toolchains
         run: |
           rustup target add aarch64-unknown-linux-{gnu,musl} x86_64-unknown-linux-musl aarch64-apple-darwin x86_64-pc-windows-gnu
-          sudo apt-get update && sudo apt-get install -y g++-mingw-w64-x86-64-posix
+          sudo apt-get update && sudo apt-get install -y g++-mingw-w64-x86-64-posix g++-aarch64-linux-gnu
           make cross-tools FOR=wheels
       - run: make wheels windows-package test-sdist
       - uses: actions/upload-artifact@v4
@@ -43,7 +43,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 15
     env:
-      TRY: python -m pip install --no-index --find-links pypi --only-binary bruit bruit && python examples/python/in_memory.py
+      TRY: >-
+        python -m pip install --no-index --find-links pypi --only-binary bruit bruit
+        && python examples/python/in_memory.py && python python/tests/busy_exit.py
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6

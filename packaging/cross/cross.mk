@@ -31,7 +31,7 @@ needs.cross-windows-python := $(call gnu,$(WINDOWS)) wine zig windows-python
 needs.cross-cluster        := $(call gnu,$(WINDOWS)) $(call gnu,$(ARM64)) wine qemu
 needs.cross                := $(foreach step,$(CROSS_STEPS),$(needs.$(step)))
 needs.windows-package      := $(call gnu,$(WINDOWS)) zig
-needs.wheels               := $(addprefix std:,$(WHEEL_TARGETS)) gcc:$(WINDOWS) zig
+needs.wheels               := $(addprefix std:,$(WHEEL_TARGETS)) gcc:$(WINDOWS) gcc:$(ARM64) zig
 
 .PHONY: cross cross-tools $(CROSS_STEPS) windows-package wheels $(WHEEL_TARGETS:%=wheel-%) sdist test-sdist
 
@@ -134,13 +134,14 @@ wheels:
 	@ls -l $(PYPI)
 
 $(WHEEL_TARGETS:%=wheel-%): wheel-%: tools
-	@$(CROSS)/tools.sh check std:$* zig $(filter gcc:$(WINDOWS),gcc:$*)
+	@$(CROSS)/tools.sh check std:$* zig $(filter gcc:$(WINDOWS) gcc:$(ARM64),gcc:$*)
 	$(SAY) 'building the wheel for $*'
 	@# zig must link instead of gcc, whose glibc is too new for manylinux2014.
 	@$(WITH) $* env -u CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER \
 	  maturin build --quiet --manifest-path python/Cargo.toml --profile $(PROFILE) --target $* --out $(PYPI) \
 	  $(if $(filter $(WINDOWS),$*),,--zig) \
-	  $(if $(filter %-linux-gnu,$*),--compatibility manylinux2014) $(if $(filter %-musl,$*),--compatibility musllinux_1_2)
+	  $(if $(filter %-linux-gnu,$*),--compatibility manylinux2014 $(call shared_unwinder,$(subst -unknown,,$*)-gcc)) \
+	  $(if $(filter %-musl,$*),--compatibility musllinux_1_2)
 
 sdist: $(VENV)/maturin
 	$(BIN)/maturin sdist --manifest-path python/Cargo.toml --out $(PYPI)

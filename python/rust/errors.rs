@@ -4,9 +4,12 @@ use bruit_core::error::{Code, Error};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
+use crate::finalization::protect_thread;
+
 /// The exception that `bruit.errors.from_code` returns for this error.
 pub fn exception(error: &Error) -> PyErr {
     static FROM_CODE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    protect_thread();
     Python::attach(|py| {
         let made = FROM_CODE
             .import(py, "bruit.errors", "from_code")

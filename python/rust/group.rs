@@ -13,6 +13,7 @@ use pyo3::types::PyFunction;
 
 use crate::bytes::key_bytes;
 use crate::errors::{OrRaise, error};
+use crate::finalization::protect_thread;
 use crate::members::{Member, Members, state_named};
 
 /// Maps keys to members by consistent hashing: ``bruit.Ring(members, "role=cache").owner("user:42")``.
@@ -57,6 +58,7 @@ impl Ring {
     /// Return those of `keys` whose owner differs from their owner in the ring `before`.
     fn moved<'py>(&self, before: &Bound<'py, Ring>, keys: &Bound<'py, PyAny>) -> PyResult<Vec<Bound<'py, PyAny>>> {
         let mut moved = Vec::new();
+        protect_thread();
         for key in keys.try_iter()? {
             let key = key?;
             if self.0.moved(&before.get().0, key_bytes(&key)?.as_bytes()) {
@@ -84,6 +86,7 @@ impl Ring {
 /// Calls ``bruit._convert.tags``, which has the better error messages.
 fn tags_of(given: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
     static TAGS: PyOnceLock<Py<PyFunction>> = PyOnceLock::new();
+    protect_thread();
     TAGS.import(given.py(), "bruit._convert", "tags")?.call1((given, "tags"))?.extract()
 }
 
@@ -92,6 +95,7 @@ fn view_of(members: &Bound<'_, PyAny>) -> PyResult<View> {
     // Far enough from zero to subtract any member's age.
     let taken = Instant::from_nanos(1 << 62);
     let mut all = Vec::new();
+    protect_thread();
     for member in members.try_iter()? {
         let member = member?;
         let member = member.cast::<Member>()?.get();

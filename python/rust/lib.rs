@@ -18,6 +18,7 @@ mod collection;
 mod dialing;
 mod errors;
 mod event_log;
+mod finalization;
 mod finding;
 mod greenlet;
 mod group;

@@ -13,6 +13,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 
 use crate::errors::error;
+use crate::finalization::protect_thread;
 
 /// One record from a read: its position, and its bytes or None if it is damaged.
 type Item<'py> = (u64, Option<Bound<'py, PyBytes>>);
@@ -39,6 +40,7 @@ impl OwnStore {
         }
         *self.failure.lock().expect("no thread panics under this lock") = Some(StoreError("the log is closed".into()));
         // No caller is left to receive an error, and all data has already been stored.
+        protect_thread();
         let _ = Python::try_attach(|py| self.store.bind(py).call_method0("close").map(drop).map_err(|e| e.print(py)));
     }
 
@@ -46,6 +48,7 @@ impl OwnStore {
         if let Some(failure) = &*self.failure.lock().expect("no thread panics under this lock") {
             return Err(failure.clone());
         }
+        protect_thread();
         let called = Python::try_attach(|py| {
             f(py, self.store.bind(py)).map_err(|e| StoreError(format!("{name}() of the application's store: {e}")))
         });
@@ -123,6 +126,7 @@ impl Store for OwnStore {
 #[pyfunction]
 pub fn check_store(py: Python<'_>, open: Py<PyAny>) -> PyResult<()> {
     let open = || {
+        protect_thread();
         let opened = Python::attach(|py| open.call0(py)).map_err(|e| StoreError(e.to_string()))?;
         Ok(Arc::new(OwnStore::new(opened)) as Arc<dyn Store>)
     };

@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::errors::{OrRaise, error};
+use crate::finalization::protect_thread;
 
 /// An immutable record of one member, from a snapshot or an event.
 ///
@@ -134,6 +135,7 @@ impl Member {
     #[getter]
     fn state<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         static STATE: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+        protect_thread();
         STATE.import(py, "bruit._states", "MemberState")?.call1((self.inner.state.name(),))
     }
 

@@ -9,6 +9,7 @@ use pyo3::types::PyBytes;
 
 use crate::bytes::{payload, text_payload};
 use crate::errors::error;
+use crate::finalization::protect_thread;
 
 /// The process that started a node. Before the start there is none.
 #[derive(Default)]
@@ -37,7 +38,9 @@ impl Owner {
         self.process.elsewhere()
     }
 
+    /// Every call on a node's objects starts here.
     pub fn check(&self) -> PyResult<()> {
+        protect_thread();
         if self.is_forked() { Err(error(Code::Forked, Code::Forked.describe())) } else { Ok(()) }
     }
 }

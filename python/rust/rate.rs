@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use crate::bytes::key_bytes;
 use crate::collection::Collection;
 use crate::errors::{OrRaise, error};
+use crate::finalization::protect_thread;
 
 /// A cluster-wide sliding-window counter, for rate limiting: ``requests = node.rate("api", window=1.0)``.
 ///
@@ -32,6 +33,7 @@ impl Rate {
     /// Raises `TimeoutError` if that takes longer than `timeout`. With `bruit.aio`, await the call.
     #[pyo3(signature = (timeout = None))]
     fn settled<'py>(this: Bound<'py, Self>, timeout: Option<Bound<'py, PyAny>>) -> PyResult<Bound<'py, Self>> {
+        protect_thread();
         let seconds = this.py().import("bruit._convert")?.call_method1("seconds", (timeout, "timeout"))?;
         this.get().0.bind(this.py()).call_method1("_settled", (seconds,))?.call_method0("wait_result")?;
         Ok(this)

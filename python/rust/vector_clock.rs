@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyString, PyType};
 
 use crate::errors::OrRaise;
+use crate::finalization::protect_thread;
 
 /// A vector clock, which tells whether one event happened before another or the two are concurrent.
 ///
@@ -40,6 +41,7 @@ impl VectorClock {
     fn new(counts: Option<&Bound<'_, PyAny>>) -> PyResult<VectorClock> {
         let mut clock = vector_clock::VectorClock::new();
         if let Some(counts) = counts {
+            protect_thread();
             // Accept anything that a dict can be built from.
             let dict = PyDict::new(counts.py());
             dict.call_method1("update", (counts,))?;

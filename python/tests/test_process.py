@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import bruit
 import pytest
@@ -94,6 +95,12 @@ def test_exit_while_daemon_threads_wait_in_the_library(script):
     print("end")
     """
     assert script(NODE + program).succeed() == "end\n"
+
+
+def test_exit_while_daemon_threads_call_the_library():
+    program = Path(__file__).with_name("busy_exit.py")
+    done = subprocess.run([sys.executable, program], capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "finalizing\n", "")
 
 
 def test_exit_by_an_exception_and_by_sys_exit(script):

@@ -15,6 +15,7 @@
 //! | `tasks` | the wakers of async tasks |
 //! | `signal` | a readiness descriptor for the application's own poll loop |
 //! | `spawn` | starting and identifying threads |
+//! | `thread_exit` | surviving a `pthread_exit` in code that bruit calls |
 //! | `fork` | fork detection, and cleanup in the child |
 //! | `process` | proof that another process has exited |
 //! | `locker` | shared memory that keeps a writer id across a crash |
@@ -59,4 +60,4 @@ pub mod tasks;
 pub mod udp;
 pub mod wakeup;
 
-pub use sys::{locker, process, terminal};
+pub use sys::{locker, process, terminal, thread_exit};

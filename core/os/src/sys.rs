@@ -61,6 +61,12 @@ mod absent;
 #[cfg(not(all(any(target_os = "linux", target_os = "android"), target_pointer_width = "64")))]
 pub use absent::*;
 
+/// musl, macOS and Windows exit a thread without unwinding its stack.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub mod thread_exit {
+    pub fn park_if(_condition: fn() -> bool) {}
+}
+
 /// The lease clock, which all processes share. Unlike `Instant`, it keeps running while the machine is suspended.
 pub fn uptime() -> std::time::Duration {
     std::time::Duration::from_nanos(clock::monotonic())

@@ -10,5 +10,7 @@ pub mod poller;
 pub mod process;
 #[cfg(not(feature = "portable"))]
 pub mod signal;
+#[cfg(target_env = "gnu")]
+pub mod thread_exit;
 #[cfg(not(feature = "portable"))]
 pub mod udp;
