@@ -76,7 +76,7 @@ def test_it_ends_with_the_node_and_gives_what_came_before():
 
 def test_a_slow_reader_gets_an_event_about_lost_ones():
     with alone("a") as node:
-        stream = node.events(buffer=1)
+        stream = node.events(kinds=bruit.JoinDone, buffer=1)
         for _ in range(3):
             with pytest.raises(TimeoutError):
                 # No node has this address. Each join ends with a JoinDone.
