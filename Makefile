@@ -251,6 +251,8 @@ test-core: tools
 	$(TEST_RUST) --doc
 	$(SAY) 'the engine alone: no_std'
 	$(CARGO) check --package bruit-core --no-default-features
+	@# In the workspace, other packages enable its optional features.
+	$(CARGO) check --quiet --package bruit
 
 # Linux with the poller and the socket calls of the other platforms. PORTABLE_TESTS= runs all socket tests.
 PORTABLE_TESTS ?= node:: network:: links:: messages:: streams:: transports:: http:: discovery::
