@@ -69,7 +69,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-consensus bench-queues bench-web counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-memory bench-lease bench-consensus bench-queues bench-web counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -89,10 +89,8 @@ help:
 	@echo
 	@echo 'make bench         benchmarks, about 15 minutes; BRUIT_UPDATE=1 records the results'
 	@echo 'make bench-peers   the same workloads on similar libraries, over two hours; ARGS=--quick takes half an hour'
-	@echo 'make bench-servers the same workloads on Redis, etcd, ZooKeeper and NATS, 20 minutes; ARGS=--quick takes four'
-	@echo 'make bench-consensus  durable voters beside etcd and ZooKeeper, about five minutes; ARGS=--help lists the modes'
-	@echo 'make bench-queues  the event log beside NATS JetStream and Valkey, under three minutes; ARGS=--help lists the options'
-	@echo 'make bench-web     Django, Channels and limits on bruit and on Valkey, two minutes; ARGS=--help lists the options'
+	@echo 'make bench-servers bruit beside Redis, Valkey, etcd, ZooKeeper and NATS, half an hour. Its parts take ARGS=--help:'
+	@echo '                   bench-memory, bench-consensus, bench-queues, bench-web'
 	@echo 'make figures       regenerates the published figures from bench/results'
 	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above docs/design/performance.md'
 	@echo 'make papers        the experiments of the papers, scaled down; make papers-full runs them at full size'
@@ -313,6 +311,10 @@ lint: tools $(VENV)/tested-with $(VENV)/wheel
 	$(CARGO) check --quiet --package bruit-core --no-default-features
 	$(CARGO) fmt $(LINEARIZABLE) --check
 	$(CARGO) clippy $(LINEARIZABLE) --target-dir target/faults --quiet -- -D warnings
+	$(CARGO) fmt --manifest-path bench/servers/Cargo.toml --check
+	@if command -v protoc >/dev/null; then \
+	  $(CARGO) clippy --manifest-path bench/servers/Cargo.toml --target-dir target/servers --quiet -- -D warnings; \
+	else echo 'note: protoc is missing, so bench/servers/src is not linted'; fi
 	$(BIN)/ruff check demo bench fuzz packaging tests python examples
 	@$(MAKE) --no-print-directory lint-crates
 	cd python && ../$(BIN)/mypy src && ../$(BIN)/mypy --platform win32 --cache-dir ../build/mypy-windows src
@@ -371,15 +373,12 @@ bench-peers: $(VENV)/tested-with
 	@$(FIGURES) write
 	$(if $(filter-out --quick,$(ARGS)),,@$(MAKE) --no-print-directory bench-servers)
 
-# The servers run on 127.0.0.1, from packages that are unpacked below build/servers. side_by_side has the code for results.
-bench-servers: tools
-	@PYTHONPATH=bench/side_by_side $(PYTHON) bench/servers $(ARGS)
+# The servers run on 127.0.0.1, from packages that are unpacked below build/servers.
+bench-servers:
+	@for name in memory consensus queues web; do $(MAKE) --no-print-directory bench-$$name || exit; done
 
-bench-consensus: tools
-	@PYTHONPATH=bench/side_by_side:bench/figures $(PYTHON) bench/servers/consensus.py $(ARGS)
-
-bench-queues: tools
-	@PYTHONPATH=bench/side_by_side:bench/figures $(PYTHON) bench/servers/queues.py $(ARGS)
+bench-memory bench-consensus bench-queues bench-lease: bench-%: tools $(VENV)/tested-with
+	@PYTHONPATH=bench/side_by_side:bench/figures $(BIN)/python bench/servers/$*.py $(ARGS)
 
 # These stay out of .venv, where the tests of other projects would find the Redis clients.
 build/bench/web/installed: $(VENV)/made bench/servers/requirements-web.txt
@@ -387,7 +386,7 @@ build/bench/web/installed: $(VENV)/made bench/servers/requirements-web.txt
 	@$(BIN)/pip install --quiet --disable-pip-version-check --target $(@D) --requirement bench/servers/requirements-web.txt
 	@touch $@
 
-bench-web: build/bench/wheel build/bench/web/installed
+bench-web: $(VENV)/tested-with build/bench/wheel build/bench/web/installed
 	@PYTHONPATH=bench/side_by_side:bench/figures:build/bench/python:build/bench/web $(BIN)/python bench/servers/web.py $(ARGS)
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.

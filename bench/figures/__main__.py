@@ -15,6 +15,7 @@ from catalogue import BENCHMARKS
 from measure import execute, measure
 from publish import ROOT, load, save, write_pages
 from samples import Trouble
+from servers_chart import draw
 
 
 def current_commit() -> str:
@@ -31,6 +32,7 @@ def main() -> int:
         parser.error(f"unknown benchmark {unknown[0]}; choose from {', '.join(BENCHMARKS)}")
     if options.action == "write":
         write_pages()
+        draw()
         return 0
     # Read once, because recording modifies the working tree.
     commit = current_commit() if options.action == "record" else ""

@@ -8,10 +8,8 @@ import re
 from dataclasses import asdict, dataclass
 
 from catalogue import FIGURES, TABLES
-from consensus_table import consensus_blocks
-from queues_table import queues_blocks
 from samples import Results
-from web_table import web_blocks
+from servers_table import server_blocks
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 RESULTS = ROOT / "bench" / "results" / "figures.json"
@@ -118,7 +116,7 @@ def expected(page: pathlib.Path) -> str:
     if page == README:
         blocks = {"headline": headline(load(), Results.load(ROOT / comparison_source()))}
     else:
-        blocks = performance_blocks(load()) | consensus_blocks() | queues_blocks() | web_blocks()
+        blocks = performance_blocks(load()) | server_blocks()
     return with_blocks(page.read_text(encoding="utf-8"), blocks)
 
 

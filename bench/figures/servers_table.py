@@ -1,40 +1,72 @@
-"""The table format of `make bench-consensus`, `make bench-queues` and `make bench-web`."""
+"""The results of the comparisons with servers, and their blocks in docs/design/performance.md."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from samples import Results, number
+from servers_catalogue import COMPARISONS, RESULTS, Comparison, Row
 from table import cell, filled
 
 UNRECORDED = "No run has been recorded."
+LEASE_SOAK = RESULTS / "lease-soak.json"
 
 
 @dataclass
 class ServerResults(Results):
     versions: dict[str, str] = field(default_factory=dict)
-    # The duration of one round of a workload.
+    # The duration of one trial.
     seconds: float = 0.0
+    # The keys, jobs or bytes of the workloads that have no duration.
+    size: int = 0
 
 
-def ratio_table(
-    results: ServerResults, systems: dict[str, str], rows: Sequence[tuple[str, str, str]], baselines: Sequence[str]
-) -> list[str]:
-    """A column for each system, and one for bruit's ratio to each baseline. A row's label may refer to fields of `results`."""
-    heads = [*systems.values(), *(f"bruit ÷ {systems[name]}" for name in baselines)]
+def recorded() -> list[tuple[Comparison, ServerResults]]:
+    return [(comparison, ServerResults.load(comparison.path)) for comparison in COMPARISONS if comparison.path.exists()]
+
+
+def server_blocks() -> dict[str, list[str]]:
+    blocks = {comparison.name: [UNRECORDED] for comparison in COMPARISONS}
+    blocks |= {comparison.name: table(comparison, results) for comparison, results in recorded()}
+    return blocks | {"lease-soak": lease_soak(ServerResults.load(LEASE_SOAK))}
+
+
+def advantage(results: ServerResults, row: Row) -> tuple[float, str] | None:
+    """How many times better bruit's median is than the best server's, and that server. None if a trial failed."""
+    systems = results.samples.get(row.workload, {})
+    medians = {name: found.median for name in systems if (found := results.summary(row.workload, name, row.figure))}
+    ours = medians.pop("bruit", None)
+    if not ours or not medians or row.workload in results.failures:
+        return None
+    return min((ours / theirs if row.figure == "per_second" else theirs / ours, name) for name, theirs in medians.items())
+
+
+def table(comparison: Comparison, results: ServerResults) -> list[str]:
+    """Rows that bruit loses are marked."""
+    heads = [*comparison.systems.values(), "Advantage"]
     lines = [f"| Measurement | {' | '.join(heads)} |", "|---|" + "---:|" * len(heads)]
-    for work, figure, label in rows:
-        failed = results.failures.get(work, {})
-        found = {system: results.summary(work, system, figure) for system in systems if system not in failed}
-        cells = ["failed" if system in failed else cell(found[system]) for system in systems]
-        ours = found.get("bruit")
-        cells += [number(ours.median / theirs.median) if ours and theirs else "" for theirs in map(found.get, baselines)]
+    for row in comparison.rows:
+        failed = results.failures.get(row.workload, {})
+        cells = [
+            "failed" if name in failed else cell(results.summary(row.workload, name, row.figure)) for name in comparison.systems
+        ]
+        factor, _ = advantage(results, row) or (0, "")
+        cells.append("" if not factor else number(factor) if factor >= 1 else f"**{number(factor)}, loses**")
         if any(cells):
-            lines.append(f"| {label.format_map(vars(results))} | {' | '.join(cells)} |")
+            lines.append(f"| {row.label.format(size=results.size)} | {' | '.join(cells)} |")
     fsyncs = results.summary("sync", "disk", "per_second")
     disk = f" The disk alone completes {cell(fsyncs)} fsyncs per second." if fsyncs else ""
-    return [*lines, "", *filled(provenance(results, systems) + disk)]
+    rounds = f"{results.rounds} rounds, {results.seconds:g} s per trial. "
+    return [*lines, "", *filled(rounds + provenance(results, comparison.systems) + disk)]
+
+
+def lease_soak(results: ServerResults) -> list[str]:
+    (found,) = results.samples["soak"]["bruit"]
+    return filled(
+        f"False losses in {results.minutes:g} minutes: **{found['losses']:.0f}**, beside {found['hogs']:.0f} CPU hogs and at a "
+        f"15-minute load average of {found['load']:.1f}. The longest interval between two checks was "
+        f"{found['longest_stall_ms']:,.0f} ms. {provenance(results, {})}"
+    )
 
 
 def provenance(results: ServerResults, systems: dict[str, str]) -> str:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import pathlib
+from collections.abc import Sequence
 
 from packages import ROOT, output
 from samples import Figures, Trouble, number, outcome
 
-CLIENT = ROOT / "target" / "release" / "bench-servers"
+MANIFEST = "--manifest-path=bench/servers/Cargo.toml"
+TARGET = ROOT / "target" / "servers"
+CLIENT = TARGET / "release" / "bench-servers"
 
 # Beyond the time of the work itself: starting, the last answers, and giving up.
 PATIENCE = 150.0
@@ -16,8 +18,9 @@ PATIENCE = 150.0
 def build() -> str:
     """Builds the measuring program, which contains bruit. Returns the version of bruit."""
     print("== building the measuring program, with bruit in it (minutes the first time)", flush=True)
-    output(["cargo", "build", "--release", "--quiet", "--package", "bench-servers"], limit=3600)
-    return with_commit(output(["cargo", "pkgid", "--package", "bruit-core"]).strip().rpartition("@")[2].rpartition("#")[2])
+    output(["protoc", "--version"])
+    output(["cargo", "build", "--release", "--quiet", MANIFEST, f"--target-dir={TARGET}"], limit=3600)
+    return with_commit(output(["cargo", "pkgid", MANIFEST, "bruit-core"]).strip().rpartition("@")[2].rpartition("#")[2])
 
 
 def with_commit(version: str) -> str:
@@ -27,9 +30,10 @@ def with_commit(version: str) -> str:
         return version
 
 
-def run(arguments: list[str], seconds: float, program: pathlib.Path = CLIENT) -> Figures:
-    """Runs a workload that is expected to take `seconds`."""
-    return outcome(output([str(program), *arguments], limit=seconds + PATIENCE))
+def run(driver: str, workload: str, amount: float, places: Sequence[str], seconds: float | None = None) -> Figures:
+    """Runs a workload. If `amount` is not its duration, `seconds` estimates that."""
+    limit = (amount if seconds is None else seconds) + PATIENCE
+    return outcome(output([str(CLIENT), driver, workload, str(amount), *places], limit))
 
 
 def brief(found: Figures | str) -> str:

@@ -10,15 +10,20 @@ import shutil
 import socket
 import statistics
 import subprocess
-from collections.abc import Callable, Iterator, Sequence
+import tempfile
+from collections.abc import Iterator, Sequence
 
-from packages import BUILT, environment, jars, program
+from client import CLIENT
+from packages import BUILT, java, program
 from samples import Trouble
 
 DATA = BUILT / f"data-{os.getpid()}"
 
 # If this program is killed, the servers end as well.
 WITH_US = ("setpriv", "--pdeathsig", "KILL")
+
+# The lease of src/failover.rs. It also shortens the start, because new voters wait for one lease.
+SHORT_LEASE = "quorum_lease=1s"
 
 # The command of each server, and the arguments with which a client finds them.
 Plan = tuple[list[list[str]], list[str]]
@@ -32,40 +37,31 @@ def free_ports(count: int) -> list[int]:
         return [int(one.getsockname()[1]) for one in sockets]
 
 
-def redis(path: str | None = None, is_durable: bool = False) -> Plan:
-    """A primary, two replicas, and a server that syncs its file after each command. None of them makes snapshots.
+def redis(server: str = "redis", count: int = 3, is_durable: bool = False) -> Plan:
+    """A primary of Redis or Valkey, and its replicas. None of them makes snapshots.
 
-    With `is_durable`, all of them sync, none rewrites its file, and timeouts have a resolution of 2 ms.
+    With `is_durable`, all of them fsync each command, none rewrites its file, and timeouts have a resolution of 2 ms.
     """
-    ports = free_ports(4)
-    follow = ["--replicaof", f"127.0.0.1 {ports[0]}"]
-    # The primary would wait 5 s for more replicas before it sends its data.
-    at_once = ["--repl-diskless-sync-delay", "0"]
-    synced = ["--appendonly", "yes", "--appendfsync", "always"]
-    common = [*synced, "--auto-aof-rewrite-percentage", "0", "--hz", "500"] if is_durable else []
+    ports = free_ports(count)
+    durable = ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0", "--hz", "500"]
     commands = []
-    for port, special in zip(ports, (at_once, follow, follow, synced)):
-        where = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(folder(f"redis-{port}"))]
-        commands.append([program(path or "redis-server"), *where, "--save", "", *common, *special])
+    for port in ports:
+        # The primary would wait 5 s for more replicas before it sends its data.
+        role = ["--repl-diskless-sync-delay", "0"] if port == ports[0] else ["--replicaof", f"127.0.0.1 {ports[0]}"]
+        where = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(folder(server))]
+        commands.append([program(server), *where, "--save", "", *role, *(durable if is_durable else [])])
     return commands, [f"127.0.0.1:{port}" for port in ports]
 
 
-def voters(client: pathlib.Path, lease: str) -> Plan:
-    """Three durable voters of bruit. Their clients need the lease as well as the addresses."""
-    places = [lease, *(f"127.0.0.1:{port}" for port in free_ports(3))]
-    return [[str(client), "voters", "vote", str(i), str(folder(f"voter-{i}")), *places] for i in (1, 2, 3)], places
+def bruit(*options: str, count: int = 3, is_durable: bool = False) -> Plan:
+    """Voters of bruit. Their clients need the same options, so those are among the places."""
+    ports = iter(free_ports(2 * count))
+    places = [*options, *(f"127.0.0.1:{port}/127.0.0.1:{next(ports)}" for port in ports)]
+    stores = [[f"data_dir={folder('bruit')}"] if is_durable else [] for _ in range(count)]
+    return [[str(CLIENT), "member", str(number), *store, *places] for number, store in enumerate(stores)], places
 
 
-def replicas(client: pathlib.Path, is_ordered: bool) -> Plan:
-    """Three durable voters of bruit that have a log open. src/replicas.rs describes their places."""
-    addresses = [f"127.0.0.1:{port}" for port in free_ports(6)]
-    # New voters wait for one lease before they grant the lock of a coordinator or sequencer.
-    places = [*addresses[:3], "1s", *addresses[3:]]
-    command = [str(client), "replicas", "serve-ordered" if is_ordered else "serve"]
-    return [[*command, str(i), str(folder(f"replica-{i}")), *places] for i in (1, 2, 3)], places
-
-
-def etcd(path: str | None = None, flags: Sequence[str] = ()) -> Plan:
+def etcd(flags: Sequence[str]) -> Plan:
     ports = free_ports(6)
     clients, peers = [[f"127.0.0.1:{port}" for port in half] for half in (ports[:3], ports[3:])]
     cluster = ",".join(f"e{i}=http://{peer}" for i, peer in enumerate(peers))
@@ -81,12 +77,11 @@ def etcd(path: str | None = None, flags: Sequence[str] = ()) -> Plan:
             "initial-cluster": cluster,
             "logger": "zap",
         }
-        commands.append([program(path or "etcd"), *flags, *(f"--{name}={value}" for name, value in options.items())])
+        commands.append([program("etcd"), *flags, *(f"--{name}={value}" for name, value in options.items())])
     return commands, clients
 
 
-def zookeeper(settings: Sequence[str] = ("tickTime=1000", "initLimit=10", "syncLimit=5")) -> Plan:
-    """A session lasts at least two ticks. The default limits are those of ZooKeeper's example."""
+def zookeeper(settings: Sequence[str]) -> Plan:
     ports = free_ports(9)
     clients, peers, elections = ports[:3], ports[3:6], ports[6:]
     cluster = [f"server.{i}=127.0.0.1:{peer}:{election}" for i, (peer, election) in enumerate(zip(peers, elections), 1)]
@@ -97,12 +92,11 @@ def zookeeper(settings: Sequence[str] = ("tickTime=1000", "initLimit=10", "syncL
         lines = [*settings, f"dataDir={data}", f"clientPort={client}"]
         lines += ["clientPortAddress=127.0.0.1", "admin.enableServer=false", *cluster]
         (data / "zoo.cfg").write_text("\n".join(lines), encoding="utf-8")
-        java = [program("java"), "-Xmx1000m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", ":".join(jars("zookeeper"))]
-        commands.append([*java, "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(data / "zoo.cfg")])
+        commands.append([*java("server.quorum.QuorumPeerMain"), str(data / "zoo.cfg")])
     return commands, [f"127.0.0.1:{port}" for port in clients]
 
 
-def nats(path: str | None = None, is_durable: bool = False) -> Plan:
+def nats(is_durable: bool = False) -> Plan:
     flags = []
     if is_durable:
         (DATA / "nats.conf").write_text("jetstream { sync_interval: always }\n", encoding="utf-8")
@@ -114,24 +108,13 @@ def nats(path: str | None = None, is_durable: bool = False) -> Plan:
         here = ["--name", f"n{i}", "--addr", "127.0.0.1", "--port", str(client)]
         keep = ["--jetstream", "--store_dir", str(folder(f"nats-{i}"))]
         cluster = ["--cluster_name", "bench", "--cluster", f"nats://127.0.0.1:{route}", "--routes", routes]
-        commands.append([program(path or "nats-server"), *flags, *here, *keep, *cluster])
+        commands.append([program("nats"), *flags, *here, *keep, *cluster])
     return commands, [f"127.0.0.1:{port}" for port in ports[:3]]
 
 
 def folder(name: str) -> pathlib.Path:
-    path = DATA / name
-    path.mkdir(parents=True)
-    return path
-
-
-@contextlib.contextmanager
-def started(system: str) -> Iterator[list[str]]:
-    """The addresses of a system's servers, or the directory for the members of bruit. Nothing is left at the end."""
-    with empty_data():
-        plans: dict[str, Callable[[], Plan]] = {"redis": redis, "etcd": etcd, "zookeeper": zookeeper, "nats": nats}
-        commands, places = plans[system]() if system in plans else ([], [str(DATA / system)])
-        with Servers(system, commands, places):
-            yield places
+    """A new directory."""
+    return pathlib.Path(tempfile.mkdtemp(prefix=f"{name}-", dir=DATA))
 
 
 @contextlib.contextmanager
@@ -149,7 +132,7 @@ class Servers:
 
     def __init__(self, system: str, commands: list[list[str]], places: list[str]) -> None:
         self.places = places
-        self._system, self._commands, self._environment = system, commands, environment()
+        self._system, self._commands = system, commands
         self._processes: list[subprocess.Popen[bytes]] = []
 
     def __enter__(self) -> Servers:
@@ -167,9 +150,7 @@ class Servers:
         prefix = WITH_US if shutil.which(WITH_US[0]) else ()
         for i, command in enumerate(self._commands):
             with open(BUILT / f"{self._system}-{i}.log", "wb") as log:
-                self._processes.append(
-                    subprocess.Popen([*prefix, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self._environment)
-                )
+                self._processes.append(subprocess.Popen([*prefix, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log))
 
     def kill(self) -> None:
         for process in self._processes:

@@ -1,39 +1,37 @@
-"""Fetches the servers as packages of this system (Debian, Ubuntu), and unpacks them below build/servers. Nothing is installed."""
+"""Downloads current servers into build/servers. Nothing is installed on the system."""
 
 from __future__ import annotations
 
 import os
 import pathlib
 import re
-import shutil
 import subprocess
 from collections.abc import Sequence
 
 from samples import Trouble
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 BUILT = ROOT / "build" / "servers"
-UNPACKED = BUILT / "root"
-PACKAGES = ("redis-server", "etcd-server", "nats-server", "zookeeper")
-# Unpacked even if they are installed: the program redis-server is a link to a file of redis-tools in the same folder.
-ALWAYS = ("redis-tools",)
+
+FROM_CONDA = {"redis": "redis-server", "valkey": "valkey-server"}
+
+# conda-forge lacks these or has old versions. They are Go and Java programs, so Debian's next release runs on older systems too.
+DEBIAN = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian forky main"
+JAVA_LIBRARIES = ("zookeeper", "commons-io", "dropwizard-metrics", "netty", "netty-buffer", "netty-common", "slf4j", "snappy")
+FROM_DEBIAN = {"etcd": ["etcd-server"], "nats": ["nats-server"], "zookeeper": [f"lib{name}-java" for name in JAVA_LIBRARIES]}
+
+JARS = ("zookeeper", "zookeeper-jute", "commons-io", "metrics-core", "netty-*", "snappy-java", "slf4j-api", "slf4j-simple")
+SERVERS = (*FROM_CONDA, *FROM_DEBIAN)
 
 
 def output(command: Sequence[str], limit: float = 300.0, folder: pathlib.Path = ROOT) -> str:
     """The output of a command that has to succeed."""
     try:
         done = subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            timeout=limit,
-            check=False,
-            cwd=folder,
-            stdin=subprocess.DEVNULL,
-            env=environment(),
+            command, capture_output=True, text=True, timeout=limit, check=False, cwd=folder, stdin=subprocess.DEVNULL
         )
     except FileNotFoundError:
-        raise Trouble(f"there is no {command[0]}") from None
+        raise Trouble(f"{command[0]} is not on the PATH; install it") from None
     except subprocess.TimeoutExpired:
         raise Trouble(f"{command[0]} took more than {limit:.0f} s") from None
     if done.returncode:
@@ -44,67 +42,47 @@ def output(command: Sequence[str], limit: float = 300.0, folder: pathlib.Path = 
     return done.stdout
 
 
-def environment() -> dict[str, str]:
-    """Programs find the unpacked libraries."""
-    folders = sorted({str(path.parent) for path in UNPACKED.glob("**/lib*.so*")})
-    others = os.environ.get("LD_LIBRARY_PATH")
-    return {**os.environ, "LC_ALL": "C", "LD_LIBRARY_PATH": ":".join([*folders, *([others] if others else [])])}
+def fetch(server: str) -> str:
+    """Downloads a server unless that was done before, and returns its version."""
+    prefix = BUILT / server
+    if not (prefix / "fetched").exists():
+        print(f"== downloading {server}", flush=True)
+        if server in FROM_CONDA:
+            output(["micromamba", "create", "--yes", "--prefix", str(prefix), "--channel", "conda-forge", FROM_CONDA[server]])
+        else:
+            unpack_from_debian(FROM_DEBIAN[server], prefix)
+        (prefix / "fetched").touch()
+    banner = output(java("version.VersionInfoMain") if server == "zookeeper" else [program(server), "--version"])
+    if found := re.search(r"\d+\.\d+\.\d+", banner):
+        return found[0]
+    raise Trouble(f"{server} printed no version; delete {prefix} to download it again")
 
 
-def program(name: str) -> str:
-    """An unpacked program, or else an installed one."""
-    folders = [str(UNPACKED / "usr" / folder) for folder in ("bin", "sbin")]
-    if found := shutil.which(name, path=os.pathsep.join([*folders, os.environ.get("PATH", os.defpath)])):
-        return found
-    raise Trouble(f"{name} is neither installed nor below {UNPACKED.relative_to(ROOT)}")
-
-
-# What a server of ZooKeeper needs without its console for administrators.
-JARS = {"zookeeper": ("zookeeper", "zookeeper-jute", "metrics-core", "snappy-java", "slf4j-api", "slf4j-simple")}
-
-
-def jars(server: str) -> list[str]:
-    """The Java archives of a server, unpacked or installed."""
-    found = []
-    for name in JARS[server]:
-        places = [pathlib.Path(root, "usr/share/java", f"{name}.jar") for root in (UNPACKED, "/")]
-        if not any(place.exists() for place in places):
-            raise Trouble(f"{name}.jar is neither installed nor below {UNPACKED.relative_to(ROOT)}")
-        found.append(str(next(place for place in places if place.exists())))
-    return found
-
-
-def fetch() -> None:
-    """Downloads what is missing, with the libraries that this system does not have."""
-    marker, wanted = BUILT / "fetched", "\n".join(PACKAGES + ALWAYS)
-    if marker.exists() and marker.read_text(encoding="utf-8") == wanted:
-        return
-    plan = output(["apt-get", "install", "--simulate", "--no-install-recommends", *PACKAGES])
-    missing = sorted({*re.findall(r"^Inst (\S+)", plan, re.MULTILINE), *ALWAYS})
-    shutil.rmtree(UNPACKED, ignore_errors=True)
-    UNPACKED.mkdir(parents=True)
-    # The usual user for downloads may not write here.
-    user = ["-o", "APT::Sandbox::User=root"] if os.getuid() == 0 else []
-    output(["apt-get", "download", *user, *missing], folder=BUILT)
-    for package in BUILT.glob("*.deb"):
-        output(["dpkg-deb", "--extract", str(package), str(UNPACKED)])
-        package.unlink()
-    marker.write_text(wanted, encoding="utf-8")
-
-
-def versions(etcd: str | None = None) -> dict[str, str]:
-    """The versions of the servers by the names that `make bench-servers` has for them. `etcd` is the path of another etcd."""
-    found = {
-        "redis": version("redis-server", r"v=(\S+)"),
-        "etcd": version(etcd or "etcd", r"etcd Version: (\S+)"),
-        "nats": version("nats-server", r"v(\d\S+)"),
+def unpack_from_debian(packages: Sequence[str], prefix: pathlib.Path) -> None:
+    state = BUILT / "apt"
+    (state / "lists" / "partial").mkdir(parents=True, exist_ok=True)
+    (state / "sources.list").write_text(DEBIAN + "\n", encoding="utf-8")
+    options = {
+        "Dir::Etc::SourceList": state / "sources.list",
+        "Dir::Etc::SourceParts": "-",
+        "Dir::State::Lists": state / "lists",
+        "Dir::State::status": os.devnull,
+        "Dir::Cache": state,
     }
-    # The version is in the name of another archive beside this one.
-    archives = pathlib.Path(jars("zookeeper")[0]).parent.glob("zookeeper-[0-9]*.jar")
-    found["zookeeper"] = next((archive.stem.partition("-")[2] for archive in archives), "unknown")
-    return found
+    for action in ["update"], ["download", *packages]:
+        output(["apt-get", *action, *(f"--option={name}={value}" for name, value in options.items())], folder=state)
+    for package in state.glob("*.deb"):
+        output(["dpkg-deb", "--extract", str(package), str(prefix)])
+        package.unlink()
 
 
-def version(name: str, pattern: str) -> str:
-    found = re.search(pattern, output([program(name), "--version"]))
-    return found[1] if found else "unknown"
+def program(server: str) -> str:
+    paths = {"etcd": "usr/bin/etcd", "nats": "usr/sbin/nats-server"}
+    return str(BUILT / server / paths.get(server, f"bin/{server}-server"))
+
+
+def java(main_class: str) -> list[str]:
+    """The command that runs a class of ZooKeeper."""
+    jars = [str(path) for name in JARS for path in (BUILT / "zookeeper/usr/share/java").glob(f"{name}.jar")]
+    options = ["-Xmx1000m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", ":".join(jars)]
+    return ["java", *options, f"org.apache.zookeeper.{main_class}"]

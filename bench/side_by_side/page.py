@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from samples import Results, number
 from table import LISTS_ALL, filled, markdown, rows
-from this_machine import IDLE_LOAD
 from works import MACHINE, TABLES
 
 LIMITS = (
@@ -18,22 +17,10 @@ LIMITS = (
     ("seal_and_open_1400_ns", "The same with 1,400 bytes, ns"),
 )
 
-SERVERS = (
-    "`make bench-servers` compares bruit's maps, counters, locks, leader election and event log with Redis, etcd, ZooKeeper and "
-    "NATS. The manual publishes no figures from it. A full run takes 20 minutes (`ARGS=--quick`: four), and writes its report to "
-    "`bench/results/` only if the load average at the start was at most {idle}. It downloads the servers with `apt-get` and "
-    "unpacks them under `build/`; ZooKeeper needs Java.",
-    "Each system runs as three servers on loopback and one disk, starts empty, and runs only during its turn. bruit's members "
-    "run inside the client process with encryption; the servers are reached over unencrypted connections. **The systems "
-    "acknowledge different things**: bruit and Redis acknowledge a put or a lock from memory, etcd and ZooKeeper after a "
-    "majority has fsynced it, and NATS after a majority has written it. The report states each system's guarantee for each "
-    "workload; compare only like with like.",
-)
-
 
 def page(results: Results, source: str) -> str:
     tables = [markdown(results, table) for table in TABLES if rows(results, table)]
-    return "\n".join([*opening(results, source), *tables, *method(results), *entrants(results), *limits(results), *servers()])
+    return "\n".join([*opening(results, source), *tables, *method(results), *entrants(results), *limits(results)])
 
 
 def opening(results: Results, source: str) -> list[str]:
@@ -94,8 +81,3 @@ def limits(results: Results) -> list[str]:
         if summary := results.summary(MACHINE.name, MACHINE.name, figure):
             lines.append(f"| {text} | {number(summary.median)} ({number(summary.least)}–{number(summary.most)}) |")
     return [*lines, ""]
-
-
-def servers() -> list[str]:
-    lines = [line for paragraph in SERVERS for line in (*filled(paragraph.format(idle=IDLE_LOAD)), "")]
-    return ["## Run the server comparison yourself", "", *lines]

@@ -7,7 +7,7 @@ import pathlib
 import platform
 import time
 
-from samples import Trouble
+from samples import Results, Trouble
 
 LOAD = "load average at the start"
 
@@ -16,6 +16,13 @@ IDLE_LOAD = 1.5
 
 # Seconds for the load average to decay after a build or an earlier benchmark.
 COOL_DOWN = 240.0
+
+BACKGROUND = "other load between trials, in cores"
+
+# The highest mean of that load that counts as idle. Chosen.
+IDLE_BACKGROUND = 0.1
+
+MIN_ROUNDS = 5
 
 
 def this_machine() -> dict[str, str]:
@@ -49,3 +56,27 @@ def is_idle(machine: dict[str, str]) -> bool:
 def require_idle(machine: dict[str, str]) -> None:
     if not is_idle(machine):
         raise Trouble(f"not published: the load average was {machine[LOAD]}, above {IDLE_LOAD}; measure on an idle machine")
+
+
+def background_load(seconds: float = 0.3) -> float:
+    """The number of busy cores while this process sleeps. Time stolen by the hypervisor counts as busy."""
+
+    def busy_seconds() -> float:
+        user, nice, system, _idle, _iowait, *others = map(int, pathlib.Path("/proc/stat").read_text().split()[1:9])
+        return (user + nice + system + sum(others)) / os.sysconf("SC_CLK_TCK")
+
+    before = busy_seconds()
+    time.sleep(seconds)
+    return (busy_seconds() - before) / seconds
+
+
+def require_publishable(results: Results) -> None:
+    """Refuses a quick run, a run with a failed trial, and one from a busy machine."""
+    if results.quick or results.rounds < MIN_ROUNDS:
+        raise Trouble(f"not published: that needs a full run of at least {MIN_ROUNDS} rounds")
+    for workload, systems in results.failures.items():
+        for system, errors in systems.items():
+            raise Trouble(f"not published: {system} failed a trial of {workload}: {errors[0]}")
+    require_idle(results.machine)
+    if float(results.machine[BACKGROUND]) > IDLE_BACKGROUND:
+        raise Trouble(f"not published: other programs used {results.machine[BACKGROUND]} cores; measure on an idle machine")

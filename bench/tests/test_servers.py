@@ -1,4 +1,4 @@
-"""Tests how the runner of `make bench-servers` treats figures and processes. It needs no server."""
+"""Tests how the comparisons with servers treat figures and processes. They need no server."""
 
 import os
 import pathlib
@@ -11,91 +11,101 @@ BENCH = pathlib.Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(BENCH / "servers"), str(BENCH / "side_by_side"), str(BENCH / "figures")]
 
 import clusters  # noqa: E402
-import comparison  # noqa: E402
-import consensus_table  # noqa: E402
-import report  # noqa: E402
+import harness  # noqa: E402
+import servers_catalogue  # noqa: E402
 from samples import Trouble  # noqa: E402
-from this_machine import LOAD  # noqa: E402
+from servers_catalogue import MEMORY  # noqa: E402
+from servers_table import ServerResults, recorded, table  # noqa: E402
+from this_machine import BACKGROUND, LOAD, require_publishable  # noqa: E402
 
 
-def results() -> report.ServerResults:
-    made = report.ServerResults("2026-12-20 10:00 UTC", {"processor": "two"}, 1, quick=True, versions={"etcd": "3.4"}, seconds=2)
-    for system, rate, ms in (("bruit", 900.0, 0.5), ("redis", 1000.0, 0.6), ("etcd", 800.0, 0.4)):
-        made.add("put", system, {"per_second": rate})
-        made.add("lock", system, {"p50_ms": ms})
-    return made
-
-
-def test_the_page_names_each_row_that_bruit_loses() -> None:
-    text = report.page(results(), "bench/results/x.json")
-    assert "bruit is behind in 2 of 2 rows:" in text
-    assert "- puts per second, 64 in flight: bruit 900, Redis 1,000.\n" in text
-    assert "- lock and release, p50, ms: bruit 0.500, etcd 0.400.\n" in text
-
-
-def test_a_work_that_failed_is_on_the_page_with_its_reason() -> None:
-    made = results()
-    made.add("add", "etcd", "8 additions were made, and the counter has [7, 7, 7]")
-    assert "- etcd, add: 1 of 1 trials failed; 8 additions were made" in report.page(made, "x")
-
-
-def test_only_results_from_an_idle_machine_are_published(tmp_path: pathlib.Path) -> None:
-    made = results()
-    made.machine[LOAD] = "60.1"
-    with pytest.raises(Trouble, match="load average was 60.1"):
-        report.publish(made, tmp_path / "servers.json")
-    assert not list(tmp_path.iterdir())
-    made.machine[LOAD] = "0.2"
-    assert "[servers.json](servers.json)" in report.publish(made, tmp_path / "servers.json").read_text(encoding="utf-8")
-
-
-def test_each_table_has_a_cell_for_each_system() -> None:
-    systems = comparison.SYSTEMS
-    assert all(len(row) == 1 + len(systems) for row in comparison.DONE)
-    assert list(comparison.CONFIGURATION) == list(systems)
-    assert {system for who in comparison.WORKS.values() for system in who} == {*systems, comparison.DISK}
-
-
-def test_a_file_holds_all_of_a_run(tmp_path: pathlib.Path) -> None:
-    made = results()
-    made.save(tmp_path / "x.json")
-    assert report.ServerResults.load(tmp_path / "x.json") == made
-
-
-def test_no_server_outlives_its_turn(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
-    begun: list[subprocess.Popen[bytes]] = []
-
-    class Popen(subprocess.Popen):  # type: ignore[type-arg]
-        def __init__(self, *args: object, **named: object) -> None:
-            super().__init__(*args, **named)  # type: ignore[call-overload]
-            begun.append(self)
-
+@pytest.fixture
+def sandbox(monkeypatch, tmp_path):
+    """An idle machine without servers, whose results and logs go to a temporary directory."""
+    monkeypatch.setattr(servers_catalogue, "RESULTS", tmp_path / "results")
     monkeypatch.setattr(clusters, "BUILT", tmp_path)
     monkeypatch.setattr(clusters, "DATA", tmp_path / "data")
-    monkeypatch.setattr(clusters, "redis", lambda: ([["sleep", "60"]] * 3, ["127.0.0.1:1"]))
-    monkeypatch.setattr(subprocess, "Popen", Popen)
-    with pytest.raises(KeyboardInterrupt), clusters.started("redis"):
+    monkeypatch.setattr(harness, "BUILT", tmp_path)
+    monkeypatch.setattr(harness, "fetch", lambda _: "1.0.0")
+    monkeypatch.setattr(harness, "this_machine", lambda: {LOAD: "0.1"})
+    for name in "background_load", "draw", "leave_nobody_behind", "wait_until_idle", "write_pages":
+        monkeypatch.setattr(harness, name, lambda: 0)
+
+    def run(*arguments, trial=lambda *_: {"per_second": 1.0}, commands=()):
+        monkeypatch.setattr(sys, "argv", ["bench", *arguments])
+        return harness.Benchmark(MEMORY, lambda turn: turn.measure(["put"], lambda: (commands, []), trial), prepare=dict).main()
+
+    return run
+
+
+def test_a_full_run_interleaves_the_systems_and_is_published(sandbox, capsys):
+    assert sandbox() == 0
+    turns = [line.split()[0] for line in capsys.readouterr().out.splitlines()[:6]]
+    assert turns == ["bruit", "redis", "nats", "redis", "nats", "bruit"]
+    published = ServerResults.load(MEMORY.path)
+    assert published.trials("put", "nats") == 5 and published.machine[BACKGROUND] == "0.00"
+
+
+@pytest.mark.parametrize("arguments", ["--quick --rounds=5", "--rounds=4", "--only=bruit,redis", "--rows=put"])
+def test_a_quick_or_partial_run_is_not_published(sandbox, tmp_path, arguments):
+    sandbox(*arguments.split())
+    assert (tmp_path / "memory.json").exists() and not MEMORY.path.exists()
+
+
+@pytest.mark.parametrize(("probe", "found"), [("this_machine", {LOAD: "60.1"}), ("background_load", 0.9)])
+def test_a_run_on_a_busy_machine_is_not_published(sandbox, monkeypatch, capsys, probe, found):
+    monkeypatch.setattr(harness, probe, lambda: found)
+    assert sandbox() == 1 and not MEMORY.path.exists()
+    assert "measure on an idle machine" in capsys.readouterr().err
+
+
+def test_a_run_with_one_failed_trial_is_not_published(sandbox, capsys):
+    errors = [Trouble("a key is missing")]
+
+    def trial(*_):
+        if errors:
+            raise errors.pop()
+        return {"per_second": 1.0}
+
+    assert sandbox(trial=trial) == 1 and not MEMORY.path.exists()
+    printed = capsys.readouterr()
+    assert "bruit failed a trial of put: a key is missing" in printed.err
+    assert "| failed |" in printed.out
+
+
+def test_the_recorded_results_were_fit_to_publish():
+    for _, results in recorded():
+        require_publishable(results)
+
+
+def test_the_table_compares_with_the_best_server_and_marks_losses():
+    results = ServerResults("2026-12-20 10:00 UTC", {}, 1, quick=True)
+    for system, rate, ms in ("bruit", 900.0, 0.5), ("redis", 300.0, 0.6), ("nats", 100.0, 0.4):
+        results.add("put", system, {"per_second": rate})
+        results.add("lock", system, {"p50_ms": ms})
+    assert table(MEMORY, results)[2:5] == [
+        "| Replicated puts per second, 64 in flight | 900 | 300 | 100 | 3.00 |",
+        "| Lock and release, p50, ms | 0.500 | 0.600 | 0.400 | **0.800, loses** |",
+        "",
+    ]
+
+
+def test_no_server_outlives_an_interrupted_run(sandbox, tmp_path):
+    started: list[subprocess.Popen] = []
+
+    def trial(_, servers):
+        started.extend(servers._processes)
         raise KeyboardInterrupt
-    assert len(begun) == 3 and all(server.returncode is not None for server in begun)
+
+    with pytest.raises(KeyboardInterrupt):
+        sandbox(trial=trial, commands=[["sleep", "60"]] * 3)
+    assert len(started) == 3 and all(server.returncode is not None for server in started)
     assert not (tmp_path / "data").exists()
 
 
-def test_the_memory_of_a_server_that_has_exited_is_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
-    monkeypatch.setattr(clusters, "BUILT", tmp_path)
+@pytest.mark.usefixtures("sandbox")
+def test_the_memory_of_a_server_that_has_exited_is_an_error():
     with clusters.Servers("etcd", [["true"]], []) as servers:
         os.waitid(os.P_PID, servers._processes[0].pid, os.WEXITED | os.WNOWAIT)
         with pytest.raises(Trouble, match="etcd-0.log"):
             servers.memory("VmRSS")
-
-
-def test_the_consensus_table_has_ratios_only_for_workloads_that_never_failed() -> None:
-    made = consensus_table.ConsensusResults("2026-12-20 10:00 UTC", {}, 1, quick=True)
-    for work in "put", "read":
-        made.add(work, "bruit", {"per_second": 900.0})
-        made.add(work, "etcd", {"per_second": 300.0})
-    made.add("read", "bruit", "key /key0000007 has the wrong value")
-    assert consensus_table.comparison(made)[2:5] == [
-        "| Puts per second, 64 in flight | 900 | 300 |  | 3.00 |",
-        "| Linearizable reads per second, 64 in flight | failed | 300 |  |  |",
-        "",
-    ]

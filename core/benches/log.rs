@@ -5,7 +5,7 @@
 //!
 //! The directory for data is in `BRUIT_BENCH_DIR`, or the one for temporary files. It has to be on the disk in question.
 //!
-//! Appending one by one and in groups of 100 is in bench/servers, beside servers: `make bench-servers ARGS='--only bruit,disk'`.
+//! Appending one by one and in groups of 100 is in bench/servers, beside servers: `make bench-queues ARGS='--only bruit'`.
 
 #[path = "nodes/mod.rs"]
 mod nodes;

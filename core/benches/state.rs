@@ -3,7 +3,7 @@
 //!     cargo bench --package bruit-core --bench state                 all rows
 //!     cargo bench --package bruit-core --bench state -- rate         those with that in their names
 //!
-//! The works that servers can do as well are in bench/servers: `make bench-servers ARGS='--only bruit'`.
+//! The works that servers can do as well are in bench/servers: `make bench-memory ARGS='--only bruit'`.
 
 #[path = "nodes/mod.rs"]
 mod nodes;

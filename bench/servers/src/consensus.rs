@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::works::{self, Figures, IN_FLIGHT, KEYS, LIMIT, Result, Step, System, value};
+use crate::workloads::{self, Figures, KEYS, LIMIT, Result, System, Worker};
 
 /// Keys per transaction while loading. etcd's default limit is 128.
 const BATCH: u64 = 100;
@@ -17,7 +17,7 @@ pub const BATCHES_IN_FLIGHT: usize = 8;
 pub const RETRY: Duration = Duration::from_millis(25);
 
 /// A client of three servers that fsync before they acknowledge.
-pub trait Store: System + Sync + Sized {
+pub trait Store: System + Sized {
     /// Returns once the servers have a leader.
     fn connect(places: &[String]) -> Result<Self>;
 
@@ -27,32 +27,29 @@ pub trait Store: System + Sync + Sized {
     /// Sets `key(n)` to `value(n)` for each `n` below `keys`, in [`batches`].
     fn load(&self, keys: u64) -> Result<()>;
 
-    /// Each step starts a linearizable read of a loaded key. With [`IN_FLIGHT`] reads open, it awaits and verifies the oldest.
-    fn read(&self, keys: u64) -> Result<Step<'_>>;
+    /// Reads loaded keys linearizably, with many requests in flight, and verifies their values.
+    fn read(&self, keys: u64) -> Result<Worker<'_>>;
 }
 
 /// `amount` is a number of keys for `load` and `verify`, and otherwise of seconds.
-pub fn run<S: Store>(name: &str, work: &str, amount: &str, places: &[String]) -> Result<Figures> {
-    if work == "first-write" {
+pub fn run<S: Store>(workload: &str, amount: &str, places: &[String]) -> Result<Figures> {
+    if workload == "first-write" {
         let acknowledged = S::first_write(places)?.duration_since(SystemTime::UNIX_EPOCH)?;
         return Ok(vec![("unix_time", acknowledged.as_secs_f64())]);
     }
     let store = S::connect(places)?;
     let (began, time) = (Instant::now(), Duration::try_from_secs_f64(amount.parse()?)?);
-    match work {
+    match workload {
         "load" => store.load(amount.parse()?)?,
         "verify" => {
             let mut read = store.read(amount.parse()?)?;
-            (0..20 * IN_FLIGHT).try_for_each(|turn| read(turn).map(drop))?;
+            // Each step starts at least one read, and the last 64 may stay unanswered.
+            (0..128).try_for_each(|_| read(Duration::ZERO).map(drop))?;
         }
-        "read" => return works::rate(time, store.read(KEYS)?),
-        _ => return works::run(&store, name, work, time),
+        "read" => return workloads::rate(time, vec![store.read(KEYS)?]),
+        _ => return workloads::run(&store, workload, time),
     }
     Ok(vec![("seconds", began.elapsed().as_secs_f64())])
-}
-
-pub fn key(n: u64) -> String {
-    format!("/key{n:07}")
 }
 
 pub fn batches(keys: u64) -> impl Iterator<Item = Range<u64>> {
@@ -62,10 +59,6 @@ pub fn batches(keys: u64) -> impl Iterator<Item = Range<u64>> {
 /// Picks the key to read. It starts with the last one loaded, and a prime stride spreads the others over the store.
 pub fn scattered(turn: u64, keys: u64) -> u64 {
     keys - 1 - turn * 7919 % keys
-}
-
-pub fn verify(n: u64, found: &[u8]) -> Result<()> {
-    if found == value(n) { Ok(()) } else { Err(format!("key {} has the wrong value {found:?}", key(n)).into()) }
 }
 
 /// Tries the servers in turn, and returns the time of the first success. Attempts overlap, so that a request which a

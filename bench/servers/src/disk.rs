@@ -5,7 +5,7 @@ use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::works::{Figures, Result};
+use crate::workloads::{Figures, Result};
 
 /// An event of 100 bytes with room for a header.
 const RECORD: [u8; 160] = [1; 160];

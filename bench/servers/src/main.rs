@@ -1,34 +1,25 @@
-//! Does one work of `make bench-servers` with one system, and prints the figures as a line of JSON.
+//! Runs one workload against running servers, and prints its figures as a line of JSON. It also serves as a member of bruit.
 //!
-//!     bench-servers bruit WORK SECONDS DIRECTORY             starts the members itself
-//!     bench-servers redis|etcd|zookeeper|nats WORK SECONDS ADDRESS…    uses running servers
-//!     bench-servers voters vote NUMBER DIRECTORY LEASE ADDRESS…       runs a durable voter, for `make bench-consensus`
-//!     bench-servers voters WORK SECONDS LEASE ADDRESS…                uses running voters
-//!     bench-servers replicas serve|serve-ordered NUMBER DIRECTORY PLACE…    runs a replica of a log, for `make bench-queues`
-//!     bench-servers replicas|jetstream|streams WORK JOBS|SECONDS PLACE…     uses running replicas, NATS or Valkey
+//!     bench-servers DRIVER WORKLOAD AMOUNT PLACE…
+//!     bench-servers member NUMBER OPTION=VALUE… PLACE…
 //!
-//! The servers have small clients here instead of their usual crates: those would take longer to build than bruit.
+//! A place is a server's address, or a directory for `disk`. `bruit::Places` describes those of bruit.
 
+mod blocking;
 mod bruit;
 mod consensus;
 mod disk;
 mod etcd;
-mod grpc;
+mod failover;
 mod nats;
-mod pipeline;
-mod protobuf;
 mod queues;
 mod redis;
-mod replicas;
-mod resp;
-mod voters;
-mod works;
+mod workloads;
 mod zookeeper;
 
 use std::time::Duration;
 
-use consensus::Store;
-use works::{Figures, Result};
+use workloads::{Figures, Result};
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -45,30 +36,24 @@ fn main() {
 }
 
 fn run(words: &[String]) -> Result<Figures> {
-    let [system, work, amount, places @ ..] = words else {
-        return Err(
-            "usage: bench-servers bruit|voters|redis|etcd|zookeeper|nats|replicas|jetstream|streams|disk WORK SECONDS DIRECTORY|ADDRESS…".into()
-        );
+    let (driver, workload, amount, places) = match words {
+        [role, number, rest @ ..] if role == "member" => return bruit::member::serve(number.parse()?, rest),
+        [driver, workload, amount, places @ ..] if !places.is_empty() => (driver, workload, amount, places),
+        _ => return Err("usage: bench-servers DRIVER WORKLOAD AMOUNT PLACE…".into()),
     };
     let time = Duration::try_from_secs_f64(amount.parse()?)?;
-    let first = places.first().ok_or("a directory or addresses are missing")?;
-    match system.as_str() {
-        "bruit" if work == works::LEAD => works::run(&bruit::Bruit::join(first)?, system, work, time),
-        "bruit" => works::run(&bruit::Bruit::start(work, first.as_ref())?, system, work, time),
-        "voters" if work == "vote" => voters::vote(amount.parse()?, first, &places[1..]),
-        "voters" if work == "hold" => voters::Client::connect(places)?.hold(time),
-        "voters" => consensus::run::<voters::Client>(system, work, amount, places),
-        "etcd" => consensus::run::<etcd::Etcd>(system, work, amount, places),
-        "zookeeper" => consensus::run::<zookeeper::ZooKeeper>(system, work, amount, places),
-        "redis" => works::run(&redis::Redis::new(places)?, system, work, time),
-        "nats" => works::run(&nats::Nats::new(places)?, system, work, time),
-        "replicas" if work.starts_with("serve") => {
-            replicas::serve(amount.parse()?, first, work == "serve-ordered", &places[1..])
-        }
-        "replicas" => queues::run(replicas::Client::connect(places)?, work, amount),
-        "jetstream" => queues::run(nats::JetStream::new(places)?, work, amount),
-        "streams" => queues::run(redis::Streams::new(places)?, work, amount),
-        "disk" => disk::run(first.as_ref(), time),
-        _ => Err(format!("no system is called {system}").into()),
+    match driver.as_str() {
+        "bruit" => workloads::run(&bruit::Embedded::new(places)?, workload, time),
+        "redis" => workloads::run(&redis::Redis::new(places)?, workload, time),
+        "nats" => workloads::run(&nats::Nats::new(places)?, workload, time),
+        "bruit-client" if workload == "soak" => bruit::Client::soak(places, time),
+        "bruit-client" => consensus::run::<bruit::Client>(workload, amount, places),
+        "etcd" => consensus::run::<etcd::Etcd>(workload, amount, places),
+        "zookeeper" => consensus::run::<zookeeper::ZooKeeper>(workload, amount, places),
+        "bruit-queue" => queues::run(bruit::Replicas::new(places)?, workload, amount),
+        "jetstream" => queues::run(nats::JetStream::new(places)?, workload, amount),
+        "streams" => queues::run(redis::Streams::new(places)?, workload, amount),
+        "disk" => disk::run(places[0].as_ref(), time),
+        _ => Err(format!("unknown driver {driver}").into()),
     }
 }

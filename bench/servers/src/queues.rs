@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::works::{self, Figures, LIMIT, Result, Step, value};
+use crate::workloads::{self, Delivery, Figures, LIMIT, Result, value};
 
 /// Jobs per append, and at most per pull. Chosen.
 pub const BATCH: u64 = 1000;
@@ -27,19 +27,19 @@ pub trait Queue {
     /// Whether the servers have the acknowledgements of all jobs. Call it once all are delivered.
     fn is_acknowledged(&mut self) -> Result<bool>;
 
-    /// Each step appends an event, and returns when a reader has it in total order.
-    fn deliver(&mut self) -> Result<Step<'_>>;
+    /// Appends an event, which a reader gets in total order.
+    fn deliver(&mut self) -> Result<Delivery<'_>>;
 }
 
 /// `amount` is a number of seconds for `ordered`, and otherwise of jobs.
-pub fn run(mut queue: impl Queue, work: &str, amount: &str) -> Result<Figures> {
-    if work == "ordered" {
-        return works::latency(Duration::try_from_secs_f64(amount.parse()?)?, queue.deliver()?);
+pub fn run(mut queue: impl Queue, workload: &str, amount: &str) -> Result<Figures> {
+    if workload == "ordered" {
+        return workloads::latency(Duration::try_from_secs_f64(amount.parse()?)?, queue.deliver()?);
     }
     let (mut consumers, count) = (queue.consumers()?, amount.parse::<u64>()?);
     // The warm-up includes the group's election.
     transfer(&mut queue, &mut consumers, 0..BATCH, false)?;
-    transfer(&mut queue, &mut consumers, BATCH..BATCH + count, work == "drain")
+    transfer(&mut queue, &mut consumers, BATCH..BATCH + count, workload == "drain")
 }
 
 /// Produces the jobs, before the clock starts if they are a backlog, and consumes them.
@@ -93,9 +93,4 @@ fn transfer(queue: &mut impl Queue, consumers: &mut [Pull], jobs: Range<u64>, is
 pub fn number(data: &[u8]) -> Result<u64> {
     let number = data.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
     number.filter(|n| data == value(*n)).ok_or_else(|| format!("a job has the wrong data {data:?}").into())
-}
-
-/// Ends a step of [`Queue::deliver`].
-pub fn verify(turn: u64, found: &[u64]) -> Result<u64> {
-    if found == [turn] { Ok(1) } else { Err(format!("a reader expected event {turn}, and got {found:?}").into()) }
 }

@@ -1,0 +1,45 @@
+"""Draws docs/images/servers.svg: bruit's advantage over the best server in each recorded row."""
+
+from __future__ import annotations
+
+import pathlib
+
+from samples import number
+from servers_table import advantage, recorded
+
+CHART = pathlib.Path(__file__).resolve().parents[2] / "docs" / "images" / "servers.svg"
+WINS, LOSES = "#0072B2", "#D55E00"
+
+
+def draw(path: pathlib.Path = CHART) -> None:
+    try:
+        import matplotlib
+        import matplotlib.figure
+    except ImportError:
+        print(f"{path.name} was not redrawn: install matplotlib")
+        return
+    panels = {
+        comparison.title: [
+            (row.label.format(size=results.size), found[0], comparison.systems[found[1]])
+            for row in reversed(comparison.rows)
+            if (found := advantage(results, row))
+        ]
+        for comparison, results in recorded()
+    }
+    heights = [len(bars) for bars in panels.values()]
+    figure = matplotlib.figure.Figure(figsize=(9, 1.5 + 0.23 * sum(heights)), layout="constrained")
+    grid = figure.subplots(len(panels), sharex=True, squeeze=False, height_ratios=heights)
+    for axes, (title, bars) in zip(grid.flat, panels.items()):
+        for label, factor, server in bars:
+            axes.barh(label, factor - 1, left=1, height=0.7, color=WINS if factor >= 1 else LOSES)
+            axes.annotate(f" {number(factor)} × {server}", (max(factor, 1), label), va="center", fontsize=8)
+        axes.set_xscale("log")
+        axes.axvline(1, color="#404040", linewidth=0.8)
+        axes.set_title(title, fontsize=10, loc="left")
+        axes.tick_params(labelsize=8)
+        axes.spines[["top", "right"]].set_visible(False)
+    axes.xaxis.set_major_formatter("{x:g}")
+    axes.set_xlabel("bruit's advantage over the best server; below 1, bruit loses", fontsize=9)
+    # The same results give the same file.
+    with matplotlib.rc_context({"svg.hashsalt": "bruit", "svg.fonttype": "none"}):
+        figure.savefig(path, metadata={"Date": None, "Creator": None})

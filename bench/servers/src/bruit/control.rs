@@ -1,0 +1,87 @@
+//! The connection over which the measuring process directs a member.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::workloads::{Result, eventually};
+
+/// The first message of a connection. The comments give the requests that follow, and their replies.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+pub enum Role {
+    /// No requests. The member is ready once all members have the map and the counter open.
+    OpenCollections,
+    /// A worker: a duration → a tally. So are the next two.
+    Put,
+    Add,
+    Lock,
+    /// `()` → the counter.
+    Sum,
+    /// A number → the time before its value was written.
+    Write,
+    /// A number → the time at which a watch reported its value.
+    Watch,
+    Log(LogRole),
+}
+
+#[derive(Clone, Copy, Deserialize, Serialize)]
+pub enum LogRole {
+    /// Like [`Role::OpenCollections`].
+    Open,
+    /// A worker that appends batches of this size.
+    Append(u64),
+    /// Like [`Role::Write`].
+    Publish,
+    /// Like [`Role::Watch`].
+    Read,
+    /// A range of jobs → `()`, once a majority has them.
+    Produce,
+    /// `()` → the numbers of acknowledged jobs.
+    Pull,
+    /// `()` → the lag of each consumer group.
+    Lag,
+}
+
+pub struct Control(BufReader<TcpStream>);
+
+impl Control {
+    pub fn over(stream: TcpStream) -> Result<Control> {
+        stream.set_nodelay(true)?;
+        Ok(Control(BufReader::new(stream)))
+    }
+
+    /// The member sends `()` when it is ready.
+    pub fn begin(address: &str, role: Role) -> Result<Control> {
+        let mut control = eventually(|| Control::over(TcpStream::connect(address)?))?;
+        control.send(&role).map(|()| control)
+    }
+
+    pub fn send(&mut self, message: &impl Serialize) -> Result<()> {
+        // COBS cannot frame an empty message.
+        Ok(self.0.get_mut().write_all(&postcard::to_stdvec_cobs(&(1u8, message))?)?)
+    }
+
+    pub fn receive<T: DeserializeOwned>(&mut self) -> Result<T> {
+        let mut frame = Vec::new();
+        if self.0.read_until(0, &mut frame)? == 0 {
+            return Err("a member failed; see its log in build/servers".into());
+        }
+        Ok(postcard::from_bytes_cobs::<(u8, T)>(&mut frame)?.1)
+    }
+
+    pub fn call<T: DeserializeOwned>(&mut self, request: &impl Serialize) -> Result<T> {
+        self.send(request)?;
+        self.receive()
+    }
+
+    /// Reports readiness, and answers requests until the connection closes.
+    pub fn serve<T: DeserializeOwned, U: Serialize>(mut self, mut answer: impl FnMut(T) -> Result<U>) -> Result<()> {
+        self.send(&())?;
+        while let Ok(request) = self.receive() {
+            self.send(&answer(request)?)?;
+        }
+        Ok(())
+    }
+}
