@@ -32,6 +32,7 @@ pub mod message;
 pub mod messaging;
 pub mod mutation;
 pub mod outbox;
+mod pace;
 pub mod rate_limit;
 pub mod replication;
 pub mod rng;

@@ -287,6 +287,8 @@ pub(super) struct Paths {
     free: SortedMap<NodeIndex, Instant>,
     /// Links, by the lower and the higher index of their two nodes.
     links: SortedMap<(NodeIndex, NodeIndex), Link>,
+    /// The time that each link takes for a byte.
+    pub link_byte_time: Duration,
 }
 
 /// A TCP connection.
@@ -313,6 +315,7 @@ impl Paths {
             bad: SortedSet::new(),
             free: SortedMap::new(),
             links: SortedMap::new(),
+            link_byte_time: Duration::ZERO,
         }
     }
 
@@ -392,7 +395,7 @@ impl Paths {
         let Some(leaves) = self.pass_bandwidth(now, from, len) else { return Fate::default() };
         match via {
             Via::Datagram => self.datagram(rng, leaves, from, to, len),
-            Via::Stream => self.stream(rng, leaves, from, to),
+            Via::Stream => self.stream(rng, leaves, from, to, len),
         }
     }
 
@@ -420,7 +423,7 @@ impl Paths {
     }
 
     /// TCP: a handshake if there is no link yet, and then data in order. After each loss it waits twice as long.
-    fn stream(&mut self, rng: &mut Rng, leaves: Instant, from: NodeIndex, to: Option<NodeIndex>) -> Fate {
+    fn stream(&mut self, rng: &mut Rng, leaves: Instant, from: NodeIndex, to: Option<NodeIndex>, len: usize) -> Fate {
         let back_is_cut = to.is_some_and(|to| self.is_cut(to, from));
         if back_is_cut {
             return Fate::default();
@@ -446,7 +449,7 @@ impl Paths {
         let waited = waited + late.unwrap_or_default();
         let mut link = link.unwrap_or(Link { used: leaves, last: [Instant::ZERO; 2], swallows: false });
         // Packets that arrive in the same nanosecond would have any order.
-        arrives = (arrives + waited).max(link.last[way] + Duration::from_nanos(1));
+        arrives = (arrives + waited).max(link.last[way] + Duration::from_nanos(1)) + self.link_byte_time * len as u32;
         (link.used, link.last[way]) = (leaves.max(link.used), arrives);
         if to.is_some() {
             self.links.insert(key, link);

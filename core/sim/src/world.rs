@@ -315,6 +315,11 @@ impl World {
         Ok(())
     }
 
+    /// Limits each TCP link to this many bytes a second, as congestion control does under loss. Datagrams overtake its data.
+    pub fn throttle_links(&mut self, rate: Option<u32>) {
+        self.paths.link_byte_time = rate.map_or(Duration::ZERO, |rate| Duration::from_secs(1) / rate.max(1));
+    }
+
     /// Drops all traffic from `a` to `b`. The other direction still works.
     pub fn cut(&mut self, a: NodeIndex, b: NodeIndex) {
         self.paths.cut(a, b);

@@ -47,6 +47,12 @@ const TRIES_MAX: u32 = 3;
 /// A page is fragmented beyond this many times its usual size. By default that leaves room for one value of the largest size.
 const PAGES_PER_FRAGMENT: usize = 8;
 
+/// Pages grow to this many extra ones, which still fit the default `lane_window`, if they take between [`NEAR`] and half their timeout.
+const EXTRA_PAGES_MAX: u8 = 4;
+
+/// Below this round trip, larger pages would only hold up the network thread. Chosen.
+const NEAR: Duration = Duration::from_millis(2);
+
 /// The size of a fragmented page, unless `collection_bytes` is larger. Chosen.
 const ASSEMBLED_MAX: usize = 1 << 30;
 
@@ -105,6 +111,9 @@ struct Pulling {
     is_from_newcomer: bool,
     until: Instant,
     tries: u32,
+    /// When the current page was first requested.
+    asked: Instant,
+    extra_pages: u8,
     /// Since when, and how many new entries have come.
     began: Instant,
     received: u64,
@@ -226,7 +235,7 @@ impl Replica {
                 }
             }
             Stage::Pulling(pulling) if pulling.until <= now.mono => {
-                pulling.tries += 1;
+                (pulling.tries, pulling.extra_pages) = (pulling.tries + 1, 0);
                 if pulling.tries < TRIES_MAX && self.peers.is_live(pulling.from) {
                     self.pull(now, out);
                 } else {
@@ -375,6 +384,8 @@ impl Replica {
             is_from_newcomer: false,
             until,
             tries: 0,
+            asked: now.mono,
+            extra_pages: 0,
             began,
             received,
             inbound: Inbound::default(),
@@ -399,10 +410,17 @@ impl Replica {
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
         pulling.until = now.mono + self.settings.patience * 4 * (1 << pulling.tries);
         let ranges = pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect();
-        let Pulling { number, wants_whole, .. } = *pulling;
+        let Pulling { number, wants_whole, extra_pages, .. } = *pulling;
         let is_awaited = self.peers.is_exchanging_with(pulling.from, now.mono);
-        let pull =
-            Pull { number, after: pulling.after.as_deref(), wants_whole, takes_fragments: true, is_awaited, ranges };
+        let pull = Pull {
+            number,
+            after: pulling.after.as_deref(),
+            wants_whole,
+            takes_fragments: true,
+            is_awaited,
+            extra_pages,
+            ranges,
+        };
         let bytes = messages::pull(self.settings.id, &pull);
         out.outgoing.push(Outgoing { to: pulling.from, bytes, may_be_lost: false });
     }
@@ -485,6 +503,11 @@ impl Replica {
         self.repair.pulls += 1;
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
         (pulling.number, pulling.after, pulling.theirs) = (self.repair.pulls, after, Some(theirs));
+        let round_trip = now.mono.since(core::mem::replace(&mut pulling.asked, now.mono));
+        pulling.extra_pages = match (NEAR..self.settings.patience * 2).contains(&round_trip) {
+            true => EXTRA_PAGES_MAX.min(pulling.extra_pages + 1),
+            false => pulling.extra_pages / 2,
+        };
         // A range that has changed here is asked for whole, or it might change each time.
         self.describe(end != End::Changed);
         self.pull(now, out);

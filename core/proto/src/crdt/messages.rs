@@ -143,6 +143,8 @@ pub struct Pull<'a> {
     pub takes_fragments: bool,
     /// It is part of an exchange, which must include the writes that the receiver holds back.
     pub is_awaited: bool,
+    /// Asks for a page that is larger by this many usual ones, up to 7. An earlier release ignores it.
+    pub extra_pages: u8,
     /// Where each range ends (`None`: at the end), and its fingerprint. Without ranges all entries are wanted.
     pub ranges: Vec<(Option<&'a [u8]>, u64)>,
 }
@@ -458,7 +460,8 @@ pub fn pull(id: CollectionId, pull: &Pull<'_>) -> Vec<u8> {
     let mut w = Bytes(&mut bytes);
     w.varint(pull.number);
     write_bound(&mut w, pull.after);
-    w.byte(u8::from(pull.wants_whole) | u8::from(pull.takes_fragments) << 1 | u8::from(pull.is_awaited) << 2);
+    let flags = u8::from(pull.wants_whole) | u8::from(pull.takes_fragments) << 1 | u8::from(pull.is_awaited) << 2;
+    w.byte(flags | pull.extra_pages << 3);
     w.varint(pull.ranges.len() as u64);
     for &(upto, fingerprint) in &pull.ranges {
         write_bound(&mut w, upto);
@@ -543,6 +546,7 @@ impl<'a> Message<'a> {
                     wants_whole: flags & 1 != 0,
                     takes_fragments: flags & 2 != 0,
                     is_awaited: flags & 4 != 0,
+                    extra_pages: flags >> 3 & 7,
                     ranges,
                 })
             }
@@ -680,8 +684,15 @@ mod tests {
             is_of_newcomer: false,
         };
         let ranges = Vec::from([(Some(&b"b"[..]), 5), (None, 6)]);
-        let pulled =
-            Pull { number: 4, after: Some(b"a"), wants_whole: true, takes_fragments: true, is_awaited: true, ranges };
+        let pulled = Pull {
+            number: 4,
+            after: Some(b"a"),
+            wants_whole: true,
+            takes_fragments: true,
+            is_awaited: true,
+            extra_pages: 5,
+            ranges,
+        };
         let compared = Compare { known, entries: 77, wants: Wants::Recent };
         Vec::from([
             (writer.finish(delta.last), Message::Delta(delta)),

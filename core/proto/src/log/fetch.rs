@@ -21,6 +21,7 @@ use super::retention::Keep;
 use crate::crdt::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
 use crate::crdt::replica::Outgoing;
 use crate::id::{NodeName, RunId};
+use crate::pace::Pace;
 use crate::replication::acks::Heard;
 use crate::replication::newcomers::{Newcomers, Next};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
@@ -59,6 +60,7 @@ pub struct Repair {
     recent: VecDeque<Writer>,
     /// The number of the last page that was requested.
     fetches: u64,
+    pace: Pace,
     /// An event that this member may read, and that others do not have because they may not.
     sought: Option<Dot>,
     /// How often all members were asked for such events, since this one last had everything.
@@ -199,6 +201,13 @@ impl Log {
                     self.start_fetch(now, from, Vec::new(), false, out);
                 }
             }
+            Stage::Fetching(Fetching { from, until, is_paused: false, .. })
+                if *until <= now.mono
+                    && self.peers.is_live(*from)
+                    && !self.repair.pace.is_overdue(now.mono, self.settings.patience * 4) =>
+            {
+                *until = now.mono + self.settings.patience;
+            }
             Stage::Fetching(fetching) if fetching.until <= now.mono => {
                 fetching.tries += 1;
                 if fetching.is_paused || fetching.tries < TRIES_MAX && self.peers.is_live(fetching.from) {
@@ -331,6 +340,9 @@ impl Log {
     fn fetch(&mut self, now: Now, out: &mut Outcome) {
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
         fetching.until = now.mono + self.settings.patience * 4 * (1 << fetching.tries.min(4));
+        if fetching.tries == 0 || fetching.is_paused {
+            self.repair.pace.start(now.mono);
+        }
         fetching.is_paused = self.queued_bytes > AHEAD_MAX;
         if fetching.is_paused {
             return;
@@ -388,6 +400,10 @@ impl Log {
 
     pub(super) fn on_page(&mut self, now: Now, (from, name): (RunId, &NodeName), page: &Page<'_>, out: &mut Outcome) {
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
+        // The pages of an earlier request are ahead of the awaited one on the link.
+        if fetching.from == from {
+            self.repair.pace.advance(now.mono);
+        }
         // A request that came twice is answered twice, and a page may end elsewhere the second time.
         if fetching.from != from || (fetching.number, fetching.place) != (page.number, page.start) {
             return;

@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster;
+mod distant;
 mod durable;
 mod large_state;
 mod machine;

@@ -10,17 +10,22 @@
 //! A follower with a gap reports where it starts. A silent follower is probed with each heartbeat, and gets nothing
 //! more until it replies.
 //!
+//! **Bulk.** Large messages travel on a link, where datagrams overtake them. So while they are in flight, small batches wait, and the gap
+//! that a heartbeat finds counts only once they are overdue.
+//!
 //! **Confirmation.** A deposed leader may not know it yet, so before it serves a read, a majority must answer a message
 //! sent after the read arrived. Messages carry a *round*, which replies echo. Commands need no extra round, because the
 //! majority that stores an entry confirms its leader.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::super::mutants::Mutant;
 use super::log::Log;
-use super::snapshot::{Parts, Transfer};
+use super::snapshot::{BULK_MIN, Parts, Transfer};
 use super::{Cx, Raft, Role, Timing, UNAPPLIED_MAX};
 use crate::id::RunId;
+use crate::pace::Pace;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 use crate::wire::quorum::{Call, ENTRIES_MAX, Entry, Index, Message, Payload, Position, Term};
@@ -64,6 +69,9 @@ struct Follower {
     is_probed: bool,
     refusals: u32,
     transfer: Option<Transfer>,
+    /// The entries of the latest run of large messages.
+    bulk: Range<Index>,
+    pace: Pace,
 }
 
 impl Follower {
@@ -79,12 +87,30 @@ impl Follower {
             is_probed: true,
             refusals: 0,
             transfer: None,
+            bulk: next..next,
+            pace: Pace::default(),
         }
     }
 
     fn has_room(&self, log: &Log) -> bool {
         let from = |index: Index| log.weight_after(Index(index.0 - 1));
-        from(self.window) < from(self.next) + WINDOW
+        from(self.window) < from(self.next) + WINDOW && (!self.awaits_bulk() || from(self.next) >= BULK_MIN)
+    }
+
+    fn awaits_bulk(&self) -> bool {
+        self.window < self.bulk.end
+    }
+
+    fn on_sent(&mut self, now: Instant, log: &Log, count: u64) {
+        let (first, end) = (self.next, Index(self.next.0 + count));
+        if log.weight_after(Index(first.0 - 1)) >= log.weight_after(Index(end.0 - 1)) + BULK_MIN {
+            if !self.awaits_bulk() {
+                self.bulk.start = first;
+                self.pace.start(now);
+            }
+            self.bulk.end = end;
+        }
+        self.next = end;
     }
 
     /// When the next heartbeat is due. It comes sooner while entries are unacknowledged.
@@ -259,10 +285,9 @@ impl Raft {
                 follower.is_probed = follower.transfer.is_none();
             }
             if let Some(transfer) = &mut follower.transfer {
-                if !transfer.is_sent || is_due {
-                    transfer.is_sent = true;
+                for call in transfer.calls(cx.now, cx.timing, is_due, leader.round) {
                     follower.sent = cx.now;
-                    send(transfer.call(leader.round));
+                    send(call);
                 }
                 continue;
             }
@@ -287,7 +312,7 @@ impl Raft {
                 if follower.is_probed {
                     break;
                 }
-                follower.next.0 += count;
+                follower.on_sent(cx.now, log, count);
                 if follower.next > log.last().index || !follower.has_room(log) {
                     break;
                 }
@@ -307,6 +332,13 @@ impl Raft {
         let last = self.log.last().index;
         let Some(follower) = self.answering(cx.now, from, term, round) else { return };
         let upto = upto.min(last);
+        if follower.awaits_bulk() && !follower.is_probed {
+            let is_overtaken = !matched && follower.bulk.contains(&Index(follower.matched.max(upto).0 + 1));
+            if is_overtaken && !follower.pace.is_overdue(cx.now, cx.timing.election) {
+                return self.on_progress(cx);
+            }
+            follower.pace.advance(cx.now);
+        }
         follower.refusals = if matched { 0 } else { follower.refusals.saturating_add(1) };
         follower.is_probed = follower.refusals > REFUSALS_MAX;
         if matched {
@@ -316,7 +348,7 @@ impl Raft {
             follower.window = follower.window.max(Index(follower.matched.0 + 1));
         } else if follower.transfer.is_none() {
             follower.next = Index(follower.matched.max(upto).0 + 1);
-            follower.window = follower.next;
+            (follower.window, follower.bulk) = (follower.next, follower.next..follower.next);
         }
         self.on_progress(cx);
     }
@@ -343,7 +375,7 @@ impl Raft {
         bytes: u32,
     ) {
         let Some(follower) = self.answering(cx.now, from, term, round) else { return };
-        follower.transfer.take_if(|transfer| transfer.last == last && !transfer.on_received(bytes as usize));
+        follower.transfer.take_if(|transfer| transfer.last == last && !transfer.on_received(cx.now, bytes as usize));
     }
 
     /// Records a follower's reply in the current term, and returns that follower.

@@ -74,7 +74,7 @@ impl Replica {
                         self.entries.proofs.get(sibling.dot).into_iter().for_each(|proof| page.proofs.push(proof));
                         page.write(&entry.key, sibling.dot, &stored(sibling, now.mono));
                     }
-                    if page.bytes() >= self.settings.page {
+                    if page.bytes() >= self.settings.page * usize::from(1 + pull.extra_pages) {
                         end = Some(&entry.key);
                         break 'ranges;
                     }

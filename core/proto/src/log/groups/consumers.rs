@@ -24,6 +24,10 @@ use crate::time::{Duration, Instant, Now, earliest};
 const PERIOD: Duration = Duration::from_millis(10);
 const PREFETCH_MAX: usize = 1024;
 
+/// A period does not end while all consumers wait for jobs, or a distant member would get one per round trip. After this long without a
+/// job, the queue is empty instead. Chosen: several round trips around the world.
+const STARVED_MAX: Duration = Duration::from_secs(1);
+
 /// When a prefetched job is returned, and one for a consumer that had been waiting. The latter doubles while that keeps happening.
 const PREFETCH_LIFE: Duration = Duration::from_millis(100);
 const OFFER_LIFE: Duration = Duration::from_millis(500);
@@ -49,6 +53,7 @@ pub struct Consumers {
     pub dead: Vec<LogEvent>,
     period_end: Instant,
     taken: [usize; 2],
+    taken_at: Instant,
     /// How many jobs were taken since the last step.
     unreported: usize,
     missed_offers: u32,
@@ -121,6 +126,10 @@ impl Consumers {
         self.open.values().filter(|consumer| consumer.is_waiting).count()
     }
 
+    fn is_starved(&self, now: Instant) -> bool {
+        self.buffer.is_empty() && self.waiting() == self.open.len() && now < self.taken_at + STARVED_MAX
+    }
+
     pub fn credit(&self) -> usize {
         let prefetch = (self.taken[0] + self.taken[1]).saturating_sub(self.open.len()).min(PREFETCH_MAX);
         if self.is_any() { prefetch.max(self.waiting()).saturating_sub(self.buffer.len()) } else { 0 }
@@ -128,6 +137,9 @@ impl Consumers {
 
     pub fn accept(&mut self, now: Instant, event: LogEvent) {
         if self.is_any() && !self.held.contains(event.dot) && self.buffer.len() < 2 * PREFETCH_MAX + self.open.len() {
+            if self.is_starved(now) {
+                self.period_end = now + PERIOD;
+            }
             self.held.insert(event.dot);
             self.buffer.push_back(Buffered { event, since: now, attempt: 0 });
         }
@@ -184,6 +196,7 @@ impl Consumers {
                 (earliest([self.expiry, Some(until)]), self.horizon.max(consumer.ack_timeout));
             (consumer.is_waiting, self.missed_offers) = (false, self.missed_offers.saturating_sub(1));
             (self.taken[0], self.unreported) = (self.taken[0] + 1, self.unreported + 1);
+            self.taken_at = now;
             let job = Job { event, attempt, missing: core::mem::take(&mut self.missing) };
             return (Some(job), self.unreported > self.visible);
         }
@@ -241,7 +254,10 @@ impl Consumers {
     pub fn tick(&mut self, now: Instant, ledger: &mut Ledger) -> bool {
         self.unreported = 0;
         if self.period_end <= now {
-            (self.taken, self.period_end) = ([0, self.taken[0]], now + PERIOD);
+            if !self.is_starved(now) {
+                self.taken = [0, self.taken[0]];
+            }
+            self.period_end = now + PERIOD;
         }
         if self.expiry.is_some_and(|at| at <= now) {
             self.revoke(|job| job.until <= now);

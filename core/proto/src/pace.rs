@@ -1,0 +1,35 @@
+//! Tells a slow transfer from a lost one.
+//!
+//! Large messages travel on a link, which rarely loses them but may be slow. Sending them again after a fixed timeout would slow it
+//! further, until nothing arrives in time. So the timeout follows the recent intervals between arrivals.
+
+use crate::time::{Duration, Instant};
+
+/// The timeout as a multiple of the recent interval. It outlasts a window of four duplicates, which one early timeout puts on the link.
+const MARGIN: u32 = 6;
+
+/// The longest timeout as a multiple of the shortest. Chosen.
+const STRETCH_MAX: u32 = 16;
+
+#[derive(Debug, Default)]
+pub struct Pace {
+    since: Instant,
+    /// A decaying maximum.
+    interval: Duration,
+}
+
+impl Pace {
+    /// A transfer starts after a pause, which says nothing about the link.
+    pub fn start(&mut self, now: Instant) {
+        self.since = now;
+    }
+
+    /// Something has arrived. Called for a timeout, it backs off.
+    pub fn advance(&mut self, now: Instant) {
+        (self.interval, self.since) = (now.since(self.since).max(self.interval * 3 / 4), now);
+    }
+
+    pub fn is_overdue(&self, now: Instant, shortest: Duration) -> bool {
+        now.since(self.since) >= (self.interval * MARGIN).clamp(shortest, shortest * STRETCH_MAX)
+    }
+}

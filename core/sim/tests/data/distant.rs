@@ -1,0 +1,95 @@
+//! Throughput between members that are 100 ms apart, in simulated time.
+
+use std::time::Duration;
+
+use bruit_proto::config::Config;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::Kind;
+use bruit_proto::log::groups::{ConsumerOptions, JobVerdict};
+use bruit_sim::{Delay, Network, NodeIndex, World};
+
+const ROUND_TRIP: Duration = Duration::from_millis(100);
+const LONG: Duration = Duration::from_secs(600);
+
+/// The items that a newcomer fetches.
+const COUNT: u32 = 6000;
+const ITEM: [u8; 1000] = [7; 1000];
+
+fn pair(link_rate: Option<u32>) -> World {
+    let mut world = World::new(1);
+    world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::lossy(0.0) }).unwrap();
+    world.throttle_links(link_rate);
+    world.cluster(2, &Config::new());
+    world.run_for(ROUND_TRIP * 50);
+    world
+}
+
+fn open_log(world: &mut World, i: NodeIndex) -> CollectionId {
+    world.host_log(i, "log", None, Default::default()).unwrap()
+}
+
+/// Returns how long the second member takes to fetch the first one's events.
+fn fetch_log(world: &mut World, count: u32, event: &[u8]) -> (CollectionId, Duration) {
+    let id = open_log(world, 0);
+    for _ in 0..count / 100 {
+        world.append(0, id, &[&[("", event); 100]]).remove(0).unwrap();
+        world.run_for(ROUND_TRIP);
+    }
+    world.run_for(LONG);
+    open_log(world, 1);
+    let has_all = |world: &mut World| world.event_log(1, id).unwrap().counts().events_in >= count.into();
+    (id, world.run_until(LONG, has_all).expect("it catches up"))
+}
+
+fn fetch_map(world: &mut World) -> Duration {
+    let id = world.host_collection(0, Kind::Map, "map").unwrap();
+    for key in 0..COUNT {
+        world.use_replica(0, id, |map, now| map.put(now, &key.to_be_bytes(), &ITEM, None).unwrap());
+        world.run_for(ROUND_TRIP / 100);
+    }
+    world.run_for(LONG);
+    world.host_collection(1, Kind::Map, "map").unwrap();
+    world.run_until(LONG, |world| world.replica(1, id).unwrap().len() == COUNT as usize).expect("it catches up")
+}
+
+#[test]
+fn catching_up_on_a_slow_link_uses_most_of_its_rate() {
+    for rate in [120_000, 200_000] {
+        let at_best = Duration::from_secs(1) * (COUNT * ITEM.len() as u32) / rate;
+        let times = [fetch_log(&mut pair(Some(rate)), COUNT, &ITEM).1, fetch_map(&mut pair(Some(rate)))];
+        assert!(times.iter().all(|&time| time < at_best * 2), "{times:?} instead of {at_best:?} at {rate} B/s");
+    }
+}
+
+#[test]
+fn a_map_catches_up_by_several_pages_per_round_trip() {
+    let (time, pages) = (fetch_map(&mut pair(None)), COUNT * ITEM.len() as u32 / (48 << 10));
+    assert!(time < ROUND_TRIP * pages / 3, "{time:?} for {pages} pages");
+}
+
+#[test]
+fn a_fast_consumer_far_from_its_coordinator_gets_batches() {
+    const JOBS: u32 = 20_000;
+    // One of the two coordinates, and the other member's consumer stays idle.
+    for worker in 0..2 {
+        let mut world = pair(None);
+        let (id, _) = fetch_log(&mut world, JOBS, b"job");
+        let consumers = [0, 1].map(|i| {
+            world
+                .use_log(i, id, |log, now| log.consume(now.mono, "group", ConsumerOptions::default()).unwrap())
+                .unwrap()
+        });
+        world.run_for(ROUND_TRIP * 100);
+        let (consumer, mut done) = (consumers[worker], 0);
+        for _ in 0..50 * 100 {
+            world.use_log(worker, id, |log, now| {
+                while let (Some(job), _) = log.groups.take(now.mono, consumer) {
+                    log.groups.settle(now, consumer, job.id(), JobVerdict::Ack).unwrap();
+                    done += 1;
+                }
+            });
+            world.run_for(ROUND_TRIP / 100);
+        }
+        assert_eq!(done, JOBS, "after 50 round trips at n{worker}");
+    }
+}
