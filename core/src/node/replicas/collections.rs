@@ -286,19 +286,17 @@ impl Collections {
         ids.iter().filter_map(|id| open.get(id).cloned()).collect()
     }
 
-    /// Sets the engine's timer to the earliest deadline of a session.
+    /// Makes the engine's timer fire by the earliest deadline of a session.
     ///
-    /// Several threads may do this at once. One that read the deadlines earlier must not have the last word, so each reads them
-    /// again after a change, and the engine takes the value that is wanted when it is called.
+    /// The timer is never postponed: firing early costs one idle visit, whereas advancing it again would wake the driver for each
+    /// batch of writes. Several threads may do this at once, so the engine takes the value that is wanted when it is called.
     pub(super) fn rearm(&self, node: &Arc<Shared>) {
-        loop {
-            let next = self.agenda.deadline();
-            if std::mem::replace(&mut *self.armed.lock(), next) == next {
-                return;
-            }
-            if node.call(|live, _, _| live.engine.wake_at(*self.armed.lock())).is_err() {
-                return;
-            }
+        let Some(next) = self.agenda.deadline() else { return };
+        let mut armed = self.armed.lock();
+        if armed.is_none_or(|at| next < at) {
+            *armed = Some(next);
+            drop(armed);
+            let _ = node.call(|live, _, _| live.engine.wake_at(*self.armed.lock()));
         }
     }
 }

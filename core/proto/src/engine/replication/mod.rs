@@ -23,7 +23,7 @@ use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::membership::rumor::Aspect;
 use crate::message::{Body, DATA_TOPIC, ToAll};
 use crate::messaging::lanes::LaneItem;
-use crate::outbox::{Outbox, Via};
+use crate::outbox::{Destination, Outbox, Via};
 use crate::replication::version_vector::Writer;
 use crate::sorted::sort_by;
 use crate::time::{Instant, Now, Wall};
@@ -176,7 +176,16 @@ impl Engine {
     /// Sends what a replica has to say to others. What cannot be sent now is dropped: the replica repeats it.
     pub fn send_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
         if !outgoing.is_empty() && self.must_be_there().is_ok() {
-            self.queue_data(now, outgoing, out);
+            // A question about a delta joins it on the link, so that the replica wakes only once.
+            let deltas = 0..out.len();
+            for message in outgoing {
+                let is_link = |to: Destination| (to.run, to.via) == (Some(message.to), Via::Stream);
+                let shared = deltas.clone().rfind(|&i| message.may_be_lost && is_link(out.destination(i)));
+                let frame = Frame::Message { topic: DATA_TOPIC, data: &message.bytes };
+                if self.is_read_only() || !shared.is_some_and(|i| out.try_append(i, &frame)) {
+                    self.queue_data(now, core::slice::from_ref(message), out);
+                }
+            }
             self.finish(now, out);
         }
     }
