@@ -69,7 +69,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-consensus bench-queues bench-web counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-consensus bench-queues bench-web bench-network counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -93,6 +93,7 @@ help:
 	@echo 'make bench-consensus  durable voters beside etcd and ZooKeeper, about five minutes; ARGS=--help lists the modes'
 	@echo 'make bench-queues  the event log beside NATS JetStream and Valkey, under three minutes; ARGS=--help lists the options'
 	@echo 'make bench-web     Django, Channels and limits on bruit and on Valkey, two minutes; ARGS=--help lists the options'
+	@echo 'make bench-network three members on links with delay and loss, about five minutes, as root; ARGS=--help lists the options'
 	@echo 'make figures       regenerates the published figures from bench/results'
 	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above docs/design/performance.md'
 	@echo 'make papers        the experiments of the papers, scaled down; make papers-full runs them at full size'
@@ -318,6 +319,7 @@ lint: tools $(VENV)/tested-with $(VENV)/wheel
 	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
 	cd bench/figures && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
 	cd bench/servers && MYPYPATH=../side_by_side:../figures ../../$(BIN)/mypy --strict .
+	MYPYPATH=$(NETWORK_PATH) $(BIN)/mypy --strict --cache-dir build/mypy --package network
 
 # Licences, sources and unwanted crates: deny.toml. The database of known vulnerabilities is at GitHub, and is used if it was fetched.
 # The linearizability checker is checked for this machine only: a dependency of its dependencies names tokio for WebAssembly.
@@ -387,6 +389,11 @@ build/bench/web/installed: $(VENV)/made bench/servers/requirements-web.txt
 
 bench-web: build/bench/wheel build/bench/web/installed
 	@PYTHONPATH=bench/side_by_side:bench/figures:build/bench/python:build/bench/web $(BIN)/python bench/servers/web.py $(ARGS)
+
+NETWORK_PATH := bench/side_by_side:bench/figures:bench/servers:bench:tests
+
+bench-network: build/bench/wheel
+	@PYTHONPATH=build/bench/python:$(NETWORK_PATH) $(BIN)/python -m network $(ARGS)
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.
 PAPERS = $(HUGE_PAGES) $(CHECK_BENCH) --bench papers

@@ -1,0 +1,149 @@
+"""The workloads. Each sets up a new cluster, times one phase, and then verifies the data."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Callable
+
+from samples import Trouble
+
+from .cluster import Cluster, Process, call_all
+from .items import verify_once
+
+# At one job per round trip, the whole backlog would take most of an hour.
+REMOTE_SECONDS = 3.0
+
+
+@dataclass(frozen=True)
+class Workload:
+    label: str
+    run: Callable[[Cluster], None]
+    count: int
+    size: int
+    # How many items fill one protocol message, ignoring keys and headers.
+    page: int | None = None
+
+
+def tcp(cluster: Cluster) -> None:
+    a, b, _ = cluster.members
+    a.call("listen", a.machine.ip)
+    with cluster.timed():
+        b.call("download", a.machine.ip)
+    b.call("verify_download")
+    cluster.figures["ping_ms"] = b.call("ping") * 1000
+
+
+def catch_up(kind: str, cluster: Cluster) -> None:
+    a, b, c = cluster.members
+    # The others join afterwards. With the default window, they would get all writes as retained broadcasts.
+    cluster.start_node(a, broadcast_window="64KiB", max_broadcast="16KiB")
+    a.call(f"open_{kind}")
+    a.call(f"fill_{kind}")
+    cluster.join(a, b, c)
+    with cluster.timed():
+        c.call(f"await_{kind}")
+    c.call(f"verify_{kind}")
+    cluster.figures["pages_fetched"] = c.call("pages_fetched")
+
+
+def voter_catch_up(cluster: Cluster) -> None:
+    leader, follower = cluster.start_voters()
+    leader.call("fill_agreed")
+    follower.close()
+    follower.spawn()
+    follower.call("prepare", cluster.count, cluster.size)
+    with cluster.timed():
+        cluster.join(leader, follower)
+        follower.call("await_agreed")
+    # The leader serves reads, so the follower must lead to show its own copy.
+    follower.call("become_only_voter")
+    follower.call("verify_agreed")
+
+
+def replicate(kind: str, cluster: Cluster) -> None:
+    writer, *readers = cluster.members
+    cluster.start()
+    call_all(cluster.members, f"open_{kind}")
+    with cluster.timed():
+        writer.send(f"fill_{kind}")
+        call_all(readers, f"await_{kind}")
+    writer.receive()
+    call_all(readers, f"verify_{kind}")
+
+
+def drain(cluster: Cluster) -> None:
+    store_backlog(cluster)
+    consume(cluster, cluster.members)
+
+
+def drain_remotely(cluster: Cluster) -> None:
+    store_backlog(cluster)
+    consume(cluster, cluster.members[1:2], seconds=REMOTE_SECONDS)
+
+
+def produce_and_consume(cluster: Cluster) -> None:
+    *consumers, producer = cluster.members
+    start_group(cluster)
+    producer.send("fill_log")
+    consume(cluster, consumers)
+    producer.receive()
+
+
+def store_backlog(cluster: Cluster) -> None:
+    start_group(cluster)
+    cluster.members[0].call("fill_log")
+    call_all(cluster.members, "await_log")
+
+
+def start_group(cluster: Cluster) -> None:
+    cluster.start()
+    call_all(cluster.members, "open_log")
+    cluster.members[0].call("coordinate")
+
+
+def consume(cluster: Cluster, consumers: Sequence[Process], seconds: float = math.inf) -> None:
+    with cluster.timed():
+        end = time.monotonic() + seconds
+        call_all(consumers, "consume")
+        while sum(counts := call_all(consumers, "job_count")) < cluster.count and time.monotonic() < end:
+            time.sleep(0.01)
+    if not any(counts):
+        raise Trouble(f"no job was delivered in {seconds} s")
+    verify_once([number for numbers in call_all(consumers, "job_numbers") for number in numbers])
+    remote = sum(count for member, count in zip(consumers, counts) if member is not cluster.members[0])
+    cluster.figures.update(items=sum(counts), remote_items=remote)
+
+
+def agreed_puts(cluster: Cluster) -> None:
+    leader, follower = cluster.start_voters()
+    follower.call("barrier")
+    with cluster.timed():
+        follower.call("put_agreed")
+    leader.call("verify_agreed")
+
+
+def lock(cluster: Cluster) -> None:
+    _, follower = cluster.start_voters()
+    cluster.figures["latency"] = follower.call("lock", cluster.count)
+
+
+# In core/proto, these are `Tuning::message`, `Tuning::log_page`, `PART_MAX`, `GRANT_BYTES` and `UNSETTLED_MAX`.
+MESSAGE, LOG_PAGE, SNAPSHOT_PART, GRANT, PUTS_PER_REQUEST = 48 << 10, 256 << 10, 96 << 10, 128 << 10, 64
+
+WORKLOADS = {
+    "tcp": Workload("Plain TCP", tcp, 8_000, 1000),
+    "map": Workload("Map catch-up", partial(catch_up, "map"), 4_000, 1000, MESSAGE // 1000),
+    "log": Workload("Log catch-up", partial(catch_up, "log"), 8_000, 1000, LOG_PAGE // 1000),
+    "voter": Workload("Voter catch-up", voter_catch_up, 4_000, 1000, SNAPSHOT_PART // 1000),
+    "map-steady": Workload("Map replication", partial(replicate, "map"), 8_000, 1000, MESSAGE // 1000),
+    "log-steady": Workload("Log replication", partial(replicate, "log"), 8_000, 1000, MESSAGE // 1000),
+    "drain": Workload("Queue drain", drain, 30_000, 100),
+    "remote": Workload("Queue drain, one remote consumer", drain_remotely, 30_000, 100, GRANT // 100),
+    "produce": Workload("Produce and consume", produce_and_consume, 30_000, 100, MESSAGE // 100),
+    "puts": Workload("Pipelined agreed puts", agreed_puts, 1_000, 100, PUTS_PER_REQUEST),
+    "lock": Workload("Lock acquisition", lock, 7, 100),
+}
