@@ -322,6 +322,7 @@ lint: tools $(VENV)/tested-with $(VENV)/wheel
 	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
 	cd bench/figures && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
 	cd bench/servers && MYPYPATH=../side_by_side:../figures ../../$(BIN)/mypy --strict .
+	MYPYPATH=$(NETWORK_PATH) $(BIN)/mypy --strict --cache-dir build/mypy --package network
 
 # Licences, sources and unwanted crates: deny.toml. The database of known vulnerabilities is at GitHub, and is used if it was fetched.
 # The linearizability checker is checked for this machine only: a dependency of its dependencies names tokio for WebAssembly.
@@ -388,6 +389,11 @@ build/bench/web/installed: $(VENV)/made bench/servers/requirements-web.txt
 
 bench-web: $(VENV)/tested-with build/bench/wheel build/bench/web/installed
 	@PYTHONPATH=bench/side_by_side:bench/figures:build/bench/python:build/bench/web $(BIN)/python bench/servers/web.py $(ARGS)
+
+NETWORK_PATH := bench/side_by_side:bench/figures:bench/servers:bench:tests
+
+bench-network: build/bench/wheel
+	@PYTHONPATH=build/bench/python:$(NETWORK_PATH) $(BIN)/python -m network $(ARGS)
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.
 PAPERS = $(HUGE_PAGES) $(CHECK_BENCH) --bench papers
