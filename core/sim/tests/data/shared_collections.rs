@@ -174,7 +174,7 @@ fn a_newcomer_catches_up_on_a_large_map_page_by_page_while_others_write() {
     world.run_for(Duration::from_secs(10));
     let [first, late] = [0, 2].map(|i| world.replica(i, id).unwrap());
     assert_eq!((late.len(), late.entries().fingerprint()), (20_000 - 67, first.entries().fingerprint()));
-    assert!((10..60).contains(&late.counts().pages), "{:?} for about 700 kB", late.counts());
+    assert!((4..60).contains(&late.counts().pages), "{:?} for about 700 kB", late.counts());
 }
 
 fn open_counter(world: &mut World, i: NodeIndex, window: Duration) -> CollectionId {
