@@ -18,7 +18,7 @@ const LOOK_BACK: usize = 16;
 const SPARE_MAX: usize = 8;
 
 /// A thread of the application writes at most this many bytes itself. Chosen: more take longer than waking the driver.
-const LITTLE: usize = 48 << 10;
+const LITTLE: usize = 8 << 10;
 
 #[derive(Default)]
 pub(crate) struct Outgoing {
