@@ -450,15 +450,13 @@ void test_no_descriptors(void) {
     OK(bruit_node_on_event(from, BRUIT_EVENT_WARNING, on_warning, &dials, NULL, NULL));
     OK(bruit_node_on_event(to, BRUIT_EVENT_WARNING, on_warning, &accepts, NULL, NULL));
     OK(bruit_node_on_message(to, "topic", on_message, &arrived, NULL, NULL));
-    /* On a slow machine, a TCP probe would open the link early. */
-    OK(bruit_node_set(from, "stream_ping", "false"));
-    OK(bruit_node_set(to, "stream_ping", "false"));
-    test_join(from, to);
-    EVENTUALLY(test_known(to, NULL) == 2);
     await_idle_threads();
     for (int fd; (fd = open("/dev/null", O_RDONLY)) >= 0;)
         taken[count++] = fd;
     CHECK(count > 4);
+    /* Only now, because on a slow machine the join or a probe would open the link early. */
+    test_join(from, to);
+    EVENTUALLY(test_known(to, NULL) == 2);
     OK(bruit_node_send(from, "to", "topic", large, sizeof large, BRUIT_RELIABLE));
     EVENTUALLY(warned(&dials, "cannot connect"));
     close(taken[--count]); /* one end of the link needs them */
