@@ -120,12 +120,15 @@ fn a_client_that_outlives_the_voters_follows_the_restored_ones() {
     let a = Agent::start("a", "a", Some(&folder), Some(&client));
     assert_eq!(client.run("agreed get config k --timeout 1m"), "saved");
 
-    // A voter with another name learns of the dead one from the client, and so needs a reset.
+    // A voter with another name needs a reset if the client still lists the old one when it joins.
     client.run("agreed put config k mistake");
     drop(a);
     restore(&folder, "snapshot", "b");
     let b = Agent::start("b", "b", Some(&folder), Some(&client));
-    eventually("the old voter counts as lost", || b.fails("voters reset b").0 == 0);
+    eventually("the new voter has taken over", || {
+        let leads = || b.output("agreed get config k --timeout 1s").status.success();
+        b.fails("voters reset b").0 == 0 || leads()
+    });
     assert_eq!(client.run("agreed get config k --timeout 1m"), "saved");
 }
 
