@@ -5,7 +5,6 @@ import os
 import pickle
 import sys
 import threading
-import time
 
 import bruit
 
@@ -40,8 +39,13 @@ def repeat(call, started):
 class SlowFinalizer:
     """Gives the threads time to ask for the GIL. They can no longer signal anything."""
 
-    def __del__(self, sleep=time.sleep, write=os.write):
-        sleep(0.2)
+    def __init__(self):
+        self.held = threading.Lock()
+        self.held.acquire()
+
+    def __del__(self, write=os.write):
+        # On Windows, `time.sleep` fails this late.
+        self.held.acquire(timeout=0.2)
         write(1, b"finalizing\n")
 
 
