@@ -66,6 +66,10 @@ class Member:
 
 
 class Cluster:
+    # The module that members run, and where they find it. bench/feature_soak has its own.
+    program = "faults.member"
+    python_path = str(Path(__file__).resolve().parent.parent)
+
     def __init__(
         self,
         directory: Path,
@@ -126,14 +130,7 @@ class Cluster:
         if member.run is not None:
             return
         run = f"{member.name}.{next(member.numbers)}"
-        options = {
-            **OPTIONS,
-            "bind": member.machine.address,
-            "seeds": [other.machine.address for other in self.members if other is not member],
-            "keys": [self._key],
-            "quorum": ",".join(quorum or self.voters),
-            **({"data_dir": str(self.directory / "data" / member.name / "bruit")} if member.is_durable else {}),
-        }
+        options = self.options(member, quorum)
         settings = {"member": member.name, "run": run, "seed": self._seed, "era": self._era, "role": role}
         settings["has_transactions"] = self.has_transactions
         argument = json.dumps({**settings, "history": str(self.directory / "history"), "options": options})
@@ -141,14 +138,24 @@ class Cluster:
         since = time.monotonic()
         with (self.directory / "logs" / f"{run}.log").open("wb") as log:
             process = member.machine.spawn(
-                [member.python, "-m", "faults.member", argument],
-                env={**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parent.parent)},
+                [member.python, "-m", self.program, argument],
+                env={**os.environ, "PYTHONPATH": self.python_path},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
                 bufsize=0,
             )
         member.run = Run(run, process, since)
+
+    def options(self, member: Member, quorum: list[str] | None) -> dict[str, object]:
+        return {
+            **OPTIONS,
+            "bind": member.machine.address,
+            "seeds": [other.machine.address for other in self.members if other is not member],
+            "keys": [self._key],
+            "quorum": ",".join(quorum or self.voters),
+            **({"data_dir": str(self.directory / "data" / member.name / "bruit")} if member.is_durable else {}),
+        }
 
     def kill(self, *members: Member) -> None:
         runs = self._ending(members)

@@ -142,12 +142,12 @@ class MonotonicFormatter(logging.Formatter):
         return f"{record.created - time.time() + time.monotonic():.3f} {record.levelname} {super().format(record)}"
 
 
-def main() -> None:
+def serve(start: Callable[[dict[str, Any], Recorder], object]) -> None:
     settings = json.loads(sys.argv[1])
     handler = logging.StreamHandler()
     handler.setFormatter(MonotonicFormatter())
     logging.basicConfig(level=logging.INFO, handlers=[handler])
-    member = Member(settings, Recorder(Path(settings["history"]), settings["member"], settings["run"]))
+    member = start(settings, Recorder(Path(settings["history"]), settings["member"], settings["run"]))
     print(json.dumps({"result": None}), flush=True)
     for line in sys.stdin:
         command, *arguments = json.loads(line)
@@ -162,4 +162,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    serve(Member)
