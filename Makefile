@@ -69,7 +69,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-consensus bench-queues bench-web counts papers papers-full soak swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-consensus bench-queues bench-web counts papers papers-full soak soak-features swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -85,6 +85,7 @@ help:
 	@echo "make fuzz          libFuzzer on every target, for 110 minutes; or ARGS='--minutes 1 decoders'"
 	@echo 'make sanitizers    the C tests under ASan and TSan; make miri runs the wire format under Miri'
 	@echo 'make soak          counts false deaths on a busy machine: MINUTES=$(MINUTES)'
+	@echo 'make soak-features every feature under churn for an hour; fails on a leak or a timeout; ARGS=--help lists the options'
 	@echo "make sim           one simulation: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or a file such as examples/sim/crash.scn"
 	@echo
 	@echo 'make bench         benchmarks, about 15 minutes; BRUIT_UPDATE=1 records the results'
@@ -315,6 +316,7 @@ lint: tools $(VENV)/tested-with $(VENV)/wheel
 	@$(MAKE) --no-print-directory lint-crates
 	cd python && ../$(BIN)/mypy src && ../$(BIN)/mypy --platform win32 --cache-dir ../build/mypy-windows src
 	$(BIN)/mypy --strict --cache-dir build/mypy bench/churn.py bench/failover.py bench/recycling.py bench/signing.py fuzz/guided.py tests/docs.py tests/mixed_cluster.py tests/sanitizers.py tests/faults
+	MYPYPATH=tests:bench/side_by_side $(BIN)/mypy --strict --cache-dir build/mypy bench/feature_soak
 	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
 	cd bench/figures && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
 	cd bench/servers && MYPYPATH=../side_by_side:../figures ../../$(BIN)/mypy --strict .
@@ -419,6 +421,9 @@ build/soak/node: demo/node.c include/bruit.h $(RELEASED)
 
 soak: build/soak/node
 	$(PYTHON) bench/soak.py $< $(MINUTES)
+
+soak-features: build/bench/wheel
+	@PYTHONPATH=bench:bench/side_by_side:tests:build/bench/python $(BIN)/python -m feature_soak $(ARGS)
 
 swarm: tools
 	$(SAY) 'building the swarm'
