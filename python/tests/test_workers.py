@@ -330,3 +330,11 @@ def test_unnamed_nodes_on_the_same_machine_start_a_voter_when_they_need_one(tmp_
 def test_options_that_cannot_work_are_refused(tmp_path, options, text):
     with pytest.raises(bruit.InvalidError, match=text):
         bruit.worker(tmp_path, **options)
+
+
+def test_an_address_file_that_is_closed_twice_spares_the_next_descriptor(tmp_path):
+    entry = bruit.SameMachine(tmp_path).enter("127.0.0.1:1")
+    entry.close()
+    with open(tmp_path / "other", "wb", buffering=0) as other:
+        entry.close()
+        assert other.write(b"x") == 1

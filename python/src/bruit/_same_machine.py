@@ -11,6 +11,7 @@ import os
 import secrets
 from typing import Union
 
+from bruit import _threads
 from bruit._platform import system
 
 # Only files with this suffix are read or deleted.
@@ -58,7 +59,7 @@ class Entry:
     """One node's address file. It stays open while the node runs, because the lock belongs to the open file."""
 
     def __init__(self, path: str, address: str) -> None:
-        self._path = path
+        self._path, self._closed = path, _threads.Lock()
         self._descriptor = os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644)
         self._is_locked = system.try_lock(self._descriptor)
         os.write(self._descriptor, address.encode())
@@ -69,7 +70,9 @@ class Entry:
         return self._is_locked and os.fstat(self._descriptor).st_nlink > 0
 
     def close(self) -> None:
-        system.unlink_and_close(self._path, lambda: os.close(self._descriptor))
+        # Two threads may stop the node at once.
+        if self._closed.acquire(blocking=False):
+            system.unlink_and_close(self._path, lambda: os.close(self._descriptor))
 
 
 def _address(path: str) -> str:
