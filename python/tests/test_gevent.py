@@ -154,3 +154,51 @@ def test_gunicorn_with_gevent_workers(tmp_path, options):
         assert server.returncode == 0, said
         assert "Traceback" not in said, said
         assert {member.state for member in seed.members() if member != seed.local} == {bruit.MemberState.LEFT}
+
+
+def test_a_log_store_that_yields_neither_deadlocks_nor_crashes_the_exit(script):
+    program = """
+    from gevent import monkey; monkey.patch_all()
+    import contextlib, bruit, gevent
+
+    class Store(bruit.LogStore):
+        def __init__(self):
+            self.records, self.values = {}, {}
+
+        def range(self):
+            gevent.sleep(0.002)
+            return 0, len(self.records)
+
+        def append(self, position, records):
+            gevent.sleep(0.002)
+            self.records.update(enumerate(records, position))
+
+        def read(self, position):
+            for record in list(self.records.items())[position:]:
+                gevent.sleep(0.002)
+                yield record
+
+        def set(self, name, value):
+            self.values[name] = value
+
+        def get(self, name):
+            return self.values.get(name) or None
+
+        cut = remove = None
+
+    node = bruit.Node(bind="127.0.0.1:0", profile="local").start()
+    opening = [gevent.spawn(node.log, name, store=Store()) for name in "ab"]
+    log, _ = [one.get() for one in opening]
+    gevent.joinall([gevent.spawn(log.append, data) for data in "xy"], raise_error=True)
+    print(*(event.data.decode() for event in log.read()))
+
+    def append_forever():
+        with contextlib.suppress(bruit.StateError):
+            while True:
+                log.append("z")
+                gevent.sleep(0.002)
+
+    gevent.spawn(append_forever)
+    gevent.sleep(0)
+    """
+    assert script(program).succeed(50) == "x y\n"

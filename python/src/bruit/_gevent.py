@@ -24,7 +24,7 @@ _tokens = itertools.count(1)
 
 def current() -> Any:
     """Return the calling greenlet if its thread has a hub that it can yield to, and otherwise None."""
-    hub = _hub()
+    hub = existing_hub()
     if hub is None or hub.dead:
         return None
     greenlet = sys.modules["greenlet"].getcurrent()
@@ -35,7 +35,7 @@ def parker() -> Optional[Parker]:
     """Return a `Parker` for one call, or None if the caller must block its thread."""
     if current() is None:
         return None
-    hub = _hub()
+    hub = existing_hub()
     dispatcher = getattr(hub, "bruit_dispatcher", None)
     if dispatcher is None or dispatcher.pid != os.getpid():
         dispatcher = hub.bruit_dispatcher = _Dispatcher(hub.loop)
@@ -83,7 +83,7 @@ class _Dispatcher:
                 resume(None)
 
 
-def _hub() -> Any:
+def existing_hub() -> Any:
     # The public `get_hub` would create one.
     existing = getattr(sys.modules.get("gevent.hub"), "_get_hub", None)
     return None if existing is None else existing()

@@ -13,7 +13,7 @@ import weakref
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Union, cast, overload
 
-from bruit import _collections, _convert, _insight, _logging, _message, _native, _threads
+from bruit import _collections, _convert, _greenlet_store, _insight, _logging, _message, _native, _threads
 from bruit._callbacks import Callbacks, check_is_function
 from bruit._carrying import Carrier, Carrying
 from bruit._claims import forget_claimants
@@ -774,7 +774,7 @@ class NodeBase:
             if log is None or log.is_closed:
                 options = [(key, _convert.option(key, value)) for key, value in given.items() if value is not None]
                 table = [(topic, *of_topic) for topic, of_topic in (rules or {}).items()]
-                log = self._logs[name] = _native.EventLog(self._native, name, options, table, store)
+                log = self._logs[name] = _native.EventLog(self._native, name, options, table, _greenlet_store.guard(store))
             return log
 
     def _cache(self, name: str, max_bytes: Union[int, str, None], copies: Optional[int]) -> _native.CacheHandle:

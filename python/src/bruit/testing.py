@@ -21,6 +21,7 @@ from typing import Any, Callable, Optional
 
 from bruit import _native
 from bruit._convert import Duration, generate_key
+from bruit._greenlet_store import guard
 from bruit._logstore import LogStore
 from bruit._node import Node
 from bruit._node_base import NodeBase
@@ -84,7 +85,7 @@ def check_log_store(open: Callable[[], LogStore]) -> None:
     The check takes a few seconds and fills the store with test records. It cannot test durability across a power loss, or
     `LogStore.mend` on a damaged record.
     """
-    _native.check_store(open)
+    _native.check_store(lambda: guard(open()))
 
 
 def cut(a: NodeBase, b: NodeBase, *, one_way: bool = False) -> None:
