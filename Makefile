@@ -360,7 +360,8 @@ build/bench/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --target build/bench/python build/bench/wheels/*.whl
 	@touch $@
 
-FIGURES = PYTHONPATH=bench/side_by_side $(PYTHON) bench/figures
+# The chart needs matplotlib, which `make test` installs into .venv.
+FIGURES = PYTHONPATH=bench/side_by_side $(or $(wildcard $(BIN)/python),$(PYTHON)) bench/figures
 
 figures:
 	@$(FIGURES) write
