@@ -131,7 +131,7 @@ impl Queue for JetStream {
     fn produce(&mut self, jobs: Range<u64>) -> Result<()> {
         self.writer.run(async |context| {
             let publish = async |job| Ok(context.publish("jobs", value(job).to_vec().into()).await?.await.map(drop)?);
-            complete(BATCH as usize, jobs.map(|job| publish(job))).await
+            complete(BATCH as usize, jobs.map(publish)).await
         })
     }
 
