@@ -21,7 +21,8 @@ def test_link_eviction_spares_locks_and_relayed_streams(fleet):
     assert watch.stdout.readline() == b"k = 1\n"
     assert a.json("why", "b")["silent"] == []
     for node in others:
-        a.run("info", node.name)
+        # These requests only force evictions. One that begins amid them may lose its response, and says to try again.
+        until(lambda name=node.name: a.attempt("info", name)[0] == 0, LIMIT)
     assert a.json("info", "--stats")["links_evicted"] > 0
     b.run("kv", "put", "m", "k", "2")
     assert watch.stdout.readline() == b"k = 2\n"
