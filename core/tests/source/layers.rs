@@ -24,6 +24,7 @@ const PROTO: Layers = &[
     "outbox",
     "link",
     "cx",
+    "pace",
     "storage",
     "replication",
     "crdt",
