@@ -236,7 +236,7 @@ doc: tools
 # because some crate then has other features.
 TEST_RUST = $(CARGO) test
 RUST_TESTS := $(basename $(notdir $(wildcard $(addsuffix /tests/*.rs,core rust cli examples/rust fuzz)))) \
-              $(notdir $(patsubst %/main.rs,%,$(wildcard core/tests/*/main.rs core/sim/tests/*/main.rs)))
+              $(notdir $(patsubst %/main.rs,%,$(wildcard cli/tests/*/main.rs core/tests/*/main.rs core/sim/tests/*/main.rs)))
 
 test-rust: tools
 	$(SAY) 'building the tests in Rust'
