@@ -27,4 +27,4 @@ def take_turn(turn: Turn) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(Benchmark(MEMORY, take_turn, seconds=2.0).main())
+    sys.exit(Benchmark(MEMORY, take_turn).main())

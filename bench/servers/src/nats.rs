@@ -88,10 +88,8 @@ impl System for Nats {
         Ok(worker(move |_| {
             bucket.run(async |bucket| {
                 let held = loop {
-                    match bucket.update("lock", "held".into(), free).await {
-                        // The crate has no error kind for a conflict with a write that is still in flight.
-                        Err(error) if error.to_string().contains("wrong last") => {}
-                        held => break held?,
+                    if let Some(held) = swap(bucket, "held", free).await? {
+                        break held;
                     }
                     free = loop {
                         match bucket.entry("lock").await? {
@@ -100,10 +98,23 @@ impl System for Nats {
                         }
                     };
                 };
-                free = bucket.update("lock", "".into(), held).await?;
+                free = loop {
+                    if let Some(free) = swap(bucket, "", held).await? {
+                        break free;
+                    }
+                };
                 Ok(1)
             })
         }))
+    }
+}
+
+/// Sets the lock's value if it has that revision, and returns the new one. NATS also refuses while it counts an earlier write as in
+/// flight, even an acknowledged one, and the crate has no error kind for that.
+async fn swap(bucket: &kv::Store, value: &'static str, revision: u64) -> Result<Option<u64>> {
+    match bucket.update("lock", value.into(), revision).await {
+        Err(error) if error.to_string().contains("wrong last") => Ok(None),
+        swapped => Ok(Some(swapped?)),
     }
 }
 
