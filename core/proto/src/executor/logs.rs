@@ -231,7 +231,7 @@ pub fn read_keys(log: &(impl LogLock + ?Sized)) -> Stored<()> {
     let (mut unread, stored) = log.lock(|log| (log.keys.unread(log.log()), log.log().known().get(log.log().writer())));
     while !unread.is_empty() {
         let (keys, end) = idempotency::read(&*log.storage().store, unread.clone())?;
-        log.lock(|log| log.keys.extend(&keys, end));
+        log.lock(|log| log.keys.extend(&keys, end, log.session.replica.range().start));
         unread.start = end;
     }
     log.lock(|log| log.on_keys_read(stored));

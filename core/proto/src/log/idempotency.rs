@@ -15,7 +15,7 @@ use super::store::{Found, Store, Stored};
 use crate::error::{Code, Error, Result};
 use crate::replication::version_vector::Dot;
 
-/// At least the keys of this many last events are known, and at most twice as many keys.
+/// At least the keys of this many last retained events are known, and at most twice as many keys.
 const WINDOW: usize = 500_000;
 
 /// How many keys are added under one hold of the log's lock.
@@ -30,6 +30,8 @@ pub struct Keys {
     position: u64,
     newer: BTreeMap<Key, Dot>,
     older: BTreeMap<Key, Dot>,
+    /// The events of `older` lie before this position.
+    older_end: u64,
 }
 
 impl Key {
@@ -54,10 +56,10 @@ impl Keys {
         self.position.max(if is_far(end) { log.index.seek_last(WINDOW as u64) } else { 0 })..end
     }
 
-    /// Takes the result of [`read`].
-    pub fn extend(&mut self, keys: &[(Key, Dot)], end: u64) {
-        if self.newer.len() >= WINDOW {
-            self.older = core::mem::take(&mut self.newer);
+    /// Takes the result of [`read`]. Retention has removed the records before `retained`.
+    pub fn extend(&mut self, keys: &[(Key, Dot)], end: u64, retained: u64) {
+        if self.newer.len() >= WINDOW || self.older_end <= retained {
+            (self.older, self.older_end) = (core::mem::take(&mut self.newer), self.position);
         }
         self.newer.extend(keys.iter().copied());
         self.position = self.position.max(end);
@@ -80,4 +82,22 @@ pub fn read(store: &dyn Store, Range { start, mut end }: Range<u64>) -> Stored<(
         position + 1 < end
     })?;
     Ok((keys, end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::version_vector::Writer;
+
+    #[test]
+    fn keys_are_known_while_their_events_are_retained_and_forgotten_soon_after() {
+        const KEPT: u64 = 100;
+        let (mut keys, key) = (Keys::default(), |position: u64| Key::new(&position.to_be_bytes()).unwrap());
+        for position in 0..10 * KEPT {
+            let retained = position.saturating_sub(KEPT);
+            keys.extend(&[(key(position), Dot { writer: Writer::MIN, seq: position + 1 })], position + 1, retained);
+            assert!((retained..=position).all(|kept| keys.get(key(kept)).is_some()));
+            assert!(keys.newer.len() + keys.older.len() <= 2 * KEPT as usize);
+        }
+    }
 }
