@@ -173,7 +173,7 @@ impl Requests {
 
     /// Updates the client's state from its request. Returns `false` at the client limit.
     fn note(&mut self, now: Instant, machine: &Machine, via: RunId, session: Session, request: &Request) -> bool {
-        if self.contacts.len() >= CONTACTS_MAX && !self.contacts.contains_key(&session.run) {
+        if !self.contacts.contains_key(&session.run) {
             let silent = |contact: &Contact| contact.heard + machine.lease() * 2 < now;
             self.contacts.retain(|_, contact| !silent(contact));
             if self.contacts.len() >= CONTACTS_MAX {

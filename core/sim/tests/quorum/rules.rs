@@ -396,3 +396,16 @@ fn voters_roll_back_to_protocol_2_and_forward_again_under_a_lock() -> Check {
     assert_eq!((world.fence(members[0], LOCK), world.written), (fence, 6));
     Ok(())
 }
+
+#[test]
+fn the_leader_forgets_clients_that_have_gone() -> Check {
+    let (mut world, members) = settled(3, 8, None)?;
+    for member in members {
+        lock(&mut world, member)?;
+        world.kill(member, true);
+        world.run_for(LEASE * 3)?;
+    }
+    let loads = world.nodes[&world.leader().unwrap()].group.as_ref().unwrap().loads();
+    assert_eq!(loads.iter().find(|load| load.0.starts_with("clients")).unwrap().1, 1);
+    Ok(())
+}
