@@ -16,10 +16,16 @@ const COUNT: u32 = 6000;
 const ITEM: [u8; 1000] = [7; 1000];
 
 fn pair(link_rate: Option<u32>) -> World {
+    pair_with("lan", link_rate)
+}
+
+fn pair_with(profile: &str, link_rate: Option<u32>) -> World {
+    let mut config = Config::new();
+    config.set("profile", profile).unwrap();
     let mut world = World::new(1);
     world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::lossy(0.0) }).unwrap();
     world.throttle_links(link_rate);
-    world.cluster(2, &Config::new());
+    world.cluster(2, &config);
     world.run_for(ROUND_TRIP * 50);
     world
 }
@@ -68,12 +74,20 @@ fn a_map_catches_up_by_several_pages_per_round_trip() {
 }
 
 #[test]
-fn a_fast_consumer_far_from_its_coordinator_gets_batches() {
+fn a_log_catches_up_by_several_pages_per_round_trip() {
+    let (_, time) = fetch_log(&mut pair_with("wan", None), 3 * COUNT, &ITEM);
+    let pages = 3 * COUNT * ITEM.len() as u32 / (256 << 10);
+    assert!(time < ROUND_TRIP * pages / 2, "{time:?} for {pages} pages");
+}
+
+#[test]
+fn a_fast_consumer_far_from_its_coordinator_gets_several_pages_per_round_trip() {
+    // About 150 pages.
     const JOBS: u32 = 20_000;
     // One of the two coordinates, and the other member's consumer stays idle.
     for worker in 0..2 {
-        let mut world = pair(None);
-        let (id, _) = fetch_log(&mut world, JOBS, b"job");
+        let mut world = pair_with("wan", None);
+        let (id, _) = fetch_log(&mut world, JOBS, &ITEM);
         let consumers = [0, 1].map(|i| {
             world
                 .use_log(i, id, |log, now| log.consume(now.mono, "group", ConsumerOptions::default()).unwrap())

@@ -22,7 +22,7 @@ use crate::time::{Duration, Instant, Now, earliest};
 
 /// The prefetch is what consumers have taken in this period and the previous one. Chosen: many round trips in a data center.
 const PERIOD: Duration = Duration::from_millis(10);
-const PREFETCH_MAX: usize = 1024;
+const PREFETCH_MAX: usize = 4096;
 
 /// A period does not end while all consumers wait for jobs, or a distant member would get one per round trip. After this long without a
 /// job, the queue is empty instead. Chosen: several round trips around the world.

@@ -19,6 +19,9 @@ use crate::replication::version_vector::Writer;
 /// A status carries about this many bytes of grants.
 const GRANT_BYTES: usize = 128 << 10;
 
+/// Full statuses follow each other without a pause until this many are unanswered. They fit in the default `send_queue`.
+const GRANTS_IN_FLIGHT: usize = 8;
+
 #[derive(Debug)]
 pub struct Coordinator {
     pub backlog: Backlog,
@@ -27,15 +30,18 @@ pub struct Coordinator {
     purged: u64,
     /// The member that got the last grant. `None`: this one.
     last: Option<Writer>,
+    /// A member has credit left over from a full status, so the next step is due now.
+    pub has_more: bool,
 }
 
 impl Coordinator {
     pub fn new(cx: &Cx<'_>, is_ordered: bool, ledger: &mut Ledger) -> Coordinator {
         let (backlog, window) = (Backlog::new(cx.log, cx.purged, ledger), Window::new(is_ordered));
-        Coordinator { backlog, window, purged: cx.purged.fingerprint(), last: None }
+        Coordinator { backlog, window, purged: cx.purged.fingerprint(), last: None, has_more: false }
     }
 
     pub fn step(&mut self, cx: &mut Cx<'_>, term: Term, links: &mut Links, own: &mut Consumers, ledger: &mut Ledger) {
+        self.has_more = false;
         let (mut held, mut credits) = (own.held.clone(), Vec::from([(None, own.credit())]));
         let (mut limit, mut is_ordered) = (own.options.max_unacked, own.options.ordered);
         for (&opening, link) in &*links {
@@ -113,6 +119,7 @@ impl Coordinator {
                         .for_each(|event| own.accept(cx.now.mono, event)),
                     Some(link) => {
                         if link.grant(cx.now.mono, dot, record, &ledger.all) >= GRANT_BYTES {
+                            self.has_more |= link.in_transit().count() < GRANTS_IN_FLIGHT;
                             break;
                         }
                     }

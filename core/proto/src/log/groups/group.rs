@@ -121,6 +121,7 @@ impl Group {
         self.due = earliest([
             self.links.values().filter_map(Link::deadline).min(),
             self.consumers.deadline(),
+            self.coordinator.as_ref().is_some_and(|coordinator| coordinator.has_more).then_some(now),
             self.is_active().then_some(now + pause),
             self.has_dead_letters().then_some(now + Duration::from_millis(1)),
         ]);
