@@ -20,7 +20,6 @@ use std::time::Duration;
 use self::operation::await_read;
 pub use self::transaction::AgreedWrite;
 use crate::delivery::oneshot;
-use crate::delivery::task::block_on;
 use crate::node::{Live, Node, Shared};
 use crate::types::Wait;
 use bruit_proto::error::{Code, Error, Result};
@@ -100,7 +99,7 @@ impl AgreedKeys {
     /// - `E_BUSY`: too many writes are unacknowledged. Nothing was written.
     /// - `E_NO_QUORUM`, `E_TIMEOUT`: the outcome is unknown, and the write may still commit.
     pub fn write(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {
-        block_on(self.write_task(writes, wait))
+        self.node().block_on(self.write_task(writes, wait))
     }
 
     #[doc(hidden)]
@@ -129,7 +128,7 @@ impl AgreedKeys {
     /// A read barrier: waits until the local copy has every change committed before the call, so the next read is
     /// linearizable. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
     pub fn refresh(&self, wait: Wait) -> Result<()> {
-        block_on(self.refresh_task(wait))
+        self.node().block_on(self.refresh_task(wait))
     }
 
     #[doc(hidden)]

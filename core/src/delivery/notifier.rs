@@ -4,8 +4,8 @@
 //! again after each notification. Waiters keep no other state, so a wait can be abandoned at any time.
 
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Wake};
 use std::time::{Duration, Instant};
 
@@ -20,8 +20,25 @@ use bruit_proto::error::Result;
 /// in a signal handler and then return from it.
 pub(crate) const FORK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// An event loop that a blocked thread may run while it waits, which saves a wake-up. `key` identifies the notifier.
+pub(crate) trait EventLoop: Send + Sync {
+    /// Runs the loop until `is_notified`, or else calls `sleep`. Returns false if the deadline passes first.
+    fn wait(
+        &self,
+        key: usize,
+        deadline: Option<Instant>,
+        is_notified: &dyn Fn() -> bool,
+        sleep: &dyn Fn() -> bool,
+    ) -> bool;
+
+    /// Calls `wake`, and interrupts a waiter that runs the loop.
+    fn notify(&self, key: usize, wake: &dyn Fn());
+}
+
 #[derive(Default)]
 pub(crate) struct Notifier {
+    /// With the process that it belongs to.
+    event_loop: Option<(Weak<dyn EventLoop>, u32)>,
     /// Counts notifications. A thread sleeps only if none has come since its attempt began, so no wake-up is lost.
     count: AtomicU64,
     sleeping: Mutex<()>,
@@ -31,14 +48,34 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
+    /// For a condition that the event loop usually notifies itself. If another thread does, running the loop gains nothing.
+    pub fn of(event_loop: Weak<dyn EventLoop>) -> Notifier {
+        Notifier { event_loop: Some((event_loop, fork::generation())), ..Notifier::default() }
+    }
+
     /// Wakes every waiter. This runs the application's wakers and callback, so the caller must not hold the engine's lock.
     pub fn notify(&self) {
+        match self.event_loop() {
+            Some(event_loop) => event_loop.notify(self.key(), &|| self.wake_threads()),
+            None => self.wake_threads(),
+        }
+        self.tasks.wake();
+        self.callback.lock().iter().for_each(|f| f());
+    }
+
+    fn event_loop(&self) -> Option<Arc<dyn EventLoop>> {
+        self.event_loop.as_ref().filter(|(_, process)| *process == fork::generation())?.0.upgrade()
+    }
+
+    fn key(&self) -> usize {
+        &raw const *self as usize
+    }
+
+    fn wake_threads(&self) {
         self.count.fetch_add(1, SeqCst);
         // A thread that has read the old count holds the lock until it sleeps.
         drop(self.sleeping.lock());
         self.notified.notify_all();
-        self.tasks.wake();
-        self.callback.lock().iter().for_each(|f| f());
     }
 
     /// Blocks until `attempt` succeeds or fails. Returns `None` if `wait` expires first. `attempt` must fail in a forked child.
@@ -70,6 +107,15 @@ impl Notifier {
 
     /// Sleeps until the count changes or the process forks. Returns false if the deadline passes first.
     pub(super) fn sleep(&self, count: u64, deadline: Option<Instant>) -> bool {
+        let sleep = || self.park(count, deadline);
+        // A thread that only polls must not be given the loop.
+        match self.event_loop().filter(|_| deadline.is_none_or(|at| Instant::now() < at)) {
+            Some(event_loop) => event_loop.wait(self.key(), deadline, &|| self.count() != count, &sleep),
+            None => sleep(),
+        }
+    }
+
+    fn park(&self, count: u64, deadline: Option<Instant>) -> bool {
         let process = fork::generation();
         let mut sleeping = self.sleeping.lock();
         while self.count.load(SeqCst) == count && fork::generation() == process {

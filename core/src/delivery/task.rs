@@ -67,11 +67,11 @@ pub(crate) fn eager<T>(task: impl Future<Output = T>) -> impl Future<Output = T>
 
 /// Runs a task on this thread.
 pub fn block_on<T>(task: impl Future<Output = T>) -> T {
-    run(pin!(task))
+    run(Notifier::default(), pin!(task))
 }
 
-fn run<T>(mut task: Pin<&mut (dyn Future<Output = T> + '_)>) -> T {
-    let notifier = Arc::<Notifier>::default();
+pub(crate) fn run<T>(notifier: Notifier, mut task: Pin<&mut (dyn Future<Output = T> + '_)>) -> T {
+    let notifier = Arc::new(notifier);
     let waker = Waker::from(notifier.clone());
     loop {
         let count = notifier.count();

@@ -4,7 +4,7 @@
 //! Usually it is our own thread. But if a thread waits for input, and waits again as soon as it has handled it, each
 //! message would wake two threads: ours to read the message, and then the other one to handle it. So such a thread runs
 //! the event loop while it waits, and ours stands by (the pattern Leader/Followers; Schmidt et al., 2000). A guest can be a
-//! thread of the application that waits for items or for a reply, or the thread that runs callbacks.
+//! thread of the application that waits for items, a reply or a lock, or the thread that runs callbacks.
 //!
 //! ```text
 //!         a thread has asked for the loop, and its input has come       it waits again soon
@@ -66,6 +66,8 @@ pub(crate) enum Awaited {
     Items(usize),
     /// The reply to a request of this thread.
     Answer(spawn::Id),
+    /// A notification from the notifier at this address.
+    Notification(usize),
     /// Callbacks to run.
     Callbacks,
 }
@@ -364,7 +366,7 @@ mod tests {
 
     use super::*;
     use crate::net::threads::Command;
-    use crate::runtime::{Node, NodeState, Runtime, Wait};
+    use crate::runtime::{Claim, Node, NodeState, Runtime, Wait};
     use bruit_proto::config::Config;
     use bruit_proto::engine::Sending;
     use bruit_proto::error::Code;
@@ -373,10 +375,20 @@ mod tests {
     const LONG: Wait = Wait::For(Duration::from_secs(60));
 
     fn node(name: &str, mode: &str, seed: Option<&Node>, runtime: Option<Runtime>) -> Node {
+        node_with(name, mode, seed, runtime, &[])
+    }
+
+    fn node_with(
+        name: &str,
+        mode: &str,
+        seed: Option<&Node>,
+        runtime: Option<Runtime>,
+        options: &[(&str, &str)],
+    ) -> Node {
         let mut config = Config::new();
         let quick = [("probe_interval", "200ms"), ("probe_timeout", "80ms"), ("probe_indirect_timeout", "80ms")];
         let settings = [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local"), ("dispatch", mode)];
-        for (key, value) in settings.into_iter().chain(quick) {
+        for (key, value) in settings.into_iter().chain(quick).chain(options.iter().copied()) {
             config.set(key, value).unwrap();
         }
         config.keys = vec![[7; 32]];
@@ -568,6 +580,28 @@ mod tests {
             assert_eq!(asker.join().unwrap().unwrap_err().code, Code::Canceled);
             drop(tell);
             b.release();
+        });
+    }
+
+    #[test]
+    fn a_thread_that_waits_for_a_lock_gets_the_loop_and_a_cancel_ends_its_wait() {
+        let voter = node_with("a", "thread", None, None, &[("quorum", "a"), ("quorum_lease", "2s")]);
+        let client = node_with("b", "manual", Some(&voter), None, &[("quorum", "a")]);
+        let keys = client.agreed("locks").unwrap();
+        let _held = voter.agreed("locks").unwrap().lock(b"held", LONG).unwrap();
+        let claim = keys.claim(b"held", Claim { waits: true, ..Claim::default() }).unwrap();
+        let (enter, entered) = mpsc::channel();
+        thread::scope(|scope| {
+            let waiter = scope.spawn(|| {
+                while given_back(&client) == 0 {
+                    keys.lock(b"free", LONG)?.release(LONG)?;
+                }
+                enter.send(()).unwrap();
+                claim.wait(Wait::Forever)
+            });
+            entered.recv_timeout(Duration::from_secs(60)).unwrap();
+            claim.cancel().unwrap();
+            assert_eq!(waiter.join().unwrap().unwrap_err().code, Code::Canceled);
         });
     }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use super::callback_thread::Dispatcher;
 pub(crate) use super::channel::Command;
@@ -13,6 +14,7 @@ use super::driver::{Asleep, Driver};
 use super::handoff::{Awaited, Handoff};
 use super::sockets::Sockets;
 use super::{burst, transport_thread};
+use crate::delivery::notifier::EventLoop;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::spawn;
 use bruit_proto::error::Result;
@@ -32,6 +34,23 @@ struct Living {
     dispatching: bool,
     exit: bool,
     handles: Vec<JoinHandle<()>>,
+}
+
+impl<N: Driven> EventLoop for Threads<N> {
+    fn wait(
+        &self,
+        key: usize,
+        deadline: Option<Instant>,
+        is_notified: &dyn Fn() -> bool,
+        sleep: &dyn Fn() -> bool,
+    ) -> bool {
+        // In a forked child, the caller's next attempt fails.
+        self.attend(Awaited::Notification(key), deadline, |_| is_notified().then_some(true), sleep).unwrap_or(true)
+    }
+
+    fn notify(&self, key: usize, wake: &dyn Fn()) {
+        self.call(Awaited::Notification(key), wake);
+    }
 }
 
 impl<N: Driven> Threads<N> {
@@ -92,7 +111,7 @@ impl<N: Driven> Threads<N> {
     pub(crate) fn attend<T>(
         &self,
         awaited: Awaited,
-        deadline: Option<std::time::Instant>,
+        deadline: Option<Instant>,
         look: impl FnMut(bool) -> Option<T>,
         sleep: impl FnOnce() -> T,
     ) -> Result<T> {
@@ -157,7 +176,7 @@ impl<N: Driven> Threads<N> {
 
     /// Waits until both threads have ended. If one of them calls it, it waits only for the other one. Returns false after the
     /// deadline.
-    pub(crate) fn join(&self, deadline: Option<std::time::Instant>) -> bool {
+    pub(crate) fn join(&self, deadline: Option<Instant>) -> bool {
         let mut living = self.living.lock();
         let own = usize::from(living.handles.iter().any(spawn::is_current));
         while living.count > own {

@@ -1,11 +1,14 @@
 //! A node's side of the runtime's threads: commands to the driver, and waits that may run its event loop.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::time::Instant as Clock;
 
 use super::Shared;
 use super::runtime::Threads;
+use crate::delivery::notifier::Notifier;
+use crate::delivery::task;
 use crate::net::burst;
 use crate::net::handoff::Awaited;
 use crate::net::threads::Command;
@@ -79,6 +82,17 @@ impl Shared {
             // The node has not started, or has stopped.
             None => Ok(sleep()),
         }
+    }
+
+    /// A notifier whose blocked threads wait as in [`Shared::attend`].
+    pub fn notifier(&self) -> Notifier {
+        let threads = if self.is_forked() { None } else { self.control.lock().threads.as_ref().map(Arc::downgrade) };
+        threads.map_or_else(Notifier::default, |threads| Notifier::of(threads))
+    }
+
+    /// Runs a task that a packet will complete, and waits as in [`Shared::attend`].
+    pub fn block_on<T>(&self, task: impl Future<Output = T>) -> T {
+        task::run(self.notifier(), pin!(task))
     }
 
     /// Tells a thread in [`Shared::attend`] that its input has arrived. `wake` ends its sleep.

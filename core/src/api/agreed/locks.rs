@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::operation::{submit, timeout_error};
 use super::{AgreedKeys, LockDelay, millis, split_key};
-use crate::delivery::task::{block_on, timeout};
+use crate::delivery::task::timeout;
 use crate::delivery::watch::WatchQueue;
 use crate::node::work::Work;
 use crate::node::{Live, Node, Shared};
@@ -108,7 +108,7 @@ impl Claimed {
         queue: Option<Arc<WatchQueue>>,
     ) -> Result<Claimed> {
         node.check()?;
-        let state = Arc::<ClaimState>::default();
+        let state = Arc::new(ClaimState { notifier: Arc::new(node.notifier()), ..ClaimState::default() });
         let (claim, valid_until, is_marked) = node.call(|live, out, now| {
             let claim = live.engine.claim_with_delay(now, &key, how, delay_ms, out)?;
             let valid_until = live.pending.agreements.add_claim(claim, state.clone(), queue);
@@ -247,7 +247,7 @@ impl Claimed {
 
     /// Releases the key, and waits until others can acquire it. Returns `E_LOST` if the claim had already ended.
     pub fn release(self, wait: Wait) -> Result<()> {
-        block_on(self.release_task(wait))
+        self.node.clone().block_on(self.release_task(wait))
     }
 
     #[doc(hidden)]
@@ -270,7 +270,7 @@ impl Claimed {
     /// - `E_LOST`: this claim does not hold the key.
     /// - `E_TIMEOUT`, `E_NO_QUORUM`: the transfer is undecided. [`Claimed::wait`] waits for the outcome.
     pub fn hand_over(&self, to: &str, wait: Wait) -> Result<()> {
-        block_on(self.hand_over_task(to, wait))
+        self.node.block_on(self.hand_over_task(to, wait))
     }
 
     #[doc(hidden)]

@@ -6,7 +6,7 @@ use std::time::Instant as Clock;
 use super::operation::await_read;
 use super::{AgreedEntry, AgreedKeys, entry, split_key};
 use crate::delivery::oneshot;
-use crate::delivery::task::{Finally, block_on};
+use crate::delivery::task::Finally;
 use crate::node::{Node, Shared};
 use crate::pending::agreements::{Reader, refused};
 use crate::types::Wait;
@@ -36,7 +36,7 @@ impl AgreedKeys {
     /// A linearizable read: the entry includes every write that was acknowledged before the call. It takes one round trip to a
     /// majority of the voters, and replicates nothing to this node. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
     pub fn get_consistent(&self, key: &[u8], wait: Wait) -> Result<Option<AgreedEntry>> {
-        block_on(self.get_consistent_task(key, wait))
+        self.node().block_on(self.get_consistent_task(key, wait))
     }
 
     #[doc(hidden)]
@@ -51,7 +51,7 @@ impl AgreedKeys {
     /// Returns the store's current revision, which no key's version exceeds. The read is linearizable. Can fail with `E_NO_QUORUM`,
     /// `E_TIMEOUT` or `E_UNSUPPORTED`.
     pub fn revision(&self, wait: Wait) -> Result<u64> {
-        block_on(self.revision_task(wait))
+        self.node().block_on(self.revision_task(wait))
     }
 
     #[doc(hidden)]
@@ -67,7 +67,7 @@ impl Node {
     /// Lists the cluster's locks, semaphores and elections. A long list is read in pages, so it is not one snapshot. Can fail with
     /// `E_NO_QUORUM`, `E_TIMEOUT` or `E_UNSUPPORTED`.
     pub fn claimed_keys(&self, wait: Wait) -> Result<Vec<ClaimedKey>> {
-        block_on(self.claimed_keys_task(wait))
+        self.shared().block_on(self.claimed_keys_task(wait))
     }
 
     #[doc(hidden)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::locks::Claimed;
 use super::operation::submit;
 use super::{AgreedKeys, millis};
-use crate::delivery::task::block_on;
 use crate::pending::agreements::refused;
 use crate::types::Wait;
 use bruit_proto::error::{Code, Error, Result};
@@ -174,7 +173,7 @@ impl AgreedKeys {
     /// - `E_INVALID`: a TTL is 0, or a deletion has a lifetime.
     /// - `E_UNSUPPORTED`: a voter runs a release without conditions and lifetimes.
     pub fn transact(&self, transaction: Transaction, wait: Wait) -> Result<u64> {
-        block_on(self.transact_task(transaction, wait))
+        self.node().block_on(self.transact_task(transaction, wait))
     }
 
     #[doc(hidden)]

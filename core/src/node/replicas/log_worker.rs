@@ -65,6 +65,7 @@ impl LogWorker {
     pub fn wake(&self, always: bool) {
         let mut work = self.work.lock();
         if (always || !work.arrived.is_empty()) && !std::mem::replace(&mut work.is_wanted, true) {
+            drop(work);
             self.changed.notify_all();
         }
     }

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crossbeam_channel::RecvTimeoutError;
 
 use super::open_collection::OpenCollection;
 use super::open_log::OpenLog;
 use super::{Member, Replicated};
 use crate::delivery::oneshot;
-use crate::delivery::receive::receive;
+use crate::delivery::task::block_on;
 use crate::node::Shared;
 use crate::types::Wait;
 use bruit_os::lock::Mutex;
@@ -92,18 +92,7 @@ impl<'a> Caller<'a> {
     }
 
     pub fn wait(&self, write: u64, demand: Demand, wait: Wait) -> Result<()> {
-        let deadline = wait.deadline();
-        let (tx, rx) = bounded(1);
-        let Some(id) = self.wait_start(write, demand, Box::new(move || _ = tx.try_send(())))? else { return Ok(()) };
-        match receive(&rx, deadline) {
-            Ok(()) => Ok(()),
-            Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
-            Err(RecvTimeoutError::Timeout) => {
-                self.stop_waiting(id);
-                // The confirmation may have arrived just now.
-                rx.try_recv().map_err(|_| self.open.session(|session| session.unconfirmed(write, demand)))
-            }
-        }
+        block_on(self.wait_task(write, demand, wait))
     }
 
     pub async fn wait_task(&self, write: u64, demand: Demand, wait: Wait) -> Result<()> {
@@ -114,6 +103,7 @@ impl<'a> Caller<'a> {
             Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_waiting(id);
+                // The confirmation may have arrived just now.
                 rx.try_receive().ok_or_else(|| self.open.session(|session| session.unconfirmed(write, demand)))
             }
         }
