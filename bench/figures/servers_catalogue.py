@@ -7,6 +7,9 @@ from dataclasses import dataclass
 
 RESULTS = pathlib.Path(__file__).resolve().parents[1] / "results"
 
+# Its figures stand beside those of the systems, but it is no rival.
+FLOOR = "floor"
+
 
 @dataclass(frozen=True)
 class Row:
@@ -23,6 +26,8 @@ class Comparison:
     title: str
     systems: dict[str, str]
     rows: tuple[Row, ...]
+    # The workloads that also run on bare sockets and files.
+    floors: tuple[str, ...] = ()
 
     @property
     def path(self) -> pathlib.Path:
@@ -56,6 +61,7 @@ MEMORY = Comparison(
         *CONTENTION,
         *FAILOVER,
     ),
+    floors=("see", "lock"),
 )
 
 CONSENSUS = Comparison(
@@ -74,6 +80,7 @@ CONSENSUS = Comparison(
         Row("restart", "resident_mib", "Memory per voter after the restart, MiB"),
         Row("restart", "anonymous_mib", "Memory per voter without mapped files, MiB"),
     ),
+    floors=("append", "append-100"),
 )
 
 QUEUES = Comparison(

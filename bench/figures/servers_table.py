@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from samples import Results, number
-from servers_catalogue import COMPARISONS, RESULTS, Comparison, Row
+from servers_catalogue import COMPARISONS, FLOOR, RESULTS, Comparison, Row
 from table import cell, filled
 
 UNRECORDED = "No run has been recorded."
@@ -33,7 +33,7 @@ def server_blocks() -> dict[str, list[str]]:
 
 def advantage(results: ServerResults, row: Row) -> tuple[float, str] | None:
     """How many times better bruit's median is than the best server's, and that server. None if a trial failed."""
-    systems = results.samples.get(row.workload, {})
+    systems = results.samples.get(row.workload, {}).keys() - {FLOOR}
     medians = {name: found.median for name in systems if (found := results.summary(row.workload, name, row.figure))}
     ours = medians.pop("bruit", None)
     if not ours or not medians or row.workload in results.failures:
@@ -43,7 +43,8 @@ def advantage(results: ServerResults, row: Row) -> tuple[float, str] | None:
 
 def table(comparison: Comparison, results: ServerResults) -> list[str]:
     """Rows that bruit loses are marked."""
-    heads = [*comparison.systems.values(), "Advantage"]
+    has_floor = any(FLOOR in systems for systems in results.samples.values())
+    heads = [*comparison.systems.values(), "Advantage", *(["Floor"] if has_floor else [])]
     lines = [f"| Measurement | {' | '.join(heads)} |", "|---|" + "---:|" * len(heads)]
     for row in comparison.rows:
         failed = results.failures.get(row.workload, {})
@@ -52,6 +53,8 @@ def table(comparison: Comparison, results: ServerResults) -> list[str]:
         ]
         factor, _ = advantage(results, row) or (0, "")
         cells.append("" if not factor else number(factor) if factor >= 1 else f"**{number(factor)}, loses**")
+        if has_floor:
+            cells.append(cell(results.summary(row.workload, FLOOR, row.figure)))
         if any(cells):
             lines.append(f"| {row.label.format(size=results.size)} | {' | '.join(cells)} |")
     fsyncs = results.summary("sync", "disk", "per_second")

@@ -20,7 +20,7 @@ from packages import BUILT, SERVERS, fetch
 from publish import write_pages
 from running import leave_nobody_behind
 from samples import Figures, Trouble
-from servers_catalogue import Comparison
+from servers_catalogue import FLOOR, Comparison
 from servers_chart import draw
 from servers_table import ServerResults, table
 from this_machine import BACKGROUND, MIN_ROUNDS, background_load, require_publishable, this_machine, wait_until_idle
@@ -108,6 +108,8 @@ class Benchmark:
             for number in range(results.rounds):
                 if self.uses_disk:
                     results.add("sync", "disk", client.run("disk", "sync", 0.3, [str(clusters.folder("disk"))]))
+                for workload in (workload for workload in self.comparison.floors if workload in workloads):
+                    results.add(workload, FLOOR, client.run(FLOOR, workload, results.seconds, [str(clusters.folder(FLOOR))]))
                 first = number % len(systems)
                 for system in systems[first:] + systems[:first]:
                     self.take_turn(Turn(system, workloads, results))

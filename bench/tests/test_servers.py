@@ -26,6 +26,7 @@ def sandbox(monkeypatch, tmp_path):
     monkeypatch.setattr(clusters, "BUILT", tmp_path)
     monkeypatch.setattr(clusters, "DATA", tmp_path / "data")
     monkeypatch.setattr(harness, "BUILT", tmp_path)
+    monkeypatch.setattr(harness.client, "run", lambda *_: {"p50_ms": 0.1})
     monkeypatch.setattr(harness, "fetch", lambda _: "1.0.0")
     monkeypatch.setattr(harness, "this_machine", lambda: {LOAD: "0.1"})
     for name in "background_load", "draw", "leave_nobody_behind", "wait_until_idle", "write_pages":
@@ -83,9 +84,10 @@ def test_the_table_compares_with_the_best_server_and_marks_losses():
     for system, rate, ms in ("bruit", 900.0, 0.5), ("redis", 300.0, 0.6), ("nats", 100.0, 0.4):
         results.add("put", system, {"per_second": rate})
         results.add("lock", system, {"p50_ms": ms})
+    results.add("lock", "floor", {"p50_ms": 0.1})
     assert table(MEMORY, results)[2:5] == [
-        "| Replicated puts per second, 64 in flight | 900 | 300 | 100 | 3.00 |",
-        "| Lock and release, p50, ms | 0.500 | 0.600 | 0.400 | **0.800, loses** |",
+        "| Replicated puts per second, 64 in flight | 900 | 300 | 100 | 3.00 |  |",
+        "| Lock and release, p50, ms | 0.500 | 0.600 | 0.400 | **0.800, loses** | 0.100 |",
         "",
     ]
 

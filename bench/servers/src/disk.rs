@@ -1,7 +1,7 @@
 //! The disk alone: the same bytes, written and synced without anything else.
 
-use std::fs::{self, File};
-use std::io::{Seek, SeekFrom, Write};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -13,20 +13,34 @@ const RECORD: [u8; 160] = [1; 160];
 /// The file has its room already, so a sync writes no more than the data.
 const ROOM: usize = 16 << 20;
 
+/// A file that is overwritten in a circle.
+pub struct Journal {
+    file: File,
+    end: usize,
+}
+
+impl Journal {
+    pub fn create(path: &Path) -> Result<Journal> {
+        let file = File::create(path)?;
+        file.write_all_at(&vec![0; ROOM], 0)?;
+        file.sync_all()?;
+        Ok(Journal { file, end: 0 })
+    }
+
+    pub fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        let at = if self.end + bytes.len() > ROOM { 0 } else { self.end };
+        self.end = at + bytes.len();
+        self.file.write_all_at(bytes, at as u64)?;
+        Ok(self.file.sync_data()?)
+    }
+}
+
 pub fn run(dir: &Path, time: Duration) -> Result<Figures> {
-    fs::create_dir_all(dir)?;
-    let mut file = File::create(dir.join("raw"))?;
-    file.write_all(&vec![0; ROOM])?;
-    file.sync_all()?;
-    file.seek(SeekFrom::Start(0))?;
+    let mut journal = Journal::create(&dir.join("raw"))?;
     let (began, mut count) = (Instant::now(), 0);
     while began.elapsed() < time {
-        if count % (ROOM / RECORD.len()) == 0 {
-            file.seek(SeekFrom::Start(0))?;
-        }
-        file.write_all(&RECORD)?;
-        file.sync_data()?;
+        journal.append(&RECORD)?;
         count += 1;
     }
-    Ok(vec![("per_second", count as f64 / began.elapsed().as_secs_f64())])
+    Ok(vec![("per_second", f64::from(count) / began.elapsed().as_secs_f64())])
 }

@@ -3,7 +3,7 @@
 //!     bench-servers DRIVER WORKLOAD AMOUNT PLACE…
 //!     bench-servers member NUMBER OPTION=VALUE… PLACE…
 //!
-//! A place is a server's address, or a directory for `disk`. `bruit::Places` describes those of bruit.
+//! A place is a server's address, or a directory for `disk` and `floor`. `bruit::Places` describes those of bruit.
 
 mod blocking;
 mod bruit;
@@ -11,6 +11,7 @@ mod consensus;
 mod disk;
 mod etcd;
 mod failover;
+mod floor;
 mod nats;
 mod queues;
 mod redis;
@@ -53,6 +54,7 @@ fn run(words: &[String]) -> Result<Figures> {
         "bruit-queue" => queues::run(bruit::Replicas::new(places)?, workload, amount),
         "jetstream" => queues::run(nats::JetStream::new(places)?, workload, amount),
         "streams" => queues::run(redis::Streams::new(places)?, workload, amount),
+        "floor" => floor::run(workload, places[0].as_ref(), time),
         "disk" => disk::run(places[0].as_ref(), time),
         _ => Err(format!("unknown driver {driver}").into()),
     }

@@ -100,7 +100,7 @@ pub fn run(system: &impl System, workload: &str, time: Duration) -> Result<Figur
 pub struct Tally {
     done: u64,
     elapsed: Duration,
-    median: Duration,
+    pub median: Duration,
     longest: Duration,
 }
 
@@ -130,7 +130,7 @@ pub fn rate(time: Duration, workers: Vec<Worker<'_>>) -> Result<Figures> {
     Ok(vec![("per_second", per_second), ("longest_ms", ms(most(|tally| tally.longest)))])
 }
 
-fn measure(time: Duration, mut workers: Vec<Worker<'_>>) -> Result<Vec<Tally>> {
+pub fn measure(time: Duration, mut workers: Vec<Worker<'_>>) -> Result<Vec<Tally>> {
     together(time.mul_f64(WARM_UP), &mut workers)?;
     together(time, &mut workers)
 }

@@ -19,9 +19,9 @@ pub enum Role {
     Lock,
     /// `()` → the counter.
     Sum,
-    /// A number → the time before its value was written.
+    /// A range of numbers → the time before each value was written.
     Write,
-    /// A number → the time at which a watch reported its value.
+    /// The same range → the time at which a watch reported each value.
     Watch,
     Log(LogRole),
 }
@@ -32,9 +32,9 @@ pub enum LogRole {
     Open,
     /// A worker that appends batches of this size.
     Append(u64),
-    /// Like [`Role::Write`].
+    /// A number → the time before its event was appended.
     Publish,
-    /// Like [`Role::Watch`].
+    /// A number → the time at which a reader got its event.
     Read,
     /// A range of jobs → `()`, once a majority has them.
     Produce,

@@ -33,14 +33,15 @@ impl Embedded<'_> {
     }
 }
 
-/// Returns the time from the write until the last reader had the value.
-fn deliver(number: u64, writer: &mut Control, readers: &mut [Control]) -> Result<Duration> {
-    readers.iter_mut().try_for_each(|reader| reader.send(&number))?;
-    // The readers must be asleep in bruit by the time of the write.
-    thread::sleep(Duration::from_micros(200));
-    writer.send(&number)?;
-    let seen = readers.iter_mut().map(Control::receive).collect::<Result<Vec<SystemTime>>>()?;
-    Ok(seen.iter().max().ok_or("there is no reader")?.duration_since(writer.receive()?)?)
+/// Members report their times after this many values, so that one's report does not delay another's delivery.
+const SERIES: u64 = 100;
+
+/// Returns the time from each write until both readers had the value.
+fn see_series(numbers: &Range<u64>, writer: &mut Control, readers: &mut [Control; 2]) -> Result<Vec<Duration>> {
+    readers.iter_mut().try_for_each(|reader| reader.send(numbers))?;
+    let [written, one, other]: [Vec<SystemTime>; 3] =
+        [writer.call(numbers)?, readers[0].receive()?, readers[1].receive()?];
+    (0..written.len()).map(|i| Ok(one[i].max(other[i]).duration_since(written[i])?)).collect()
 }
 
 impl System for Embedded<'_> {
@@ -48,7 +49,13 @@ impl System for Embedded<'_> {
         self.connect_all(Role::OpenCollections)?;
         let mut writer = self.connect(0, Role::Write)?;
         let mut readers = [self.connect(1, Role::Watch)?, self.connect(2, Role::Watch)?];
-        Ok(Box::new(move |turn| deliver(turn, &mut writer, &mut readers)))
+        let mut series = Vec::new();
+        Ok(Box::new(move |turn| {
+            if turn % SERIES == 0 {
+                series = see_series(&(turn..turn + SERIES), &mut writer, &mut readers)?;
+            }
+            Ok(series[(turn % SERIES) as usize])
+        }))
     }
 
     fn put(&self) -> Result<Worker<'_>> {
@@ -120,7 +127,11 @@ impl Queue for Replicas<'_> {
             writers.rotate_left(1);
             readers.rotate_left(1);
             // The log starts with events of number 0.
-            deliver(turn + 1, &mut writers[0], &mut readers[1..2])
+            readers[1].send(&(turn + 1))?;
+            // The reader must be asleep in bruit by the time of the append.
+            thread::sleep(Duration::from_micros(200));
+            writers[0].send(&(turn + 1))?;
+            Ok(readers[1].receive::<SystemTime>()?.duration_since(writers[0].receive()?)?)
         }))
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use bruit_core::runtime::{
     Change, Collection, CollectionKind, Consumer, ConsumerOptions, Copies, EventLog, JobVerdict, LogNews, LogReader,
-    Node, Wait,
+    Node, Wait, Watch,
 };
 
 use super::control::{Control, LogRole, Role};
@@ -18,6 +18,9 @@ use crate::workloads::{Figures, IN_FLIGHT, KEYS, Result, Worker, key, value, ver
 
 /// A pull ends early after this time without a further job. Chosen.
 const LINGER: Duration = Duration::from_millis(1);
+
+/// Long enough for the readers to fall asleep again.
+const WRITE_INTERVAL: Duration = Duration::from_micros(300);
 
 /// Runs until the process is killed.
 pub fn serve(number: usize, places: &[String]) -> Result<Figures> {
@@ -62,17 +65,16 @@ fn play(mut control: Control, node: &Node, others: Copies) -> Result<()> {
         }
         Role::Write => {
             let map = map()?;
-            control.serve(|number| time_before(|| Ok(map.put(b"watched", &value(number), None)?)))
+            let write = |number| {
+                thread::sleep(WRITE_INTERVAL);
+                time_before(|| Ok(map.put(b"watched", &value(number), None)?))
+            };
+            control.serve(|numbers: Range<u64>| numbers.map(write).collect::<Result<Vec<_>>>())
         }
         Role::Watch => {
             let watch = map()?.watch(b"watched", None)?;
             while watch.next(LONG)? != Some(Change::Ready) {}
-            control.serve(|number| match watch.next(LONG)? {
-                Some(Change::Put(entry)) => {
-                    verify(number, &entry.value.unwrap_or_default()).map(|()| SystemTime::now())
-                }
-                other => Err(format!("a watch reported {other:?}").into()),
-            })
+            control.serve(|numbers| see(&watch, numbers))
         }
         Role::Log(role) => play_in_log(control, role, node.log("bench")?, others),
     }
@@ -104,6 +106,19 @@ fn play_in_log(mut control: Control, role: LogRole, log: EventLog, others: Copie
 fn time_before(write: impl FnOnce() -> Result<u64>) -> Result<SystemTime> {
     let began = SystemTime::now();
     write().map(|_| began)
+}
+
+/// Returns when the watch reported each value. One that was overwritten before it was read counts as seen with its successor.
+fn see(watch: &Watch, numbers: Range<u64>) -> Result<Vec<SystemTime>> {
+    let mut times = Vec::new();
+    while numbers.start + (times.len() as u64) < numbers.end {
+        let Some(Change::Put(entry)) = watch.next(LONG)? else { return Err("a watch reported no value".into()) };
+        let found = entry.value.unwrap_or_default();
+        let at =
+            numbers.clone().position(|number| found[..] == value(number)).ok_or("a watch reported a wrong value")?;
+        times.resize(at + 1, SystemTime::now());
+    }
+    Ok(times)
 }
 
 /// Writes half of the window, and then waits for the previous half. A confirmed write confirms all before it.
