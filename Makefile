@@ -69,7 +69,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-memory bench-lease bench-consensus bench-queues bench-web bench-network counts papers papers-full soak soak-features swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-regression bench-servers bench-memory bench-lease bench-consensus bench-queues bench-web bench-network counts papers papers-full soak soak-features swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -90,6 +90,7 @@ help:
 	@echo
 	@echo 'make bench         benchmarks, about 15 minutes; BRUIT_UPDATE=1 records the results'
 	@echo 'make bench-peers   the same workloads on similar libraries, over two hours; ARGS=--quick takes half an hour'
+	@echo 'make bench-regression  the short ones of them beside the last release, ten minutes; fails at 5 % worse'
 	@echo 'make bench-servers bruit beside Redis, Valkey, etcd, ZooKeeper and NATS, half an hour. Its parts take ARGS=--help:'
 	@echo '                   bench-memory, bench-consensus, bench-queues, bench-web'
 	@echo 'make bench-network three members on links with delay and loss, about five minutes, as root; ARGS=--help lists the options'
@@ -377,6 +378,9 @@ bench-peers: $(VENV)/tested-with
 	$(BIN)/python bench/side_by_side $(ARGS)
 	@$(FIGURES) write
 	$(if $(filter-out --quick,$(ARGS)),,@$(MAKE) --no-print-directory bench-servers)
+
+bench-regression: tools
+	$(PYTHON) bench/side_by_side/regression.py $(ARGS)
 
 # The servers run on 127.0.0.1, from packages that are unpacked below build/servers.
 bench-servers:

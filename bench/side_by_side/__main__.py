@@ -1,7 +1,8 @@
 """Runs bruit and other gossip libraries through the same workloads: `make bench-peers`.
 
-Builds or installs each library under build/peers (about 15 minutes the first time), measures, prints tables, and writes
-bench/results/NAME.json, docs/design/comparison.md and its chart.
+Builds or installs each library under build/peers (about 15 minutes the first time), measures, prints tables, and saves
+build/peers/NAME.json. Only a complete run on an idle machine, in which bruit passes every trial, is recorded in bench/results and
+published in docs/design/comparison.md.
 """
 
 from __future__ import annotations
@@ -10,51 +11,21 @@ import argparse
 import datetime
 import pathlib
 import sys
-import time
 
-from jobs import Entrants, Job, firsts, jobs_of, left_of
+from jobs import Entrants, firsts
 from page import page
-from peers import PEERS, ROOT, machine
+from peers import BUILT, PEERS, ROOT
 from pictures import draw
+from rounds import measure
 from running import can_be_alone, leave_nobody_behind
-from samples import Figures, Results, Trouble, number
-from table import plain, rows
-from this_machine import this_machine
-from works import FOOTPRINT, MACHINE, TABLES, WORKS, Work
+from samples import Results, Trouble
+from table import is_ours, plain, rows
+from this_machine import require_publishable, this_machine, wait_until_idle
+from works import FOOTPRINT, TABLES, WORKS
 
 RESULTS = ROOT / "bench" / "results"
 PAGE = ROOT / "docs" / "design" / "comparison.md"
 PICTURE = ROOT / "docs" / "images" / "peers"
-
-
-class Progress:
-    """Reports progress, and estimates the remaining time from the jobs that are done."""
-
-    def __init__(self, total: int) -> None:
-        self.total, self.done, self.began = total, 0, time.monotonic()
-        # The seconds that finished jobs of each work took.
-        self.took: dict[str, list[float]] = {}
-
-    def step(self, job: Job, outcomes: dict[str, Figures | str], seconds: float, rest: list[Job]) -> None:
-        self.done += 1
-        self.took.setdefault(job.work.name, []).append(seconds)
-        left = sum(self.expected(other) for other in rest)
-        said = "; ".join(f"{name}: {brief(outcome)}" for name, outcome in outcomes.items()) or "failed before, not tried again"
-        print(f"[{self.done:>3}/{self.total}] {clock(left)} left  {job.work.name:<22} {said}", flush=True)
-
-    def expected(self, job: Job) -> float:
-        known = self.took.get(job.work.name) or [seconds for all_ in self.took.values() for seconds in all_]
-        return sum(known) / len(known)
-
-
-def clock(seconds: float) -> str:
-    return f"{int(seconds) // 60:>3}:{int(seconds) % 60:02}"
-
-
-def brief(outcome: Figures | str) -> str:
-    if isinstance(outcome, str):
-        return outcome
-    return ", ".join(f"{name} {number(value)}" for name, value in list(outcome.items())[:4] if value is not None)
 
 
 def prepare(wanted: list[str], results: Results) -> Entrants:
@@ -77,35 +48,24 @@ def prepare(wanted: list[str], results: Results) -> Entrants:
     return entrants
 
 
-def measure(results: Results, entrants: Entrants, works: list[Work], rounds: int, path: pathlib.Path, resumes: bool) -> None:
-    """Saves the results after each job, so that an interrupted run keeps them and can continue."""
-    limits = machine()
-    jobs = []
-    for round_ in range(rounds):
-        jobs += [Job(MACHINE, (MACHINE.name,), (limits,)), *jobs_of(round_, entrants, works)]
-    if resumes:
-        jobs = left_of(jobs, results)
-    progress, began, before = Progress(len(jobs)), time.monotonic(), results.minutes
-    for at, job in enumerate(jobs):
-        started = time.monotonic()
-        spared = {name: why for name, why in results.too_many(job.work.nodes()).items() if name in job.who}
-        outcomes = {**spared, **job.without(results.hopeless(job.work.name) | set(spared)).run()}
-        for name, outcome in outcomes.items():
-            results.add(job.work.name, name, outcome)
-        results.minutes = before + (time.monotonic() - began) / 60
-        results.save(path)
-        progress.step(job, outcomes, time.monotonic() - started, jobs[at + 1 :])
-
-
 def shown(results: Results) -> str:
     return "\n".join(plain(results, table) for table in TABLES if rows(results, table))
 
 
-def write_page(results: Results, source: pathlib.Path) -> None:
+def publish(results: Results, name: str) -> int:
+    """Another library's failed trial is a result, which the page lists."""
+    try:
+        require_publishable(results, may_fail={name for name, entrant in results.entrants.items() if not is_ours(entrant)})
+    except Trouble as trouble:
+        print(f"bench-peers: {trouble}", file=sys.stderr)
+        return 1
+    source = RESULTS / name
+    results.save(source)
     PAGE.write_text(page(results, str(source.relative_to(ROOT))), encoding="utf-8")
     print(f"{PAGE.relative_to(ROOT)} is generated from {source.relative_to(ROOT)}")
     drawn = draw(results, PICTURE)
     print("no matplotlib, no picture" if not drawn else "drawn: " + ", ".join(str(path.relative_to(ROOT)) for path in drawn))
+    return 0
 
 
 def main() -> int:
@@ -129,8 +89,7 @@ def main() -> int:
     if options.page:
         results = Results.load(options.page)
         print(shown(results))
-        write_page(results, options.page.resolve())
-        return 0
+        return publish(results, options.page.name)
     wanted = options.peers.split(",")
     if unknown := [name for name in wanted if name not in PEERS]:
         parser.error(f"unknown library {unknown[0]}; choose from {', '.join(PEERS)}")
@@ -138,7 +97,7 @@ def main() -> int:
     now = datetime.datetime.now(datetime.timezone.utc)
     rounds = options.rounds or (2 if options.quick else 5)
     results = Results(now.strftime("%Y-%m-%d %H:%M UTC"), this_machine(), rounds, options.quick, options.note)
-    path = options.resume or options.again or RESULTS / f"{options.name or now.strftime('%Y-%m-%d')}.json"
+    path = options.resume or options.again or BUILT / f"{options.name or now.strftime('%Y-%m-%d')}.json"
     if options.resume or options.again:
         results = Results.load(path)
     if options.resume:
@@ -151,12 +110,17 @@ def main() -> int:
         entrants = {name: one for name, one in entrants.items() if name in firsts(entrants)}
     if not can_be_alone():
         print("cannot create a network namespace, so traffic is not counted")
+    if not (options.resume or options.again or options.quick):
+        wait_until_idle()
+        results.machine = this_machine()
     measure(results, entrants, works, rounds, path.resolve(), resumes=bool(options.resume))
     print(shown(results))
     print(f"{path} holds every round")
-    if not options.no_page:
-        write_page(results, path.resolve())
-    return 0
+    is_partial = results.quick or options.no_variants or set(wanted) != set(PEERS)
+    if options.no_page or is_partial or not all(work.name in results.samples for work in WORKS):
+        print("not published: that needs a full run")
+        return 0
+    return publish(results, path.name)
 
 
 if __name__ == "__main__":

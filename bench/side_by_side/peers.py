@@ -112,6 +112,19 @@ def crate(name: str) -> Program:
     return Program((str(program),), version, "Rust", footprint)
 
 
+def release(revision: str) -> Program:
+    """Builds bruit's program as it was at a commit."""
+    folder = BUILT / f"bruit-{revision}"
+    manifest = folder / "bench" / "peers" / "Cargo.toml"
+    if not manifest.exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        run(["git", "archive", f"--output={folder}.tar", revision])
+        run(["tar", "--extract", f"--file={folder}.tar", f"--directory={folder}"])
+    target = folder / "target"
+    run(["cargo", "build", "--release", "--package=peer-bruit", f"--manifest-path={manifest}", f"--target-dir={target}"])
+    return Program((str(target / "release" / "peer-bruit"),), revision, "Rust", {})
+
+
 def commit() -> str:
     return run(["git", "rev-parse", "--short", "HEAD"]).strip()
 

@@ -6,6 +6,7 @@ import os
 import pathlib
 import platform
 import time
+from collections.abc import Container
 
 from samples import Results, Trouble
 
@@ -70,13 +71,14 @@ def background_load(seconds: float = 0.3) -> float:
     return (busy_seconds() - before) / seconds
 
 
-def require_publishable(results: Results) -> None:
-    """Refuses a quick run, a run with a failed trial, and one from a busy machine."""
+def require_publishable(results: Results, may_fail: Container[str] = ()) -> None:
+    """Refuses a quick run, one from a busy machine, and one with a failed trial of a system outside `may_fail`."""
     if results.quick or results.rounds < MIN_ROUNDS:
         raise Trouble(f"not published: that needs a full run of at least {MIN_ROUNDS} rounds")
     for workload, systems in results.failures.items():
         for system, errors in systems.items():
-            raise Trouble(f"not published: {system} failed a trial of {workload}: {errors[0]}")
+            if system not in may_fail:
+                raise Trouble(f"not published: {system} failed a trial of {workload}: {errors[0]}")
     require_idle(results.machine)
     if float(results.machine[BACKGROUND]) > IDLE_BACKGROUND:
         raise Trouble(f"not published: other programs used {results.machine[BACKGROUND]} cores; measure on an idle machine")

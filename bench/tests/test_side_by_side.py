@@ -21,7 +21,9 @@ import peers  # noqa: E402
 import pictures  # noqa: E402
 import running  # noqa: E402
 import table  # noqa: E402
+from regression import Change  # noqa: E402
 from samples import Entrant, Results, Summary, Trouble, number, outcome  # noqa: E402
+from this_machine import BACKGROUND, LOAD, require_publishable  # noqa: E402
 from works import PROBES, TABLES, WORKS, Column, Table, idle_columns  # noqa: E402
 
 RATE = Column("flood", "rate", "a second", "messages a second", more_is_better=True)
@@ -366,3 +368,20 @@ def test_nobody_loses_by_what_the_members_went_through() -> None:
     busy = next(one for one in TABLES if one.title == "False deaths on a busy machine")
     assert table.verdict(made, busy) == ["bruit is behind in no column."] and table.compared(made, busy) == 1
     assert table.rows(made, busy) == [("bruit", ["0", "1.50"]), ("other", ["0", "0.500"])]
+
+
+def test_a_regression_is_large_and_outside_the_noise() -> None:
+    # For 15 pairs, the sign test's interval runs from the 4th to the 12th.
+    assert Change.of(range(1, 16)) == Change(8, 4, 12)
+    assert Change.of([0.9] * 3 + [1.1] * 12).is_regression
+    assert not Change.of([0.9] * 4 + [1.1] * 11).is_regression
+    assert not Change.of([1.04] * 15).is_regression
+
+
+def test_only_other_libraries_may_fail_in_a_published_run() -> None:
+    results = Results("2026-12-20 10:00 UTC", {LOAD: "0.1", BACKGROUND: "0.00"}, 5, quick=False)
+    results.add("join-50", "other", "no cluster")
+    require_publishable(results, may_fail={"other"})
+    results.add("join-50", "bruit", "no cluster")
+    with pytest.raises(Trouble, match="bruit failed"):
+        require_publishable(results, may_fail={"other"})

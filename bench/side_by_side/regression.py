@@ -1,0 +1,91 @@
+"""Compares bruit with its last release in alternating runs of the same workloads: `make bench-regression`.
+
+The exit status is 1 if a figure has regressed: it is more than 5 % worse, and noise does not explain that it is worse.
+"""
+
+from __future__ import annotations
+
+import argparse
+import math
+import statistics
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from peers import BUILT, crate, release
+from rounds import measure
+from running import leave_nobody_behind
+from samples import Results, Trouble, number
+from this_machine import this_machine, wait_until_idle
+from works import TABLES, WORKS, Column
+
+RELEASE = "0d3d937"
+TOLERANCE = 1.05
+
+# Those that take seconds. The others wait for timers, which `make papers` checks in simulation.
+DEFAULT_WORKS = "join-50,broadcast-10,direct,request,keys"
+
+
+@dataclass(frozen=True)
+class Change:
+    """The median of the paired ratios, and its 95 % confidence interval. Above 1, the current code is worse."""
+
+    median: float
+    low: float
+    high: float
+
+    @classmethod
+    def of(cls, ratios: Sequence[float]) -> Change:
+        """The interval is that of the sign test. Below six rounds it is unbounded."""
+        ordered, count = [0.0, *sorted(ratios), math.inf], len(ratios)
+        rank = sum(sum(math.comb(count, k) for k in range(end + 1)) <= 0.025 * 2**count for end in range(count))
+        return cls(statistics.median(ratios), ordered[rank], ordered[-1 - rank])
+
+    @property
+    def is_regression(self) -> bool:
+        return self.median > TOLERANCE and self.low > 1
+
+
+def compare(results: Results, column: Column) -> bool:
+    """Prints a figure of both, and returns whether it has regressed."""
+    old, new = (results.values(column.work, name, column.figure) for name in ("release", "current"))
+    if column.is_circumstance or not any(old + new):
+        return False
+    pairs = zip(old, new) if column.more_is_better else zip(new, old)
+    change = Change.of([1 if a == b else a / b if b else math.inf for a, b in pairs])
+    medians = "".join(f"{number(statistics.median(values)):>10}" for values in (old, new))
+    verdict = "  REGRESSED" if change.is_regression else ""
+    print(f"{column.what:<46}{medians}{change.median:8.2f} ({change.low:.2f}–{change.high:.2f}){verdict}")
+    return change.is_regression
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--against", default=RELEASE, metavar="COMMIT", help="default: %(default)s")
+    parser.add_argument("--rounds", type=int, default=15, help="default: %(default)s")
+    parser.add_argument("--works", default=DEFAULT_WORKS, help="comma-separated prefixes of workloads (default: %(default)s)")
+    options = parser.parse_args()
+    works = [work for work in WORKS if work.name.startswith(tuple(options.works.split(",")))]
+    if not works:
+        parser.error(f"no such workload; choose from {', '.join(work.name for work in WORKS)}")
+    leave_nobody_behind()
+    programs = {"release": release(options.against), "current": crate("bruit")}
+    entrants = {name: program.entrants(name)["bruit"] for name, program in programs.items()}
+    wait_until_idle()
+    results = Results(time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime()), this_machine(), options.rounds, quick=False)
+    results.entrants = {name: entrant for name, (entrant, _) in entrants.items()}
+    measure(results, entrants, works, options.rounds, BUILT / "regression.json", resumes=False)
+    if results.failures:
+        raise Trouble(f"trials failed: {results.failures}")
+    print(f"{'':<46}{options.against:>10}{'now':>10}    cost (95 % interval)")
+    regressed = [column for table in TABLES for column in table.columns if compare(results, column)]
+    print(results.machine)
+    return 1 if regressed else 0
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except Trouble as trouble:
+        sys.exit(f"bench-regression: {trouble}")
