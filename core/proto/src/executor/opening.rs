@@ -317,7 +317,8 @@ pub fn open_log(
         compare_soon: config.gossip_interval * 10,
         compare_every: config.sync_interval,
         page: tuning.message,
-        pages: (config.send_queue / 2 / storage.page) as u64,
+        // About four windows of full-size pages, because the link idles for a round trip after each request.
+        pages: (config.lane_window / (64 << 10)).clamp(4, 16).min(config.send_queue / 2 / storage.page) as u64,
         span: tuning.span,
         keep: keep(options, home),
         is_ordered: options.one_order,

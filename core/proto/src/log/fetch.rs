@@ -40,8 +40,8 @@ const ROUNDS: u32 = 3;
 /// Further pages are asked for as long as no more than this waits for the disk.
 const AHEAD_MAX: usize = 2 << 20;
 
-/// How many pages a member asks for at once. While it takes them in, the others are on their way.
-const PAGES: u64 = 4;
+/// A member asks for at least this many pages at once. While it takes them in, the others are on their way.
+const PAGES_MIN: u64 = 4;
 
 #[derive(Debug, Default)]
 pub struct Repair {
@@ -356,7 +356,7 @@ impl Log {
     fn send_fetch(&mut self, place: u64, out: &mut Outcome) {
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
         // With rules, what follows depends on each page.
-        let pages = if self.access.is_none() { PAGES } else { 1 };
+        let pages = if self.access.is_none() { self.settings.pages.max(PAGES_MIN) } else { 1 };
         let (number, takes_gap) = (self.repair.fetches + 1, fetching.takes_gap);
         self.repair.fetches += pages;
         fetching.last = self.repair.fetches;

@@ -70,7 +70,7 @@ pub struct Settings {
     pub compare_every: Duration,
     /// How many bytes of events a message has, about.
     pub page: usize,
-    /// How many pages a member gets at once at most. They wait for its acknowledgements in `send_queue`.
+    /// How many pages this member asks for and serves at once. They wait for acknowledgements in `send_queue`.
     pub pages: u64,
     /// How many records the index describes at once. Old ones are cut off in such spans.
     pub span: u64,
