@@ -29,6 +29,9 @@ pub const TOGETHER_MAX: usize = 64 << 10;
 /// The number of buffers that retain that capacity.
 const LARGE_MAX: usize = 8;
 
+/// The capacity that any buffer may retain, unless datagrams are larger.
+const SMALL_MAX: usize = 4096;
+
 const _: () = assert!(TOGETHER_MAX + envelope::OVERHEAD <= stream::RECORD_MAX_STRANGER);
 
 /// The receiver of a packet. Without a run id the packet is sealed for a node that is no member yet, and only HELLO,
@@ -159,6 +162,8 @@ pub enum ToolNews {
 pub struct Outbox {
     packets: Vec<Packet>,
     used: usize,
+    /// Counts the calls of `clear`, and wraps.
+    clears: u8,
     datagram_max: usize,
     /// The number of packets that already carry piggybacked rumors.
     pub ridden: usize,
@@ -207,6 +212,7 @@ impl Outbox {
         Outbox {
             packets: Vec::new(),
             used: 0,
+            clears: 0,
             ridden: 0,
             datagram_max,
             dropped: 0,
@@ -233,8 +239,12 @@ impl Outbox {
         self.datagram_max = datagram_max;
     }
 
-    /// Empties the outbox and keeps its memory.
+    /// Empties the outbox and keeps most of its memory.
     pub fn clear(&mut self) {
+        self.clears = self.clears.wrapping_add(1);
+        if self.clears == 0 {
+            self.release_large_buffers();
+        }
         self.used = 0;
         self.ridden = 0;
         self.dropped = 0;
@@ -253,6 +263,12 @@ impl Outbox {
         empty(&mut self.hang_up);
         empty(&mut self.relayed);
         empty(&mut self.tools);
+    }
+
+    /// Buffers circulate between outboxes and links. Without this, rare large packets would inflate all of them over hours.
+    #[cold]
+    fn release_large_buffers(&mut self) {
+        self.packets.retain(|packet| packet.buf.capacity() <= self.datagram_max.max(SMALL_MAX));
     }
 
     pub fn packets(&mut self) -> &mut [Packet] {
@@ -309,7 +325,7 @@ impl Outbox {
         packet.buf.clear();
         packet.buf.resize(envelope::HEADER, 0);
         // Release the memory left by a burst of large replies.
-        packet.buf.shrink_to(if self.used < LARGE_MAX { TOGETHER_MAX } else { self.datagram_max.max(4096) });
+        packet.buf.shrink_to(if self.used < LARGE_MAX { TOGETHER_MAX } else { self.datagram_max.max(SMALL_MAX) });
         self.used += 1;
         Some(self.used - 1)
     }
@@ -371,5 +387,23 @@ impl Outbox {
         self.packets[..self.used]
             .iter()
             .flat_map(|p| crate::wire::frame::Frames::parse(p.frames()).expect("we wrote it").map(move |f| (p.to, f)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffer_of_a_large_packet_is_reused_for_a_while_and_then_released() {
+        let to = Destination { addr: "127.0.0.1:1".parse().unwrap(), run: None, via: Via::Stream };
+        let mut out = Outbox::new(1400);
+        out.send(to, &Frame::Message { topic: "", data: &[0; 30_000] });
+        let capacities = [(); 256].map(|()| {
+            out.clear();
+            out.add(to);
+            out.packets()[0].buf.capacity()
+        });
+        assert!(capacities[0] >= 30_000 && capacities[255] <= SMALL_MAX);
     }
 }
