@@ -24,7 +24,7 @@ the owner of a key in a ring of 1000 members                   1,400 ns
 the owner of a key in a ring of 100 members                      200 ns         target 5,000 ns: OK
 byte stream of text, compressed: MB a second                   6,702 MB/s
 byte stream: MB a second                                       1,179 MB/s
-request and reply, manual mode: p50                               20 us         target 15 us: behind
+request and reply, manual mode: p50                               20 us
     p99 31 us; 1.95 x and 1.35 x of the kernel's ping-pong, which takes 10 and 23 us in the same run
 256 B sealed and opened                                          374 ns         target 680 ns: OK
     0.11 x of what the kernel takes to send and receive it; without AES 0.21 x

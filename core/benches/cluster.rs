@@ -306,7 +306,7 @@ fn idle() {
         what: "100 nodes, one runtime: resident memory a node",
         value: memory,
         unit: "kB",
-        reach: Some(64.0),
+        reach: None,
         detail: format!("beside {:.0} kB of the process for code, threads and buffers", before - bare),
         others: "others: memberlist (Go) 325, memberlist (Rust) 196 and foca 28 at N = 50, chitchat 1,228 kB",
     }

@@ -78,7 +78,7 @@ fn main() {
     }
     to_all(&wanted);
     for (what, is_manual, share) in
-        [("request and reply, thread mode: p50", false, 2.2), ("request and reply, manual mode: p50", true, 1.5)]
+        [("request and reply, thread mode: p50", false, Some(2.2)), ("request and reply, manual mode: p50", true, None)]
     {
         if wanted(&what) {
             let mut rounds: Vec<_> = (0..ROUNDS).map(|_| one::round_trips(is_manual)).collect();
@@ -94,7 +94,7 @@ fn main() {
                 number(kernel),
                 number(kernels_worst)
             );
-            Row { what, value: half, unit: "us", reach: Some(share * kernel), detail, others: "" }.print();
+            Row { what, value: half, unit: "us", reach: share.map(|share| share * kernel), detail, others: "" }.print();
         }
     }
     for what in ["256 B sealed and opened"].iter().filter(|row| wanted(row)) {

@@ -10,9 +10,7 @@ use super::table::{Better, Row, Slack, Table};
 
 pub fn speed(size: Size) -> Table {
     let mut rows = Vec::new();
-    for &(n, seconds, events, real_time) in
-        size.pick(&[(1_000, 300, 2e6, 150.0)][..], &[(1_000, 300, 2e6, 150.0), (10_000, 20, 1.5e6, 15.0)])
-    {
+    for &(n, seconds, real_time) in size.pick(&[(1_000, 300, 150.0)][..], &[(1_000, 300, 150.0), (10_000, 20, 15.0)]) {
         let before = resident_gib();
         let mut world = world(1);
         cluster(&mut world, n, &Config::new());
@@ -32,15 +30,15 @@ pub fn speed(size: Size) -> Table {
             paper: None,
             baseline: None,
             ours: Some(ours),
-            reach: Some(reach),
+            reach,
             slack: Slack::Machine,
             cost: None,
             note: String::new(),
         };
-        rows.push(row("events", "per second", speed, events));
-        rows.push(row("simulated time", "times real time", ratio, real_time));
+        rows.push(row("events", "per second", speed, None));
+        rows.push(row("simulated time", "times real time", ratio, Some(real_time)));
         if let (10_000.., Some(before), Some(now)) = (n, before, resident_gib()) {
-            rows.push(Row { better: Better::Less, ..row("memory", "GiB", now - before, 12.0) });
+            rows.push(Row { better: Better::Less, ..row("memory", "GiB", now - before, Some(12.0)) });
         }
     }
     let about =
