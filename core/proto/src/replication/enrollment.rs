@@ -387,7 +387,9 @@ impl Enrollment {
         self.refresh(now);
         // A refused question causes a census too. Asking again at once would never end.
         let may_learn = matches!(self.stage, Stage::Newcomer(_)) && (has_changed || self.is_view_new);
-        if may_learn || has_changed && was_alone {
+        if may_learn && self.is_retrying_in_crowd() && !was_alone {
+            self.ask_by(now + self.patience);
+        } else if may_learn || has_changed && was_alone {
             self.ask_by(now);
         } else if has_changed {
             self.ask_by(now + self.patience * AFTER_CHANGE);
@@ -495,7 +497,9 @@ impl Enrollment {
     fn learn(&mut self, now: Instant, errands: &mut Vec<Errand>) {
         let (asks_witnesses, is_first) = (self.have_peers_answered(), self.rounds == 0);
         let peers = self.live().take(if is_first { ASKED_FIRST } else { ASKED_BEFORE_FOUNDING });
-        errands.extend(peers.map(|peer| Errand::Ask(peer.run)));
+        let (asks_all, turn) = (!self.is_retrying_in_crowd(), self.turn() % ASKED_BEFORE_FOUNDING as u64);
+        let due = peers.zip(0..).filter(|&(peer, at)| asks_all || at == turn || !self.answered.contains(&peer.run));
+        errands.extend(due.map(|(peer, _)| Errand::Ask(peer.run)));
         if let (Stage::Newcomer(founding), Some(census), true) = (&mut self.stage, &self.census, asks_witnesses) {
             errands.extend(founding.next_round(census).map(Errand::AskWitness));
         }
@@ -505,10 +509,20 @@ impl Enrollment {
         }
     }
 
+    /// While many members open together, their sets differ, so every answer carries a whole set. A newcomer then starts no extra
+    /// round for each new peer, and repeats its question to only one of those that have answered.
+    fn is_retrying_in_crowd(&self) -> bool {
+        self.rounds > 0 && self.live().nth(ASKED_BEFORE_FOUNDING).is_some()
+    }
+
+    /// Rotates through the peers, from a different one at each replica.
+    fn turn(&self) -> u64 {
+        self.writer.get().wrapping_add(self.rounds.into())
+    }
+
     /// Asks the next peer, which answers with its set if that differs.
     fn compare(&mut self, now: Instant, errands: &mut Vec<Errand>) {
-        let turn = self.writer.get().wrapping_add(self.rounds.into());
-        let Some(at) = turn.checked_rem(self.live().count() as u64) else { return };
+        let Some(at) = self.turn().checked_rem(self.live().count() as u64) else { return };
         errands.extend(self.live().nth(at as usize).map(|peer| Errand::Ask(peer.run)));
         if !self.missing.is_empty() {
             self.ask_by(now + self.patience * WHILE_ABSENT);

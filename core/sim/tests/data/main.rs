@@ -10,6 +10,7 @@ mod files;
 mod journals;
 mod large_keys;
 mod logs;
+mod many_replicas;
 mod replica_sets;
 mod shared_collections;
 mod shared_texts;
