@@ -286,7 +286,7 @@ impl Engine {
             self.add_news(now, i, out);
         }
         out.ridden = out.len();
-        self.counters.outbox_dropped += out.dropped;
+        self.counters.outbox_dropped += core::mem::take(&mut out.dropped);
         self.deliver_broadcasts(now, out);
         self.end_farewell_if_over(now, out);
         self.avoid_datagrams(out);
@@ -317,6 +317,7 @@ impl Engine {
             self.leave.deadline(),
             self.departed.next_sweep,
             self.wake_at,
+            self.open.backlog.deadline(),
             self.caches.deadline,
             self.lifetimes.deadline(),
             self.agreement.deadline(&self.config),

@@ -48,6 +48,7 @@ impl Engine {
         self.stream_tick(now, out);
         self.agreement_tick(now, out);
         self.report_tick(now, out);
+        self.send_data_backlog(now, out);
         self.wake_if_due(now, out);
         self.expire_metadata(now);
         self.forget_the_gone(now, out);

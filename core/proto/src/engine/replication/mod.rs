@@ -4,6 +4,7 @@
 //! [`Outbox::data`]. Each member lists what it has open under a hidden metadata key. So the list reaches all members, and disappears
 //! when the member is forgotten.
 
+mod backlog;
 mod census;
 mod exits;
 pub(super) mod read_only;
@@ -39,6 +40,7 @@ const MESSAGE_LEAST: usize = 1 << 20;
 pub(super) struct Open {
     collections: Vec<(CollectionId, Writer)>,
     logs: Vec<(CollectionId, Writer)>,
+    pub(in crate::engine) backlog: backlog::Backlog,
     census: census::CensusState,
     exits: exits::Exits,
     pub(in crate::engine) process: Option<Process>,
@@ -173,7 +175,7 @@ impl Engine {
         self.broadcast(now, Body::read(DATA_TOPIC, delta), ToAll::default(), out).map(drop)
     }
 
-    /// Sends what a replica has to say to others. What cannot be sent now is dropped: the replica repeats it.
+    /// Sends what a replica has to say to others. What can be neither sent nor queued is dropped: the replica repeats it.
     pub fn send_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
         if !outgoing.is_empty() && self.must_be_there().is_ok() {
             // A question about a delta joins it on the link, so that the replica wakes only once.
@@ -182,7 +184,12 @@ impl Engine {
                 let is_link = |to: Destination| (to.run, to.via) == (Some(message.to), Via::Stream);
                 let shared = deltas.clone().rfind(|&i| message.may_be_lost && is_link(out.destination(i)));
                 let frame = Frame::Message { topic: DATA_TOPIC, data: &message.bytes };
-                if self.is_read_only() || !shared.is_some_and(|i| out.try_append(i, &frame)) {
+                if !self.is_read_only() && shared.is_some_and(|i| out.try_append(i, &frame)) {
+                    continue;
+                }
+                let is_deferred =
+                    message.may_be_lost && out.is_half_full() && self.open.backlog.push(now.mono, message);
+                if !is_deferred {
                     self.queue_data(now, core::slice::from_ref(message), out);
                 }
             }
@@ -204,6 +211,16 @@ impl Engine {
             let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };
             let credit = self.messaging.credit(&self.config);
             let _ = self.messaging.lanes.push(cx!(self, now, out), route, lane_item, credit);
+        }
+    }
+
+    pub(super) fn send_data_backlog(&mut self, now: Now, out: &mut Outbox) {
+        if self.open.backlog.deadline().is_some_and(|at| at <= now.mono) {
+            while !out.is_half_full()
+                && let Some(message) = self.open.backlog.pop(now.mono)
+            {
+                self.queue_data(now, &[message], out);
+            }
         }
     }
 
