@@ -69,7 +69,7 @@ PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -p
                   -not -path '*/.*' 2>/dev/null)
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-memory bench-lease bench-consensus bench-queues bench-web bench-network counts papers papers-full soak soak-features swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
+.PHONY: help tools demo sim quick quick-python fmt doc test check check-figures build-check figures test-valgrind test-wheel test-rust test-core test-portable test-c test-counts test-python test-compat test-docs test-faults test-install build-cmake test-cmake lint bench bench-peers bench-servers bench-memory bench-lease bench-consensus bench-queues bench-web bench-network bench-scaling counts papers papers-full soak soak-features swarm faults linearizable fuzz sanitizers miri lint-crates release install uninstall cli install-cli site clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -93,6 +93,7 @@ help:
 	@echo 'make bench-servers bruit beside Redis, Valkey, etcd, ZooKeeper and NATS, half an hour. Its parts take ARGS=--help:'
 	@echo '                   bench-memory, bench-consensus, bench-queues, bench-web'
 	@echo 'make bench-network three members on links with delay and loss, about five minutes, as root; ARGS=--help lists the options'
+	@echo 'make bench-scaling maps, logs and locks among 10 to 1,000 simulated members, about four minutes'
 	@echo 'make figures       regenerates the published figures from bench/results'
 	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above docs/design/performance.md'
 	@echo 'make papers        the experiments of the papers, scaled down; make papers-full runs them at full size'
@@ -401,6 +402,9 @@ bench-network: build/bench/wheel
 
 # These run in the simulator, so every machine gets the same figures. BRUIT_UPDATE=1 accepts new ones.
 PAPERS = $(HUGE_PAGES) $(CHECK_BENCH) --bench papers
+
+bench-scaling: tools
+	@$(HUGE_PAGES) $(CHECK_BENCH) --bench scaling -- $(ARGS)
 
 papers: tools
 	$(SAY) 'the experiments of the papers, short'

@@ -63,6 +63,15 @@ pub fn number(value: f64) -> String {
     }
 }
 
+/// Replaces the text between `<!-- marker -->` and the next `<!-- end -->`. Returns whether the page has that marker.
+pub fn replace_block(page: &mut String, marker: &str, text: &str) -> bool {
+    let begin = format!("<!-- {marker} -->\n");
+    let Some(from) = page.find(&begin).map(|at| at + begin.len()) else { return false };
+    let len = page[from..].find("<!-- end -->").unwrap_or_else(|| panic!("no end of {begin}"));
+    page.replace_range(from..from + len, text);
+    true
+}
+
 pub fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]

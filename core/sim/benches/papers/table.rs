@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use super::report::number;
+use super::report::{number, replace_block};
 
 /// One result, a line of its experiment's table.
 #[derive(Clone, Debug)]
@@ -308,13 +308,10 @@ pub fn write_down(tables: &[Table], last: &Last) {
     let read = |path: PathBuf| (std::fs::read_to_string(&path).expect("a page can be read"), path);
     let mut pages: Vec<(String, PathBuf)> = papers.chain([docs.join("guides/simulator.md")]).map(read).collect();
     for table in tables {
-        let (begin, end) = (format!("<!-- {} -->\n", table.name), "<!-- end -->");
-        let page = pages.iter_mut().find(|(text, _)| text.contains(&begin));
-        let (text, _) = page.unwrap_or_else(|| panic!("no page has {begin}"));
-        let from = text.find(&begin).expect("it is there") + begin.len();
-        let to = from + text[from..].find(end).unwrap_or_else(|| panic!("no end of {begin}"));
         let verdicts: Vec<Verdict> = table.rows.iter().map(|row| row.verdict(last.of(table, row))).collect();
-        text.replace_range(from..to, &format!("{}\n\n{}", table.about, table.text(&verdicts)));
+        let text = format!("{}\n\n{}", table.about, table.text(&verdicts));
+        let is_written = pages.iter_mut().any(|(page, _)| replace_block(page, table.name, &text));
+        assert!(is_written, "no page has a block for {}", table.name);
     }
     for (text, path) in pages {
         std::fs::write(path, text).expect("a page can be written");

@@ -12,6 +12,7 @@ mod large_keys;
 mod logs;
 mod many_replicas;
 mod replica_sets;
+mod scaling;
 mod shared_collections;
 mod shared_texts;
 mod store_faults;
