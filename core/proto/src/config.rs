@@ -510,7 +510,9 @@ impl Config {
     pub fn validate(&self) -> Result<()> {
         let mut copy = Config::new();
         for row in ACCESS {
-            (row.set)(&mut copy, &(row.get)(self))?;
+            if (row.differs)(self, &copy) {
+                (row.set)(&mut copy, &(row.get)(self))?;
+            }
         }
 
         self.at_most("probe_timeout_min", self.probe_timeout_min <= self.probe_timeout, "probe_timeout")?;

@@ -171,7 +171,8 @@ impl Shared {
         admin: Box<dyn Admin>,
     ) -> Result<Shared> {
         let mut config = config.clone();
-        if config.bind == Config::default().bind
+        if adopt != Adopt::default()
+            && config.bind == Config::default().bind
             && let Some(at) = bound_at(adopt)
         {
             config.bind = at.to_string();
