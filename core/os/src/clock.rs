@@ -6,6 +6,7 @@ use crate::sys::clock;
 pub use crate::sys::uptime;
 
 /// The time for one engine turn. The wall time comes from a faster, coarse clock, and may be a few milliseconds old.
+#[inline]
 pub fn now() -> Now {
     Now { mono: mono(), wall: millis(clock::coarse_wall()) }
 }
@@ -16,6 +17,7 @@ pub fn precise() -> Now {
 }
 
 /// It continues while the machine sleeps, so a suspend counts against leases. FreeBSD does not promise that.
+#[inline]
 pub fn mono() -> Instant {
     Instant::from_nanos(clock::monotonic())
 }

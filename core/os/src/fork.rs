@@ -22,6 +22,7 @@ impl Born {
     }
 
     /// Whether the current process is another one. False if no process was remembered.
+    #[inline]
     pub fn elsewhere(&self) -> bool {
         let process = self.0.load(Acquire);
         process != 0 && process != this_process()

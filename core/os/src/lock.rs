@@ -82,12 +82,14 @@ impl Condvar {
         TimedOut(result.timed_out())
     }
 
+    #[inline]
     pub fn notify_one(&self) {
         if self.waiters.load(Relaxed) > 0 {
             self.of_std.notify_one();
         }
     }
 
+    #[inline]
     pub fn notify_all(&self) {
         if self.waiters.load(Relaxed) > 0 {
             self.of_std.notify_all();

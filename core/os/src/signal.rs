@@ -33,6 +33,7 @@ impl Level {
         Ok(self.signal.get().expect("it was set above").descriptor())
     }
 
+    #[inline]
     pub fn set(&self, is_so: impl Fn() -> bool) {
         let Some(signal) = self.signal.get() else { return };
         let mut raised = self.raised.lock();

@@ -28,6 +28,7 @@ pub fn is_current(thread: &JoinHandle<()>) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Id(pub usize);
 
+#[inline]
 pub fn current() -> Id {
     Id(thread::current())
 }

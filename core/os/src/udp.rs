@@ -169,6 +169,7 @@ impl Udp {
     }
 
     /// Whether the driver should call [`Udp::reports`].
+    #[inline]
     pub fn has_reports(&self) -> bool {
         self.has_reports.load(Acquire)
     }

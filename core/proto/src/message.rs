@@ -127,10 +127,12 @@ impl Body {
         Body::asking(topic, &[], data)
     }
 
+    #[inline]
     pub fn topic(&self) -> &str {
         core::str::from_utf8(&self.bytes[..self.topic.into()]).expect("a topic is text")
     }
 
+    #[inline]
     pub fn data(&self) -> &[u8] {
         &self.bytes[usize::from(self.topic) + usize::from(self.terms)..]
     }
@@ -141,6 +143,7 @@ impl Body {
     }
 
     /// Returns whether the body has this topic. Faster than comparing [`Body::topic`], which validates UTF-8.
+    #[inline]
     pub fn is_under(&self, topic: &str) -> bool {
         self.bytes[..self.topic.into()] == *topic.as_bytes()
     }
@@ -304,6 +307,7 @@ impl Delivery {
         Delivery::new(me, epoch, run, Manner::Broadcast { seq: 0 }, Body::read(topic, &[]))
     }
 
+    #[inline]
     pub fn is_end_of_history(&self) -> bool {
         self.manner == Manner::Broadcast { seq: 0 }
     }

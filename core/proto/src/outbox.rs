@@ -60,6 +60,7 @@ pub struct Packet {
 }
 
 impl Packet {
+    #[inline]
     pub fn frames(&self) -> &[u8] {
         &self.buf[envelope::HEADER..]
     }
@@ -271,6 +272,7 @@ impl Outbox {
         self.packets.retain(|packet| packet.buf.capacity() <= self.datagram_max.max(SMALL_MAX));
     }
 
+    #[inline]
     pub fn packets(&mut self) -> &mut [Packet] {
         &mut self.packets[..self.used]
     }

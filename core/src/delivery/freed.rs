@@ -20,6 +20,7 @@ impl Freed {
         Freed { bytes: Default::default(), topics: Mutex::new(Vec::new()), worth, is_worth: AtomicBool::new(false) }
     }
 
+    #[inline]
     pub(crate) fn add(&self, weight: Weight, account: Account) {
         if account != Account::NONE {
             let mut topics = self.topics.lock();
@@ -39,6 +40,7 @@ impl Freed {
     }
 
     /// Everything that was dropped, if it is enough to inform the engine.
+    #[inline]
     pub(crate) fn take(&self) -> Option<Read> {
         // Each turn of the engine asks.
         let is_worth = self.is_worth.load(Relaxed) && self.is_worth.swap(false, Acquire);

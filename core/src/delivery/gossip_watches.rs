@@ -61,6 +61,7 @@ impl GossipWatches {
     }
 
     /// Runs under the engine's lock, and takes the events. `wake` gets the queues to announce afterwards.
+    #[inline]
     pub fn on_events(&self, events: &mut Vec<GossipEvent>, mut wake: impl FnMut(Arc<WatchQueue>)) {
         if events.is_empty() {
             return;

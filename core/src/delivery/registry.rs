@@ -43,6 +43,7 @@ impl Queues {
     }
 
     /// Wakes the readers of queues that have new items. Call it without the engine's lock.
+    #[inline]
     pub fn announce(&self) {
         // Readers are woken without this lock too, because events are queued under it.
         let marked = self.0.lock().take_marked();

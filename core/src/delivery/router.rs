@@ -110,6 +110,7 @@ impl Router {
 
     /// Drops the messages that no handler or queue subscribes to, and fails the requests among them with `E_NO_HANDLER`.
     /// Taps see all messages first.
+    #[inline]
     pub fn refuse_unheard(&self, tally: &Tally, engine: &mut Engine, now: Now, out: &mut Outbox) {
         if out.messages.is_empty() {
             return;
@@ -152,6 +153,7 @@ impl Router {
         out.messages = messages;
     }
 
+    #[inline]
     pub fn queue_messages(&self, node: &Arc<impl Host>, out: &mut Outbox) {
         if out.messages.is_empty() {
             return;
@@ -252,6 +254,7 @@ impl Router {
     }
 
     /// Accepts the broadcasts whose last validator was removed.
+    #[inline]
     pub fn accept_unvalidated(&self, engine: &mut Engine, now: Now, out: &mut Outbox) {
         let has_none = |broadcast: &Delivery| self.validators_of(broadcast.body.topic()) == 0;
         while let Some(at) = out.questions.iter().position(has_none) {
@@ -264,6 +267,7 @@ impl Router {
         self.queues.lock().count_for(Subject::Verdicts, topic) + usize::from(self.callbacks.validates(topic))
     }
 
+    #[inline]
     pub fn queue_for_validation(&self, node: &Arc<impl Host>, out: &mut Outbox) {
         let mut validators = Vec::new();
         for delivery in out.questions.drain(..) {
@@ -280,6 +284,7 @@ impl Router {
     // --- streams ---
 
     /// Resets the incoming streams that no handler or queue subscribes to, with `E_NO_HANDLER`.
+    #[inline]
     pub fn refuse_unheard_streams(&self, tally: &Tally, engine: &mut Engine, now: Now, out: &mut Outbox) {
         if out.streams.is_empty() {
             return;

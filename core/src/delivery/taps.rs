@@ -56,6 +56,7 @@ impl Taps {
         });
     }
 
+    #[inline]
     pub fn on_messages(&self, messages: &[Delivery]) {
         self.for_each(|observer| {
             // A replay is addressed to one listener.

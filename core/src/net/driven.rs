@@ -127,6 +127,7 @@ impl IoState {
     }
 
     /// Takes the packets for links if there are some and they are `wanted`, and leaves `empty` in their place.
+    #[inline]
     pub(super) fn take_outgoing_if(&self, empty: &mut Outgoing, wanted: impl FnOnce(&Outgoing) -> bool) -> bool {
         if !self.has_outgoing.load(SeqCst) {
             return false;

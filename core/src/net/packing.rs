@@ -74,6 +74,7 @@ impl Packing {
     }
 
     /// Packs the frames of a packet, if its receiver unpacks and if that makes them shorter.
+    #[inline]
     pub(crate) fn pack(&self, tally: &Tally, packet: &mut Packet) {
         let frames = packet.buf.get(HEADER..).unwrap_or_default();
         if !self.is_on() || frames.len() < self.least || !self.is_any.load(Relaxed) {

@@ -58,6 +58,7 @@ impl Sockets {
         self.listener.is_ours() && self.udp.as_ref().is_none_or(Udp::is_ours)
     }
 
+    #[inline]
     pub(crate) fn envelope(&self) -> RwLockReadGuard<'_, Envelope> {
         if let Some(pairing) = &self.pairing {
             pairing.learn(|(run, key)| self.learn_key(run, key));

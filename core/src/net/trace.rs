@@ -36,6 +36,7 @@ pub(crate) fn log_sent(node: &Arc<impl Context>, lines: Vec<String>) {
 }
 
 /// Called before the engine gets the packet.
+#[inline]
 pub(crate) fn log_received(node: &Arc<impl Context>, packet: &Inbound<'_>) {
     if !node.logs(level::TRACE) {
         return;

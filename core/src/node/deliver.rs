@@ -91,6 +91,7 @@ impl Shared {
     // --- informing the engine ---
 
     /// Reports consumed bytes to the engine once enough have accumulated, which returns credit to the senders.
+    #[inline]
     pub fn report_consumed(self: &Arc<Self>) {
         if let Some(read) = self.delivery.freed.take() {
             let _ = self.call(|live, out, now| live.engine.consumed(now, &read, out));

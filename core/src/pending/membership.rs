@@ -56,6 +56,7 @@ impl Membership {
     }
 
     /// Completes the waits for the initial view once the engine has it. Runs in each turn.
+    #[inline]
     pub fn check_settled(&mut self, engine: &Engine, wakes: &mut Vec<Wake>) {
         if self.settlers.is_empty() {
             return;

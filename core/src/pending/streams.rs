@@ -48,6 +48,7 @@ impl Streams {
     }
 
     /// Passes received data to the streams' readers. Returns whether incoming streams were queued.
+    #[inline]
     pub fn deliver(
         &mut self,
         node: &Arc<impl Host>,

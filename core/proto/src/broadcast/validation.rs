@@ -42,6 +42,7 @@ struct PendingValidation {
 }
 
 impl Validations {
+    #[inline]
     pub fn concerns(&self, topic: &str) -> bool {
         !self.topics.is_empty()
             && (self.topics.contains(topic) || self.wildcards.iter().any(|wildcard| topic_matches(wildcard, topic)))

@@ -363,6 +363,7 @@ impl Engine {
 
     /// Wakes the overlay. Random links soon wake nearly all members. For the others, each member that wakes also wakes
     /// the next ones on the ring.
+    #[inline]
     fn wake_overlay(&mut self, now: Now, called: bool, out: &mut Outbox) {
         if !self.broadcasts.overlay.wake(cx!(self, now, out), &self.members, called) {
             return;
@@ -592,6 +593,7 @@ impl Broadcasts {
         }
     }
 
+    #[inline]
     pub(super) fn deadline(&self, config: &Config) -> Option<Instant> {
         let (overlay, tree) = (self.overlay.deadline(), self.tree.deadline(config.broadcast_keep));
         overlay.into_iter().chain(tree).min()

@@ -150,6 +150,7 @@ impl Hyparview {
     /// Starts the overlay, because this node needs neighbours or, if `called`, a peer asked it to be one. Returns
     /// whether the overlay was asleep. §4.3: the first member joins through a contact, here a random one. Members that
     /// were called look for more neighbours immediately.
+    #[inline]
     pub fn wake(&mut self, cx: &mut Cx<'_>, members: &Members, called: bool) -> bool {
         if self.awake {
             return false;

@@ -56,6 +56,7 @@ impl<T> Chunks<T> {
     }
 
     /// Like `slice::binary_search_by`: the position of an equal item, or where one belongs.
+    #[inline]
     pub fn search(&self, compare: impl Fn(&T) -> Ordering) -> Result<Position, Position> {
         let [earlier @ .., last] = &self.chunks[..] else { return Err(Position::default()) };
         let (Ok(chunk) | Err(chunk)) = bisect(earlier, |items| items.last().map_or(Ordering::Less, &compare));

@@ -349,6 +349,7 @@ impl Envelope {
     }
 
     /// [`Envelope::seal_record`] with a handshake after the frames.
+    #[inline]
     pub fn seal_record_with(&self, handshake: Handshake, to: Option<RunId>, buf: &mut Vec<u8>) {
         self.add(Lane::Record, handshake, to, buf);
     }
@@ -444,6 +445,7 @@ impl Envelope {
     }
 
     /// Opens a stream record. `link_challenge` is the challenge of the link on which it arrived, or 0.
+    #[inline]
     pub fn open_record<'a>(
         &self,
         sessions: &mut Sessions,

@@ -31,6 +31,7 @@ pub fn push(buf: &mut Vec<u8>, kind: u32, body: impl FnOnce(&mut Writer<'_>)) {
 }
 
 /// The first extension of that kind.
+#[inline]
 pub fn find(parts: &[u8], wanted: u32) -> Option<&[u8]> {
     let mut rest = Reader::new(parts);
     while !rest.is_empty() {
@@ -61,6 +62,7 @@ pub fn without(parts: &[u8], unwanted: u32) -> Vec<u8> {
 }
 
 /// Checks that the bytes consist of complete extensions.
+#[inline]
 pub(super) fn check(parts: &[u8]) -> Read<()> {
     let mut rest = Reader::new(parts);
     while !rest.is_empty() {

@@ -83,6 +83,7 @@ impl<'a> Terms<'a> {
     }
 
     /// Finds the terms among the extensions of a broadcast. `Malformed` also if the broadcast is no query.
+    #[inline]
     pub fn read(all: &'a [u8]) -> Read<Terms<'a>> {
         let r = &mut Reader::new(extensions::find(all, QUERY).ok_or(Malformed)?);
         let (id, patience, acks, relay) = (r.counter()?, r.short()?, r.byte()? & 1 != 0, r.short()?);
@@ -101,6 +102,7 @@ impl Confirm {
     }
 
     /// Finds it among the extensions of a broadcast. `Malformed` also if the sender wants no receipts.
+    #[inline]
     pub fn read(all: &[u8]) -> Read<Confirm> {
         let r = &mut Reader::new(extensions::find(all, RECEIPTS).ok_or(Malformed)?);
         Ok(Confirm { id: r.counter()?, patience: r.short()? })
@@ -120,6 +122,7 @@ impl<'a> Except<'a> {
     }
 
     /// Whether a broadcast with these extensions is not for that member.
+    #[inline]
     pub fn has(all: &[u8], name: &str) -> bool {
         !all.is_empty() && Except::read(all).is_ok_and(|except| except.0.iter().any(|other| other == name))
     }

@@ -83,6 +83,7 @@ impl StreamReader {
     }
 
     /// `None` until the prefix is complete.
+    #[inline]
     fn length_of(&self, bytes: &[u8]) -> Result<Option<usize>, BadLength> {
         let Some(prefix) = bytes.first_chunk() else { return Ok(None) };
         let length = u32::from_le_bytes(*prefix) as usize;

@@ -42,6 +42,7 @@ impl Events {
         self.raw().any(|event| event.u64 == NOTIFY)
     }
 
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Ready> + '_ {
         self.raw().filter_map(|event| {
             let has = |bits: i32| event.events & bits as u32 != 0;

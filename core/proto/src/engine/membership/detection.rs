@@ -56,6 +56,7 @@ impl Detection {
     }
 
     /// Records that a frame arrived over the sender's link.
+    #[inline]
     pub(in crate::engine) fn on_sign_of_link(&mut self, by: &Sender) {
         if by.back.via == Via::Stream {
             self.probe.dead_links.on_frame(by.run);

@@ -173,6 +173,7 @@ impl Engine {
     }
 
     /// [`Engine::handle`] for one packet. Its `unproven` parts are ignored.
+    #[inline]
     pub fn handle_checked(&mut self, now: Now, packet: Inbound<'_>, unproven: &[Unproven], out: &mut Outbox) {
         if !unproven.is_empty() {
             self.distrust(unproven);

@@ -35,6 +35,7 @@ pub(super) struct Messaging {
 }
 
 impl Messaging {
+    #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
         earliest([self.lanes.deadline(), self.requests.deadline(), self.queries.deadline(), self.streams.deadline()])
     }

@@ -67,6 +67,7 @@ impl Handshake {
         Handshake { challenge, answer, ..Handshake::default() }
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         *self == Handshake::default()
     }

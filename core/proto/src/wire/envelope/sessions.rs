@@ -207,12 +207,14 @@ impl Sessions {
     }
 
     /// The next packet that had to wait until its sender answered a challenge.
+    #[inline]
     pub fn next_held(&mut self) -> Option<WaitingPacket> {
         self.held.ready.pop_front()
     }
 
     /// Whether a member's held records were just dropped, because they could be replays. Close the link then,
     /// so that the member retransmits without waiting for a timeout.
+    #[inline]
     pub fn take_record_loss(&mut self) -> bool {
         self.held.refused.take().is_some_and(|run| self.is_member(run))
     }
