@@ -273,7 +273,7 @@ impl Engine {
         Listing {
             is_live: entry.is_live() && !has_ended,
             has_ended,
-            can_answer: entry.metadata.traits().flags & LISTS_REPLICAS != 0,
+            can_answer: entry.traits().flags & LISTS_REPLICAS != 0,
             opening: entry.metadata.collections().find(|&(open, _)| open == id).map(|(_, opening)| opening.get()),
         }
     }

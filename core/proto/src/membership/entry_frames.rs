@@ -119,7 +119,7 @@ pub fn record<'a>(scratch: &'a mut Vec<u8>, config: &Config, entry: &'a Entry, a
         incarnation: entry.incarnation,
         addr: entry.addr(),
         protocol: entry.protocol.into(),
-        traits: entry.metadata.traits(),
+        traits: entry.traits(),
         app_version: entry.app_version,
         version: entry.metadata.version(),
         age,

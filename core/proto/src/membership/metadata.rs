@@ -73,7 +73,7 @@ struct Slot {
     since: Instant,
 }
 
-/// A member's metadata, [`Traits`] and datagram message counters. Most members have none of these, and then nothing is
+/// A member's metadata, uncommon [`Traits`] and datagram message counters. Most members have none of these, and then nothing is
 /// allocated.
 #[derive(Debug, Default)]
 pub struct SparseMetadata(Option<Box<Content>>);
@@ -99,7 +99,7 @@ impl SparseMetadata {
         &mut self.0.get_or_insert_default().by_datagram
     }
 
-    pub fn traits(&self) -> Traits<'_> {
+    pub(super) fn traits(&self) -> Traits<'_> {
         self.0.as_deref().map_or(Traits::default(), |f| Traits {
             protocol_min: f.protocol_min,
             flags: f.flags,
@@ -109,7 +109,7 @@ impl SparseMetadata {
         })
     }
 
-    pub fn set_traits(&mut self, traits: Traits<'_>) {
+    pub(super) fn set_traits(&mut self, traits: Traits<'_>) {
         if traits != self.traits() {
             let content = self.0.get_or_insert_default();
             (content.protocol_min, content.flags) = (traits.protocol_min, traits.flags);

@@ -189,8 +189,8 @@ impl Engine {
     /// Whether that run is a live member with this node's compressor.
     pub fn unpacks(&self, run: RunId) -> bool {
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
-        let own = self.members.local().metadata.traits().flags & COMPRESSOR;
-        own != 0 && entry.is_some_and(|entry| entry.is_live() && entry.metadata.traits().flags & COMPRESSOR == own)
+        let own = self.members.local().traits().flags & COMPRESSOR;
+        own != 0 && entry.is_some_and(|entry| entry.is_live() && entry.traits().flags & COMPRESSOR == own)
     }
 
     /// Changes an entry in a field that its snapshot shows.

@@ -62,7 +62,7 @@ impl Engine {
 
     /// The public key of a listed member's identity.
     pub fn identity_of(&self, run: RunId) -> Option<PublicKey> {
-        Some(*Statement::of(&self.members.get(self.members.find(run)?)?.metadata.traits())?.public)
+        Some(*Statement::of(&self.members.get(self.members.find(run)?)?.traits())?.public)
     }
 
     /// Whether this node runs with that key and certificate.
@@ -144,7 +144,7 @@ impl Engine {
     /// Whether the keyring in a query comes from a member that may change keys.
     pub fn permits_key_change(&mut self, query: &Delivery) -> bool {
         let is_signed = |origin: &Entry| {
-            let (traits, claim) = (origin.metadata.traits(), Claim::Keyring(query.body.data()));
+            let (traits, claim) = (origin.traits(), Claim::Keyring(query.body.data()));
             let signed = Statement::of(&traits).zip(extensions::find(query.body.terms(), KEYRING_SIGNATURE));
             let (label, is_earlier_release) = (&self.config.cluster, traits.flags & SIGNS_KEY == 0);
             is_earlier_release
@@ -162,5 +162,5 @@ impl Engine {
 /// Only this node's own entry can lack a certificate.
 #[inline(never)]
 fn certified_role(entry: &Entry) -> Role {
-    certificate(&entry.metadata.traits()).map_or(Role::Unspecified, |certificate| certificate.role())
+    certificate(&entry.traits()).map_or(Role::Unspecified, |certificate| certificate.role())
 }

@@ -80,7 +80,7 @@ impl Identities {
 
     /// Whether this node believes a claim in the name of that member.
     fn believes(&mut self, label: &str, entry: &Entry, claim: Claim<'_>, signature: &[u8]) -> bool {
-        let Some(statement) = Statement::of(&entry.metadata.traits()).filter(|_| self.is_on()) else { return true };
+        let Some(statement) = Statement::of(&entry.traits()).filter(|_| self.is_on()) else { return true };
         if signature.is_empty() || self.has_forgery {
             return false;
         }
@@ -94,7 +94,7 @@ impl Identities {
             return Ordering::Equal;
         }
         let serial = |traits: &Traits<'_>| Statement::of(traits).map(|statement| statement.serial);
-        serial(&record.traits).cmp(&serial(&listed.metadata.traits()))
+        serial(&record.traits).cmp(&serial(&listed.traits()))
     }
 }
 
@@ -106,9 +106,9 @@ impl Engine {
         self.broadcasts.tree.signer = (self.config.authorship != Authorship::Off).then(signer);
         self.identities.own = Some(OwnIdentity { identity, start, serial: 0, fields: Vec::new() });
         self.change(self.members.me(), |e| {
-            let Traits { protocol_min, flags, max_message, .. } = e.metadata.traits();
+            let Traits { protocol_min, flags, max_message, .. } = e.traits();
             let flags = if proof.is_empty() { flags } else { flags | SIGNS_KEY };
-            e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof });
+            e.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof });
         });
     }
 
@@ -124,7 +124,7 @@ impl Engine {
                 (own.fields, own.serial) = (fields, own.serial.saturating_add(1));
                 let extension = own.identity.state(label, &record, own.start, own.serial);
                 let Traits { protocol_min, flags, max_message, .. } = record.traits;
-                me.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &[] });
+                me.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &[] });
             }
             let (name, run) = (&me.name, me.run);
             me.metadata.sign(|content| own.identity.sign_claim(label, name, run, Claim::Metadata(content)));
@@ -193,7 +193,7 @@ impl Engine {
     /// The public key of a member's run, for packets that only the two can open.
     pub fn run_key(&self, run: RunId) -> Option<[u8; 32]> {
         let entry = self.members.get(self.members.find(run)?)?;
-        run_key(&entry.metadata.traits()).copied()
+        run_key(&entry.traits()).copied()
     }
 
     /// The frames of a packet without invalid records, and without what its sender may not do. `None` if all frames count.
@@ -247,8 +247,7 @@ impl Engine {
 
     /// Asks the sender of a probe for its record if that is missing or incomplete, and offers it the revocations.
     fn compare_identities(&mut self, run: RunId, back: Destination, role: Option<Role>, out: &mut Outbox) {
-        let traits =
-            self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.metadata.traits());
+        let traits = self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.traits());
         if traits.map_or(role.is_none() && !self.authorities().is_empty(), |traits| lacks_binding(&traits)) {
             out.send(back, &Frame::Want { runs: self.entry_frames.runs(core::iter::once(run)) });
         }
@@ -257,18 +256,18 @@ impl Engine {
 
     pub(in crate::engine) fn offer_revocations(&self, run: RunId, to: Destination, out: &mut Outbox) {
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
-        if entry.is_some_and(|entry| entry.metadata.traits().flags & SIGNS_KEY != 0) {
+        if entry.is_some_and(|entry| entry.traits().flags & SIGNS_KEY != 0) {
             self.identities.revocations.send_digest(to, out);
         }
     }
 
     /// Adds the binding to an entry whose record came through an earlier release.
     fn complete_proof(&mut self, record: &Record<'_>) {
-        let is_incomplete = |e: &Entry| lacks_binding(&e.metadata.traits()) && e.metadata.traits().says(&record.traits);
+        let is_incomplete = |e: &Entry| lacks_binding(&e.traits()) && e.traits().says(&record.traits);
         if let Some(peer) =
             self.members.find(record.run).filter(|&peer| self.members.get(peer).is_some_and(is_incomplete))
         {
-            self.members.update(peer, |entry| entry.metadata.set_traits(record.traits));
+            self.members.update(peer, |entry| entry.set_traits(record.traits));
         }
     }
 
@@ -309,7 +308,7 @@ impl Engine {
     /// Whether the record's run has started before or after this one. `None` unless it has this node's name and identity.
     pub(in crate::engine) fn order_of_own_runs(&self, record: &Record<'_>) -> Option<Ordering> {
         let me = self.members.local();
-        let (own, its) = Statement::of(&me.metadata.traits()).zip(Statement::of(&record.traits))?;
+        let (own, its) = Statement::of(&me.traits()).zip(Statement::of(&record.traits))?;
         (*me.name == *record.name && its.public == own.public).then(|| its.start.cmp(&own.start))
     }
 
@@ -351,7 +350,7 @@ impl Engine {
         }
         let peer = self.members.find(record.run).or_else(|| self.members.find_name(record.name))?;
         let entry = self.members.get(peer)?;
-        let known = Statement::of(&entry.metadata.traits())?;
+        let known = Statement::of(&entry.traits())?;
         let Some(claimed) = Statement::of(&record.traits).filter(|claimed| claimed.public == known.public) else {
             return Some(Objection::Unproven);
         };

@@ -99,13 +99,13 @@ impl Engine {
         self.relays.own = relays.into();
         let me = self.members.me();
         self.change(me, |e| {
-            let traits = e.metadata.traits();
+            let traits = e.traits();
             let mut extension = extensions::without(traits.extension, extensions::RELAYS);
             extensions::push(&mut extension, extensions::RELAYS, |w| {
                 relays.iter().for_each(|(run, _)| w.0.extend_from_slice(&run.get().to_le_bytes()));
             });
             let (protocol_min, flags, max_message) = (traits.protocol_min, traits.flags, traits.max_message);
-            e.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &[] });
+            e.set_traits(Traits { protocol_min, flags, max_message, extension: &extension, proof: &[] });
             e.incarnation = e.incarnation.next();
         });
         if matches!(self.life, Life::Member) {
@@ -150,7 +150,7 @@ impl Engine {
 
     fn relays_of(&self, run: RunId) -> impl Iterator<Item = RunId> {
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
-        entry.into_iter().flat_map(|entry| relays_of(&entry.metadata.traits()))
+        entry.into_iter().flat_map(|entry| relays_of(&entry.traits()))
     }
 
     /// A member asks this one to pass a packet on.

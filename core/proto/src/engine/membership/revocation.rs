@@ -77,7 +77,7 @@ impl Engine {
     /// Excludes an identity from the cluster. `E_AUTH` unless a trusted authority has signed that for this cluster; `E_LIMIT`.
     pub fn revoke(&mut self, now: Now, revocation: Revocation, out: &mut Outbox) -> Result<()> {
         self.must_be_member()?;
-        let understands = |entry: &Entry| entry.metadata.traits().flags & SIGNS_KEY != 0;
+        let understands = |entry: &Entry| entry.traits().flags & SIGNS_KEY != 0;
         let others = self.members.live().filter(|&(peer, entry)| peer != self.members.me() && understands(entry));
         let others = Vec::from_iter(others.map(|(_, entry)| entry.to()));
         self.apply_revocation(now, revocation, out)?;
@@ -148,7 +148,7 @@ impl Engine {
         }
         self.identities.revocations.insert(revocation);
         out.revocations = true;
-        let is_revoked = |entry: &Entry| Statement::of(&entry.metadata.traits()).is_some_and(|of| of.public == public);
+        let is_revoked = |entry: &Entry| Statement::of(&entry.traits()).is_some_and(|of| of.public == public);
         let revoked = Vec::from_iter(self.members.iter().filter(|(_, entry)| is_revoked(entry)).map(|(peer, _)| peer));
         revoked.into_iter().for_each(|peer| self.expel(now, peer, out));
         Ok(())

@@ -116,7 +116,7 @@ impl Engine {
         // No signature covers the incarnation, so another member can give a new one to an old record.
         let signed = self.identities.order_of_statements(&record, entry);
         let moved = signed.is_ge() && !entry.is_at(record.addr);
-        let changed = moved || signed.is_ge() && !entry.metadata.traits().says(&record.traits);
+        let changed = moved || signed.is_ge() && !entry.traits().says(&record.traits);
         let older = entry.epoch < record.epoch;
         match self.rule((entry.status, entry.incarnation), (MemberState::Alive, record.incarnation)) {
             Ruling::News => {

@@ -51,13 +51,13 @@ enum Hold {
 }
 
 impl Engine {
-    /// Tells other members that this node answers LIST. Call it before the start. A driver that does not saves memory in each
-    /// member table, and newcomers treat the node like one of an earlier release.
+    /// Tells other members that this node answers LIST. Call it before the start. Otherwise newcomers treat the node like
+    /// one of an earlier release.
     pub fn offer_replica_lists(&mut self) {
         self.change(self.members.me(), |entry| {
-            let Traits { protocol_min, flags, max_message, .. } = entry.metadata.traits();
+            let Traits { protocol_min, flags, max_message, .. } = entry.traits();
             let flags = flags | LISTS_REPLICAS;
-            entry.metadata.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof: &[] });
+            entry.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof: &[] });
         });
     }
 
@@ -107,7 +107,7 @@ impl Engine {
         let seeds = younger.iter().filter(|entry| is_seed(entry)).take(WITNESSES);
         let witness = |entry: &&Entry| Witness {
             run: entry.run,
-            can_answer: entry.metadata.traits().flags & LISTS_REPLICAS != 0,
+            can_answer: entry.traits().flags & LISTS_REPLICAS != 0,
             is_seed: is_seed(entry),
         };
         Arc::new(Census {
@@ -128,7 +128,7 @@ impl Engine {
         // A member that returns as read-only has given up its seats.
         let state = if self.role_in(entry) == Role::ReadOnly && run != self.run() { MemberState::Left } else { state };
         let refused_at = self.open.census.refusals.get(&run).copied();
-        let (version, lists_replicas) = (entry.metadata.have(), entry.metadata.traits().flags & LISTS_REPLICAS != 0);
+        let (version, lists_replicas) = (entry.metadata.have(), entry.traits().flags & LISTS_REPLICAS != 0);
         Listed { name: entry.name.clone(), run, epoch, state, version, refused_at, lists_replicas }
     }
 

@@ -8,7 +8,11 @@ use crate::membership::metadata::SparseMetadata;
 use crate::outbox::{Destination, Via};
 use crate::time::{Duration, Instant};
 use crate::view::MemberState;
-use crate::wire::frame::{MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY};
+use crate::wire::frame::{LISTS_REPLICAS, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits};
+
+/// The bit of `Entry::last_alive` that holds the flag [`LISTS_REPLICAS`]. Nearly every member sets it, so keeping it with the other
+/// traits would allocate for each entry.
+const LISTS: u32 = 1 << 31;
 
 /// One member. The table dominates a node's memory, and a simulated cluster of 10,000 nodes has 10^8 entries, so state
 /// that is rarely needed (snapshots, pulls in progress) lives elsewhere.
@@ -22,7 +26,7 @@ pub struct Entry {
     /// The local replica of the member's metadata.
     pub metadata: SparseMetadata,
     pub rtt: Rtt,
-    /// The second in which the member was last known to be alive, first-hand or from a connected peer.
+    /// The second in which the member was last known to be alive, first-hand or from a connected peer; and [`LISTS`].
     last_alive: u32,
     pub app_version: u32,
     /// When the last packet of the member arrived.
@@ -66,23 +70,34 @@ impl Entry {
 
     /// Records that the member is alive.
     pub fn note_alive(&mut self, now: Instant) {
-        self.last_alive = second(now);
+        self.last_alive = self.last_alive & LISTS | second(now);
     }
 
     /// Whether the member was last known to be alive before `at`. The resolution is one second, and rounding always
     /// favours the member.
     pub fn is_silent_since(&self, at: Instant) -> bool {
-        self.last_alive < second(at)
+        self.last_alive & !LISTS < second(at)
+    }
+
+    #[inline]
+    pub fn traits(&self) -> Traits<'_> {
+        let (rare, common) = (self.metadata.traits(), if self.last_alive & LISTS == 0 { 0 } else { LISTS_REPLICAS });
+        Traits { flags: rare.flags | common, ..rare }
+    }
+
+    pub fn set_traits(&mut self, traits: Traits<'_>) {
+        self.last_alive = self.last_alive & !LISTS | if traits.flags & LISTS_REPLICAS == 0 { 0 } else { LISTS };
+        self.metadata.set_traits(Traits { flags: traits.flags & !LISTS_REPLICAS, ..traits });
     }
 
     /// Whether the member accepts datagrams. If not, peers send everything over streams.
     pub fn takes_datagrams(&self) -> bool {
-        self.metadata.traits().flags & STREAMS_ONLY == 0
+        self.traits().flags & STREAMS_ONLY == 0
     }
 
     /// The largest message that the member accepts, in bytes.
     pub fn max_message(&self) -> u64 {
-        match self.metadata.traits().max_message {
+        match self.traits().max_message {
             0 => MAX_MESSAGE_DEFAULT,
             max => max,
         }
@@ -93,7 +108,7 @@ impl Entry {
         self.move_to(record.addr);
         self.app_version = record.app_version;
         self.protocol = short(record.protocol);
-        self.metadata.set_traits(record.traits);
+        self.set_traits(record.traits);
     }
 
     /// Replaces the entry with a new run of the same name. The record supplies everything except the metadata.
@@ -105,15 +120,13 @@ impl Entry {
 
 /// An entry for a new member.
 pub fn entry(record: &Record<'_>, name: NodeName, status: MemberState, since: Instant) -> Entry {
-    let mut metadata = SparseMetadata::default();
-    metadata.set_traits(record.traits);
-    Entry {
+    let mut entry = Entry {
         name,
         run: record.run,
         epoch: record.epoch,
         incarnation: record.incarnation,
         since,
-        metadata,
+        metadata: SparseMetadata::default(),
         rtt: Rtt::default(),
         last_alive: second(since),
         app_version: record.app_version,
@@ -122,7 +135,9 @@ pub fn entry(record: &Record<'_>, name: NodeName, status: MemberState, since: In
         generation: 0,
         status,
         addr: record.addr.into(),
-    }
+    };
+    entry.set_traits(record.traits);
+    entry
 }
 
 fn short(protocol: u32) -> u8 {
@@ -164,9 +179,9 @@ impl fmt::Debug for Packed {
     }
 }
 
-/// An instant in whole seconds. The range is 136 years.
+/// An instant in whole seconds. The range is 68 years.
 fn second(at: Instant) -> u32 {
-    u32::try_from(at.as_nanos() / 1_000_000_000).unwrap_or(u32::MAX)
+    (at.as_nanos() / 1_000_000_000).min((!LISTS).into()) as u32
 }
 
 /// An arrival time with a resolution of about a quarter of a second, or 0 for none. It wraps after 52 days, which is

@@ -5,7 +5,7 @@ use alloc::vec;
 use super::*;
 use crate::id::{Epoch, NodeName, Version};
 use crate::time::{Duration, Instant};
-use crate::wire::frame::{Entries, Record, Traits};
+use crate::wire::frame::{Entries, LISTS_REPLICAS, Record, Traits};
 use MemberState::{Alive, Dead, Left, Suspect};
 
 fn run(id: u64) -> RunId {
@@ -130,16 +130,29 @@ fn a_protocol_of_the_far_future_is_not_taken_for_an_old_one() {
 }
 
 #[test]
+fn the_usual_traits_need_no_allocation_and_leave_the_time_intact() {
+    let (mut entry, traits) = (newcomer(2), Traits { flags: LISTS_REPLICAS, ..Traits::default() });
+    let [heard, later] = [5, 6].map(|seconds| Instant::ZERO + Duration::from_secs(seconds));
+    entry.set_traits(traits);
+    entry.note_alive(heard);
+    assert_eq!((entry.traits(), entry.metadata.traits()), (traits, Traits::default()));
+    for traits in [traits, Traits::default()] {
+        entry.set_traits(traits);
+        assert!(entry.traits() == traits && entry.is_silent_since(later) && !entry.is_silent_since(heard));
+    }
+}
+
+#[test]
 fn an_entry_keeps_what_its_member_says_of_itself() {
     let traits =
         Traits { protocol_min: 1, flags: 1 << 63, max_message: 1 << 30, extension: b"of a later version", proof: &[] };
     let mut entry = newcomer(2);
-    assert_eq!((entry.max_message(), entry.metadata.traits()), (4 << 20, Traits::default()), "where it says nothing");
+    assert_eq!((entry.max_message(), entry.traits()), (4 << 20, Traits::default()), "where it says nothing");
 
     entry.adopt(&Record { traits, ..record_of("n2", 2) });
-    assert_eq!((entry.max_message(), entry.metadata.traits()), (1 << 30, traits));
+    assert_eq!((entry.max_message(), entry.traits()), (1 << 30, traits));
     entry.begin(&record_of("n2", 3), Instant::ZERO);
-    assert_eq!(entry.metadata.traits(), Traits::default(), "another life says it anew");
+    assert_eq!(entry.traits(), Traits::default(), "another life says it anew");
 }
 
 #[test]
