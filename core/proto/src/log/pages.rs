@@ -159,7 +159,7 @@ impl Wanted {
     /// record may be repaired by then. Nor is a page sent from which an expected record is absent: the log has to judge that first.
     fn page(self, id: CollectionId, bytes_max: usize, store: &dyn Store, done: &mut Done) -> Stored<()> {
         let (mut records, mut count, mut next, mut damaged) = (Vec::new(), 0, 0, None);
-        let mut has_lost = false;
+        let (mut has_lost, mut is_oversized) = (false, false);
         if let Some(place) = self.place {
             let (mut passed, mut expected) = (self.passed, self.expected.iter().copied().peekable());
             let limit = self.expected.get(EXPECTED_MAX - 1).copied().unwrap_or(u64::MAX);
@@ -203,6 +203,7 @@ impl Wanted {
                         return false;
                     }
                 };
+                is_oversized |= record.len() > bytes_max;
                 if records.len() + record.len() > bytes_max && !records.is_empty() {
                     next = position;
                     return false;
@@ -236,7 +237,8 @@ impl Wanted {
         let rules = self.recipient.as_ref().map_or(0, |recipient| recipient.access.fingerprint());
         let (to, number, start) = (self.to.0, self.fetch.number, self.fetch.place);
         let next = self.shuffles.place(next);
-        let goes_on = next != 0 && self.fetch.pages > 1;
+        // A record above the page size may fit only into an empty send queue, so it gets a request of its own.
+        let goes_on = next != 0 && self.fetch.pages > 1 && !is_oversized;
         let page = Page {
             number,
             start,

@@ -16,12 +16,12 @@ const COUNT: u32 = 6000;
 const ITEM: [u8; 1000] = [7; 1000];
 
 fn pair(link_rate: Option<u32>) -> World {
-    pair_with("lan", link_rate)
+    pair_with(("profile", "lan"), link_rate)
 }
 
-fn pair_with(profile: &str, link_rate: Option<u32>) -> World {
+fn pair_with((option, value): (&str, &str), link_rate: Option<u32>) -> World {
     let mut config = Config::new();
-    config.set("profile", profile).unwrap();
+    config.set(option, value).unwrap();
     let mut world = World::new(1);
     world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::lossy(0.0) }).unwrap();
     world.throttle_links(link_rate);
@@ -75,7 +75,7 @@ fn a_map_catches_up_by_several_pages_per_round_trip() {
 
 #[test]
 fn a_log_catches_up_by_several_pages_per_round_trip() {
-    let (_, time) = fetch_log(&mut pair_with("wan", None), 3 * COUNT, &ITEM);
+    let (_, time) = fetch_log(&mut pair_with(("profile", "wan"), None), 3 * COUNT, &ITEM);
     let pages = 3 * COUNT * ITEM.len() as u32 / (256 << 10);
     assert!(time < ROUND_TRIP * pages / 2, "{time:?} for {pages} pages");
 }
@@ -86,7 +86,7 @@ fn a_fast_consumer_far_from_its_coordinator_gets_several_pages_per_round_trip() 
     const JOBS: u32 = 20_000;
     // One of the two coordinates, and the other member's consumer stays idle.
     for worker in 0..2 {
-        let mut world = pair_with("wan", None);
+        let mut world = pair_with(("profile", "wan"), None);
         let (id, _) = fetch_log(&mut world, JOBS, &ITEM);
         let consumers = [0, 1].map(|i| {
             world
@@ -106,4 +106,18 @@ fn a_fast_consumer_far_from_its_coordinator_gets_several_pages_per_round_trip() 
         }
         assert_eq!(done, JOBS, "after 50 round trips at n{worker}");
     }
+}
+
+#[test]
+fn events_larger_than_the_send_queue_are_fetched_without_timeouts() {
+    let mut world = pair_with(("send_queue", "64KiB"), None);
+    let id = open_log(&mut world, 0);
+    for size in [100_000, 100_000, 100].repeat(10) {
+        world.append(0, id, &[&[("", &vec![7; size])]]).remove(0).unwrap();
+    }
+    world.run_for(LONG);
+    open_log(&mut world, 1);
+    let time = world.run_until(LONG, |world| world.event_log(1, id).unwrap().is_complete()).unwrap();
+    assert_eq!(world.event_log(1, id).unwrap().events(), 30);
+    assert!(time < ROUND_TRIP * 45, "{time:?}");
 }
