@@ -78,7 +78,10 @@ class EventLogBase:
 
     @property
     def is_complete(self) -> bool:
-        """True if this node has every event that the others retained when it opened the log, or if it is alone."""
+        """True if this node has every event that the others retained when it opened the log, or if it is alone.
+
+        If the only other replica dies partway through the catch-up, it stays false until that one returns or is forgotten.
+        """
         return self._log.is_complete
 
     def read(

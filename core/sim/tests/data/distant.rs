@@ -5,6 +5,7 @@ use std::time::Duration;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::Kind;
+use bruit_proto::id::NodeName;
 use bruit_proto::log::groups::{ConsumerOptions, JobVerdict};
 use bruit_sim::{Delay, Network, NodeIndex, World};
 
@@ -120,4 +121,19 @@ fn events_larger_than_the_send_queue_are_fetched_without_timeouts() {
     let time = world.run_until(LONG, |world| world.event_log(1, id).unwrap().is_complete()).unwrap();
     assert_eq!(world.event_log(1, id).unwrap().events(), 30);
     assert!(time < ROUND_TRIP * 45, "{time:?}");
+}
+
+#[test]
+fn a_catch_up_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
+    let mut world = pair(None);
+    let id = open_log(&mut world, 0);
+    world.append(0, id, &[&vec![("", &ITEM[..]); 3000]]).remove(0).unwrap();
+    world.run_for(LONG);
+    open_log(&mut world, 1);
+    world.run_until(LONG, |world| world.event_log(1, id).unwrap().counts().pages > 1).unwrap();
+    world.kill(0);
+    let is_complete = |world: &mut World| world.event_log(1, id).unwrap().is_complete();
+    assert!(world.run_until(LONG / 10, is_complete).is_none());
+    assert!(world.forget_replica(1, &NodeName::new("n0").unwrap()));
+    assert!(world.run_until(LONG / 10, is_complete).is_some());
 }
