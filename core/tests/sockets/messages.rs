@@ -631,13 +631,16 @@ fn a_flood_of_broadcasts_is_slowed_down_and_loses_nothing() {
         set(config, "gossip_interval", "500ms");
     });
     all_list(&nodes, 5);
+    // The first broadcast builds the overlay. What a member misses meanwhile, the flood could evict before its repair.
+    nodes[0].node.broadcast("first", b"", ToAll::default(), LONG).unwrap();
+    crate::support::until_all(&nodes, "the overlay is complete", |w| w.node.stat("neighbours").unwrap() == 4);
     let counts: Vec<_> = nodes.iter().map(|_| Arc::new(AtomicU64::new(0))).collect();
     for (witness, count) in nodes.iter().zip(&counts) {
         let count = count.clone();
-        witness.node.on_message("", Box::new(move |_| _ = count.fetch_add(1, SeqCst))).unwrap();
+        witness.node.on_message("flood", Box::new(move |_| _ = count.fetch_add(1, SeqCst))).unwrap();
     }
     for _ in 0..3_000 {
-        nodes[0].node.broadcast("", &[7; 10_000], ToAll::default(), LONG).unwrap();
+        nodes[0].node.broadcast("flood", &[7; 10_000], ToAll::default(), LONG).unwrap();
     }
     for count in &counts[1..] {
         eventually("all are heard", || count.load(SeqCst) == 3_000, || format!("{counts:?}"));
