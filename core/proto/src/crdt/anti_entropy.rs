@@ -216,8 +216,9 @@ impl Replica {
 
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
         if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
-            self.repair.alone_until = None;
-            self.repair.is_complete |= self.peers.is_surely_alone();
+            let is_cut_short = !self.repair.is_complete && self.peers.awaits_source();
+            self.repair.alone_until = is_cut_short.then_some(now.mono + self.settings.compare_soon);
+            self.repair.is_complete |= self.peers.is_surely_alone() && !is_cut_short;
             self.repair.has_synced |= self.peers.is_surely_alone() && self.peers.acks.replicas.is_all_in_reach();
         }
         self.repair.outbound.tick(now.mono);
@@ -484,6 +485,7 @@ impl Replica {
         let before = self.counts.taken_over;
         let (after, end) = self.take_page(now, after, &ranges, page, &theirs, out);
         self.keep_proofs(page);
+        self.peers.on_page(from, end != End::Reached);
         let count = self.counts.taken_over - before;
         self.peers.has_received(now, from, count);
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };

@@ -54,8 +54,6 @@ pub struct Repair {
     newcomers: Newcomers,
     /// What this member had when it became so. Some of it may still wait for the store.
     fetched: VersionVector,
-    /// The member that last sent a page and had more.
-    source: Option<NodeName>,
     /// If no other member is heard of until then, nobody has more than this one.
     alone_until: Option<Instant>,
     /// The writers that wrote last, the newest at the end.
@@ -189,15 +187,9 @@ impl Log {
         }
     }
 
-    /// Whether the first catch-up has stopped partway, and its source may return with the rest.
-    fn awaits_source(&self) -> bool {
-        let source = self.repair.source.as_ref().filter(|_| !self.repair.is_complete);
-        source.is_some_and(|name| self.peers.acks.replicas.missing().contains(name))
-    }
-
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
         if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
-            let is_cut_short = self.awaits_source();
+            let is_cut_short = !self.repair.is_complete && self.peers.awaits_source();
             self.repair.alone_until = is_cut_short.then_some(now.mono + self.settings.compare_soon);
             self.repair.is_complete |= self.peers.is_surely_alone() && !is_cut_short;
         }
@@ -418,7 +410,7 @@ impl Log {
             return;
         }
         self.counts.pages += 1;
-        self.repair.source = (page.place != 0).then(|| name.clone());
+        self.peers.on_page(from, page.place != 0);
         if fetching.was_ahead && page.place == 0 && page.known.is_empty() {
             // The other member has cut off events since, and could not know that the last page had brought them.
             return self.fetch(now, out);

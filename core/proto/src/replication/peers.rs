@@ -63,12 +63,21 @@ pub struct Peers {
     patience: Duration,
     partners: Partners,
     exchanges: Exchanges,
+    /// The member that last sent a page and had more.
+    source: Option<NodeName>,
 }
 
 impl Peers {
     pub fn new(id: CollectionId, writer: Writer, patience: Duration) -> Peers {
         let acks = Acks::new(id, writer, patience);
-        Peers { acks, notary: None, patience, partners: Partners::default(), exchanges: Exchanges::default() }
+        Peers {
+            acks,
+            notary: None,
+            patience,
+            partners: Partners::default(),
+            exchanges: Exchanges::default(),
+            source: None,
+        }
     }
 
     /// How this member chooses the one that it compares with. `me`: its own name.
@@ -100,6 +109,16 @@ impl Peers {
         // A node that leaves passes on its member table before its seeds have had time to answer.
         let is_early = self.acks.is_leaving() && replicas.census().is_some_and(|census| census.seeds.is_calling);
         self.live().next().is_none() && (replicas.is_resumed() || !replicas.is_cut_off() && !is_early)
+    }
+
+    pub fn on_page(&mut self, from: RunId, has_more: bool) {
+        let source = self.acks.replicas.peers().iter().find(|peer| has_more && peer.run == from);
+        self.source = source.map(|peer| peer.name.clone());
+    }
+
+    /// Whether a catch-up has stopped partway, and its source may return with the rest.
+    pub fn awaits_source(&self) -> bool {
+        self.source.as_ref().is_some_and(|name| self.acks.replicas.missing().contains(name))
     }
 
     /// One that can be asked, and that is none of `others`.

@@ -48,14 +48,19 @@ fn fetch_log(world: &mut World, count: u32, event: &[u8]) -> (CollectionId, Dura
     (id, world.run_until(LONG, has_all).expect("it catches up"))
 }
 
-fn fetch_map(world: &mut World) -> Duration {
+/// Fills a map at the first member, and opens it at the second.
+fn open_filled_map(world: &mut World) -> CollectionId {
     let id = world.host_collection(0, Kind::Map, "map").unwrap();
     for key in 0..COUNT {
         world.use_replica(0, id, |map, now| map.put(now, &key.to_be_bytes(), &ITEM, None).unwrap());
         world.run_for(ROUND_TRIP / 100);
     }
     world.run_for(LONG);
-    world.host_collection(1, Kind::Map, "map").unwrap();
+    world.host_collection(1, Kind::Map, "map").unwrap()
+}
+
+fn fetch_map(world: &mut World) -> Duration {
+    let id = open_filled_map(world);
     world.run_until(LONG, |world| world.replica(1, id).unwrap().len() == COUNT as usize).expect("it catches up")
 }
 
@@ -124,15 +129,26 @@ fn events_larger_than_the_send_queue_are_fetched_without_timeouts() {
 }
 
 #[test]
-fn a_catch_up_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
+fn a_log_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
     let mut world = pair(None);
     let id = open_log(&mut world, 0);
     world.append(0, id, &[&vec![("", &ITEM[..]); 3000]]).remove(0).unwrap();
     world.run_for(LONG);
     open_log(&mut world, 1);
     world.run_until(LONG, |world| world.event_log(1, id).unwrap().counts().pages > 1).unwrap();
+    assert_waits_for_killed_source(&mut world, |world| world.event_log(1, id).unwrap().is_complete());
+}
+
+#[test]
+fn a_map_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
+    let mut world = pair(None);
+    let id = open_filled_map(&mut world);
+    world.run_until(LONG, |world| world.replica(1, id).unwrap().len() > 100).unwrap();
+    assert_waits_for_killed_source(&mut world, |world| world.replica(1, id).unwrap().is_complete());
+}
+
+fn assert_waits_for_killed_source(world: &mut World, is_complete: impl Fn(&mut World) -> bool + Copy) {
     world.kill(0);
-    let is_complete = |world: &mut World| world.event_log(1, id).unwrap().is_complete();
     assert!(world.run_until(LONG / 10, is_complete).is_none());
     assert!(world.forget_replica(1, &NodeName::new("n0").unwrap()));
     assert!(world.run_until(LONG / 10, is_complete).is_some());
