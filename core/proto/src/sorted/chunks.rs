@@ -86,7 +86,12 @@ impl<T> Chunks<T> {
             None => (0, Vec::new()),
         };
         self.chunks.insert(next, items);
-        if at.index < HALF { at } else { Position { chunk: next, index: at.index - HALF } }
+        if at.index < HALF {
+            return at;
+        }
+        // With ascending keys, the lower half never grows again.
+        self.chunks[at.chunk].shrink_to_fit();
+        Position { chunk: next, index: at.index - HALF }
     }
 
     #[inline(never)]
