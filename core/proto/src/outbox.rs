@@ -242,11 +242,11 @@ impl Outbox {
 
     /// Empties the outbox and keeps most of its memory.
     pub fn clear(&mut self) {
+        self.used = 0;
         self.clears = self.clears.wrapping_add(1);
         if self.clears == 0 {
             self.release_large_buffers();
         }
-        self.used = 0;
         self.ridden = 0;
         self.dropped = 0;
         self.wake = false;
@@ -268,7 +268,8 @@ impl Outbox {
 
     /// Buffers circulate between outboxes and links. Without this, rare large packets would inflate all of them over hours.
     #[cold]
-    fn release_large_buffers(&mut self) {
+    pub fn release_large_buffers(&mut self) {
+        debug_assert_eq!(self.used, 0);
         self.packets.retain(|packet| packet.buf.capacity() <= self.datagram_max.max(SMALL_MAX));
     }
 

@@ -118,6 +118,10 @@ impl Inner {
         out.clear();
         let mut outboxes = self.outboxes.lock();
         if outboxes.len() < OUTBOXES {
+            // Only concurrent calls reach below the top, and the next ones may be hours away.
+            if let Some(covered) = outboxes.last_mut() {
+                covered.release_large_buffers();
+            }
             outboxes.push(out);
         }
     }
