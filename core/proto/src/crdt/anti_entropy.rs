@@ -485,7 +485,9 @@ impl Replica {
         let before = self.counts.taken_over;
         let (after, end) = self.take_page(now, after, &ranges, page, &theirs, out);
         self.keep_proofs(page);
-        self.peers.on_page(from, end != End::Reached);
+        if !self.repair.is_complete {
+            self.peers.on_page(from, end != End::Reached);
+        }
         let count = self.counts.taken_over - before;
         self.peers.has_received(now, from, count);
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };

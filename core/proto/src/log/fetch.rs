@@ -410,7 +410,9 @@ impl Log {
             return;
         }
         self.counts.pages += 1;
-        self.peers.on_page(from, page.place != 0);
+        if !self.repair.is_complete {
+            self.peers.on_page(from, page.place != 0);
+        }
         if fetching.was_ahead && page.place == 0 && page.known.is_empty() {
             // The other member has cut off events since, and could not know that the last page had brought them.
             return self.fetch(now, out);

@@ -11,6 +11,7 @@ use super::version_vector::{VersionVector, Writer};
 use crate::id::{NodeName, RunId};
 use crate::replication::exchange::{Broken, Ended, Exchanges};
 use crate::rng::Rng;
+use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant, Now};
 
 /// Another member that has the collection or the log open, or had it open when it was declared dead.
@@ -63,8 +64,8 @@ pub struct Peers {
     patience: Duration,
     partners: Partners,
     exchanges: Exchanges,
-    /// The member that last sent a page and had more.
-    source: Option<NodeName>,
+    /// The members that have sent only part of the first catch-up.
+    sources: SortedSet<NodeName>,
 }
 
 impl Peers {
@@ -76,7 +77,7 @@ impl Peers {
             patience,
             partners: Partners::default(),
             exchanges: Exchanges::default(),
-            source: None,
+            sources: SortedSet::new(),
         }
     }
 
@@ -111,14 +112,18 @@ impl Peers {
         self.live().next().is_none() && (replicas.is_resumed() || !replicas.is_cut_off() && !is_early)
     }
 
+    /// Records a page of the first catch-up.
     pub fn on_page(&mut self, from: RunId, has_more: bool) {
-        let source = self.acks.replicas.peers().iter().find(|peer| has_more && peer.run == from);
-        self.source = source.map(|peer| peer.name.clone());
+        match self.acks.replicas.peers().iter().find(|peer| peer.run == from) {
+            Some(peer) if has_more => _ = self.sources.insert(peer.name.clone()),
+            Some(peer) => _ = self.sources.remove(&peer.name),
+            None => {}
+        }
     }
 
-    /// Whether a catch-up has stopped partway, and its source may return with the rest.
+    /// Whether the first catch-up has stopped partway, and its source may return with the rest.
     pub fn awaits_source(&self) -> bool {
-        self.source.as_ref().is_some_and(|name| self.acks.replicas.missing().contains(name))
+        self.sources.iter().any(|name| self.acks.replicas.missing().contains(name))
     }
 
     /// One that can be asked, and that is none of `others`.

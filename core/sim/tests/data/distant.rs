@@ -20,13 +20,17 @@ fn pair(link_rate: Option<u32>) -> World {
     pair_with(("profile", "lan"), link_rate)
 }
 
-fn pair_with((option, value): (&str, &str), link_rate: Option<u32>) -> World {
+fn pair_with(option: (&str, &str), link_rate: Option<u32>) -> World {
+    cluster(2, option, link_rate)
+}
+
+fn cluster(size: usize, (option, value): (&str, &str), link_rate: Option<u32>) -> World {
     let mut config = Config::new();
     config.set(option, value).unwrap();
     let mut world = World::new(1);
     world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::lossy(0.0) }).unwrap();
     world.throttle_links(link_rate);
-    world.cluster(2, &config);
+    world.cluster(size, &config);
     world.run_for(ROUND_TRIP * 50);
     world
 }
@@ -145,6 +149,15 @@ fn a_map_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
     let id = open_filled_map(&mut world);
     world.run_until(LONG, |world| world.replica(1, id).unwrap().len() > 100).unwrap();
     assert_waits_for_killed_source(&mut world, |world| world.replica(1, id).unwrap().is_complete());
+}
+
+#[test]
+fn two_newcomers_whose_source_dies_do_not_complete_each_other() {
+    let mut world = cluster(3, ("profile", "lan"), None);
+    let id = open_filled_map(&mut world);
+    world.host_collection(2, Kind::Map, "map").unwrap();
+    world.run_until(LONG, |world| (1..3).all(|i| world.replica(i, id).unwrap().len() > 2000)).unwrap();
+    assert_waits_for_killed_source(&mut world, |world| (1..3).any(|i| world.replica(i, id).unwrap().is_complete()));
 }
 
 fn assert_waits_for_killed_source(world: &mut World, is_complete: impl Fn(&mut World) -> bool + Copy) {
