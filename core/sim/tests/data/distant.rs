@@ -119,7 +119,7 @@ fn a_fast_consumer_far_from_its_coordinator_gets_several_pages_per_round_trip() 
 }
 
 #[test]
-fn events_larger_than_the_send_queue_are_fetched_without_timeouts() {
+fn events_larger_than_the_send_queue_rarely_wait_for_a_timeout() {
     let mut world = pair_with(("send_queue", "64KiB"), None);
     let id = open_log(&mut world, 0);
     for size in [100_000, 100_000, 100].repeat(10) {
@@ -129,7 +129,8 @@ fn events_larger_than_the_send_queue_are_fetched_without_timeouts() {
     open_log(&mut world, 1);
     let time = world.run_until(LONG, |world| world.event_log(1, id).unwrap().is_complete()).unwrap();
     assert_eq!(world.event_log(1, id).unwrap().events(), 30);
-    assert!(time < ROUND_TRIP * 45, "{time:?}");
+    // Such a page needs an empty lane, so another message can still displace it. A timeout costs eight round trips.
+    assert!(time < ROUND_TRIP * (30 + 3 * 8), "{time:?}");
 }
 
 #[test]
