@@ -168,8 +168,13 @@ impl Trial<'_> {
                 }
             };
             if !is_exact && !self.has_damage() {
+                let differs = |dot| common.as_ref().is_some_and(|common| common.contains(dot) != dots.contains(dot));
+                let disputed = self.events.all.iter().filter(|event| differs(&event.dot));
+                let disputed =
+                    Vec::from_iter(disputed.map(|event| (&event.topic, event.dot, dots.contains(&event.dot))));
                 return Err(format!(
-                    "a new reader at n{i} gets {} of {len} events, which retention does not explain",
+                    "a new reader at n{i} gets {} of {len} events, which retention does not explain; \
+                     unlike the first member (topic, event, is here): {disputed:?}",
                     events.len()
                 ));
             }
