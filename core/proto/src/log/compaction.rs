@@ -35,8 +35,8 @@ pub struct LastOnes {
     guessed: BTreeMap<Dot, u64>,
     /// The highest stamp.
     pub clock: u64,
-    /// The store reported a damaged record at the opening.
-    pub has_damage: bool,
+    /// The positions that were damaged at the opening, and whose events are still unknown.
+    pub unread: BTreeSet<u64>,
     topics: Group,
     members: Group,
     events: BTreeMap<u64, Noted>,
@@ -164,7 +164,7 @@ impl LastOnes {
                     return false;
                 }
                 let record = if let Found::Record(record) = found { record } else { &[] };
-                last.has_damage |= found == Found::Damaged;
+                last.unread.extend((found == Found::Damaged).then_some(position));
                 index.count(position, record.len() as u64);
                 last.note(position, record);
                 true
@@ -192,6 +192,7 @@ impl LastOnes {
     pub fn forget(&mut self, is_void: impl Fn(&u64) -> bool) -> BTreeSet<u64> {
         let void: BTreeSet<u64> = self.current(0).chain(self.superseded()).filter(&is_void).collect();
         void.iter().for_each(|&position| self.give_up(position));
+        self.unread.retain(|position| !is_void(position));
         self.whole.retain(|_, whole| !is_void(&whole.at.position));
         self.surplus.retain(|surplus| !is_void(&surplus.position));
         void
@@ -350,6 +351,7 @@ impl LastOnes {
         while let Some((&position, _)) = self.events.range(..before).chain(self.hidden.range(..before)).next() {
             self.give_up(position);
         }
+        self.unread.retain(|&position| position >= before);
         self.whole.retain(|_, whole| whole.at.position >= before);
         self.surplus.retain(|surplus| surplus.position >= before);
         let whole = &self.whole;

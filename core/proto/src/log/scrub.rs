@@ -223,7 +223,8 @@ impl Log {
         (repair.asked, repair.question, repair.until) = (repair.answered.clone(), None, now.mono + pause);
         if repair.is_final || !repair.found.is_empty() && !repair.damage.is_whole {
             let (damage, found, is_final) = (repair.damage.clone(), repair.found.clone(), repair.is_final);
-            out.jobs.push(Job::Place(Box::new(Placement { damage, found, is_final })));
+            let needs_numbers = self.settings.is_ordered && !self.last_ones.unread.is_empty();
+            out.jobs.push(Job::Place(Box::new(Placement { damage, found, is_final, needs_numbers })));
         }
     }
 
@@ -297,6 +298,17 @@ impl Log {
                 refill.shuffles =
                     shuffled.map(|range| self.scrub.shuffles.add(range, self.positions.start(), self.rng.next_u64()));
                 return out.jobs.push(Job::Refill(key, refill));
+            }
+            Placed::Mended(mut records, numbers) => {
+                let count = records.len() as u64;
+                // Compaction has not seen these, and would keep them even if they are superseded.
+                records.retain(|(position, _)| self.last_ones.unread.remove(position));
+                for (position, record) in &records {
+                    self.index.count(*position, record.len() as u64);
+                    self.index.remove(*position, 0);
+                }
+                self.last_ones.restore(&records, &numbers);
+                return self.on_placed(key, Placed::Written(count), out);
             }
             Placed::Written(_) if repair.damage.is_whole => return self.end_restoration(key, &placed, out),
             Placed::Written(0) if !repair.is_final => return,

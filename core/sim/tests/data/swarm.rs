@@ -68,6 +68,12 @@ fn a_repair_asks_again_after_an_answer_that_another_has_preempted() {
     assert_passes(&Plan::draw(19_025_769));
 }
 
+/// A disk error tore the removal of a superseded event. After a restart, the repair restored it without telling compaction.
+#[test]
+fn a_mended_event_is_compacted() {
+    assert_passes(&Plan::draw(7_300_395));
+}
+
 /// A group changes the timing that these seeds depend on.
 fn without_group(seed: u64) -> Plan {
     Plan { has_group: false, ..Plan::draw(seed) }

@@ -117,7 +117,7 @@ impl Log {
             settings,
         };
         // The compacted positions of a lost tail, or those that a damaged store guesses, can hide further losses from the census.
-        if log.loss.is_some() || end < checkpoint.position || log.last_ones.has_damage {
+        if log.loss.is_some() || end < checkpoint.position || !log.last_ones.unread.is_empty() {
             log.begin_restoration();
         }
         Ok(log)

@@ -27,11 +27,15 @@ pub struct Placement {
     pub found: BTreeMap<Dot, Vec<u8>>,
     /// No further event will be found.
     pub is_final: bool,
+    /// Compaction may have to rank the mended events.
+    pub needs_numbers: bool,
 }
 
 #[derive(Debug)]
 pub enum Placed {
     Written(u64),
+    /// The records that the store has recognized, and their [numbers](Refill::numbers).
+    Mended(Vec<(u64, Vec<u8>)>, BTreeMap<Dot, u64>),
     Planned(Refill),
 }
 
@@ -62,9 +66,12 @@ impl Placement {
         // A store that has guessed the wrong positions would recognize a record at the wrong one.
         let is_slight = positions.len() <= MENDED_MAX && *vacant == self.damage.damaged;
         let may_mend = !self.damage.is_whole && (is_slight || vacant.is_empty());
-        let mended = if may_mend { self.mend(store)? } else { 0 };
-        if mended > 0 || !self.is_final {
-            return Ok(Placed::Written(mended));
+        let mended = if may_mend { self.mend(store)? } else { Vec::new() };
+        if !mended.is_empty() {
+            return Ok(Placed::Mended(mended, if self.needs_numbers { self.numbers(store)? } else { BTreeMap::new() }));
+        }
+        if !self.is_final {
+            return Ok(Placed::Written(0));
         }
         let mut refill = self.schedule(self.constrain(store)?);
         if self.damage.is_whole {
@@ -98,7 +105,7 @@ impl Placement {
     }
 
     /// Offers the last records first, because a store recognizes a record by those behind it.
-    fn mend(&self, store: &dyn Store) -> Stored<u64> {
+    fn mend(&self, store: &dyn Store) -> Stored<Vec<(u64, Vec<u8>)>> {
         let mut records: Vec<_> = self.found.values().filter_map(|bytes| Some((event(bytes)?, bytes))).collect();
         if store.can_refill() {
             // The store could confuse records with the same checksum, so those are left to the refill.
@@ -107,17 +114,18 @@ impl Placement {
             records.retain(|(_, bytes)| counts[&sum(bytes)] == 1);
         }
         sort_by_key(&mut records, |(event, _)| (event.stamp(), event.dot));
-        let (mut mended, mut rejections) = (0, 0);
+        let (mut mended, mut rejections) = (Vec::new(), 0);
         for &position in self.damage.damaged.iter().rev() {
             for at in (0..records.len()).rev().take(REJECTIONS_MAX - rejections) {
                 rejections += 1;
                 if store.mend(position, records[at].1)? {
-                    records.remove(at);
-                    (mended, rejections) = (mended + 1, 0);
+                    mended.push((position, records.remove(at).1.clone()));
+                    rejections = 0;
                     break;
                 }
             }
         }
+        mended.reverse();
         Ok(mended)
     }
 
