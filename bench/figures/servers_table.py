@@ -41,8 +41,18 @@ def advantage(results: ServerResults, row: Row) -> tuple[float, str] | None:
     return min((ours / theirs if row.figure == "per_second" else theirs / ours, name) for name, theirs in medians.items())
 
 
+def verdict(results: ServerResults, row: Row) -> str:
+    """Marks a loss, and a lead that is smaller than the spread of the rounds."""
+    factor, best = advantage(results, row) or (0, "")
+    ours, theirs = (results.summary(row.workload, name, row.figure) for name in ("bruit", best))
+    if not (ours and theirs):
+        return ""
+    if factor < 1:
+        return f"**{number(factor)}, loses**"
+    return number(factor) + (", overlaps" if ours.least <= theirs.most and theirs.least <= ours.most else "")
+
+
 def table(comparison: Comparison, results: ServerResults) -> list[str]:
-    """Rows that bruit loses are marked."""
     has_floor = any(FLOOR in systems for systems in results.samples.values())
     heads = [*comparison.systems.values(), "Advantage", *(["Floor"] if has_floor else [])]
     lines = [f"| Measurement | {' | '.join(heads)} |", "|---|" + "---:|" * len(heads)]
@@ -51,8 +61,7 @@ def table(comparison: Comparison, results: ServerResults) -> list[str]:
         cells = [
             "failed" if name in failed else cell(results.summary(row.workload, name, row.figure)) for name in comparison.systems
         ]
-        factor, _ = advantage(results, row) or (0, "")
-        cells.append("" if not factor else number(factor) if factor >= 1 else f"**{number(factor)}, loses**")
+        cells.append(verdict(results, row))
         if has_floor:
             cells.append(cell(results.summary(row.workload, FLOOR, row.figure)))
         if any(cells):

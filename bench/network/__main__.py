@@ -84,10 +84,11 @@ def run(options: argparse.Namespace) -> ServerResults:
 def trial(row: str, link: Link, number: int, options: argparse.Namespace) -> Figures | str:
     """Runs one workload in new namespaces and processes, and returns its figures or its error."""
     workload, line, deadline = WORKLOADS[row], DelayLine(link, f"{row} {number}"), time.monotonic() + options.timeout
+    settings = {"profile": link.profile} | dict(text.split("=", 1) for text in options.set)
     with emulate(line, options.congestion) as machines, contextlib.ExitStack() as stack:
         members = [stack.enter_context(contextlib.closing(Process(*named, deadline))) for named in zip("abc", machines)]
         try:
-            cluster = Cluster(members, line, dict(text.split("=", 1) for text in options.set), workload.count, workload.size)
+            cluster = Cluster(members, line, settings, workload.count, workload.size)
             workload.run(cluster)
         except Trouble as trouble:
             return str(trouble)

@@ -36,13 +36,14 @@ BURST = 32
 
 @dataclass(frozen=True)
 class Link:
-    """The conditions in each direction between any two members."""
+    """The conditions in each direction between any two members, and the members' profile."""
 
     delay_ms: int
     loss_percent: int
+    profile: str = "lan"
 
     def __str__(self) -> str:
-        return f"{self.delay_ms} ms" + (f", {self.loss_percent} % loss" if self.loss_percent else "")
+        return f"{self.delay_ms} ms" + (f", {self.loss_percent} % loss" if self.loss_percent else "") + f", {self.profile}"
 
     @property
     def round_trip(self) -> float:

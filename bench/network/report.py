@@ -14,7 +14,7 @@ from .workloads import WORKLOADS, Workload
 RECORDED = ROOT / "bench" / "results" / "network.json"
 
 # The rounds on each link. Short trials depend on scheduling, and long ones mostly on the number of round trips.
-LINKS = {Link(1, 0): 3, Link(1, 1): 3, Link(50, 0): 1, Link(50, 1): 1}
+LINKS = {Link(1, 0): 3, Link(1, 1): 3, Link(50, 0, "wan"): 1, Link(50, 1, "wan"): 1, Link(50, 1): 1}
 
 
 def with_rates(figures: Figures, workload: Workload, link: Link) -> Figures:

@@ -14,8 +14,8 @@ from samples import Trouble
 from .cluster import Cluster, Process, call_all
 from .items import verify_once
 
-# At one job per round trip, the whole backlog would take most of an hour.
-REMOTE_SECONDS = 3.0
+# At one job per round trip, the whole backlog would take half an hour.
+REMOTE_SECONDS = 8.0
 
 
 @dataclass(frozen=True)
@@ -137,12 +137,12 @@ MESSAGE, LOG_PAGE, SNAPSHOT_PART, GRANT, PUTS_PER_REQUEST = 48 << 10, 256 << 10,
 WORKLOADS = {
     "tcp": Workload("Plain TCP", tcp, 8_000, 1000),
     "map": Workload("Map catch-up", partial(catch_up, "map"), 4_000, 1000, MESSAGE // 1000),
-    "log": Workload("Log catch-up", partial(catch_up, "log"), 8_000, 1000, LOG_PAGE // 1000),
+    "log": Workload("Log catch-up", partial(catch_up, "log"), 24_000, 1000, LOG_PAGE // 1000),
     "voter": Workload("Voter catch-up", voter_catch_up, 4_000, 1000, SNAPSHOT_PART // 1000),
     "map-steady": Workload("Map replication", partial(replicate, "map"), 8_000, 1000, MESSAGE // 1000),
     "log-steady": Workload("Log replication", partial(replicate, "log"), 8_000, 1000, MESSAGE // 1000),
     "drain": Workload("Queue drain", drain, 30_000, 100),
-    "remote": Workload("Queue drain, one remote consumer", drain_remotely, 30_000, 100, GRANT // 100),
+    "remote": Workload("Queue drain, one remote consumer", drain_remotely, 16_000, 1000, GRANT // 1000),
     "produce": Workload("Produce and consume", produce_and_consume, 30_000, 100, MESSAGE // 100),
     "puts": Workload("Pipelined agreed puts", agreed_puts, 1_000, 100, PUTS_PER_REQUEST),
     "lock": Workload("Lock acquisition", lock, 7, 100),

@@ -73,16 +73,16 @@ def test_a_late_or_crashed_member_fails_the_trial(seconds: float, cause: str) ->
 
 def test_the_table_shows_pages_per_round_trip_and_failures() -> None:
     results = complete_run()
-    results.add("puts", "50 ms, 1 % loss", "timed out")
+    results.add("puts", "50 ms, 1 % loss, lan", "timed out")
     text = "\n".join(report.table(results))
     assert "| 320 (0.500) | failed |" in text
-    assert "round trips | | | 100 | 100 | 2.00 | 2.00 |" in text
+    assert "round trips | | | 100 | 100 | 2.00 | 2.00 | 2.00 |" in text
 
 
 def test_only_a_complete_default_run_on_an_idle_machine_is_recorded() -> None:
     good, failed, partial, tuned, busy = (complete_run() for _ in range(5))
-    failed.add("map", "1 ms", "timed out")
-    partial.samples["map"]["1 ms"].pop()
+    failed.add("map", "1 ms, lan", "timed out")
+    partial.samples["map"]["1 ms, lan"].pop()
     tuned.note = "profile=wan"
     busy.machine[LOAD] = "4.0"
     assert report.why_not_recorded(good) is None

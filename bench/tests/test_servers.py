@@ -79,6 +79,13 @@ def test_the_recorded_results_were_fit_to_publish():
         require_publishable(results)
 
 
+def test_a_lead_within_the_spread_of_the_rounds_is_marked():
+    results = ServerResults("2026-12-20 10:00 UTC", {}, 2, quick=True)
+    for system, rate in ("bruit", 200.0), ("bruit", 400.0), ("redis", 100.0), ("redis", 300.0):
+        results.add("put", system, {"per_second": rate})
+    assert table(MEMORY, results)[2].endswith("| 1.50, overlaps |")
+
+
 def test_the_table_compares_with_the_best_server_and_marks_losses():
     results = ServerResults("2026-12-20 10:00 UTC", {}, 1, quick=True)
     for system, rate, ms in ("bruit", 900.0, 0.5), ("redis", 300.0, 0.6), ("nats", 100.0, 0.4):
