@@ -27,7 +27,7 @@ pub struct Placement {
     pub found: BTreeMap<Dot, Vec<u8>>,
     /// No further event will be found.
     pub is_final: bool,
-    /// Compaction may have to rank the mended events.
+    /// Compaction may have to rank the repaired events.
     pub needs_numbers: bool,
 }
 
