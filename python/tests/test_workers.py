@@ -8,11 +8,13 @@ import contextlib
 import functools
 import os
 import signal
+import types
 
 import bruit
 import bruit.aio
 import psutil
 import pytest
+from bruit._workers import servers as hooks
 from bruit._workers.slots import Slot
 from conftest import alone, until
 from servers import reserved_port
@@ -151,6 +153,21 @@ def test_a_cache_survives_uvicorn_workers_that_are_recycled_together(tmp_path):
             answer = until(lambda: web.ask("/pages"), 90)
             assert answer["data"] == 100
             pids.add(answer["pid"])
+
+
+def test_a_signal_during_recycling_means_that_no_successor_comes(monkeypatch):
+    class Uvicorn:
+        should_exit = False
+        config = types.SimpleNamespace(workers=2)
+
+        async def shutdown(self):
+            assert hooks.is_recycled()
+            self.should_exit = True
+
+    monkeypatch.setattr(hooks, "_stopping_uvicorn", None)
+    hooks._wrap_shutdown(Uvicorn)
+    asyncio.run(Uvicorn().shutdown())
+    assert not hooks.is_recycled()
 
 
 def test_recycled_workers_add_no_members_and_no_files(tmp_path):

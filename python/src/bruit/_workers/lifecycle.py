@@ -159,7 +159,7 @@ class WorkerBase(NodeBase):
                 _logging.say(logging.WARNING, text, self.name, _SUCCESSOR)
                 break
             _threads.sleep(_RESPAWN / 10)
-            if servers.is_recycled or servers.has_sibling():
+            if servers.is_recycled() or servers.has_sibling():
                 last_sibling = time.monotonic()
         self._enter_gate()
 

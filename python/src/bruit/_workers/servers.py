@@ -15,9 +15,15 @@ from typing import Any, Callable
 
 _exit_hooks: dict[Callable[[], None], None] = {}
 _wrapped: set[type] = set()
+_stopping_uvicorn: Any = None
 
-is_recycled = False
-"""uvicorn is ending this worker without a signal, and has others. Its health check can delay their replacement by seconds."""
+
+def is_recycled() -> bool:
+    """Return whether uvicorn has several workers and is ending this one without a signal, so far.
+
+    Its health check can delay the replacement by seconds.
+    """
+    return _stopping_uvicorn is not None and not _stopping_uvicorn.should_exit and _stopping_uvicorn.config.workers > 1
 
 
 def is_gunicorn_master() -> bool:
@@ -83,8 +89,8 @@ def _wrap_shutdown(server: Any) -> None:
 
     @functools.wraps(original)
     async def shutdown(self: Any, *args: Any, **kwargs: Any) -> None:
-        global is_recycled
-        is_recycled = not self.should_exit and self.config.workers > 1
+        global _stopping_uvicorn
+        _stopping_uvicorn = self
         await original(self, *args, **kwargs)
         for hook in list(_exit_hooks) if getattr(self, "_captured_signals", None) else ():
             await asyncio.to_thread(hook)
