@@ -271,7 +271,11 @@ impl<N: Driven> Driver<N> {
             // A link that is still connecting is known only by its address.
             let links_to = |to: Destination| {
                 let [proven, claimed] = [&io.peers.by_run, &io.peers.claims].map(|links| links.get(&to.run?));
-                [proven, claimed, io.peers.by_addr.get(&to.addr)]
+                // If both ends have dialed at once, the peer may answer on the link that this node does not use.
+                let is_from_run = |link: &Link| link.peer != to.addr && to.run.is_some() && link.speaker() == to.run;
+                let mut others = io.peers.by_addr.values().filter(|&id| ![proven, claimed].contains(&Some(id)));
+                let crossed = others.find(|&&id| self.links.peek(id).is_some_and(is_from_run));
+                [proven, claimed, crossed, io.peers.by_addr.get(&to.addr)]
             };
             let pinned: Vec<usize> =
                 io.node.io().pins.all().into_iter().flat_map(links_to).flatten().copied().collect();
