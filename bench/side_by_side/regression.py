@@ -13,15 +13,19 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from jobs import Entrants
 from peers import BUILT, crate, release
 from rounds import measure
 from running import leave_nobody_behind
 from samples import Results, Trouble, number
 from this_machine import this_machine, wait_until_idle
-from works import TABLES, WORKS, Column
+from works import TABLES, WORKS, Column, Work
 
 RELEASE = "0d3d937"
 TOLERANCE = 1.05
+
+# One of twenty figures often fails the sign test by chance, so its workload runs again with this many times the rounds. Chosen.
+CONFIRMATION = 3
 
 # Those that take seconds. The others wait for timers, which `make papers` checks in simulation.
 DEFAULT_WORKS = "join-50,broadcast-10,direct,request,keys"
@@ -60,6 +64,19 @@ def compare(results: Results, column: Column) -> bool:
     return change.is_regression
 
 
+def regressed(entrants: Entrants, works: list[Work], rounds: int, against: str) -> list[Work]:
+    """Measures the workloads, prints their figures, and returns those with a regression."""
+    results = Results(time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime()), this_machine(), rounds, quick=False)
+    results.entrants = {name: entrant for name, (entrant, _) in entrants.items()}
+    measure(results, entrants, works, rounds, BUILT / f"regression-{rounds}.json", resumes=False)
+    if results.failures:
+        raise Trouble(f"trials failed: {results.failures}")
+    print(f"{'':<46}{against:>10}{'now':>10}    cost (95 % interval)")
+    names = {column.work for table in TABLES for column in table.columns if compare(results, column)}
+    print(results.machine)
+    return [work for work in works if work.name in names]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--against", default=RELEASE, metavar="COMMIT", help="default: %(default)s")
@@ -73,15 +90,11 @@ def main() -> int:
     programs = {"release": release(options.against), "current": crate("bruit")}
     entrants = {name: program.entrants(name)["bruit"] for name, program in programs.items()}
     wait_until_idle()
-    results = Results(time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime()), this_machine(), options.rounds, quick=False)
-    results.entrants = {name: entrant for name, (entrant, _) in entrants.items()}
-    measure(results, entrants, works, options.rounds, BUILT / "regression.json", resumes=False)
-    if results.failures:
-        raise Trouble(f"trials failed: {results.failures}")
-    print(f"{'':<46}{options.against:>10}{'now':>10}    cost (95 % interval)")
-    regressed = [column for table in TABLES for column in table.columns if compare(results, column)]
-    print(results.machine)
-    return 1 if regressed else 0
+    suspects = regressed(entrants, works, options.rounds, options.against)
+    if not suspects:
+        return 0
+    print(f"measuring again to confirm: {', '.join(work.name for work in suspects)}")
+    return 1 if regressed(entrants, suspects, options.rounds * CONFIRMATION, options.against) else 0
 
 
 if __name__ == "__main__":
