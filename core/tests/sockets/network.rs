@@ -133,8 +133,9 @@ fn adopted_sockets_on_two_ports_are_refused_with_the_reason() {
 /// The listener alone is bound to loopback, which would be allowed.
 #[test]
 fn without_a_key_no_adopted_socket_may_be_reached_from_outside() {
-    let port = free_address().port();
-    let (udp, tcp) = (UdpSocket::bind(("0.0.0.0", port)).unwrap(), TcpListener::bind(("127.0.0.1", port)).unwrap());
+    let (port, udp, tcp) = crate::support::at_next_port(|at| {
+        Some((at.port(), UdpSocket::bind(("0.0.0.0", at.port())).ok()?, TcpListener::bind(at).ok()?))
+    });
     let mut config = config("a", &[]);
     config.keys.clear();
     let adopt = Adopt { udp: Some(raw(&udp)), tcp: Some(raw(&tcp)) };

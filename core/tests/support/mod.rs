@@ -93,11 +93,22 @@ pub fn set(config: &mut Config, key: &str, value: &str) {
 /// A loopback address whose UDP and TCP ports were free a moment ago. The port is below the range from which systems
 /// choose free ports, so it is still free when its node comes back to it.
 pub fn free_address() -> SocketAddr {
-    bound_sockets().0
+    at_next_port(|addr| {
+        let listener = TcpListener::bind(addr).ok()?;
+        drop((UdpSocket::bind(addr).ok()?, listener));
+        // A child process that another test has just forked keeps both sockets open until its exec.
+        let is_inherited = cfg!(unix) && std::net::TcpStream::connect(addr).is_ok();
+        (!is_inherited).then_some(addr)
+    })
 }
 
-/// Sockets at such an address. Closing and binding them again can fail, because another test's child process has them until its exec.
+/// Sockets at such an address.
 pub fn bound_sockets() -> (SocketAddr, UdpSocket, TcpListener) {
+    at_next_port(|addr| Some((addr, UdpSocket::bind(addr).ok()?, TcpListener::bind(addr).ok()?)))
+}
+
+/// Tries such addresses until `attempt` succeeds.
+pub fn at_next_port<T>(attempt: impl Fn(SocketAddr) -> Option<T>) -> T {
     const LOWEST: u32 = 10_000;
     const COUNT: u32 = 20_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -105,8 +116,8 @@ pub fn bound_sockets() -> (SocketAddr, UdpSocket, TcpListener) {
         // Test processes that run at the same time begin at different ports.
         let turn = std::process::id().wrapping_mul(137).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let addr = SocketAddr::from(([127, 0, 0, 1], (LOWEST + turn % COUNT) as u16));
-        if let (Ok(udp), Ok(tcp)) = (UdpSocket::bind(addr), TcpListener::bind(addr)) {
-            return (addr, udp, tcp);
+        if let Some(found) = attempt(addr) {
+            return found;
         }
     }
 }
