@@ -341,6 +341,7 @@ fn look_at_counters(stats: &Value, name: &str) -> Vec<String> {
         ("forgeries_refused", "data was rejected as forged, or as unsigned and missing from authorship_baseline"),
         ("cache_resets", "a cache dropped its entries after a pause, a network partition or an unfinished hand-over"),
         ("broadcasts_lost", "broadcasts were lost permanently"),
+        ("catch_ups_incomplete", "collections or logs settled without the data of a replica that was down or gone"),
         ("hand_overs_failed", "collections or logs were closed, or expired while parked, without another copy"),
         ("members_full", "members were not listed because max_members was reached"),
         ("quorum_conflicts", "two quorum groups met (split brain), so a lock may have had two holders"),

@@ -118,6 +118,7 @@ runtime_counters! {
     event_logs_behind: "log events that this node now lacks",
     replica_sets_unknown: "collections and logs that cannot confirm a majority now because their replica set is unknown",
     replicas_missing: "replicas now down or not reopened, summed over open collections and logs",
+    catch_ups_incomplete: "collections and logs that settled although they lack data, or may lack it",
     hand_overs_failed: "collections and logs closed without another replica confirming this node's copy",
     collections_unsaved: "collections that cannot now be written to data_dir",
     collection_disk_errors: "failed collection writes to data_dir",

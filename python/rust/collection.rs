@@ -430,10 +430,8 @@ impl Collection {
             // No key has such a long prefix, so the watch reports only that the replica is complete.
             let watch = collection.watch(&[0; KEY_MAX + 1], None)?;
             match runtime::task::timeout(until, watch.next_async()).await {
-                Some(complete) => complete.map(drop),
-                None => {
-                    Err(Error::new(Code::Timeout, "the local replica has not caught up yet; replication continues"))
-                }
+                Some(Ok(_)) => Ok(()),
+                failure => Err(collection.not_caught_up(failure.is_some())),
             }
         }))
     }

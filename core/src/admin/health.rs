@@ -52,6 +52,7 @@ checks! {
     VoterBehind = "voter_behind",
     Disk = "disk",
     OrderStalled = "order_stalled",
+    CatchUpStalled = "catch_up_stalled",
     ReplicationLag = "replication_lag",
     HandlersBlocked = "handlers_blocked",
 }
@@ -252,6 +253,9 @@ impl Health {
                 if session.is_unsaved() {
                     self.add(Check::Disk, Readiness::Started, name() + " cannot be written to data_dir", REPAIR_DISK);
                 }
+                if let Some((cause, remedy)) = session.catch_up_stall() {
+                    self.add(Check::CatchUpStalled, None, cause, remedy);
+                }
                 lags.extend(Some(session.replica.behind()).filter(|&lag| lag > 0).map(|lag| (name(), lag)));
             });
         }
@@ -282,6 +286,9 @@ impl Health {
                         format!("the total order of {name} is stalled: {cause}"),
                         remedy,
                     );
+                }
+                if let Some((cause, remedy)) = open.session.catch_up_stall() {
+                    self.add(Check::CatchUpStalled, None, cause, remedy);
                 }
                 lags.extend(Some((name, open.log().behind())).filter(|&(_, lag)| lag > 0));
             });

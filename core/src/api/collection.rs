@@ -20,6 +20,7 @@ use bruit_proto::crdt::batch::{Operation, Write};
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::collections::CollectionLock;
 use bruit_proto::rate_limit::{self, RateVerdict};
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::{Copies, Demand};
@@ -397,5 +398,18 @@ impl Collection {
     /// cannot reach its seeds.
     pub fn is_complete(&self) -> bool {
         self.0.opened.read(Replica::is_complete)
+    }
+
+    /// The error for a wait on [`Collection::is_complete`] that has timed out or was interrupted.
+    #[doc(hidden)]
+    pub fn not_caught_up(&self, is_interrupted: bool) -> Error {
+        if is_interrupted {
+            return self.0.interrupted();
+        }
+        let why = match self.0.opened.lock(|session| session.catch_up_stall()) {
+            Some((cause, remedy)) => format!(": {cause}; {remedy}"),
+            None => "; replication continues".into(),
+        };
+        Error::new(Code::Timeout, format!("the local replica has not caught up yet{why}"))
     }
 }

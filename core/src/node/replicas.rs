@@ -294,7 +294,6 @@ impl Host for Member<'_> {
 
     fn report(&self, Report { text, severity, is_loss }: Report) {
         let node = self.0;
-        node.tally.hand_overs_failed.fetch_add(1, Relaxed);
         if is_loss {
             node.services.replicas.loss.lock().get_or_insert_with(|| text.clone());
         }
@@ -313,6 +312,8 @@ impl Host for Member<'_> {
         let tally = &self.0.tally;
         let counter = match counter {
             Counter::DamagedJournals => &tally.collection_files_damaged,
+            Counter::FailedHandOvers => &tally.hand_overs_failed,
+            Counter::IncompleteCatchUps => &tally.catch_ups_incomplete,
             Counter::JournalErrors => &tally.collection_disk_errors,
             Counter::MissedEvents => &tally.event_log_missed,
             Counter::RolledBackRecords => &tally.event_log_rolled_back,

@@ -81,6 +81,7 @@ class EventLogBase:
         """True if this node has every event that the others retained when it opened the log, or if it is alone.
 
         If the only other replica dies partway through the catch-up, it stays false until that one returns or is forgotten.
+        If it is gone for good, this becomes true after a WARNING.
         """
         return self._log.is_complete
 

@@ -29,6 +29,7 @@ use super::tenure::{self, Tenure};
 use crate::blob::Blob;
 use crate::id::{NodeName, RunId};
 use crate::replication::acks::Heard;
+use crate::replication::catch_up;
 use crate::replication::newcomers::{Newcomers, Next};
 use crate::replication::partners::Choice;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
@@ -216,10 +217,11 @@ impl Replica {
 
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
         if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
-            let is_cut_short = !self.repair.is_complete && self.peers.awaits_source();
-            self.repair.alone_until = is_cut_short.then_some(now.mono + self.settings.compare_soon);
-            self.repair.is_complete |= self.peers.is_surely_alone() && !is_cut_short;
-            self.repair.has_synced |= self.peers.is_surely_alone() && self.peers.acks.replicas.is_all_in_reach();
+            let is_due = !self.repair.is_complete && self.peers.is_surely_alone();
+            self.repair.is_complete |= is_due && self.peers.may_complete(self.known.common());
+            self.repair.alone_until = (is_due && !self.repair.is_complete).then_some(now.mono + self.settings.patience);
+            self.repair.has_synced |=
+                self.repair.is_complete && self.peers.is_surely_alone() && self.peers.acks.replicas.is_all_in_reach();
         }
         self.repair.outbound.tick(now.mono);
         if !self.has_unsent() {
@@ -426,7 +428,13 @@ impl Replica {
         out.outgoing.push(Outgoing { to: pulling.from, bytes, may_be_lost: false });
     }
 
-    pub(super) fn on_fragment(&mut self, now: Now, from: RunId, fragment: Fragment, out: &mut Outcome) {
+    pub(super) fn on_fragment(
+        &mut self,
+        now: Now,
+        (from, name): (RunId, &NodeName),
+        fragment: Fragment,
+        out: &mut Outcome,
+    ) {
         let pulling = match &mut self.repair.stage {
             _ if fragment.is_request() => return self.serve_fragment(now, from, fragment, out),
             Stage::Pulling(pulling) if (pulling.from, pulling.number) == (from, fragment.number) => pulling,
@@ -444,13 +452,13 @@ impl Replica {
                 out.outgoing.push(Outgoing { to: from, bytes, may_be_lost: false });
             }
             Assembly::Whole(bytes) => match Message::read(&bytes) {
-                Ok(Some(Message::Page(page))) => self.on_page(now, from, &page, out),
+                Ok(Some(Message::Page(page))) => self.on_page(now, (from, name), &page, out),
                 _ => self.counts.malformed += 1,
             },
         }
     }
 
-    pub(super) fn on_page(&mut self, now: Now, from: RunId, page: &Page<'_>, out: &mut Outcome) {
+    pub(super) fn on_page(&mut self, now: Now, (from, name): (RunId, &NodeName), page: &Page<'_>, out: &mut Outcome) {
         let Stage::Pulling(pulling) = &mut self.repair.stage else {
             self.counts.pages_late += 1;
             return;
@@ -482,12 +490,15 @@ impl Replica {
             return self.repair.expect_news(now.mono + self.settings.patience);
         }
         self.counts.pages += 1;
+        if !self.repair.is_complete {
+            // A collection's pages always have its vector, so an empty one offers nothing.
+            let offered = Some(&theirs).filter(|theirs| after.is_none() && !theirs.is_empty());
+            let page = catch_up::Page { from: name, offered, has_more: page.upto.is_some(), backlog: page.backlog };
+            self.peers.catch_up.on_page(page, self.known.common());
+        }
         let before = self.counts.taken_over;
         let (after, end) = self.take_page(now, after, &ranges, page, &theirs, out);
         self.keep_proofs(page);
-        if !self.repair.is_complete {
-            self.peers.on_page(from, end != End::Reached);
-        }
         let count = self.counts.taken_over - before;
         self.peers.has_received(now, from, count);
         let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
@@ -497,6 +508,9 @@ impl Replica {
         if end == End::Reached {
             self.repair.stage = Stage::Idle;
             self.known.settle();
+            if !self.repair.is_complete {
+                self.peers.catch_up.on_last_page(name, !is_from_newcomer, self.known.common());
+            }
             self.after_repair(now, out);
             self.repair.expect_news(now.mono + self.settings.compare_soon);
             if self.peers.has_fetched(now, from, pulled, &theirs, &mut out.exchanged) {
@@ -524,13 +538,13 @@ impl Replica {
             false => Next::Complete,
         };
         match next {
-            Next::Complete => {
+            Next::Complete if self.repair.is_complete || self.peers.may_complete(self.known.common()) => {
                 (self.repair.is_complete, self.repair.newcomers) = (true, Newcomers::default());
                 self.repair.has_fetched = true;
                 self.repair.has_synced |= !is_newcomer || self.peers.acks.replicas.is_all_in_reach();
             }
             Next::Ask(next) => self.start_pull(now, next, None, out),
-            Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
+            Next::Complete | Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
         }
     }
 
@@ -621,6 +635,7 @@ impl Replica {
     /// Takes everything from another opening on this node, which ends.
     pub fn absorb(&mut self, now: Now, other: &mut Replica) {
         self.succeed(other);
+        self.peers.catch_up.inherit(&other.peers.backlog(other.known.common()));
         other.names.iter().for_each(|(tenure, name)| self.names.learn(tenure, name));
         let (mut after, mut out) = (None, Outcome::default());
         loop {

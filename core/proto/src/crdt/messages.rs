@@ -166,6 +166,8 @@ pub struct Page<'a> {
     pub names: Vec<(Tenure, &'a str)>,
     /// Its sender is not complete yet: see [`newcomers`](crate::replication::newcomers).
     pub is_of_newcomer: bool,
+    /// What a newcomer still lacks, with its first and last page: see [`catch_up`](crate::replication::catch_up).
+    pub backlog: &'a [u8],
 }
 
 impl Outline {
@@ -400,6 +402,7 @@ pub struct PageWriter {
     table: Table,
     pub same: Vec<u64>,
     pub is_of_newcomer: bool,
+    pub backlog: Vec<u8>,
 }
 
 impl PageWriter {
@@ -441,6 +444,7 @@ impl PageWriter {
         w.bytes(&self.values);
         if self.is_of_newcomer {
             w.byte(1);
+            w.0.extend_from_slice(&self.backlog);
         }
         bytes
     }
@@ -623,7 +627,17 @@ fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
         return Err(Malformed);
     }
     let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
-    Ok(Page { number, upto, known, same, values, proofs, names, is_of_newcomer })
+    Ok(Page {
+        number,
+        upto,
+        known,
+        same,
+        values,
+        proofs,
+        names,
+        is_of_newcomer,
+        backlog: if is_of_newcomer { r.rest() } else { &[] },
+    })
 }
 
 #[cfg(test)]
@@ -682,6 +696,7 @@ mod tests {
             proofs: Vec::from([proof; 3]),
             names,
             is_of_newcomer: false,
+            backlog: &[],
         };
         let ranges = Vec::from([(Some(&b"b"[..]), 5), (None, 6)]);
         let pulled = Pull {

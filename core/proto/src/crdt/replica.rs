@@ -320,12 +320,12 @@ impl Replica {
             Ok(Some(Message::Delta(delta))) => self.on_delta(now, name, bytes, &delta, out),
             Ok(Some(Message::Compare(compare))) => self.on_compare(now, run, &compare, out),
             Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, bytes, &pull, out),
-            Ok(Some(Message::Fragment(fragment))) => self.on_fragment(now, run, fragment, out),
+            Ok(Some(Message::Fragment(fragment))) => self.on_fragment(now, (run, name), fragment, out),
             Ok(Some(Message::Tombstones(keys))) => {
                 keys.iter().for_each(|(key, dots)| self.on_tombstones(now, key, dots, out))
             }
             Ok(Some(Message::Succession(notice))) => self.on_notice(run, notice, out),
-            Ok(Some(Message::Page(page))) => self.on_page(now, run, &page, out),
+            Ok(Some(Message::Page(page))) => self.on_page(now, (run, name), &page, out),
             Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {
                 match self.peers.acks.receive(now, run, message.for_acks(), self.known.common(), &mut out.outgoing) {
                     Ok(heard) => self.follow_acks(now, Some(run), heard, out),
@@ -414,7 +414,7 @@ impl Replica {
     pub fn resume_replica_set(&mut self) -> bool {
         let (stored, has_data) = (self.attachment().to_vec(), !self.known.common().is_empty());
         self.peers.acks.inherit(self.known.common());
-        self.peers.acks.replicas.resume(&stored, has_data, &self.settings.name).is_ok()
+        self.peers.resume(&stored, has_data, &self.settings.name)
     }
 
     /// See [`Acks::on_set_stored`].
@@ -447,8 +447,8 @@ impl Replica {
         self.end_step(now, None, out);
     }
 
-    fn save_replica_set(&mut self) {
-        if let Some(record) = self.peers.acks.replicas.take_unsaved() {
+    pub(crate) fn save_replica_set(&mut self) {
+        if let Some(record) = self.peers.take_unsaved() {
             self.set_attachment(record);
         }
     }

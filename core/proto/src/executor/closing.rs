@@ -234,6 +234,7 @@ pub(super) fn hand_over<H: Host>(host: &H, open: &OpenAt<H>, until: Instant) {
 fn report(host: &impl Host, open: &impl SessionLock) {
     if let Some(report) = open.session(|session| session.take_report()) {
         let is_loss = report.is_loss;
+        host.count(super::Counter::FailedHandOvers, 1);
         host.report(report);
         host.hand_overs().has_lost_writes.fetch_or(is_loss, SeqCst);
     }

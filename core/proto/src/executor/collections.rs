@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use super::closing::BRIEFLY;
-use super::{Counter, Host, SessionLock, Wake, member_updates, parking, report_forgery, send, send_writes};
+use super::{Counter, Host, SessionLock, Wake, member_updates, parking, report_incidents, send, send_writes};
 use crate::crdt::journal::{JournalFile, Source};
 use crate::crdt::messages;
 use crate::crdt::replica::{Outgoing, Replica};
@@ -96,7 +96,7 @@ fn handle(
         session.handle(host.now(), input, &mut actions);
         session.complete(core::mem::take(&mut actions.confirmed));
     });
-    report_forgery(host, collection, &actions);
+    report_incidents(host, collection, &actions);
     outgoing.append(&mut actions.outgoing);
 }
 

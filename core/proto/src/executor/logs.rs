@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Counter, Host, SessionLock, Wake, member_updates, report_forgery, send, send_writes};
+use super::{Counter, Host, SessionLock, Wake, member_updates, report_incidents, send, send_writes};
 use crate::crdt::messages;
 use crate::error::{Code, Error, Result};
 use crate::log::batch::Batch;
@@ -133,9 +133,9 @@ fn step<T>(
 }
 
 pub(super) fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Actions) {
-    report_forgery(host, log, &actions);
-    if !actions.confirmed.is_empty() || !actions.outgoing.is_empty() {
-        // A restart must remember the replicas that this one has acknowledged, or counted as copies.
+    report_incidents(host, log, &actions);
+    if !actions.confirmed.is_empty() || !actions.outgoing.is_empty() || actions.has_unsaved_backlog {
+        // A restart must remember the replicas that this one has acknowledged or counted as copies, and that its copy is partial.
         store_replica_set(host, log);
     }
     if !actions.confirmed.is_empty() {
@@ -379,7 +379,7 @@ fn store_groups(log: &(impl LogLock + ?Sized)) -> Result<()> {
 pub(super) fn store_replica_set(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     let Storage { name, store, files, .. } = log.storage();
     let first_error = log.serialize(Section::ReplicaSet, || {
-        let record = log.lock(|log| log.session.replica.peers.acks.replicas.take_unsaved())?;
+        let record = log.lock(|log| log.session.replica.peers.take_unsaved())?;
         let stored = store
             .set(REPLICA_SET, &record)
             .and_then(|()| files.iter().try_for_each(|files| back_up(&**files, &record)));

@@ -87,6 +87,8 @@ pub enum Wake {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counter {
     DamagedJournals,
+    FailedHandOvers,
+    IncompleteCatchUps,
     JournalErrors,
     RolledBackRecords,
     MissedEvents,
@@ -224,7 +226,11 @@ fn send_writes(host: &impl Host, open: &(impl SessionLock + ?Sized)) -> Sent {
     }
 }
 
-fn report_forgery(host: &impl Host, open: &(impl SessionLock + ?Sized), actions: &Actions) {
+fn report_incidents(host: &impl Host, open: &(impl SessionLock + ?Sized), actions: &Actions) {
+    if let Some(shortfall) = &actions.shortfall {
+        host.count(Counter::IncompleteCatchUps, 1);
+        host.report(open.session(|session| session.describe(shortfall)));
+    }
     if let Some(from) = actions.forger {
         let what = open.session(|session| alloc::format!("data for the {}", session.label()));
         let _ = host.call(|engine, now, out| engine.report_forgery(now, &what, from, out));

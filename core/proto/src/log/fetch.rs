@@ -23,6 +23,7 @@ use crate::crdt::replica::Outgoing;
 use crate::id::{NodeName, RunId};
 use crate::pace::Pace;
 use crate::replication::acks::Heard;
+use crate::replication::catch_up;
 use crate::replication::newcomers::{Newcomers, Next};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::SortedMap;
@@ -189,9 +190,9 @@ impl Log {
 
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
         if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
-            let is_cut_short = !self.repair.is_complete && self.peers.awaits_source();
-            self.repair.alone_until = is_cut_short.then_some(now.mono + self.settings.compare_soon);
-            self.repair.is_complete |= self.peers.is_surely_alone() && !is_cut_short;
+            let is_due = !self.repair.is_complete && self.peers.is_surely_alone();
+            self.repair.is_complete |= is_due && self.peers.may_complete(&self.taken);
+            self.repair.alone_until = (is_due && !self.repair.is_complete).then_some(now.mono + self.settings.patience);
         }
         match &mut self.repair.stage {
             Stage::Behind { until, .. } if *until <= now.mono => {
@@ -411,7 +412,9 @@ impl Log {
         }
         self.counts.pages += 1;
         if !self.repair.is_complete {
-            self.peers.on_page(from, page.place != 0);
+            let offered = (page.start == 0).then_some(&page.known);
+            let page = catch_up::Page { from: name, offered, has_more: page.place != 0, backlog: page.backlog };
+            self.peers.catch_up.on_page(page, &self.taken);
         }
         if fetching.was_ahead && page.place == 0 && page.known.is_empty() {
             // The other member has cut off events since, and could not know that the last page had brought them.
@@ -441,7 +444,7 @@ impl Log {
             }
         }
         self.repair.is_sparse |= !page.is_dense;
-        self.order.on_page(page.order, &page.known);
+        self.order.on_page(page.order, Some(&page.known).filter(|known| page.place == 0 && !known.is_empty()));
         out.has_news |= self.order.on_stored(&self.stored);
         if !self.rules.lack(Mutant::IgnoresDoubt) {
             self.repair.doubted.join(&page.doubted);
@@ -504,10 +507,16 @@ impl Log {
             return self.ask_next(now, short, out);
         }
         (self.repair.stage, self.repair.sought, self.repair.rounds) = (Stage::Idle, None, 0);
-        let next = match page.is_of_newcomer && !self.repair.is_complete {
+        let mut next = match page.is_of_newcomer && !self.repair.is_complete {
             true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
             false => Next::Complete,
         };
+        if !self.repair.is_complete {
+            self.peers.catch_up.on_last_page(name, !page.is_of_newcomer, &self.taken);
+            if next == Next::Complete && !self.peers.may_complete(&self.taken) {
+                next = Next::Pause;
+            }
+        }
         if next == Next::Complete && !core::mem::replace(&mut self.repair.is_complete, true) {
             (self.repair.fetched, self.repair.newcomers) = (self.taken_whole(), Newcomers::default());
         }
@@ -737,6 +746,7 @@ impl Log {
             floor,
             known,
             is_newcomer: !self.is_complete(),
+            backlog: self.peers.backlog(&self.stored),
             lost,
             refills: self.refills(),
             recipient,

@@ -70,7 +70,7 @@ pub struct Page<'a> {
     pub goes_on: bool,
     /// Up to these, the sender does not keep the events.
     pub floor: VersionVector,
-    /// With the last page: all that the sender has, or that gave way to later events.
+    /// With the first and the last page: all that the sender has, or that gave way to later events.
     pub known: VersionVector,
     pub records: &'a [u8],
     /// [`Access::fingerprint`](super::access::Access::fingerprint) of the sender; 0: it has no rules.
@@ -83,6 +83,8 @@ pub struct Page<'a> {
     pub doubted: VersionVector,
     /// The sender's summary of the total order, with the first and the last page.
     pub order: &'a [u8],
+    /// What a newcomer still lacks, with its first and last page: see [`catch_up`](crate::replication::catch_up).
+    pub backlog: &'a [u8],
 }
 
 /// Starts an EVENTS. Records follow, each by [`add`].
@@ -122,7 +124,8 @@ pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     w.bytes(&vector_bytes(&page.floor));
     w.bytes(&vector_bytes(&page.known));
     w.bytes(page.records);
-    let has_more = !page.doubted.is_empty() || !page.order.is_empty();
+    let has_tail = !page.order.is_empty() || !page.backlog.is_empty();
+    let has_more = !page.doubted.is_empty() || has_tail;
     if page.rules != 0 || page.is_of_newcomer || page.is_dense || has_more {
         w.varint(page.rules);
         w.byte(u8::from(page.is_of_newcomer) | u8::from(page.is_dense) << 1);
@@ -130,8 +133,9 @@ pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     if has_more {
         w.bytes(&vector_bytes(&page.doubted));
     }
-    if !page.order.is_empty() {
+    if has_tail {
         w.bytes(page.order);
+        w.0.extend_from_slice(page.backlog);
     }
     bytes
 }
@@ -190,6 +194,7 @@ impl<'a> Message<'a> {
                     is_dense,
                     doubted,
                     order: if r.is_empty() { &[] } else { r.bytes()? },
+                    backlog: r.rest(),
                 })
             }
             GROUP => Message::Group(rest),

@@ -74,6 +74,7 @@ pub struct Wanted {
     pub known: VersionVector,
     /// This member is not complete yet.
     pub is_newcomer: bool,
+    pub backlog: Vec<u8>,
     /// Damaged records that nobody has.
     pub lost: Lost,
     /// A position without a record is repaired.
@@ -233,7 +234,8 @@ impl Wanted {
         }
         let is_dense = self.positions.is_dense;
         let doubted = if has_lost && !is_dense { self.known.clone() } else { self.doubted };
-        let known = if next == 0 { self.known } else { VersionVector::default() };
+        let is_edge = self.fetch.place == 0 || next == 0;
+        let known = if is_edge { self.known } else { VersionVector::default() };
         let rules = self.recipient.as_ref().map_or(0, |recipient| recipient.access.fingerprint());
         let (to, number, start) = (self.to.0, self.fetch.number, self.fetch.place);
         let next = self.shuffles.place(next);
@@ -251,7 +253,8 @@ impl Wanted {
             is_of_newcomer: self.is_newcomer,
             is_dense,
             doubted,
-            order: if start == 0 || next == 0 { &self.order } else { &[] },
+            order: if is_edge { &self.order } else { &[] },
+            backlog: if is_edge { &self.backlog } else { &[] },
         };
         let bytes = messages::page(id, &page);
         done.reply = Some(Outgoing { to, bytes, may_be_lost: false });

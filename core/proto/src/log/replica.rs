@@ -591,7 +591,7 @@ impl Log {
     /// Call it after opening, to restore the stored replica set. False: that record is unreadable.
     pub fn resume_replica_set(&mut self, stored: &[u8]) -> bool {
         self.peers.acks.inherit(&self.stored);
-        self.peers.acks.replicas.resume(stored, !self.stored.is_empty(), &self.settings.name).is_ok()
+        self.peers.resume(stored, !self.stored.is_empty(), &self.settings.name)
     }
 
     /// See [`Acks::forget`](crate::replication::acks::Acks::forget). Returns whether the member was in the replica set.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::census::Standing;
 use super::replica_set::Record;
-use super::version_vector::{VersionVector, Writer};
+use super::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::mix;
 use crate::wire::cursor::{Malformed, Read};
 
@@ -38,9 +38,19 @@ pub struct Question {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Frontier(Vec<(u64, u64)>);
 
+impl FromIterator<Dot> for Frontier {
+    fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Frontier {
+        Frontier(dots.into_iter().map(|dot| (dot.writer.get(), dot.seq)).collect())
+    }
+}
+
 impl Frontier {
     pub fn of(known: &VersionVector) -> Frontier {
-        Frontier(known.iter().take(WRITERS_MAX).map(|dot| (dot.writer.get(), dot.seq)).collect())
+        known.iter().take(WRITERS_MAX).collect()
+    }
+
+    pub fn dots(&self) -> impl Iterator<Item = Dot> {
+        self.0.iter().filter_map(|&(writer, seq)| Some(Dot { writer: Writer::new(writer)?, seq }))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -97,7 +107,7 @@ pub struct Testimony {
     pub parking_space: u64,
 }
 
-/// What a replica stores with its data.
+/// What a replica stores with its data. The backlog of a [catch-up](super::catch_up) may follow.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Remembered {
     pub is_settled: bool,
@@ -110,8 +120,13 @@ pub fn append(mut bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
 }
 
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<T>> {
+    Ok(split(bytes)?.map(|(part, _)| part))
+}
+
+/// Also returns what follows the part.
+pub fn split<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<(T, &[u8])>> {
     match bytes {
-        [VERSION, rest @ ..] => postcard::from_bytes(rest).map(Some).map_err(|_| Malformed),
+        [VERSION, rest @ ..] => postcard::take_from_bytes(rest).map(Some).map_err(|_| Malformed),
         _ => Ok(None),
     }
 }

@@ -56,6 +56,14 @@ mutants! {
     NeverParks,
     /// A durable wait counts copies in memory.
     AcksUnsynced,
+    /// An interrupted catch-up does not wait for its source.
+    AwaitsNoSource,
+    /// A partial copy becomes complete without a report.
+    HidesShortfall,
+    /// A restart takes a partial copy for a whole one.
+    ForgetsBacklog,
+    /// So does a newcomer that fetches it.
+    SendsNoBacklog,
 }
 
 #[derive(Debug)]
@@ -112,7 +120,7 @@ enum Storage {
     /// The set's version and whether it was settled, as last stored.
     Current(u64, bool),
     /// The replica is leaving, and stores only this. Members that stop together must still remember each other when they restart.
-    Final(Option<Vec<u8>>),
+    Final { record: Vec<u8>, is_unsaved: bool },
 }
 
 /// A message that the replica has to send.
@@ -272,13 +280,13 @@ impl Enrollment {
     // --- storage ---
 
     /// Starts from what [`Enrollment::take_unsaved`] returned in an earlier opening; empty if there was none. `has_data`: the store
-    /// had writes. After an error the replica is a newcomer.
-    pub fn resume(&mut self, stored: &[u8], has_data: bool, me: &NodeName) -> Read<()> {
+    /// had writes. After an error the replica is a newcomer. Returns what follows the record.
+    pub fn resume<'a>(&mut self, stored: &'a [u8], has_data: bool, me: &NodeName) -> Read<&'a [u8]> {
         self.is_resumed = has_data || !stored.is_empty();
         if stored.is_empty() || self.rules.lack(Mutant::ForgetsStoredSet) {
-            return Ok(());
+            return Ok(&[]);
         }
-        let Remembered { is_settled, set } = ack_messages::read(stored)?.ok_or(Malformed)?;
+        let (Remembered { is_settled, set }, rest) = ack_messages::split(stored)?.ok_or(Malformed)?;
         self.set.merge(Instant::ZERO, set, me);
         self.has_learned_before = is_settled;
         // The last replica has nobody to ask what happened since, so it starts like a newcomer.
@@ -286,7 +294,7 @@ impl Enrollment {
             self.stage = Stage::Settled;
         }
         self.storage = Storage::Current(self.set.version(), is_settled);
-        Ok(())
+        Ok(rest)
     }
 
     /// Whether the store had data, but no set that this replica had learned. Then call [`Enrollment::infer_from_writers`].
@@ -316,16 +324,24 @@ impl Enrollment {
         let (version, is_settled) = (self.set.version(), !matches!(self.stage, Stage::Newcomer(_)));
         let is_trivial = version == 0 && !self.was_shared;
         match &mut self.storage {
-            Storage::Final(last) => last.take(),
+            Storage::Final { record, is_unsaved } => core::mem::take(is_unsaved).then(|| record.clone()),
             // A replica that has never met another one has nothing to remember.
             Storage::Current(saved, was_settled) if is_trivial || (*saved, *was_settled) == (version, is_settled) => {
                 None
             }
             Storage::Current(..) => {
                 self.storage = Storage::Current(version, is_settled);
-                Some(ack_messages::append(Vec::new(), &Remembered { is_settled, set: self.set.records() }))
+                Some(self.record())
             }
         }
+    }
+
+    /// The same, whether it has changed or not.
+    pub(super) fn record(&self) -> Vec<u8> {
+        if let Storage::Final { record, .. } = &self.storage {
+            return record.clone();
+        }
+        ack_messages::append(Vec::new(), &Remembered { is_settled: self.founding().is_none(), set: self.set.records() })
     }
 
     /// For a driver that stores the record before it sends anything. From now on the replica acknowledges only to members of the set.
@@ -367,7 +383,7 @@ impl Enrollment {
 
     /// The replica begins to leave: later changes are not stored.
     pub fn stop_saving(&mut self) {
-        self.storage = Storage::Final(self.take_unsaved());
+        self.storage = Storage::Final { is_unsaved: self.take_unsaved().is_some(), record: self.record() };
         (self.stored_growth, self.is_durable) = (u64::MAX, false);
     }
 

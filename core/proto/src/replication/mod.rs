@@ -6,6 +6,7 @@
 //! | [`version_vector`] | dots and version vectors |
 //! | [`peers`] | the other members that have the data open |
 //! | [`partners`], [`newcomers`] | which peer is asked next |
+//! | [`catch_up`] | what an interrupted first catch-up still lacks |
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`audience`] | the members that may have a restricted write |
 //! | [`notary`] | signing and verifying data |
@@ -19,6 +20,7 @@ pub mod ack_messages;
 pub mod acks;
 pub mod audience;
 pub mod baseline;
+pub mod catch_up;
 pub mod census;
 pub mod enrollment;
 pub mod exchange;

@@ -37,7 +37,6 @@ impl Newcomers {
         self.asked.insert(from);
         let is_lowest = peers.live().next().is_none_or(|lowest| *me < lowest.name);
         match self.draw(peers, rng) {
-            None if peers.awaits_source() => Next::Pause,
             None => Next::Complete,
             Some(next) if is_lowest || self.asked.len() < AT_ONCE => Next::Ask(next),
             Some(_) => Next::Pause,

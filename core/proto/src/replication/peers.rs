@@ -4,6 +4,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::acks::Acks;
+use super::catch_up::CatchUp;
+use super::enrollment::Mutant;
 use super::messages::CollectionId;
 use super::notary::Notary;
 use super::partners::{Choice, Partners};
@@ -11,7 +13,6 @@ use super::version_vector::{VersionVector, Writer};
 use crate::id::{NodeName, RunId};
 use crate::replication::exchange::{Broken, Ended, Exchanges};
 use crate::rng::Rng;
-use crate::sorted::SortedSet;
 use crate::time::{Duration, Instant, Now};
 
 /// Another member that has the collection or the log open, or had it open when it was declared dead.
@@ -64,8 +65,7 @@ pub struct Peers {
     patience: Duration,
     partners: Partners,
     exchanges: Exchanges,
-    /// The members that have sent only part of the first catch-up.
-    sources: SortedSet<NodeName>,
+    pub catch_up: CatchUp,
 }
 
 impl Peers {
@@ -77,7 +77,7 @@ impl Peers {
             patience,
             partners: Partners::default(),
             exchanges: Exchanges::default(),
-            sources: SortedSet::new(),
+            catch_up: CatchUp::default(),
         }
     }
 
@@ -112,18 +112,29 @@ impl Peers {
         self.live().next().is_none() && (replicas.is_resumed() || !replicas.is_cut_off() && !is_early)
     }
 
-    /// Records a page of the first catch-up.
-    pub fn on_page(&mut self, from: RunId, has_more: bool) {
-        match self.acks.replicas.peers().iter().find(|peer| peer.run == from) {
-            Some(peer) if has_more => _ = self.sources.insert(peer.name.clone()),
-            Some(peer) => _ = self.sources.remove(&peer.name),
-            None => {}
-        }
+    /// See [`CatchUp::may_complete`].
+    pub fn may_complete(&mut self, known: &VersionVector) -> bool {
+        self.catch_up.may_complete(&self.acks.replicas, known)
     }
 
-    /// Whether the first catch-up has stopped partway, and its source may return with the rest.
-    pub fn awaits_source(&self) -> bool {
-        self.sources.iter().any(|name| self.acks.replicas.missing().contains(name))
+    /// See [`CatchUp::to_send`].
+    pub fn backlog(&self, known: &VersionVector) -> Vec<u8> {
+        if self.acks.replicas.rules.lack(Mutant::SendsNoBacklog) { Vec::new() } else { self.catch_up.to_send(known) }
+    }
+
+    /// Starts from what [`Peers::take_unsaved`] returned in an earlier opening. False: that record is unreadable.
+    pub fn resume(&mut self, stored: &[u8], has_data: bool, me: &NodeName) -> bool {
+        let rest = self.acks.replicas.resume(stored, has_data, me).ok();
+        let backlog = rest.filter(|_| !self.acks.replicas.rules.lack(Mutant::ForgetsBacklog));
+        self.catch_up.resume(backlog.unwrap_or_default(), has_data);
+        rest.is_some()
+    }
+
+    /// The record of the replica set and the backlog, if either has changed since the last call.
+    pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+        let replicas = &mut self.acks.replicas;
+        let record = replicas.take_unsaved().or_else(|| self.catch_up.is_unsaved().then(|| replicas.record()))?;
+        Some(self.catch_up.store(record))
     }
 
     /// One that can be asked, and that is none of `others`.

@@ -53,6 +53,11 @@ impl Replicated for Replica {
         Replica::is_complete(self)
     }
 
+    fn on_complete(&mut self) {
+        self.peers.catch_up.end();
+        self.save_replica_set();
+    }
+
     fn deadline(&self) -> Option<Instant> {
         if self.is_due() { Some(Instant::ZERO) } else { Replica::deadline(self) }
     }

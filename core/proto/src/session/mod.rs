@@ -32,6 +32,7 @@ use crate::log::batch::Batch;
 use crate::log::pages::Job;
 use crate::message::Delivery;
 use crate::replication::acks::{Acks, Goal};
+use crate::replication::catch_up::Shortfall;
 use crate::replication::census::Census;
 use crate::replication::exchange::{EXCHANGES_MAX, Ended};
 use crate::replication::peers::{Copies, Demand, Peers};
@@ -72,6 +73,9 @@ pub trait Replicated {
     /// The number of this opening's last write that other members can get.
     fn last_write(&self) -> u64;
     fn is_complete(&self) -> bool;
+    fn on_complete(&mut self) {
+        self.peers_mut().catch_up.end();
+    }
     fn deadline(&self) -> Option<Instant>;
     fn receive(&mut self, now: Now, delivery: &Delivery, out: Output<'_>);
     fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: Output<'_>);
@@ -145,6 +149,9 @@ pub struct Actions {
     pub confirmed: Vec<u64>,
     /// The sender of a message that lacked a proof of authorship.
     pub forger: Option<RunId>,
+    pub shortfall: Option<Shortfall>,
+    /// A log must store its backlog before the events that it has just fetched.
+    pub has_unsaved_backlog: bool,
 }
 
 /// What the application and the driver's threads must learn. The driver takes it before it releases the session's lock.
@@ -304,7 +311,10 @@ impl<R: Replicated + ?Sized> Session<R> {
             Input::Tick => replica.tick(now, out),
             Input::HandOver { until } => replica.hand_over(now, until, out),
         });
-        actions.forger = self.replica.peers_mut().take_forger();
+        let peers = self.replica.peers_mut();
+        actions.forger = peers.take_forger();
+        actions.shortfall = peers.catch_up.take_shortfall();
+        actions.has_unsaved_backlog = peers.catch_up.is_unsaved();
     }
 
     /// Runs any step of the replica, and notes what follows from it.
@@ -312,6 +322,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         let value = step(&mut self.replica, Output { actions, news: &mut self.news });
         if !self.is_complete && self.replica.is_complete() {
             (self.is_complete, self.news.is_complete) = (true, true);
+            self.replica.on_complete();
         }
         self.request_flush(now.mono);
         value

@@ -1,13 +1,16 @@
-//! What the application hears of a hand-over that has failed.
+//! What the application hears of a hand-over or a catch-up that has failed.
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::{Home, Phase, Replicated, Session};
+use crate::id::NodeName;
+use crate::replication::catch_up::Shortfall;
 use crate::replication::hand_over::Verdict;
 use crate::replication::parking::Parking;
 
-/// A hand-over that has not placed this node's data.
+/// A hand-over that has not placed this node's data, or a catch-up that has not brought all of it.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub text: String,
@@ -25,6 +28,35 @@ pub enum Severity {
 }
 
 impl<R: Replicated + ?Sized> Session<R> {
+    pub fn describe(&self, shortfall: &Shortfall) -> Report {
+        let label = &self.label;
+        let (text, severity) = match shortfall {
+            Shortfall::Interrupted(sources) => {
+                let sources = list(sources.iter()).unwrap_or_else(|| "another replica".into());
+                let text = format!(
+                    "{label} has only part of its data: the catch-up from {sources} was interrupted, and no replica has sent the \
+                     rest; start a member that has it in its data_dir, or write it again"
+                );
+                (text, Severity::Error)
+            }
+            Shortfall::Unreached(down) => {
+                let down = list(down.iter()).unwrap_or_default();
+                let text = format!(
+                    "{label} may lack data: no complete replica is up; restart the replicas that are down ({down}), or forget them"
+                );
+                (text, Severity::Warning)
+            }
+        };
+        Report { text, severity, is_loss: false }
+    }
+
+    /// The cause and the remedy, if the first catch-up waits for a member that is down.
+    pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {
+        let sources = list(self.replica.peers().catch_up.awaited(&self.acks().replicas))?;
+        let cause = format!("{} has only part of its data, and waits for {sources}", self.label);
+        Some((cause, "restart that member and open it there, or forget the member to go on without the rest"))
+    }
+
     /// The verdict of the hand-over, once, if the application must hear of it.
     pub fn take_report(&mut self) -> Option<Report> {
         let verdict = self.replica.peers_mut().acks.take_verdict()?;
@@ -72,4 +104,10 @@ impl<R: Replicated + ?Sized> Session<R> {
         let text = format!("{label}: no other member has confirmed this node's last writes, and {fate}: {cause}");
         Some(Report { text, severity, is_loss })
     }
+}
+
+/// Quotes the first few names. `None` if there are none.
+fn list<'a>(mut names: impl Iterator<Item = &'a NodeName>) -> Option<String> {
+    let first: Vec<_> = names.by_ref().take(4).map(|name| format!("{:?}", name.as_str())).collect();
+    (!first.is_empty()).then(|| first.join(", ") + if names.next().is_some() { " and others" } else { "" })
 }

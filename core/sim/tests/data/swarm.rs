@@ -74,6 +74,12 @@ fn a_mended_event_is_compacted() {
     assert_passes(&Plan::draw(7_300_395));
 }
 
+/// A replica fetched a partial copy before it had seen the member table, and concluded that it had asked everybody.
+#[test]
+fn a_newcomer_without_a_member_table_does_not_complete() {
+    [38, 162].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
+}
+
 /// A group changes the timing that these seeds depend on.
 fn without_group(seed: u64) -> Plan {
     Plan { has_group: false, ..Plan::draw(seed) }

@@ -93,6 +93,9 @@ impl Replica {
         };
         let name = |tenure| self.names.get(tenure).map_or("", |name| &**name);
         page.is_of_newcomer = !self.repair.is_complete;
+        if page.is_of_newcomer && (pull.after.is_none() || end.is_none()) {
+            page.backlog = self.peers.backlog(self.known.common());
+        }
         let bytes = page.finish((self.settings.id, pull.number), end, &known, name);
         for keys in self.orphans.between(pull.after, end).chunks(TOMBSTONES_MAX) {
             out.outgoing.push(Outgoing { to: from, bytes: tombstones(self.settings.id, keys), may_be_lost: false });

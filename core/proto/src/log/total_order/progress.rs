@@ -188,8 +188,8 @@ impl Progress {
     }
 
     /// `known`: all events of the sender, with the last page of a fetch.
-    pub fn on_page(&mut self, summary: &[u8], known: &VersionVector) {
-        if let Some(passed) = self.merge(summary).filter(|_| !known.is_empty()) {
+    pub fn on_page(&mut self, summary: &[u8], known: Option<&VersionVector>) {
+        if let Some((passed, known)) = self.merge(summary).zip(known) {
             self.fetched = Some((passed, known.clone()));
         }
     }

@@ -10,6 +10,7 @@
 //! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
 //! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
 //! | `authorship` | checks that no member accepts forged data |
+//! | `catch_up` | checks that a partial copy never passes for complete |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
@@ -20,6 +21,7 @@
 
 mod acknowledgements;
 mod authorship;
+mod catch_up;
 mod churn;
 mod collections;
 mod consumers;
@@ -154,6 +156,10 @@ impl Trial<'_> {
         if self.plan.is_signed {
             authorship::check(self.plan)?;
             self.count("forger");
+        }
+        if self.plan.has(Fault::Joiner) && self.plan.has(Fault::Kill) {
+            catch_up::check(self.plan)?;
+            self.count("interrupted catch-up");
         }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;

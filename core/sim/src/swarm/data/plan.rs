@@ -180,6 +180,9 @@ impl Mutant {
             Mutant::Enrollment(Set::IgnoresClosedStores) => {
                 plan.has_root && has(Fault::IdleRestart) && has(Fault::Joiner)
             }
+            Mutant::Enrollment(
+                Set::AwaitsNoSource | Set::HidesShortfall | Set::ForgetsBacklog | Set::SendsNoBacklog,
+            ) => plan.has(Fault::Joiner) && plan.has(Fault::Kill),
             Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)

@@ -1,0 +1,223 @@
+//! Keeps a copy whose first catch-up was interrupted from passing for complete.
+//!
+//! The first page of a fetch shows what its sender has. Until the replica has that too, it has a *backlog*, which it stores with
+//! its data and passes on with its pages. So neither a restart nor another newcomer takes the part for the whole.
+//!
+//! | when nobody has more to offer, and | the replica |
+//! |---|---|
+//! | it has the whole backlog | is complete |
+//! | a source is down but still in the replica set, and no complete replica has answered | waits |
+//! | otherwise | reports a [`Shortfall`], and is complete afterwards |
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::ack_messages::{self, Frontier};
+use super::enrollment::{Enrollment, Mutant};
+use super::version_vector::VersionVector;
+use crate::id::NodeName;
+use crate::sorted::SortedSet;
+
+/// Further sources are not awaited. Chosen.
+const SOURCES_MAX: usize = 16;
+
+/// How many writers a page's backlog names. One missing write is enough to expose a partial copy.
+const SENT_WRITERS_MAX: usize = 1024;
+
+/// How many writers a replica takes from the backlogs of others.
+const WRITERS_MAX: usize = 64 << 10;
+
+/// How often a replica asks again before it reports a shortfall, because the writes or the replica set may be in flight. Chosen.
+const RETRIES: u32 = 4;
+
+/// What a replica lacks, as it is sent and stored.
+#[derive(Debug, Serialize, Deserialize)]
+struct Backlog {
+    sources: Vec<String>,
+    writes: Frontier,
+    is_unmeasured: bool,
+}
+
+/// What a page of a collection or a log says about its sender.
+pub struct Page<'a> {
+    pub from: &'a NodeName,
+    /// With the first page of a fetch: what the sender has.
+    pub offered: Option<&'a VersionVector>,
+    pub has_more: bool,
+    pub backlog: &'a [u8],
+}
+
+/// Why a replica becomes complete although it may lack data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shortfall {
+    /// It has only part of what these members had.
+    Interrupted(Vec<NodeName>),
+    /// It began empty and has reached no complete replica, while these are down.
+    Unreached(Vec<NodeName>),
+}
+
+#[derive(Debug, Default)]
+pub struct CatchUp {
+    /// The source of the fetch that has not ended yet, and what it has.
+    fetch: Option<(NodeName, VersionVector)>,
+    /// What the sources of earlier fetches had, and which of them were interrupted.
+    expected: VersionVector,
+    sources: SortedSet<NodeName>,
+    /// A source did not say what it has: the first page of a log from release 0d3d937 does not.
+    is_unmeasured: bool,
+    /// It began with stored data and no backlog. Such a copy is merely stale, so it does not wait for the sources of others.
+    was_whole: bool,
+    has_met_complete: bool,
+    retries: u32,
+    shortfall: Option<Shortfall>,
+    has_given_up: bool,
+    has_reported: bool,
+    /// The backlog belongs in the store, and the store is out of date.
+    is_stored: bool,
+    is_unsaved: bool,
+}
+
+impl CatchUp {
+    /// Starts from the bytes of [`CatchUp::store`].
+    pub(super) fn resume(&mut self, stored: &[u8], has_data: bool) {
+        self.inherit(stored);
+        (self.was_whole, self.is_unsaved) = (has_data && !self.is_stored, false);
+    }
+
+    /// Call it before a page is applied. `known`: what this replica has.
+    pub fn on_page(&mut self, Page { from, offered, has_more, backlog }: Page<'_>, known: &VersionVector) {
+        self.inherit(backlog);
+        let Some(offered) = offered else { return };
+        // A retry replaces its first attempt.
+        self.fetch.take_if(|(source, before)| source == from && offered.covers_all(before));
+        self.abandon_fetch();
+        // Another partial copy is no source of the writes that both are waiting for.
+        let is_news = |dot| !known.covers(dot) && (backlog.is_empty() || !self.expected.covers(dot));
+        if offered.iter().any(is_news) || has_more && offered.is_empty() {
+            self.fetch = Some((from.clone(), offered.clone()));
+            (self.is_stored, self.is_unsaved) = (self.is_stored || has_more, self.is_unsaved || has_more);
+        }
+    }
+
+    /// Call it once the last page is applied.
+    pub fn on_last_page(&mut self, from: &NodeName, is_complete: bool, known: &VersionVector) {
+        if let Some((_, mut offered)) = self.fetch.take_if(|(source, _)| source == from) {
+            // A collection's first page can be ahead of its last one. A log's events may still be on their way to the store.
+            offered.meet(known);
+            self.expected.join(&offered);
+        }
+        self.has_met_complete |= is_complete;
+        self.is_unmeasured &= !is_complete && !self.sources.contains(from);
+    }
+
+    /// Takes the backlog of a replica whose data this one copies.
+    pub fn inherit(&mut self, bytes: &[u8]) {
+        let (Ok(Some(backlog)), false) = (ack_messages::read::<Backlog>(bytes), self.has_met_complete) else { return };
+        let before = (self.expected.fingerprint(), self.sources.len(), self.is_stored);
+        let room = WRITERS_MAX.saturating_sub(self.expected.len());
+        backlog.writes.dots().take(room).for_each(|dot| self.expected.raise(dot));
+        self.is_unmeasured |= backlog.is_unmeasured;
+        if !self.was_whole {
+            backlog.sources.iter().filter_map(|name| NodeName::new(name).ok()).for_each(|name| self.add_source(name));
+            self.is_stored = true;
+            self.is_unsaved |= before != (self.expected.fingerprint(), self.sources.len(), true);
+        }
+    }
+
+    /// The sources that may return with the rest.
+    pub fn awaited<'a>(&'a self, replicas: &'a Enrollment) -> impl Iterator<Item = &'a NodeName> {
+        let is_open = !self.has_met_complete && !self.has_given_up && !replicas.rules.lack(Mutant::AwaitsNoSource);
+        replicas.missing().iter().filter(move |&name| is_open && self.sources().any(|source| source == name))
+    }
+
+    /// Call it when nobody has more to offer, and again after a pause if it returns false. A shortfall costs such a pause, so that
+    /// the application hears of it before it reads.
+    pub fn may_complete(&mut self, replicas: &Enrollment, known: &VersionVector) -> bool {
+        self.abandon_fetch();
+        if self.has_given_up {
+            return true;
+        }
+        // A newcomer can offer its pages before this replica has seen the member table, which may list others.
+        if !replicas.has_peers() && !self.has_met_complete {
+            return false;
+        }
+        if self.is_unmeasured || !known.covers_all(&self.expected) {
+            if self.awaited(replicas).next().is_some() {
+                return false;
+            }
+            self.retries += 1;
+            if self.retries <= RETRIES {
+                return false;
+            }
+            self.has_given_up = true;
+            self.shortfall = Some(Shortfall::Interrupted(self.sources.iter().cloned().collect()));
+        } else if !self.has_reported
+            && !self.has_met_complete
+            && !replicas.is_resumed()
+            && !replicas.missing().is_empty()
+        {
+            self.shortfall = Some(Shortfall::Unreached(replicas.missing().to_vec()));
+        }
+        self.shortfall.take_if(|_| replicas.rules.lack(Mutant::HidesShortfall));
+        self.has_reported |= self.shortfall.is_some();
+        self.shortfall.is_none()
+    }
+
+    pub fn take_shortfall(&mut self) -> Option<Shortfall> {
+        self.shortfall.take()
+    }
+
+    /// The replica is complete, and its store has the data no later than it drops the backlog.
+    pub fn end(&mut self) {
+        *self = CatchUp { is_unsaved: self.is_stored || self.is_unsaved, ..CatchUp::default() };
+    }
+
+    /// The backlog for a page. Empty if `known` covers it.
+    pub fn to_send(&self, known: &VersionVector) -> Vec<u8> {
+        let backlog = self.backlog(known, SENT_WRITERS_MAX);
+        let is_done = backlog.writes.is_empty() && !backlog.is_unmeasured;
+        if is_done { Vec::new() } else { ack_messages::append(Vec::new(), &backlog) }
+    }
+
+    pub fn is_unsaved(&self) -> bool {
+        self.is_unsaved
+    }
+
+    /// Appends the backlog to a record for the store.
+    pub(super) fn store(&mut self, record: Vec<u8>) -> Vec<u8> {
+        self.is_unsaved = false;
+        match self.is_stored {
+            true => ack_messages::append(record, &self.backlog(&VersionVector::default(), WRITERS_MAX)),
+            false => record,
+        }
+    }
+
+    fn backlog(&self, known: &VersionVector, writers_max: usize) -> Backlog {
+        let offered = self.fetch.iter().flat_map(|(_, offered)| offered.iter());
+        Backlog {
+            sources: self.sources().map(|name| name.as_str().into()).collect(),
+            writes: self.expected.iter().chain(offered).filter(|&dot| !known.covers(dot)).take(writers_max).collect(),
+            is_unmeasured: self.is_unmeasured || self.fetch.as_ref().is_some_and(|(_, offered)| offered.is_empty()),
+        }
+    }
+
+    fn sources(&self) -> impl Iterator<Item = &NodeName> {
+        self.sources.iter().chain(self.fetch.iter().map(|(source, _)| source))
+    }
+
+    fn abandon_fetch(&mut self) {
+        if let Some((source, offered)) = self.fetch.take() {
+            self.expected.join(&offered);
+            self.is_unmeasured |= offered.is_empty();
+            self.add_source(source);
+        }
+    }
+
+    fn add_source(&mut self, name: NodeName) {
+        if self.sources.len() < SOURCES_MAX {
+            self.sources.insert(name);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Checks interrupted catch-ups in a cluster of its own: the only source goes away partway, and newcomers restart and join.
+//!
+//! A partial copy is not complete while its source may return. Otherwise it is complete only after a report, and a whole copy causes none.
+
+use alloc::format;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
+use super::{CONVERGENCE, Checked, NAME, Plan};
+use crate::disk::Disk;
+use crate::world::address;
+use crate::{NodeIndex, World};
+use bruit_proto::config::Config;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::Kind;
+use bruit_proto::executor::opening::{collection_id, log_id};
+use bruit_proto::rng::Rng;
+use bruit_proto::time::Duration;
+
+const SOURCE: NodeIndex = 0;
+const FIRST: NodeIndex = 1;
+const ITEMS: u64 = 100;
+
+/// Enough for the failure detector, and for a replica to conclude that it is alone.
+const OUTAGE: Duration = Duration::from_secs(20);
+
+struct Run<'a> {
+    plan: &'a Plan,
+    world: World,
+    is_log: bool,
+    disks: Vec<Disk>,
+    /// The members that have reported a partial copy.
+    reporters: Vec<NodeIndex>,
+}
+
+pub(super) fn check(plan: &Plan) -> Checked {
+    let rng = &mut Rng::new(plan.seed);
+    let (world, is_log) = (World::new(plan.seed), rng.chance(1, 2));
+    let mut run = Run { plan, world, is_log, disks: Vec::new(), reporters: Vec::new() };
+    run.add()?;
+    run.fill()?;
+    (0..1 + rng.index(2)).try_for_each(|_| run.add())?;
+    let share = 1 + rng.below(ITEMS / 4);
+    run.run_until(CONVERGENCE, |run| run.newcomers().any(|i| run.len(i) >= share))?;
+    run.world.kill(SOURCE);
+    for _ in 0..rng.index(4) {
+        run.run_until(Duration::from_millis(500 + rng.below(8_000)), |_| false)?;
+        if rng.chance(1, 2) { run.add()? } else { run.restart(FIRST + rng.index(run.disks.len() - FIRST))? }
+    }
+    run.run_until(OUTAGE, |_| false)?;
+    if let Some(i) = run.reporters.first() {
+        return Err(format!("n{i} has given up on a source that may return"));
+    }
+    let is_lost = rng.chance(2, 3);
+    if is_lost && rng.chance(1, 2) {
+        run.forget_source();
+    } else {
+        if is_lost {
+            run.disks[SOURCE] = Disk::new(plan.seed);
+        }
+        run.restart(SOURCE)?;
+    }
+    let is_done = |run: &Run<'_>| run.newcomers().all(|i| run.is_complete(i) && (is_lost || run.len(i) == ITEMS));
+    if !run.run_until(CONVERGENCE, is_done)? {
+        return Err("an interrupted catch-up does not end".into());
+    }
+    let mistaken = run.reporters.first().filter(|_| !is_lost);
+    mistaken.map_or(Ok(()), |i| Err(format!("n{i} has reported a loss, although the source has returned")))
+}
+
+impl Run<'_> {
+    fn id(&self) -> CollectionId {
+        if self.is_log { log_id(NAME) } else { collection_id(Kind::Map, NAME, Duration::ZERO) }
+    }
+
+    fn newcomers(&self) -> core::ops::Range<NodeIndex> {
+        FIRST..self.disks.len()
+    }
+
+    fn len(&self, i: NodeIndex) -> u64 {
+        let events = self.world.event_log(i, self.id()).map(|log| log.events());
+        events.or_else(|| Some(self.world.replica(i, self.id())?.len() as u64)).unwrap_or(0)
+    }
+
+    fn is_complete(&self, i: NodeIndex) -> bool {
+        self.world.session(i, self.id()).is_some_and(|session| session.replica.is_complete())
+    }
+
+    fn add(&mut self) -> Checked {
+        let (i, mut config) = (self.disks.len(), Config::new());
+        config.seeds = (0..3).map(|seed| address(seed).to_string()).collect();
+        config.sync_interval = Duration::from_secs(5);
+        self.world.add(&format!("n{i}"), config);
+        self.disks.push(Disk::new(self.plan.seed ^ i as u64));
+        self.open(i)
+    }
+
+    fn restart(&mut self, i: NodeIndex) -> Checked {
+        self.disks[i].lose_power();
+        self.world.power_off(i);
+        self.world.restart(i, None);
+        self.open(i)
+    }
+
+    fn open(&mut self, i: NodeIndex) -> Checked {
+        self.world.attach_disk(i, &self.disks[i]);
+        self.world.call(i, |engine, _, _| engine.offer_replica_lists());
+        let tuning = Plan { has_large_writes: false, ..self.plan.clone() }.tuning();
+        let opened = match self.is_log {
+            true => self.world.open_log(i, (NAME, &Config::new(), Default::default()), tuning, |_, _| {}),
+            false => self.world.open_named_collection(i, (Kind::Map, Duration::ZERO, NAME), tuning, |_| {}),
+        };
+        opened.map(drop).map_err(|error| error.text)
+    }
+
+    fn fill(&mut self) -> Checked {
+        let (id, value) = (self.id(), [7; 900]);
+        for key in (0..ITEMS).map(u64::to_be_bytes) {
+            let error = match self.is_log {
+                true => self.world.append(SOURCE, id, &[&[("", &value)]]).remove(0).err(),
+                false => {
+                    self.world.use_replica(SOURCE, id, |map, now| map.put(now, &key, &value, None).err()).flatten()
+                }
+            };
+            error.map_or(Ok(()), |error| Err(error.text))?;
+        }
+        // Newcomers must not get these as broadcasts.
+        self.world.run_for(CONVERGENCE);
+        Ok(())
+    }
+
+    fn forget_source(&mut self) {
+        let name = self.world.name(SOURCE).clone();
+        for i in self.newcomers() {
+            if self.world.call(i, |engine, now, out| engine.forget(now, &name, out)).is_err() {
+                self.world.forget_replica(i, &name);
+            }
+        }
+    }
+
+    /// Checks each member after each of its turns. Returns whether the condition was met in time.
+    fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) -> Checked<bool> {
+        let end = self.world.now().mono + limit;
+        while !is_done(self) {
+            let Some(step) = self.world.step(end) else { return Ok(false) };
+            step.node.filter(|&i| i != SOURCE).map_or(Ok(()), |i| self.check_partial_copy(i))?;
+        }
+        Ok(true)
+    }
+
+    fn check_partial_copy(&mut self, i: NodeIndex) -> Checked {
+        if self.is_complete(i) && (1..ITEMS).contains(&self.len(i)) && !self.reporters.contains(&i) {
+            return Err(format!("n{i} is complete with {} of {ITEMS} items, and has not reported it", self.len(i)));
+        }
+        if self.world.take_told(i).reports.iter().any(|report| report.text.contains("only part of its data")) {
+            self.reporters.push(i);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+"""A copy whose only source dies partway through the catch-up waits for it, or settles after a warning."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+import zlib
+
+import bruit
+import pytest
+from conftest import alone, until
+
+ITEMS = 2000
+LIMIT = 60
+OPTIONS = {"compressor": "deflate", "compress_min": 256}
+
+# A compressor sees every page, so the source can crash at a known point of the catch-up.
+SOURCE = f"""
+    import json, os, sys, time, zlib
+    import bruit
+
+    kind, role, options = sys.argv[1], sys.argv[2], json.loads(sys.argv[3])
+    budget = float("inf")
+
+    class Fuse:
+        def compress(self, data):
+            global budget
+            budget -= len(data)
+            if budget < 0:
+                os._exit(0)
+            return zlib.compress(data)
+        def decompress(self, block, size):
+            return zlib.decompress(block)
+
+    node = bruit.Node("source", bind="127.0.0.1:0", compress_with=Fuse(), **options).start()
+    data = getattr(node, kind)("data")
+    if role == "crash":
+        if kind == "log":
+            for _ in range({ITEMS} // 100):
+                data.append_all([("", bytes(4000))] * 100)
+        else:
+            data.settled({LIMIT})
+            writes = [data.put(str(key), bytes(4000)) for key in range({ITEMS})]
+            writes[-1].wait(0, {LIMIT}, durable="data_dir" in options)
+        budget = {ITEMS} * 4000 // 2
+    print("at", node.address)
+    time.sleep(3600)
+"""
+
+pytestmark = pytest.mark.parametrize("kind", ["map", "log"])
+
+
+class Deflate:
+    def compress(self, data):
+        return zlib.compress(data)
+
+    def decompress(self, block, size):
+        return zlib.decompress(block)
+
+
+@pytest.fixture
+def source(script, kind):
+    return lambda role, **options: script(SOURCE, kind, role, json.dumps({**OPTIONS, **options})).expect("at", LIMIT)
+
+
+def reader(name, seed, **options):
+    return alone(name, seeds=[seed], compress_with=Deflate(), **OPTIONS, **options)
+
+
+def settled_size(data, timeout=LIMIT):
+    return sum(1 for _ in data.read(timeout=timeout)) if isinstance(data, bruit.EventLog) else len(data.settled(timeout))
+
+
+def assert_waits(node, data):
+    until(lambda: 'check="catch_up_stalled"} 1' in node.metrics(), LIMIT)
+    with pytest.raises(TimeoutError, match=r'waits for "source"|forget any replica'):
+        settled_size(data, timeout=2)
+
+
+def assert_settles_after_a_warning(node, data, caplog):
+    assert 0 < settled_size(data) < ITEMS
+    assert node.stats()["catch_ups_incomplete"] == 1
+    until(lambda: 'only part of its data: the catch-up from "source"' in caplog.text, LIMIT)
+
+
+def test_a_partial_copy_and_its_copies_wait_for_the_source(source, kind, tmp_path):
+    seed = source("crash", data_dir=str(tmp_path / "source"))
+    with reader("first", seed, data_dir=str(tmp_path / "first")) as first:
+        assert_waits(first, getattr(first, kind)("data"))
+    with reader("first", seed, data_dir=str(tmp_path / "first")) as first:
+        stored = getattr(first, kind)("data")
+        with reader("second", first.address) as second:
+            fetched = getattr(second, kind)("data")
+            assert_waits(second, fetched)
+            assert not stored.is_complete
+            source("serve", data_dir=str(tmp_path / "source"), seeds=[first.address])
+            assert settled_size(stored) == settled_size(fetched) == ITEMS
+            assert first.stats()["catch_ups_incomplete"] == second.stats()["catch_ups_incomplete"] == 0
+
+
+def test_a_source_that_returns_empty_causes_a_warning(source, kind, tmp_path, caplog):
+    with reader("first", source("crash", data_dir=str(tmp_path))) as node:
+        data = getattr(node, kind)("data")
+        assert_waits(node, data)
+        shutil.rmtree(tmp_path)
+        source("serve", seeds=[node.address])
+        assert_settles_after_a_warning(node, data, caplog)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="proof of exit needs pidfd")
+def test_a_source_that_exits_without_a_store_causes_a_warning(source, kind, caplog):
+    with reader("first", source("crash")) as node:
+        assert_settles_after_a_warning(node, getattr(node, kind)("data"), caplog)
+
+
+def test_an_empty_copy_warns_of_a_replica_that_is_down(node, kind, tmp_path, caplog):
+    with alone("source", data_dir=str(tmp_path)) as source:
+        data = getattr(source, kind)("data")
+        node.join([source.address], timeout=LIMIT)
+        assert settled_size(data) == 0
+        source.stop()
+    assert settled_size(getattr(node, kind)("data")) == 0
+    assert node.stats()["catch_ups_incomplete"] == 1
+    until(lambda: "may lack data" in caplog.text, LIMIT)
