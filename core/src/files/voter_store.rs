@@ -25,12 +25,12 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    /// Until the thread takes it.
-    store: Option<VoterStore>,
+    /// Until the thread takes it. Boxed, like `last`, because most members never vote.
+    store: Option<Box<VoterStore>>,
     has_thread: bool,
     is_due: bool,
     /// The engine has ended, and this was its last flush.
-    last: Option<Option<Flush>>,
+    last: Option<Option<Box<Flush>>>,
 }
 
 impl VoterWriter {
@@ -44,7 +44,7 @@ impl VoterWriter {
     ) -> Result<Option<String>> {
         let files = Arc::new(Directory::of_owner(owner.directory(data_dir)?));
         let (store, recovery) = VoterStore::open(files, name.clone(), SLACK).map_err(|e| Error::new(Code::Io, e.0))?;
-        self.0.state.lock().store = Some(store);
+        self.0.state.lock().store = Some(Box::new(store));
         Ok(engine.attach_voter_store(clock::now(), recovery))
     }
 
@@ -80,7 +80,7 @@ impl VoterWriter {
     /// The engine has ended.
     pub fn end(&self, last: Option<Flush>) {
         let mut state = self.0.state.lock();
-        state.last.get_or_insert(last);
+        state.last.get_or_insert(last.map(Box::new));
         if !state.has_thread {
             (state.store, state.last) = (None, Some(None));
         }
@@ -113,7 +113,7 @@ impl Inner {
             drop(state);
             if let Some(last) = last {
                 // It has nothing that was acknowledged, so an error loses nothing.
-                last.into_iter().for_each(|flush| _ = store.write(flush));
+                last.into_iter().for_each(|flush| _ = store.write(*flush));
                 let _ = store.close();
                 return;
             }

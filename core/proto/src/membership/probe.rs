@@ -74,7 +74,7 @@ pub const FLIGHTS_MAX: usize = 16;
 pub const RELAYS_MAX: usize = 64;
 
 /// The number of recent pings for which a late ACK is still recognised.
-const RECENT: usize = 32;
+const RECENT: u64 = 32;
 
 /// The number of extra members to probe after a silent one, once a NACK has cleared the local link.
 const PROBED_AFTER_SILENCE: usize = 2;
@@ -90,7 +90,7 @@ pub struct Probe {
     plan: Option<Plan>,
     flights: Vec<Flight>,
     relays: Vec<Relay>,
-    recent: [Option<RecentPing>; RECENT],
+    recent: Vec<RecentPing>,
     robin: Vec<RunId>,
     seq: u64,
     /// Overrides the beat and fingerprint in PINGs.
@@ -203,7 +203,7 @@ impl Probe {
             plan: None,
             flights: Vec::new(),
             relays: Vec::new(),
-            recent: [None; RECENT],
+            recent: Vec::new(),
             robin: Vec::new(),
             seq: first_seq,
             ping_fields: None,
@@ -387,7 +387,8 @@ impl Probe {
             cx.out.send(to, &self.ping_frame(seq, cx.now.mono, members));
         }
         if let Some(run) = to.run {
-            self.recent[seq as usize % RECENT] = Some(RecentPing { seq, run, at: cx.now.mono, probe });
+            self.recent.retain(|ping| ping.seq % RECENT != seq % RECENT);
+            self.recent.push(RecentPing { seq, run, at: cx.now.mono, probe });
         }
         seq
     }
@@ -470,7 +471,7 @@ impl Probe {
             cx.out.send(relay.origin, &Frame::Ack { seq: relay.origin_seq, beat, fingerprint: 0 });
             return None;
         }
-        let sent = self.recent[seq as usize % RECENT].filter(|s| s.seq == seq);
+        let sent = self.recent.iter().find(|s| s.seq == seq).copied();
         let flight = self.flights.iter().position(|f| f.seq == seq);
         let run = flight.map(|i| self.flights[i].run).or_else(|| sent.map(|s| s.run))?;
         (self.answered, self.unanswered) = (Some(from), 0);
@@ -489,7 +490,7 @@ impl Probe {
         }
         let rtt = sent.filter(|_| direct && via == Via::Datagram).map(|s| cx.now.mono.since(s.at));
         if rtt.is_some() {
-            self.recent[seq as usize % RECENT] = None;
+            self.recent.retain(|ping| ping.seq != seq);
             self.streamed = self.streamed.filter(|&streamed| streamed != run);
         }
         let again = by_stream && self.streamed.replace(run).is_some();
@@ -527,7 +528,7 @@ impl Probe {
     /// For the simulator's memberlist mode: fails one probe whose period has elapsed, in whatever stage it is.
     pub fn give_up(&mut self, cx: &mut Cx<'_>, members: &Members) -> Option<Peer> {
         let (now, whole) = (cx.now.mono, cx.config.probe_interval * (self.health + 1));
-        let begun = |f: &Flight| self.recent[f.seq as usize % RECENT].filter(|s| s.seq == f.seq).map(|s| s.at);
+        let begun = |f: &Flight| self.recent.iter().find(|s| s.seq == f.seq).map(|s| s.at);
         let over = |f: &Flight| begun(f).is_none_or(|at| at + whole <= now);
         let flight = self.flights.swap_remove(self.flights.iter().position(over)?);
         if let (Stage::Direct { .. }, Some(entry)) = (flight.stage, members.get(flight.peer)) {

@@ -83,7 +83,11 @@ impl<T> Chunks<T> {
         const HALF: usize = CHUNK_MAX / 2;
         let (next, items) = match self.chunks.get_mut(at.chunk) {
             Some(full) => (at.chunk + 1, full.split_off(HALF)),
-            None => (0, Vec::new()),
+            None => {
+                // Many of a node's maps never get a second item.
+                self.chunks.reserve_exact(1);
+                (0, Vec::with_capacity(1))
+            }
         };
         self.chunks.insert(next, items);
         if at.index < HALF {

@@ -25,6 +25,9 @@ const DATAGRAM: usize = 1400;
 
 /// How many bytes are read from a link at once, and how often in one round.
 const READ: usize = 64 << 10;
+
+/// The read buffer has this size until a read fills it, which membership alone rarely does.
+const FIRST_READ: usize = 8 << 10;
 const READS_MAX: usize = 4;
 
 /// How many connections are accepted in one round.
@@ -506,7 +509,7 @@ impl<N: Driven> Driver<N> {
     }
 
     fn read(&mut self, id: usize, budget: &mut Budget) {
-        self.scratch.resize(READ, 0);
+        self.scratch.resize(if self.scratch.capacity() > FIRST_READ { READ } else { FIRST_READ }, 0);
         for _ in 0..READS_MAX {
             let Some(link) = self.links.get(id) else { return };
             let Some(mut socket) = link.socket() else { return };
@@ -519,9 +522,10 @@ impl<N: Driven> Driver<N> {
             };
             self.received(id, n);
             // The next round reads the rest.
-            if !budget.take(1 + n / DATAGRAM) || n < READ {
+            if !budget.take(1 + n / DATAGRAM) || n < self.scratch.len() {
                 return;
             }
+            self.scratch.resize(READ, 0);
         }
     }
 

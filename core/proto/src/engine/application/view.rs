@@ -170,14 +170,16 @@ impl Engine {
     fn survey(&mut self, now: Now) -> Arc<View> {
         let (members, snapshots, overlay) = (&self.members, &mut self.views.snapshots, &self.broadcasts.overlay);
         snapshots.keep(members.slots());
-        let mut rows: Vec<(Arc<Member>, Duration)> = members
-            .iter()
-            .map(|(peer, entry)| (snapshots.of(peer, entry, Relation::of(members, overlay, entry)), entry.rtt.mean()))
-            .collect();
+        // A vector that grew between the snapshots would leave holes in the heap.
+        let mut rows: Vec<(Arc<Member>, Duration)> = Vec::with_capacity(members.slots());
+        for (peer, entry) in members.iter() {
+            rows.push((snapshots.of(peer, entry, Relation::of(members, overlay, entry)), entry.rtt.mean()));
+        }
         sort_by(&mut rows, |a, b| a.0.name.cmp(&b.0.name));
         let local = rows.iter().position(|(m, _)| m.is_local).expect("we are always in our own table");
-        let (members, rtt): (Vec<_>, _) = rows.into_iter().unzip();
-        Arc::new(View { version: self.views.version, taken: now.mono, members: members.into(), rtt, local })
+        let rtt = rows.iter().map(|&(_, rtt)| rtt).collect();
+        let members = rows.into_iter().map(|(member, _)| member).collect();
+        Arc::new(View { version: self.views.version, taken: now.mono, members, rtt, local })
     }
 
     /// One member as the application sees it.
