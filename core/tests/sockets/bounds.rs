@@ -16,6 +16,8 @@ use bruit_core::view::{EventKind, MemberState};
 use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, Sessions};
 use bruit_core::wire::frame::{Entries, Frame, Frames, Record, Traits};
 use bruit_core::wire::stream::{StreamReader, write_record};
+use bruit_proto::wire::cursor::Writer;
+use bruit_proto::wire::tools::Tool;
 
 const FOR: Wait = Wait::For(LIMIT);
 
@@ -84,7 +86,7 @@ struct Forged {
 impl Forged {
     /// Joins the node at that address. The node must have no key.
     fn joined(at: SocketAddr, name: &str) -> (Forged, RunId) {
-        let run = RunId::new(0x1234_5678_9abc_def1).unwrap();
+        let run = RunId::new(name.bytes().fold(1, |run, byte| bruit_proto::rng::mix(run ^ u64::from(byte)))).unwrap();
         let envelope = Envelope::new("", &[], run, [3; 32], Limits { max_sessions: 16, derive_rate: 1000 });
         let stream = TcpStream::connect(at).unwrap();
         stream.set_read_timeout(Some(LIMIT)).unwrap();
@@ -113,6 +115,27 @@ impl Forged {
         (own, host)
     }
 
+    /// Continues on a new link, once the node answers there. Returns the old one.
+    fn redial(&mut self, host: RunId) -> TcpStream {
+        let stream = TcpStream::connect(self.stream.peer_addr().unwrap()).unwrap();
+        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        let old = std::mem::replace(&mut self.stream, stream);
+        (self.reader, self.reply) = (StreamReader::new(), self.envelope.hello(Instant::ZERO));
+        self.say(Some(host), &Frame::StatePull { run: host, have: Version(0) });
+        while self.reply.is_empty() {
+            self.read(|_| None::<()>);
+        }
+        self.relay_request(host);
+        old
+    }
+
+    fn relay_request(&mut self, host: RunId) {
+        let (mut body, id) = (Vec::new(), self.stream.local_addr().unwrap().port().into());
+        Tool::Ask { id, question: "unknown", data: &[] }.write(&mut Writer(&mut body));
+        self.say(Some(host), &Frame::Tool { body: &body });
+        self.hear(|frame| matches!(frame, Frame::Tool { .. }).then_some(()));
+    }
+
     fn say(&mut self, to: Option<RunId>, frame: &Frame<'_>) {
         let mut packet = vec![0; HEADER];
         frame.write(&mut packet);
@@ -128,26 +151,30 @@ impl Forged {
 
     /// Reads packets until `wanted` accepts a frame. Returns it with its sender.
     fn hear<T>(&mut self, wanted: impl Fn(Frame<'_>) -> Option<T>) -> (RunId, T) {
-        let mut buf = [0; 4096];
         loop {
-            let n = self.stream.read(&mut buf).unwrap();
-            assert!(n > 0, "the node hung up");
-            let (mut found, envelope, sessions) = (None, &self.envelope, &mut self.sessions);
-            let (from, reply) = (self.stream.peer_addr().unwrap(), &mut self.reply);
-            let record = |record: &mut [u8]| {
-                let opened = envelope.open_record(sessions, Instant::ZERO, (from, 0), record).unwrap();
-                if !opened.reply.is_empty() {
-                    *reply = opened.reply;
-                }
-                let mut frames = Frames::parse(opened.frames).unwrap();
-                found = found.take().or(frames.find_map(&wanted).map(|t| (opened.from, t)));
-                true
-            };
-            self.reader.push(&mut buf[..n], record).unwrap();
-            if let Some(found) = found {
+            if let Some(found) = self.read(&wanted) {
                 return found;
             }
         }
+    }
+
+    fn read<T>(&mut self, wanted: impl Fn(Frame<'_>) -> Option<T>) -> Option<(RunId, T)> {
+        let mut buf = [0; 4096];
+        let n = self.stream.read(&mut buf).unwrap();
+        assert!(n > 0, "the node hung up");
+        let (mut found, envelope, sessions) = (None, &self.envelope, &mut self.sessions);
+        let (from, reply) = (self.stream.peer_addr().unwrap(), &mut self.reply);
+        let record = |record: &mut [u8]| {
+            let opened = envelope.open_record(sessions, Instant::ZERO, (from, 0), record).unwrap();
+            if !opened.reply.is_empty() {
+                *reply = opened.reply;
+            }
+            let mut frames = Frames::parse(opened.frames).unwrap();
+            found = found.take().or(frames.find_map(&wanted).map(|t| (opened.from, t)));
+            true
+        };
+        self.reader.push(&mut buf[..n], record).unwrap();
+        found
     }
 }
 
@@ -173,6 +200,24 @@ fn a_peer_that_does_not_read_loses_records_beyond_its_queue() {
     let b = Witness::start(&config_b);
     assert_eq!(b.node.join(&[&a.address()], FOR), Ok(1));
     b.until("it is served", |w| w.view().find("a").is_some_and(|m| m.meta.contains_key("blob")));
+}
+
+/// If both ends dial at once, each may prefer a different link, and the response travels on the one that the node does not use.
+#[test]
+fn both_links_of_a_relayed_request_are_exempt_from_max_links() {
+    let mut config = config("a", &[]);
+    config.keys.clear();
+    set(&mut config, "probe_interval", "10m");
+    set(&mut config, "max_links", "1");
+    let a = Witness::start(&config);
+    let (mut relay, host) = Forged::joined(a.node.address().unwrap(), "relay");
+    relay.relay_request(host);
+    // The first link comes from the member's own address, which is pinned anyway.
+    drop(relay.redial(host));
+    a.until("the first link is closed", |w| w.stat("links") == 1);
+    let _crossed = relay.redial(host);
+    let _other = Forged::joined(a.node.address().unwrap(), "other");
+    assert_eq!((a.stat("links"), a.stat("links_evicted")), (3, 0));
 }
 
 // ---- names
