@@ -129,6 +129,10 @@ impl EventLog {
         Ok(self.log()?.is_complete())
     }
 
+    fn catch_up_stall(&self) -> PyResult<Option<(String, &'static str)>> {
+        Ok(self.log()?.catch_up_stall())
+    }
+
     fn __len__(&self) -> PyResult<usize> {
         Ok(usize::try_from(self.log()?.len()).unwrap_or(usize::MAX))
     }

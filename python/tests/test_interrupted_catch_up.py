@@ -35,7 +35,7 @@ SOURCE = f"""
 
     node = bruit.Node("source", bind="127.0.0.1:0", compress_with=Fuse(), **options).start()
     data = getattr(node, kind)("data")
-    if role == "crash":
+    if role != "serve":
         if kind == "log":
             for _ in range({ITEMS} // 100):
                 data.append_all([("", bytes(4000))] * 100)
@@ -45,10 +45,13 @@ SOURCE = f"""
             writes[-1].wait(0, {LIMIT}, durable="data_dir" in options)
         budget = {ITEMS} * 4000 // 2
     print("at", node.address)
+    if role == "park":
+        node.join([sys.argv[4]], timeout={LIMIT})
+        node.leave({LIMIT})
     time.sleep(3600)
 """
 
-pytestmark = pytest.mark.parametrize("kind", ["map", "log"])
+linux = pytest.mark.skipif(sys.platform != "linux", reason="proof of exit needs pidfd")
 
 
 class Deflate:
@@ -57,6 +60,11 @@ class Deflate:
 
     def decompress(self, block, size):
         return zlib.decompress(block)
+
+
+@pytest.fixture(params=["map", "log"])
+def kind(request):
+    return request.param
 
 
 @pytest.fixture
@@ -74,7 +82,7 @@ def settled_size(data, timeout=LIMIT):
 
 def assert_waits(node, data):
     until(lambda: 'check="catch_up_stalled"} 1' in node.metrics(), LIMIT)
-    with pytest.raises(TimeoutError, match=r'waits for "source"|forget any replica'):
+    with pytest.raises(TimeoutError, match='waits for "source"'):
         settled_size(data, timeout=2)
 
 
@@ -99,6 +107,15 @@ def test_a_partial_copy_and_its_copies_wait_for_the_source(source, kind, tmp_pat
             assert first.stats()["catch_ups_incomplete"] == second.stats()["catch_ups_incomplete"] == 0
 
 
+def test_forgetting_the_source_ends_the_wait_and_the_lag(source, kind, tmp_path, caplog):
+    with reader("first", source("crash", data_dir=str(tmp_path))) as node:
+        data = getattr(node, kind)("data")
+        assert_waits(node, data)
+        node.forget("source")
+        assert_settles_after_a_warning(node, data, caplog)
+        assert all(f'check="{check}"}} 0' in node.metrics() for check in ("catch_up_stalled", "replication_lag"))
+
+
 def test_a_source_that_returns_empty_causes_a_warning(source, kind, tmp_path, caplog):
     with reader("first", source("crash", data_dir=str(tmp_path))) as node:
         data = getattr(node, kind)("data")
@@ -108,10 +125,19 @@ def test_a_source_that_returns_empty_causes_a_warning(source, kind, tmp_path, ca
         assert_settles_after_a_warning(node, data, caplog)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="proof of exit needs pidfd")
+@linux
 def test_a_source_that_exits_without_a_store_causes_a_warning(source, kind, caplog):
     with reader("first", source("crash")) as node:
         assert_settles_after_a_warning(node, getattr(node, kind)("data"), caplog)
+
+
+@linux
+def test_a_partly_parked_copy_warns_the_application_that_opens_it(script, caplog):
+    with alone("keeper", compress_with=Deflate(), **OPTIONS) as keeper:
+        script(SOURCE, "map", "park", json.dumps(OPTIONS), keeper.address)
+        until(lambda: keeper.stats()["catch_ups_incomplete"], LIMIT)
+        with reader("worker", keeper.address) as worker:
+            assert_settles_after_a_warning(worker, worker.map("data"), caplog)
 
 
 def test_an_empty_copy_warns_of_a_replica_that_is_down(node, kind, tmp_path, caplog):

@@ -333,6 +333,12 @@ impl EventLog {
         self.0.log.read(Log::is_complete)
     }
 
+    /// The cause and the remedy, if the first catch-up waits for a member that is down.
+    #[doc(hidden)]
+    pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {
+        bruit_proto::executor::SessionLock::session(&*self.0.log, |session| session.catch_up_stall())
+    }
+
     /// Returns whether the log was opened with `one_order`.
     pub fn is_ordered(&self) -> bool {
         self.0.log.is_ordered

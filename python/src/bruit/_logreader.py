@@ -144,7 +144,7 @@ class LogReader(Stream[LogEvent]):
             if native.is_stalled:
                 raise TimeoutError(f"{log}: a damaged record was not repaired within {self._timeout} s; wait longer")
             if self._to_end:
-                remedy = "wait longer, and restart or forget any replica that is down"
+                remedy = "; ".join(self._log.catch_up_stall() or ["wait longer, and restart or forget any replica that is down"])
                 raise TimeoutError(f"{log}: this member has not caught up within {self._timeout} s; {remedy}")
             if self._is_filtered:
                 return

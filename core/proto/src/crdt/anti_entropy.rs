@@ -367,7 +367,7 @@ impl Replica {
 
     /// How many writes other replicas are known to have, and this one does not have yet.
     pub fn behind(&self) -> u64 {
-        tenure::lag(self.known.common(), &self.repair.ahead)
+        if self.peers.are_all(&[]) { 0 } else { tenure::lag(self.known.common(), &self.repair.ahead) }
     }
 
     // --- pulling ---

@@ -166,7 +166,7 @@ pub struct Page<'a> {
     pub names: Vec<(Tenure, &'a str)>,
     /// Its sender is not complete yet: see [`newcomers`](crate::replication::newcomers).
     pub is_of_newcomer: bool,
-    /// What a newcomer still lacks, with its first and last page: see [`catch_up`](crate::replication::catch_up).
+    /// What its sender still lacks, with its first and last page: see [`catch_up`](crate::replication::catch_up).
     pub backlog: &'a [u8],
 }
 
@@ -442,8 +442,8 @@ impl PageWriter {
             w.text(name(tenure));
         }
         w.bytes(&self.values);
-        if self.is_of_newcomer {
-            w.byte(1);
+        if self.is_of_newcomer || !self.backlog.is_empty() {
+            w.byte(self.is_of_newcomer.into());
             w.0.extend_from_slice(&self.backlog);
         }
         bytes
@@ -627,17 +627,7 @@ fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
         return Err(Malformed);
     }
     let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
-    Ok(Page {
-        number,
-        upto,
-        known,
-        same,
-        values,
-        proofs,
-        names,
-        is_of_newcomer,
-        backlog: if is_of_newcomer { r.rest() } else { &[] },
-    })
+    Ok(Page { number, upto, known, same, values, proofs, names, is_of_newcomer, backlog: r.rest() })
 }
 
 #[cfg(test)]

@@ -287,7 +287,7 @@ impl Log {
 
     /// How many events other members are known to have, and this one does not have yet.
     pub fn behind(&self) -> u64 {
-        self.taken.lacks(&self.repair.ahead)
+        if self.peers.are_all(&[]) { 0 } else { self.taken.lacks(&self.repair.ahead) }
     }
 
     // --- fetching ---

@@ -67,7 +67,7 @@ pub struct CatchUp {
     sources: SortedSet<NodeName>,
     /// A source did not say what it has: the first page of a log from release 0d3d937 does not.
     is_unmeasured: bool,
-    /// It began with stored data and no backlog. Such a copy is merely stale, so it does not wait for the sources of others.
+    /// This opening or an earlier one has been complete. Such a copy is merely stale, so it does not wait for the sources of others.
     was_whole: bool,
     has_met_complete: bool,
     retries: u32,
@@ -81,9 +81,9 @@ pub struct CatchUp {
 
 impl CatchUp {
     /// Starts from the bytes of [`CatchUp::store`].
-    pub(super) fn resume(&mut self, stored: &[u8], has_data: bool) {
+    pub(super) fn resume(&mut self, stored: &[u8], is_resumed: bool) {
         self.inherit(stored);
-        (self.was_whole, self.is_unsaved) = (has_data && !self.is_stored, false);
+        (self.was_whole, self.is_unsaved) = (is_resumed && !self.is_stored, false);
     }
 
     /// Call it before a page is applied. `known`: what this replica has.
@@ -153,11 +153,7 @@ impl CatchUp {
             }
             self.has_given_up = true;
             self.shortfall = Some(Shortfall::Interrupted(self.sources.iter().cloned().collect()));
-        } else if !self.has_reported
-            && !self.has_met_complete
-            && !replicas.is_resumed()
-            && !replicas.missing().is_empty()
-        {
+        } else if !self.has_reported && !self.has_met_complete && !self.was_whole && !replicas.missing().is_empty() {
             self.shortfall = Some(Shortfall::Unreached(replicas.missing().to_vec()));
         }
         self.shortfall.take_if(|_| replicas.rules.lack(Mutant::HidesShortfall));
@@ -171,7 +167,7 @@ impl CatchUp {
 
     /// The replica is complete, and its store has the data no later than it drops the backlog.
     pub fn end(&mut self) {
-        *self = CatchUp { is_unsaved: self.is_stored || self.is_unsaved, ..CatchUp::default() };
+        *self = CatchUp { is_unsaved: self.is_stored || self.is_unsaved, was_whole: true, ..CatchUp::default() };
     }
 
     /// The backlog for a page. Empty if `known` covers it.
@@ -185,9 +181,9 @@ impl CatchUp {
         self.is_unsaved
     }
 
-    /// Appends the backlog to a record for the store.
+    /// Appends the backlog to a record for the store. Even an empty one shows that the catch-up has not ended.
     pub(super) fn store(&mut self, record: Vec<u8>) -> Vec<u8> {
-        self.is_unsaved = false;
+        (self.is_stored, self.is_unsaved) = (self.is_stored || !self.was_whole, false);
         match self.is_stored {
             true => ack_messages::append(record, &self.backlog(&VersionVector::default(), WRITERS_MAX)),
             false => record,

@@ -126,7 +126,7 @@ impl Peers {
     pub fn resume(&mut self, stored: &[u8], has_data: bool, me: &NodeName) -> bool {
         let rest = self.acks.replicas.resume(stored, has_data, me).ok();
         let backlog = rest.filter(|_| !self.acks.replicas.rules.lack(Mutant::ForgetsBacklog));
-        self.catch_up.resume(backlog.unwrap_or_default(), has_data);
+        self.catch_up.resume(backlog.unwrap_or_default(), self.acks.replicas.is_resumed());
         rest.is_some()
     }
 

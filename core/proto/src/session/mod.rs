@@ -322,7 +322,10 @@ impl<R: Replicated + ?Sized> Session<R> {
         let value = step(&mut self.replica, Output { actions, news: &mut self.news });
         if !self.is_complete && self.replica.is_complete() {
             (self.is_complete, self.news.is_complete) = (true, true);
-            self.replica.on_complete();
+            // No application has heard of a parked copy's shortfall, so it passes its backlog on.
+            if self.parked.is_none() {
+                self.replica.on_complete();
+            }
         }
         self.request_flush(now.mono);
         value

@@ -54,7 +54,10 @@ impl<R: Replicated + ?Sized> Session<R> {
     pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {
         let sources = list(self.replica.peers().catch_up.awaited(&self.acks().replicas))?;
         let cause = format!("{} has only part of its data, and waits for {sources}", self.label);
-        Some((cause, "restart that member and open it there, or forget the member to go on without the rest"))
+        Some((
+            cause,
+            "open it on that member again, or, if the member is gone for good, forget it to go on without the rest",
+        ))
     }
 
     /// The verdict of the hand-over, once, if the application must hear of it.

@@ -93,7 +93,7 @@ impl Replica {
         };
         let name = |tenure| self.names.get(tenure).map_or("", |name| &**name);
         page.is_of_newcomer = !self.repair.is_complete;
-        if page.is_of_newcomer && (pull.after.is_none() || end.is_none()) {
+        if pull.after.is_none() || end.is_none() {
             page.backlog = self.peers.backlog(self.known.common());
         }
         let bytes = page.finish((self.settings.id, pull.number), end, &known, name);
