@@ -169,7 +169,7 @@ SEALING = "a probe of 3 or 4 bytes carries 34 bytes of encryption overhead and 2
 PROBES = "one probe and one ACK per second; fewer would delay detection"
 PAGES = "file-backed pages of the executable, which processes share and further nodes do not add to"
 KEPT = (
-    "a node needs 15 kB, plus per member 160 bytes of view, 115 of table and 150 of session; the allocator retains what the "
+    "a node needs 20 kB, plus per member 160 bytes of view, 115 of table and 150 of session; the allocator retains what the "
     "joins used"
 )
 
