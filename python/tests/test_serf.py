@@ -4,9 +4,11 @@ import concurrent.futures
 import json
 import os
 import re
+import select
 import shutil
 import signal
 import subprocess
+import threading
 
 import pytest
 from agents import CLI, KEY, LIMIT, LINUX, OTHER_KEY, Fleet
@@ -49,7 +51,7 @@ tags
 def script(fleet, serf):
     fleet.path.joinpath("conf.d").mkdir(parents=True)
     a, b, c, nobody = map(fleet.host, ["a", "b", "c", "nobody"])
-    results = {}
+    results, dispatching = {}, threading.Lock()
     how = {"cwd": fleet.path, "env": {**os.environ, "SERF_RPC_ADDR": f"{a}:7373", "BRUIT_KEY_FILE": "keyring"}}
 
     def write(file, value):
@@ -65,8 +67,13 @@ def script(fleet, serf):
         return sorted(re.sub(r"\S+,\S+", lambda tags: ",".join(sorted(tags[0].split(","))), text).splitlines())
 
     def run(line):
-        done = subprocess.run([*serf, *line.split()], capture_output=True, text=True, timeout=LIMIT, **how)
-        return done.returncode or normalized(done.stdout)
+        # Serf tracks queries by Lamport time, so of two that start together one can lose its responses.
+        with dispatching:
+            process = fleet.spawn([*serf, *line.split()], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, **how)
+            if line.startswith("query"):
+                select.select([process.stdout], [], [], LIMIT)
+        output, _ = process.communicate(timeout=LIMIT)
+        return process.returncode or normalized(output)
 
     def agent(flags):
         return fleet.spawn([*serf, "agent", *flags.split()], stdout=subprocess.DEVNULL, **how)
