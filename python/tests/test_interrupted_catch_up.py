@@ -111,6 +111,7 @@ def test_forgetting_the_source_ends_the_wait_and_the_lag(source, kind, tmp_path,
     with reader("first", source("crash", data_dir=str(tmp_path))) as node:
         data = getattr(node, kind)("data")
         assert_waits(node, data)
+        until(lambda: node.member("source").state == "dead", LIMIT)
         node.forget("source")
         assert_settles_after_a_warning(node, data, caplog)
         assert all(f'check="{check}"}} 0' in node.metrics() for check in ("catch_up_stalled", "replication_lag"))
