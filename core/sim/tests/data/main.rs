@@ -16,6 +16,7 @@ mod scaling;
 mod shared_collections;
 mod shared_texts;
 mod store_faults;
+mod store_patches;
 mod swarm;
 mod texts;
 

@@ -12,7 +12,7 @@ use bruit_store::segments::Segments;
 type Records = BTreeMap<u64, Vec<u8>>;
 
 /// Small, so that a history has many segments.
-fn open(disk: &Disk) -> Stored<Segments> {
+pub fn open(disk: &Disk) -> Stored<Segments> {
     Segments::open_on(disk.directory(), 4 << 10..=16 << 10)
 }
 
@@ -33,7 +33,7 @@ enum Call {
     Set(String, Vec<u8>),
 }
 
-fn each_history(count: u64, run: impl Fn(u64)) {
+pub fn each_history(count: u64, run: impl Fn(u64)) {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
     let seeds = match number("BRUIT_SEED") {
         Some(seed) => seed..seed + 1,
@@ -46,7 +46,7 @@ fn each_history(count: u64, run: impl Fn(u64)) {
 }
 
 /// All records, `None` for damaged ones.
-fn read_all(store: &Segments) -> BTreeMap<u64, Option<Vec<u8>>> {
+pub fn read_all(store: &Segments) -> BTreeMap<u64, Option<Vec<u8>>> {
     let (mut all, mut next) = (BTreeMap::new(), 0);
     let read = store.read(0, &mut |position, found| {
         assert!(position >= next, "{position} comes before {next}");

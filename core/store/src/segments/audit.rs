@@ -240,8 +240,7 @@ impl<'a> Audit<'a> {
     }
 
     fn has_patch(&self, position: u64) -> bool {
-        let patch = self.patches.next(position).filter(|patch| patch.contains(&position));
-        patch.is_some_and(|patch| self.patches.load(&patch).is_ok_and(|records| records.contains_key(&position)))
+        matches!(self.patches.load(position), Ok(Some((_, records))) if records.contains_key(&position))
     }
 
     /// Positions jump at each opening, so only the last of a range is sure to have had a record.

@@ -279,6 +279,20 @@ impl Segments {
         self.patches.cut(before)
     }
 
+    fn remove_from_segments(&self, mut positions: BTreeSet<u64>, writing: &mut Writing) -> Stored<()> {
+        while let Some(&first) = positions.first() {
+            let part = self.content().part(first);
+            let Some((segment, extent, then)) = part else { break };
+            let later = positions.split_off(&then);
+            segment.remove(&*self.files, extent, &positions, &mut writing.failure)?;
+            if extent.limit.is_none() && segment.is_mostly_removed() {
+                self.shrink(&segment, extent)?;
+            }
+            positions = later;
+        }
+        Ok(())
+    }
+
     /// Frees the space of a segment's removed records.
     fn shrink(&self, segment: &Arc<Segment>, extent: Extent) -> Stored<()> {
         let new = Arc::new(segment.shrink(&*self.files, extent)?);
@@ -383,9 +397,11 @@ impl Store for Segments {
             if !self.read_segments(from..patch.start, f)? {
                 return Ok(());
             }
-            let (records, range) = (self.patches.load(&patch)?, from.max(patch.start)..patch.end);
-            let mut records = records.range(range.clone()).peekable();
-            let goes_on = self.read_segments(range, &mut |position, found| {
+            from = from.max(patch.start);
+            // A removal may have shortened the patch in the meantime.
+            let Some((end, records)) = self.patches.load(from)? else { continue };
+            let mut records = records.range(from..end).peekable();
+            let goes_on = self.read_segments(from..end, &mut |position, found| {
                 let mut due = std::iter::from_fn(|| records.next_if(|(at, _)| **at < position));
                 due.all(|(&at, record)| f(at, Found::Record(record)))
                     && f(
@@ -396,7 +412,7 @@ impl Store for Segments {
             if !goes_on || !records.all(|(&at, record)| f(at, Found::Record(record))) {
                 return Ok(());
             }
-            from = patch.end;
+            from = end;
         }
         self.read_segments(from..u64::MAX, f).map(drop)
     }
@@ -443,21 +459,18 @@ impl Store for Segments {
 
     fn remove(&self, positions: &[u64]) -> Stored<()> {
         let mut writing = self.writing.lock();
-        let mut positions: BTreeSet<u64> = positions.iter().copied().collect();
-        for patch in std::iter::successors(self.patches.next(0), |patch| self.patches.next(patch.end)) {
-            if positions.range(patch.clone()).next().is_some() {
-                self.patches.rewrite(patch, |records| records.retain(|position, _| !positions.contains(position)))?;
-            }
+        let positions: BTreeSet<u64> = positions.iter().copied().collect();
+        let patches = std::iter::successors(self.patches.next(0), |patch| self.patches.next(patch.end));
+        let patches = Vec::from_iter(patches.filter(|patch| positions.range(patch.clone()).next().is_some()));
+        // A segment cannot store a removal between two damaged records, so it drops all that these patches override.
+        let mut obsolete = positions.clone();
+        for patch in &patches {
+            obsolete.extend(self.patches.load(patch.start)?.iter().flat_map(|(_, records)| records.keys()));
         }
-        while let Some(&first) = positions.first() {
-            let part = self.content().part(first);
-            let Some((segment, extent, then)) = part else { break };
-            let later = positions.split_off(&then);
-            segment.remove(&*self.files, extent, &positions, &mut writing.failure)?;
-            if extent.limit.is_none() && segment.is_mostly_removed() {
-                self.shrink(&segment, extent)?;
-            }
-            positions = later;
+        // The segments come first, or a reader would see the damage that a patch has covered.
+        self.remove_from_segments(obsolete, &mut writing)?;
+        for patch in patches {
+            self.patches.rewrite(patch, |records| records.retain(|position, _| !positions.contains(position)))?;
         }
         self.find_first()?;
         let first = self.range().start;

@@ -1,6 +1,6 @@
 //! Records that replace lost ones. They lie in files of their own, because their place in a segment is unknown, or the segment is gone.
 //!
-//! A patch has the records of a segment, and its name has its range of positions. It is written once, and overrides the segments.
+//! A patch has the records of a segment, and its name has its range of positions. It overrides the segments, and a change replaces the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -32,6 +32,12 @@ struct State {
     cached: Option<((u64, u64), Arc<Records>)>,
 }
 
+impl State {
+    fn next(&self, from: u64) -> Option<(u64, u64)> {
+        self.ranges.iter().copied().find(|&(_, end)| end > from)
+    }
+}
+
 impl Patches {
     pub fn open(files: Arc<dyn Files>, salt: u32, names: &[String]) -> Patches {
         let ranges = names.iter().filter_map(|text| parse_name(text));
@@ -40,16 +46,19 @@ impl Patches {
 
     /// The positions of the next patch that ends behind `from`.
     pub fn next(&self, from: u64) -> Option<Range<u64>> {
-        self.state.lock().ranges.iter().find(|(_, end)| *end > from).map(|&(start, end)| start..end)
+        self.state.lock().next(from).map(|(start, end)| start..end)
     }
 
-    /// Its intact records.
-    pub fn load(&self, range: &Range<u64>) -> Stored<Arc<Records>> {
-        let (mut state, key) = (self.state.lock(), (range.start, range.end));
-        match state.cached.as_ref().filter(|(cached, _)| *cached == key) {
-            Some((_, records)) => Ok(records.clone()),
-            None => Ok(state.cached.insert((key, Arc::new(self.read(key)?))).1.clone()),
-        }
+    /// The end and the intact records of the patch that covers a position. The lookup and the read share one critical section,
+    /// because a rewrite can rename the file.
+    pub fn load(&self, position: u64) -> Stored<Option<(u64, Arc<Records>)>> {
+        let mut state = self.state.lock();
+        let Some(key) = state.next(position).filter(|&(start, _)| start <= position) else { return Ok(None) };
+        let records = match state.cached.as_ref().filter(|(cached, _)| *cached == key) {
+            Some((_, records)) => records.clone(),
+            None => state.cached.insert((key, Arc::new(self.read(key)?))).1.clone(),
+        };
+        Ok(Some((key.1, records)))
     }
 
     /// Changes the records of the patches that overlap `range`, which must cover all that `change` adds.
