@@ -96,3 +96,23 @@ fn removed_records_of_a_patch_stay_removed_after_a_restart() {
         assert_eq!(removed.iter().find(|at| all.contains_key(at)), None);
     });
 }
+
+#[test]
+fn a_read_sees_a_patch_that_was_written_after_it_began() {
+    let disk = Disk::new(1);
+    let store = open(&disk).unwrap();
+    (0..RECORDS).for_each(|at| store.append(at, &[&record(at)]).unwrap());
+    for (trigger, range) in [(0, 40..50), (60, RECORDS - 10..RECORDS)] {
+        let mut positions = Vec::new();
+        let read = store.read(0, &mut |at, _| {
+            positions.push(at);
+            if at == trigger {
+                store.refill(range.clone().map(|at| (at, record(at))).collect()).unwrap();
+                store.remove(&[range.start]).unwrap();
+            }
+            true
+        });
+        read.unwrap();
+        assert!(range.skip(1).all(|at| positions.contains(&at)) && positions.is_sorted_by(|a, b| a < b));
+    }
+}

@@ -13,6 +13,7 @@
 //! | `index` | a sparse index of a file's records |
 //! | `segment` | reads a file and rewrites individual records |
 //! | `patches` | records that replace lost ones |
+//! | `reading` | merges segments and patches for a reader |
 //! | `values` | small values by name |
 //! | `frozen`, `listing` | read-only access to a store that is in use |
 //! | `audit` | verifies such a store |
@@ -34,6 +35,7 @@ mod index;
 pub mod listing;
 mod open;
 mod patches;
+mod reading;
 mod segment;
 mod values;
 mod walk;
@@ -42,13 +44,14 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use crossbeam_channel::Receiver;
 
 use self::appender::Tail;
 use self::format::{FILE_HEAD, FileHead, Link};
 use self::patches::Patches;
-use self::segment::{Extent, Segment, Went};
+use self::segment::{Extent, Segment};
 use self::values::Values;
 use crate::directory::Directory;
 use bruit_os::lock::{Mutex, MutexGuard};
@@ -69,6 +72,8 @@ pub struct Segments {
     content: Mutex<Content>,
     values: Values,
     patches: Patches,
+    /// How often patches have gained records.
+    refills: AtomicUsize,
 }
 
 struct Writing {
@@ -132,6 +137,7 @@ impl Segments {
             content: Mutex::new(content),
             values: found.values,
             patches: found.patches,
+            refills: AtomicUsize::new(0),
         };
         // If the end of the store is lost, its events are appended again.
         let end = store.range().end;
@@ -173,24 +179,6 @@ impl Segments {
 
     fn content(&self) -> MutexGuard<'_, Content> {
         self.content.lock()
-    }
-
-    /// Reads without the patches. Returns false if `f` has.
-    fn read_segments(&self, mut range: Range<u64>, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<bool> {
-        let mut goes_on = true;
-        while !range.is_empty() {
-            let Some((segment, extent, then)) = self.content().part(range.start) else { break };
-            let went = segment.read(&*self.files, extent, range.start, &mut |position, found| {
-                goes_on = position >= range.end || f(position, found);
-                goes_on && position < range.end
-            })?;
-            match went {
-                Went::ToTheEnd => range.start = then,
-                Went::Stopped => break,
-                Went::Nowhere => {}
-            }
-        }
-        Ok(goes_on)
     }
 
     /// Looks for the first record, after it may have been removed.
@@ -392,29 +380,8 @@ impl Store for Segments {
         self.writing.lock().failure.is_none() && self.values.is_intact()
     }
 
-    fn read(&self, mut from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()> {
-        while let Some(patch) = self.patches.next(from) {
-            if !self.read_segments(from..patch.start, f)? {
-                return Ok(());
-            }
-            from = from.max(patch.start);
-            // A removal may have shortened the patch in the meantime.
-            let Some((end, records)) = self.patches.load(from)? else { continue };
-            let mut records = records.range(from..end).peekable();
-            let goes_on = self.read_segments(from..end, &mut |position, found| {
-                let mut due = std::iter::from_fn(|| records.next_if(|(at, _)| **at < position));
-                due.all(|(&at, record)| f(at, Found::Record(record)))
-                    && f(
-                        position,
-                        records.next_if(|(at, _)| **at == position).map_or(found, |(_, record)| Found::Record(record)),
-                    )
-            })?;
-            if !goes_on || !records.all(|(&at, record)| f(at, Found::Record(record))) {
-                return Ok(());
-            }
-            from = end;
-        }
-        self.read_segments(from..u64::MAX, f).map(drop)
+    fn read(&self, from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()> {
+        self.read_current(from, f)
     }
 
     fn can_refill(&self) -> bool {
@@ -426,7 +393,11 @@ impl Store for Segments {
         else {
             return Ok(());
         };
-        self.patches.rewrite(first..last + 1, |patch| patch.extend(records))?;
+        self.patches.rewrite(first..last + 1, |patch| {
+            // Under the patches' lock, so a read that starts over waits for the new files.
+            self.refills.fetch_add(1, SeqCst);
+            patch.extend(records);
+        })?;
         let mut content = self.content();
         content.first = Some(content.first.map_or(first, |known| known.min(first)));
         Ok(())
