@@ -280,10 +280,14 @@ pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 
 /// Fills a reader from the store, and starts the repair of damaged records. The session's news says when to try again.
 pub fn fill(host: &impl Host, log: &(impl LogLock + ?Sized), reader: &mut Reader) -> Stored<()> {
-    let Some(extent) = log.lock(|log| reader.extent(log.log())) else { return Ok(()) };
-    while let Some(position) = reader.fill(&extent, &*log.storage().store)? {
-        let Some(end) = step(host, log, |log, actions| log.on_damage(host.now(), position, actions)) else { break };
-        reader.pass_lost(end, &extent);
+    while let Some(extent) = log.lock(|log| reader.extent(log.log())) {
+        while let Some(position) = reader.fill(&extent, &*log.storage().store)? {
+            let Some(end) = step(host, log, |log, actions| log.on_damage(host.now(), position, actions)) else { break };
+            reader.pass_lost(end, &extent);
+        }
+        if !extent.is_outdated() || !reader.is_empty() {
+            break;
+        }
     }
     Ok(())
 }

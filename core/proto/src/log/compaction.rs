@@ -336,6 +336,12 @@ impl LastOnes {
         self.events.range(from..).map(|(&position, _)| position)
     }
 
+    /// Whether compaction applies to this record, and does not list it as current.
+    pub fn is_retired(&self, position: u64, record: &[u8]) -> bool {
+        let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record) else { return false };
+        self.is_used && event.topic != CUT_TOPIC && !self.events.contains_key(&position)
+    }
+
     /// Whether the log is compacted, and has events of this writer.
     pub fn has_writer(&self, writer: Writer) -> bool {
         self.whole.range(Dot { writer, seq: 0 }..).next().is_some_and(|(dot, _)| dot.writer == writer)

@@ -39,8 +39,8 @@ mutants! {
     CompactsByArrival,
     /// Only records that the store recognizes are repaired.
     LeavesHoles,
-/// The same in a compacted log.
-NeverRestores,
+    /// The same in a compacted log.
+    NeverRestores,
     /// A reader resumes among events that a repair has reordered.
     TrustsShuffledPlaces,
     /// A group's new coordinator does not ask which jobs are running.

@@ -34,7 +34,7 @@ pub enum Job {
     Place(Box<Placement>),
     /// With the end of its span.
     Refill(u64, Refill),
-    /// Damaged records whose events were compacted.
+    /// Damaged records whose events were compacted. This is the last step of a restoration.
     Remove(Vec<u64>),
     /// The description of the log, for the next opening.
     KeepIndex(Vec<u8>),
@@ -118,6 +118,7 @@ pub struct Done {
     pub drafted: Option<Drafted>,
     pub examined: Option<Damage>,
     pub placed: Option<(u64, Placed)>,
+    pub is_restored: bool,
     pub is_checkpointed: bool,
     /// The stored index now reaches this position.
     pub indexed_until: Option<u64>,
@@ -135,7 +136,10 @@ impl Job {
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
             Job::Place(placement) => done.placed = Some((placement.damage.span.end, placement.run(store)?)),
             Job::Refill(span, refill) => done.placed = Some((span, refill.run(store)?)),
-            Job::Remove(positions) => store.remove(&positions)?,
+            Job::Remove(positions) => {
+                store.remove(&positions)?;
+                done.is_restored = true;
+            }
             Job::KeepIndex(index) => done.indexed_until = keep(store, &index)?,
             Job::Checkpoint { values, checkpoint, surplus } => {
                 values.iter().try_for_each(|(name, value)| store.set(name, value))?;

@@ -26,7 +26,7 @@ use super::positions::Positions;
 use super::record::{Event, Record};
 use super::replica::Log;
 use super::retention::Cutoff;
-use super::scrub::Shuffles;
+use super::scrub::{Layout, Shuffles};
 use super::selection::Selection;
 use super::store::{Found, Store, StoreError, Stored};
 use super::total_order::{Announced, CUT_TOPIC, Item, Known, Note, Numbering, Tail};
@@ -108,11 +108,19 @@ pub struct Extent {
     /// See [`Log::refills`].
     refills: bool,
     shuffles: Shuffles,
+    layout: Layout,
     purged: Arc<VersionVector>,
     /// A hole before this position may be a loss rather than compaction.
     doubted_until: u64,
     /// See [`Log::obstacle`].
     obstacle: Option<String>,
+}
+
+impl Extent {
+    /// Whether a repair has begun to move events since. [`Reader::fill`] then stops, and needs a new extent.
+    pub fn is_outdated(&self) -> bool {
+        self.layout.is_outdated()
+    }
 }
 
 impl Log {
@@ -126,6 +134,7 @@ impl Log {
             refills: self.refills(),
             purged: self.groups.purged.clone(),
             shuffles: self.scrub.shuffles.clone(),
+            layout: self.scrub.layout.clone(),
             doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
             obstacle: self.obstacle(),
         }
@@ -157,9 +166,8 @@ pub struct Reader {
     missed: u64,
     order: Option<Numbering>,
     start: Start,
-    /// Those of the last [`Reader::fill`], and where that began.
+    /// Those of the last [`Reader::fill`].
     shuffles: Shuffles,
-    filled_from: u64,
     /// The end of the log when the reader was created.
     created_at: u64,
     /// Its position from before the log had a total order, until it has returned an event.
@@ -225,7 +233,6 @@ impl Reader {
             order: is_ordered.then(|| Numbering::new(number, positions.is_compacted)),
             start: Start::Undecided,
             shuffles: log.scrub.shuffles.clone(),
-            filled_from: next,
             created_at: positions.end(),
             unordered_place: position.filter(|_| is_ordered),
             topic: Blob::new(b""),
@@ -381,13 +388,11 @@ impl Reader {
         self.is_stalled = false;
         self.skip_expired(extent, store)?;
         if self.shuffles != extent.shuffles {
-            let back =
-                [self.filled_from, self.next].into_iter().find_map(|at| extent.shuffles.rewind(at, &self.shuffles));
+            let back = extent.shuffles.rewind(self.next, &self.shuffles);
             (self.next, self.shuffles) = (back.unwrap_or(self.next), extent.shuffles.clone());
             // Those positions may have other events now.
             self.backlog.iter_mut().for_each(|backlog| backlog.superseded.retain(|&at| !self.shuffles.covers(at)));
         }
-        self.filled_from = self.next;
         if let Some(order) = self.order.as_mut().filter(|_| extent.is_complete && self.backlog.is_some()) {
             order.backlog_until.get_or_insert(extent.announced.until);
         }
@@ -396,6 +401,7 @@ impl Reader {
             store.read(self.next, &mut |position, found| {
                 is_full = position < end && (self.queue.len() >= READ_EVENTS || bytes >= READ_BYTES);
                 if is_full
+                    || extent.is_outdated()
                     || position >= end
                     || position > self.next && !self.cross_hole(position, extent, &mut damaged)
                 {
@@ -412,6 +418,9 @@ impl Reader {
                 }
                 !self.is_stalled
             })?;
+            if extent.is_outdated() {
+                return Ok(None);
+            }
             if !is_full && !self.is_stalled && self.next < end {
                 self.cross_hole(end, extent, &mut damaged);
             }

@@ -556,6 +556,9 @@ impl Log {
         if let Some((span, placed)) = done.placed {
             self.on_placed(span, placed, out);
         }
+        if done.is_restored {
+            self.end_restoration(out);
+        }
     }
 
     // --- time and members ---

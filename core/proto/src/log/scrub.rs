@@ -26,7 +26,7 @@ use core::ops::Range;
 pub use self::damage::{Damage, Examination};
 pub use self::placement::{Placed, Placement, Refill};
 use self::restoration::Restoration;
-pub use self::shuffles::Shuffles;
+pub use self::shuffles::{Layout, Shuffles};
 use super::messages;
 use super::mutants::Mutant;
 use super::pages::Job;
@@ -57,6 +57,7 @@ pub struct Scrub {
     restoration: Restoration,
     pub lost: Lost,
     pub shuffles: Shuffles,
+    pub layout: Layout,
 }
 
 #[derive(Debug)]
@@ -171,7 +172,7 @@ impl Log {
     }
 
     pub(super) fn on_examined(&mut self, now: Now, mut damage: Damage, out: &mut Outcome) {
-        if damage.is_whole != self.is_restoring() {
+        if damage.is_whole != self.is_restoring() || matches!(self.scrub.restoration, Restoration::Clearing) {
             return;
         }
         let (scrub, key) = (&mut self.scrub, damage.span.end);
@@ -183,7 +184,7 @@ impl Log {
             || damage.positions.iter().all(|&at| scrub.lost.end(at).is_some())
         {
             if damage.is_whole && scrub.repairs.is_empty() {
-                (scrub.restoration, out.has_news) = (Restoration::Over, true);
+                self.end_restoration(out);
             }
             return;
         }
@@ -223,7 +224,7 @@ impl Log {
         (repair.asked, repair.question, repair.until) = (repair.answered.clone(), None, now.mono + pause);
         if repair.is_final || !repair.found.is_empty() && !repair.damage.is_whole {
             let (damage, found, is_final) = (repair.damage.clone(), repair.found.clone(), repair.is_final);
-            let needs_numbers = self.settings.is_ordered && !self.last_ones.unread.is_empty();
+            let needs_numbers = self.settings.is_ordered && self.positions.is_compacted;
             out.jobs.push(Job::Place(Box::new(Placement { damage, found, is_final, needs_numbers })));
         }
     }
@@ -295,6 +296,9 @@ impl Log {
                 }
                 // Readers must know of it before they can see the records.
                 let shuffled = refill.shuffled.clone().filter(|_| !self.rules.lack(Mutant::TrustsShuffledPlaces));
+                if shuffled.is_some() {
+                    self.scrub.layout.replace();
+                }
                 refill.shuffles =
                     shuffled.map(|range| self.scrub.shuffles.add(range, self.positions.start(), self.rng.next_u64()));
                 return out.jobs.push(Job::Refill(key, refill));
@@ -302,15 +306,24 @@ impl Log {
             Placed::Mended(mut records, numbers) => {
                 let count = records.len() as u64;
                 // Compaction has not seen these, and would keep them even if they are superseded.
-                records.retain(|(position, _)| self.last_ones.unread.remove(position));
+                let stored = BTreeSet::from_iter(self.last_ones.superseded().chain(self.unremoved.iter().copied()));
+                records.retain(|(position, record)| {
+                    self.last_ones.unread.contains(position)
+                        // The damage has erased the mark of its removal.
+                        || *position >= self.positions.start()
+                            && !stored.contains(position)
+                            && self.last_ones.is_retired(*position, record)
+                });
                 for (position, record) in &records {
                     self.index.count(*position, record.len() as u64);
-                    self.index.remove(*position, 0);
+                    if self.last_ones.unread.remove(position) {
+                        self.index.remove(*position, 0);
+                    }
                 }
                 self.last_ones.restore(&records, &numbers);
                 return self.on_placed(key, Placed::Written(count), out);
             }
-            Placed::Written(_) if repair.damage.is_whole => return self.end_restoration(key, &placed, out),
+            Placed::Written(_) if repair.damage.is_whole => return self.on_restored(key, &placed, out),
             Placed::Written(0) if !repair.is_final => return,
             Placed::Written(0) if repair.damage.unexplained().is_some_and(|run| self.positions.lose_with_tail(run)) => {
             }

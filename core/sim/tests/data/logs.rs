@@ -2,6 +2,7 @@
 
 mod batches;
 mod cluster;
+mod interleaving;
 mod messages;
 mod readers;
 

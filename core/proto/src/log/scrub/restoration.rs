@@ -24,13 +24,15 @@ pub enum Restoration {
     Due,
     /// With the records that are being written, and their [numbers](Refill::numbers).
     Running(Vec<(u64, Vec<u8>)>, BTreeMap<Dot, u64>),
+    /// The store is removing the damaged records that nothing has replaced. A reader would report them as new damage.
+    Clearing,
     Over,
 }
 
 impl Log {
     /// Readers wait meanwhile.
     pub(in crate::log) fn is_restoring(&self) -> bool {
-        matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(..))
+        matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(..) | Restoration::Clearing)
     }
 
     /// Returns false if it is not possible.
@@ -48,6 +50,10 @@ impl Log {
 
     /// Also starts over if the store has failed the examination, or retention has ended the repair.
     pub(super) fn continue_restoration(&mut self, out: &mut Outcome) {
+        if matches!(self.scrub.restoration, Restoration::Clearing) {
+            // The removal has failed. Readers must not wait for it.
+            return self.end_restoration(out);
+        }
         self.scrub.repairs.retain(|_, repair| repair.damage.is_whole);
         if self.scrub.repairs.is_empty() {
             out.jobs.push(Job::Examine(Box::new(Examination::of_whole(self))));
@@ -73,9 +79,9 @@ impl Log {
         self.scrub.restoration = Restoration::Running(refill.records.clone(), core::mem::take(&mut refill.numbers));
     }
 
-    pub(super) fn end_restoration(&mut self, key: u64, placed: &Placed, out: &mut Outcome) {
+    pub(super) fn on_restored(&mut self, key: u64, placed: &Placed, out: &mut Outcome) {
         let Some(repair) = self.scrub.repairs.remove(&key) else { return };
-        let (records, numbers) = match core::mem::replace(&mut self.scrub.restoration, Restoration::Over) {
+        let (records, numbers) = match core::mem::replace(&mut self.scrub.restoration, Restoration::Clearing) {
             Restoration::Running(records, numbers) if matches!(placed, Placed::Written(1..)) => (records, numbers),
             _ => Default::default(),
         };
@@ -94,6 +100,9 @@ impl Log {
         self.loss.take_if(|loss| is_whole && loss.position <= key);
         self.positions.is_changed = true;
         self.counts.mended += records.len() as u64;
-        out.has_news = true;
+    }
+
+    pub(in crate::log) fn end_restoration(&mut self, out: &mut Outcome) {
+        (self.scrub.restoration, out.has_news) = (Restoration::Over, true);
     }
 }

@@ -6,6 +6,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
+use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use serde::{Deserialize, Serialize};
 
@@ -71,5 +72,21 @@ impl Shuffles {
 
     fn around(&self, position: u64) -> Option<&Shuffle> {
         self.0.iter().find(|one| one.range.start < position && position < one.range.end)
+    }
+}
+
+/// Tells a reader that is in the store, and so holds no lock, that its [`Shuffles`] are out of date.
+#[derive(Clone, Debug, Default)]
+pub struct Layout(Arc<AtomicBool>);
+
+impl Layout {
+    /// Outdates all clones.
+    pub fn replace(&mut self) {
+        core::mem::take(self).0.store(true, SeqCst);
+    }
+
+    #[inline]
+    pub fn is_outdated(&self) -> bool {
+        self.0.load(SeqCst)
     }
 }
