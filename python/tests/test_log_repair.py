@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 
 import bruit
 import pytest
@@ -71,6 +72,36 @@ def test_a_compacted_log_is_repaired_without_a_gap(bruit_cluster, tmp_path, harm
     for _ in range(2):
         with bruit.Node("b", **options) as node:
             assert [(event.number, event.missing) for event in node.log("orders").read(timeout=60)] == before
+
+
+@pytest.mark.parametrize("one_order", [False, True], ids=["causal order", "total order"])
+def test_an_open_log_repairs_a_rewritten_segment_twice(tmp_path, one_order):
+    rng, current = random.Random(1), {}
+    options = {"bind": "127.0.0.1:0", "quorum": "a", "keep_of_topic": 1}
+
+    def read(node):
+        return [(int(event.data), event.missing) for event in node.log("orders", one_order=one_order).read(timeout=60)]
+
+    with bruit.Node("a", **options) as a:
+        orders = a.log("orders", one_order=one_order)
+        with bruit.Node("b", seeds=[a.address], data_dir=tmp_path, **options) as b:
+            b.log("orders", one_order=one_order)
+            for first in range(0, 1_400, 20):
+                events = [(str(rng.randrange(600)), number) for number in range(first, first + 20)]
+                current.update(events)
+                orders.append_all([(topic, b"%600d" % number) for topic, number in events]).wait(1, timeout=30)
+            expected = [(number, 0) for number in sorted(current.values())]
+            until(lambda: read(b) == expected and not list(tmp_path.glob("log-*/segment-00000002")), 60)
+            (segment,) = tmp_path.glob("log-*/segment-00000002*")
+            erase(segment, 20_000, 20_000)
+            assert read(b) == expected
+            mended = b.stats()["event_log_mended"]
+            os.truncate(segment, 60_003)
+            assert read(b) == expected
+            assert 0 < mended < b.stats()["event_log_mended"]
+        with bruit.Node("b", seeds=[a.address], data_dir=tmp_path, **options) as b:
+            assert read(b) == expected
+            assert b.stats()["event_log_mended"] == b.stats()["event_log_gaps"] == 0
 
 
 def test_damaged_metadata_is_rebuilt(tmp_path, caplog):

@@ -285,7 +285,7 @@ pub fn fill(host: &impl Host, log: &(impl LogLock + ?Sized), reader: &mut Reader
             let Some(end) = step(host, log, |log, actions| log.on_damage(host.now(), position, actions)) else { break };
             reader.pass_lost(end, &extent);
         }
-        if !extent.is_outdated() || !reader.is_empty() {
+        if !reader.has_outrun(&extent) || !reader.is_empty() {
             break;
         }
     }

@@ -11,6 +11,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::index::Index;
 use super::mutants::{Mutant, Rules};
@@ -190,7 +191,7 @@ impl LastOnes {
 
     /// These positions have lost their records. Returns those that it knew of.
     pub fn forget(&mut self, is_void: impl Fn(&u64) -> bool) -> BTreeSet<u64> {
-        let void: BTreeSet<u64> = self.current(0).chain(self.superseded()).filter(&is_void).collect();
+        let void: BTreeSet<u64> = self.inventory(0..u64::MAX).into_keys().filter(&is_void).collect();
         void.iter().for_each(|&position| self.give_up(position));
         self.unread.retain(|position| !is_void(position));
         self.whole.retain(|_, whole| !is_void(&whole.at.position));
@@ -336,10 +337,19 @@ impl LastOnes {
         self.events.range(from..).map(|(&position, _)| position)
     }
 
-    /// Whether compaction applies to this record, and does not list it as current.
-    pub fn is_retired(&self, position: u64, record: &[u8]) -> bool {
+    /// The records that it knows of in a range, by position. Each has its event, if that is known and still needed.
+    pub fn inventory(&self, range: Range<u64>) -> BTreeMap<u64, Option<Dot>> {
+        let others = self.surplus.iter().map(|at| at.position).chain(self.unread.iter().copied()).map(|at| (at, None));
+        let whole = self.whole.iter().map(|(&dot, whole)| (whole.at.position, Some(dot)));
+        let noted = self.events.range(range.clone()).chain(self.hidden.range(range.clone()));
+        let noted = noted.map(|(&at, noted)| (at, Some(noted.rank.2)));
+        others.chain(whole).filter(|(at, _)| range.contains(at)).chain(noted).collect()
+    }
+
+    /// Whether the inventory lists records of this kind.
+    pub fn applies_to(&self, record: &[u8]) -> bool {
         let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record) else { return false };
-        self.is_used && event.topic != CUT_TOPIC && !self.events.contains_key(&position)
+        self.is_used && event.topic != CUT_TOPIC
     }
 
     /// Whether the log is compacted, and has events of this writer.

@@ -34,8 +34,8 @@ pub enum Job {
     Place(Box<Placement>),
     /// With the end of its span.
     Refill(u64, Refill),
-    /// Damaged records whose events were compacted. This is the last step of a restoration.
-    Remove(Vec<u64>),
+    /// The positions whose events were restored or compacted. This is the last step of a restoration.
+    Clear(Vec<u64>),
     /// The description of the log, for the next opening.
     KeepIndex(Vec<u8>),
     /// How far the log is committed, after the other values that have changed.
@@ -136,8 +136,8 @@ impl Job {
             Job::Examine(examined) => done.examined = Some(examined.run(store)?),
             Job::Place(placement) => done.placed = Some((placement.damage.span.end, placement.run(store)?)),
             Job::Refill(span, refill) => done.placed = Some((span, refill.run(store)?)),
-            Job::Remove(positions) => {
-                store.remove(&positions)?;
+            Job::Clear(positions) => {
+                store.clear_damage(&positions)?;
                 done.is_restored = true;
             }
             Job::KeepIndex(index) => done.indexed_until = keep(store, &index)?,

@@ -107,6 +107,8 @@ pub struct Extent {
     announced: Announced,
     /// See [`Log::refills`].
     refills: bool,
+    /// If a compacted log can be repaired: a range of positions, and those in it that must have a record.
+    expected: Option<(Range<u64>, Vec<u64>)>,
     shuffles: Shuffles,
     layout: Layout,
     purged: Arc<VersionVector>,
@@ -114,13 +116,6 @@ pub struct Extent {
     doubted_until: u64,
     /// See [`Log::obstacle`].
     obstacle: Option<String>,
-}
-
-impl Extent {
-    /// Whether a repair has begun to move events since. [`Reader::fill`] then stops, and needs a new extent.
-    pub fn is_outdated(&self) -> bool {
-        self.layout.is_outdated()
-    }
 }
 
 impl Log {
@@ -132,6 +127,7 @@ impl Log {
             joined_at: self.joined_at(),
             announced: self.order.announced(),
             refills: self.refills(),
+            expected: None,
             purged: self.groups.purged.clone(),
             shuffles: self.scrub.shuffles.clone(),
             layout: self.scrub.layout.clone(),
@@ -278,7 +274,17 @@ impl Reader {
             }
             self.begin(log, log.caught_up_at.min(log.first_live));
         }
-        Some(log.extent())
+        let expected = log.can_restore().then(|| {
+            let current = Vec::from_iter(log.last_ones.current(self.next.max(log.positions.start())).take(READ_EVENTS));
+            (self.next..current.get(READ_EVENTS - 1).map_or(u64::MAX, |last| last + 1), current)
+        });
+        Some(Extent { expected, ..log.extent() })
+    }
+
+    /// Whether [`Reader::fill`] needs a new extent: a repair has begun to move events, or this one does not describe what comes next.
+    #[inline]
+    pub fn has_outrun(&self, extent: &Extent) -> bool {
+        extent.layout.is_outdated() || extent.expected.as_ref().is_some_and(|(range, _)| !range.contains(&self.next))
     }
 
     /// The records before `end` are older than the reader.
@@ -401,7 +407,7 @@ impl Reader {
             store.read(self.next, &mut |position, found| {
                 is_full = position < end && (self.queue.len() >= READ_EVENTS || bytes >= READ_BYTES);
                 if is_full
-                    || extent.is_outdated()
+                    || self.has_outrun(extent)
                     || position >= end
                     || position > self.next && !self.cross_hole(position, extent, &mut damaged)
                 {
@@ -418,7 +424,7 @@ impl Reader {
                 }
                 !self.is_stalled
             })?;
-            if extent.is_outdated() {
+            if self.has_outrun(extent) {
                 return Ok(None);
             }
             if !is_full && !self.is_stalled && self.next < end {
@@ -455,6 +461,12 @@ impl Reader {
 
     /// As [`Reader::pass_hole`], but stops at the first position that a repair can fill.
     fn cross_hole(&mut self, end: u64, extent: &Extent, damaged: &mut Option<u64>) -> bool {
+        if let Some((_, expected)) = &extent.expected
+            && let Some(&lost) = expected.get(expected.partition_point(|&at| at < self.next)).filter(|&&at| at < end)
+        {
+            (*damaged, self.is_stalled) = (Some(lost), true);
+            return false;
+        }
         let slots = if extent.refills { extent.positions.slots(self.next..end) } else { Vec::new() };
         let Some(vacant) = slots.first().map(|slot| slot.start) else { return self.pass_hole(end, extent) };
         if vacant == self.next || self.pass_hole(vacant, extent) {

@@ -556,7 +556,7 @@ impl Log {
         if let Some((span, placed)) = done.placed {
             self.on_placed(span, placed, out);
         }
-        if done.is_restored {
+        if done.is_restored && self.is_clearing() {
             self.end_restoration(out);
         }
     }

@@ -55,6 +55,10 @@ pub struct Scrub {
     unverified: Range<u64>,
     can_refill: bool,
     restoration: Restoration,
+    /// How many have begun in this opening.
+    restorations: u32,
+    /// The opening has found damage, so compaction does not know all events that this replica had.
+    pub has_unknown_events: bool,
     pub lost: Lost,
     pub shuffles: Shuffles,
     pub layout: Layout,
@@ -64,6 +68,8 @@ pub struct Scrub {
 struct Repair {
     damage: Damage,
     found: BTreeMap<Dot, Vec<u8>>,
+    /// How many of them the last placement had to put back.
+    needed: usize,
     asked: Vec<RunId>,
     answered: Vec<RunId>,
     question: Option<Question>,
@@ -172,8 +178,13 @@ impl Log {
     }
 
     pub(super) fn on_examined(&mut self, now: Now, mut damage: Damage, out: &mut Outcome) {
-        if damage.is_whole != self.is_restoring() || matches!(self.scrub.restoration, Restoration::Clearing) {
+        if damage.is_whole != self.is_restoring() || self.is_clearing() {
             return;
+        }
+        if !damage.is_whole && !damage.homes.is_empty() {
+            // Compaction may have removed them during the examination.
+            let listed = self.last_ones.inventory(damage.span.clone());
+            damage.positions.retain(|at| listed.contains_key(at) || damage.damaged.binary_search(at).is_ok());
         }
         let (scrub, key) = (&mut self.scrub, damage.span.end);
         out.has_news |= !core::mem::take(&mut scrub.reported).is_empty();
@@ -193,6 +204,7 @@ impl Log {
         let repair = Repair {
             damage,
             found,
+            needed: 0,
             asked,
             answered,
             question: None,
@@ -206,6 +218,7 @@ impl Log {
     }
 
     fn ask_next_member(&mut self, now: Now, key: u64, out: &mut Outcome) {
+        let can_restore = self.can_restore();
         let Some(repair) = self.scrub.repairs.get_mut(&key) else { return };
         let has_all = repair.found.len() == repair.damage.missing.len() || repair.is_vouched;
         if let Some(to) = self.peers.draw(&mut self.rng, &repair.asked).filter(|_| !has_all) {
@@ -223,9 +236,22 @@ impl Log {
         let pause = if has_all || have_all_answered { self.settings.compare_soon } else { self.settings.compare_every };
         (repair.asked, repair.question, repair.until) = (repair.answered.clone(), None, now.mono + pause);
         if repair.is_final || !repair.found.is_empty() && !repair.damage.is_whole {
-            let (damage, found, is_final) = (repair.damage.clone(), repair.found.clone(), repair.is_final);
+            let (damage, mut found, is_final) = (repair.damage.clone(), repair.found.clone(), repair.is_final);
+            if (damage.is_whole || can_restore) && !self.scrub.has_unknown_events {
+                // This replica has compacted the others.
+                found.retain(|dot, record| damage.homes.contains_key(dot) || !self.last_ones.applies_to(record));
+            }
+            repair.needed = found.len();
+            let is_shuffled = damage.damaged.iter().any(|&at| self.scrub.shuffles.covers(at));
             let needs_numbers = self.settings.is_ordered && self.positions.is_compacted;
-            out.jobs.push(Job::Place(Box::new(Placement { damage, found, is_final, needs_numbers })));
+            out.jobs.push(Job::Place(Box::new(Placement {
+                damage,
+                found,
+                is_final,
+                needs_numbers,
+                can_restore,
+                is_shuffled,
+            })));
         }
     }
 
@@ -306,13 +332,12 @@ impl Log {
             Placed::Mended(mut records, numbers) => {
                 let count = records.len() as u64;
                 // Compaction has not seen these, and would keep them even if they are superseded.
-                let stored = BTreeSet::from_iter(self.last_ones.superseded().chain(self.unremoved.iter().copied()));
-                records.retain(|(position, record)| {
-                    self.last_ones.unread.contains(position)
-                        // The damage has erased the mark of its removal.
-                        || *position >= self.positions.start()
-                            && !stored.contains(position)
-                            && self.last_ones.is_retired(*position, record)
+                // Either the opening could not read them, or the damage has erased the mark of their removal.
+                let listed = self.last_ones.inventory(repair.damage.span.clone());
+                let is_gone = |at: &u64| !listed.contains_key(at) && !self.unremoved.contains(at);
+                records.retain(|(at, record)| {
+                    self.last_ones.unread.contains(at)
+                        || *at >= self.positions.start() && is_gone(at) && self.last_ones.applies_to(record)
                 });
                 for (position, record) in &records {
                     self.index.count(*position, record.len() as u64);

@@ -57,6 +57,12 @@ pub trait Store: Send + Sync {
         Err(StoreError("this store cannot replace lost records".into()))
     }
 
+    /// Drops the damage at these positions, but not the records that [`Store::refill`] has written there.
+    #[doc(hidden)]
+    fn clear_damage(&self, _positions: &[u64]) -> Stored<()> {
+        Ok(())
+    }
+
     /// Drops the records before a position. A store may keep some of the most recent of them.
     fn cut(&self, before: u64) -> Stored<()>;
 

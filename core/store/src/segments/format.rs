@@ -105,7 +105,7 @@ impl Link {
     /// The positions of unreadable records before this one. `next` is the position after the last readable one, and `footprint`
     /// is how many bytes there are in between. Without damage at a jump the answer is exact.
     pub fn lost(self, next: u64, footprint: u64) -> Vec<u64> {
-        if footprint < HEAD as u64 || next >= self.position {
+        if footprint < self::footprint(0) || next >= self.position {
             return Vec::new();
         }
         let last = match self.back[0] {

@@ -25,6 +25,11 @@ impl Index {
         after.checked_sub(1).map(|last| self.places[last])
     }
 
+    /// No record begins at this offset any longer.
+    pub fn forget(&mut self, offset: u64) {
+        self.places.retain(|&(_, at)| at != offset);
+    }
+
     /// Some records were removed.
     pub fn remove(&mut self, footprint: u64) {
         self.live = self.live.saturating_sub(footprint);

@@ -403,11 +403,23 @@ impl Store for Segments {
         Ok(())
     }
 
+    fn clear_damage(&self, positions: &[u64]) -> Stored<()> {
+        let mut writing = self.writing.lock();
+        self.remove_from_segments(positions.iter().copied().collect(), &mut writing)?;
+        self.find_first()
+    }
+
     fn mend(&self, position: u64, record: &[u8]) -> Stored<bool> {
         let mut writing = self.writing.lock();
         let part = self.content().part(position);
         let Some((segment, extent, _)) = part else { return Ok(false) };
-        segment.repair(&*self.files, extent, position, record, &mut writing.failure)
+        let is_mended = segment.repair(&*self.files, extent, position, record, &mut writing.failure)?;
+        drop(writing);
+        if is_mended && segment.is_waiting(position) {
+            // Its offset stays unknown unless all records behind it are mended too.
+            self.refill(vec![(position, record.to_vec())])?;
+        }
+        Ok(is_mended)
     }
 
     fn cut(&self, before: u64) -> Stored<()> {

@@ -66,7 +66,13 @@ impl Patches {
         let (mut state, mut records, mut buf, mut first) = (self.state.lock(), Records::new(), Vec::new(), None);
         let mut old: Vec<_> =
             state.ranges.iter().copied().filter(|&(start, end)| start < range.end && range.start < end).collect();
-        old.iter().try_for_each(|&key| self.read(key).map(|more| records.extend(more)))?;
+        for &key in &old {
+            // Readers have not noticed damage to the file of a cached patch.
+            match state.cached.take_if(|(cached, _)| *cached == key) {
+                Some((_, cached)) => records.extend(Arc::unwrap_or_clone(cached)),
+                None => records.extend(self.read(key)?),
+            }
+        }
         change(&mut records);
         state.cached = None;
         while let Some((position, record)) = records.pop_first() {

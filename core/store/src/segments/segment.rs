@@ -91,12 +91,24 @@ impl Segment {
     fn walk(&self, file: &dyn File, extent: Extent, from: u64, f: &mut dyn FnMut(Item<'_>) -> bool) -> Stored<bool> {
         let Extent { limit, end } = extent;
         let limit = limit.map_or_else(|| file.size(), Ok)?;
-        let mut place = (self.head.first, FILE_HEAD);
+        let walk_from = |(next, at)| Walk { file, salt: self.head.salt, at, next, limit, end, zeros: limit };
         if from > self.head.first {
             self.ensure_index(file, extent)?;
-            place = self.index.lock().as_ref().and_then(|index| index.find(from)).unwrap_or(place);
+            let find = || self.index.lock().as_ref().and_then(|index| index.find(from));
+            while let Some(place @ (_, offset)) = find() {
+                // The index can be older than a hole. Only a walk that begins before the hole can tell which positions it had.
+                let mut is_in_hole = false;
+                let is_over = walk_from(place).run(&mut |item| {
+                    is_in_hole = matches!(item, Item::Hole { at, .. } if at == offset);
+                    !is_in_hole && f(item)
+                })?;
+                if !is_in_hole {
+                    return Ok(is_over);
+                }
+                self.index.lock().iter_mut().for_each(|index| index.forget(offset));
+            }
         }
-        Walk { file, salt: self.head.salt, at: place.1, next: place.0, limit, end, zeros: limit }.run(f)
+        walk_from((self.head.first, FILE_HEAD)).run(f)
     }
 
     fn ensure_index(&self, file: &dyn File, extent: Extent) -> Stored<()> {
@@ -184,7 +196,7 @@ impl Segment {
                 if let Some(after) = after.filter(|_| behind < FAR) {
                     let is_known = behind == 0 && after.sum == sum;
                     steps = if is_known { 0 } else { FAR - behind };
-                    hole = Some((at, end, lost, after));
+                    hole = Some((at, aligned(end), lost, after));
                 }
                 steps > 0
             }
@@ -236,6 +248,11 @@ impl Segment {
         (writes, placed)
     }
 
+    /// Whether the change of this record is only in memory.
+    pub fn is_waiting(&self, position: u64) -> bool {
+        self.waiting.lock().contains_key(&position)
+    }
+
     /// These changes are on disk.
     fn forget(&self, placed: &[u64]) {
         let mut waiting = self.waiting.lock();
@@ -265,6 +282,7 @@ impl Segment {
                     }
                 }
                 Item::Hole { at, end, lost, after } => {
+                    let end = aligned(end);
                     let mut waiting = self.waiting.lock();
                     let removed = lost.iter().filter(|position| positions.contains(position));
                     waiting.extend(removed.map(|&position| (position, Change::Removed)));
@@ -386,6 +404,11 @@ pub(super) fn parse_name(text: &str) -> Option<(u64, u32)> {
     let (number, generation) = rest.split_once('.').unwrap_or((rest, "0"));
     let found = (number.parse().ok()?, generation.parse().ok()?);
     (name(found.0, found.1) == text).then_some(found)
+}
+
+/// The end of the usable part of a hole. A truncated file can end anywhere, but records lie at multiples of 8.
+fn aligned(end: u64) -> u64 {
+    end / 8 * 8
 }
 
 fn write(file: &dyn File, writes: &[(u64, Vec<u8>)], failure: &mut Option<StoreError>) -> Stored<()> {

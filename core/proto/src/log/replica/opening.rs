@@ -118,6 +118,7 @@ impl Log {
         };
         // The compacted positions of a lost tail, or those that a damaged store guesses, can hide further losses from the census.
         if log.loss.is_some() || end < checkpoint.position || !log.last_ones.unread.is_empty() {
+            log.scrub.has_unknown_events = true;
             log.begin_restoration();
         }
         Ok(log)

@@ -1,5 +1,6 @@
 //! Finds the positions of a span that lack their records, and the events that were there.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -12,7 +13,7 @@ use crate::sorted::sort;
 /// How many more events are sought than there are positions. A damaged gap, or compaction, can account for any number.
 const SURPLUS_MAX: usize = 1 << 16;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Examination {
     reported: u64,
     is_whole: bool,
@@ -22,6 +23,12 @@ pub struct Examination {
     /// The last event of each writer before the span, and in it.
     before: VersionVector,
     last: Vec<Dot>,
+    /// See [`LastOnes::inventory`](crate::log::compaction::LastOnes::inventory).
+    inventory: BTreeMap<u64, Option<Dot>>,
+    can_restore: bool,
+    /// For a whole log: how many records the index counts, and the positions of those that it no longer counts.
+    counted: u64,
+    uncounted: Vec<u64>,
 }
 
 /// All lists are sorted.
@@ -36,6 +43,10 @@ pub struct Damage {
     /// Those that can take any event.
     pub vacant: Vec<u64>,
     pub missing: Vec<Dot>,
+    /// The positions of missing events, as far as compaction knows them.
+    pub homes: BTreeMap<Dot, u64>,
+    /// In a whole log, how many lost records the index counts although compaction does not list them, such as cuts.
+    pub unlisted: u64,
 }
 
 impl Damage {
@@ -52,21 +63,34 @@ impl Examination {
         let (mut span, before, last) = log.index.around(reported)?;
         span.start = span.start.max(log.positions.start());
         let expected = if log.refills() { log.positions.slots(span.clone()) } else { Vec::new() };
-        Some(Examination { reported, is_whole: false, span, expected, before, last })
+        let inventory = log.last_ones.inventory(span.start.min(span.end)..span.end);
+        let can_restore = log.can_restore();
+        Some(Examination { reported, span, expected, before, last, inventory, can_restore, ..Examination::default() })
     }
 
     pub fn of_whole(log: &Log) -> Examination {
         let span = log.positions.start()..log.positions.end();
         let (expected, before, last) =
             (log.positions.slots(span.clone()), log.floor().clone(), log.known().iter().collect());
-        Examination { reported: span.start, is_whole: true, span, expected, before, last }
+        Examination {
+            reported: span.start,
+            is_whole: true,
+            inventory: log.last_ones.inventory(span.start.min(span.end)..span.end),
+            can_restore: true,
+            counted: log.size().0,
+            uncounted: log.unremoved.clone(),
+            span,
+            expected,
+            before,
+            last,
+        }
     }
 
     pub fn end(&self) -> u64 {
         self.span.end
     }
 
-    pub fn run(self, store: &dyn Store) -> Stored<Damage> {
+    pub fn run(mut self, store: &dyn Store) -> Stored<Damage> {
         let (mut damage, mut there) =
             (Damage { span: self.span.clone(), is_whole: self.is_whole, ..Damage::default() }, Vec::new());
         let mut expected = self.expected.iter().cloned().flatten().peekable();
@@ -77,6 +101,8 @@ impl Examination {
                 Found::Record(bytes) => {
                     damage.vacant.extend(core::iter::from_fn(|| expected.next_if(|&at| at < position)));
                     expected.next_if_eq(&position);
+                    self.inventory.remove(&position);
+                    self.counted = self.counted.saturating_sub(self.uncounted.binary_search(&position).is_err().into());
                     match Record::dot(bytes).ok_or_else(|| Record::read(bytes)) {
                         Ok(dot) => there.push((dot, dot.seq)),
                         Err(Ok(Record::Gap(gap) | Record::Removed(gap))) => there.extend(gap),
@@ -97,6 +123,9 @@ impl Examination {
             })?;
         }
         damage.positions = [&damage.damaged[..], &damage.vacant].concat();
+        damage.homes = self.inventory.iter().filter_map(|(&at, &dot)| Some((dot?, at))).collect();
+        damage.unlisted = self.counted.saturating_sub(self.inventory.len() as u64);
+        damage.positions.extend(damage.homes.values().filter(|_| self.can_restore));
         sort(&mut damage.positions);
         damage.positions.dedup();
         if !damage.positions.is_empty() {

@@ -2,8 +2,9 @@
 //!
 //! After slight damage the store recognizes each record by its checksum. Otherwise their order is lost, and they are scheduled into the
 //! vacant positions: each after its predecessors, and first the one that an intact record needs soonest (earliest deadline first).
+//! An event whose position compaction still knows returns to it.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -29,6 +30,10 @@ pub struct Placement {
     pub is_final: bool,
     /// Compaction may have to rank the repaired events.
     pub needs_numbers: bool,
+    /// A restoration follows if this writes nothing.
+    pub can_restore: bool,
+    /// An earlier repair may have reordered these events, so their original positions no longer fit.
+    pub is_shuffled: bool,
 }
 
 #[derive(Debug)]
@@ -64,8 +69,10 @@ impl Placement {
     pub fn run(&self, store: &dyn Store) -> Stored<Placed> {
         let Damage { positions, vacant, .. } = &self.damage;
         // A store that has guessed the wrong positions would recognize a record at the wrong one.
-        let is_slight = positions.len() <= MENDED_MAX && *vacant == self.damage.damaged;
-        let may_mend = !self.damage.is_whole && (is_slight || vacant.is_empty());
+        let is_slight = !self.is_shuffled && positions.len() <= MENDED_MAX && *vacant == self.damage.damaged;
+        // Compaction leaves positions out, so there the guess is certain only for a single record.
+        let is_safe = if self.can_restore { positions.len() == 1 } else { is_slight || vacant.is_empty() };
+        let may_mend = !self.damage.is_whole && is_safe;
         let mended = if may_mend { self.mend(store)? } else { Vec::new() };
         if !mended.is_empty() {
             return Ok(Placed::Mended(mended, if self.needs_numbers { self.numbers(store)? } else { BTreeMap::new() }));
@@ -76,8 +83,15 @@ impl Placement {
         let mut refill = self.schedule(self.constrain(store)?);
         if self.damage.is_whole {
             refill.numbers = self.numbers(store)?;
+            refill.records.extend(self.returning().into_iter().map(|(position, record)| (position, record.to_vec())));
+            sort_by_key(&mut refill.records, |&(position, _)| position);
         }
         Ok(if refill.records.is_empty() { Placed::Written(0) } else { Placed::Planned(refill) })
+    }
+
+    /// The fetched events whose positions are known.
+    fn returning(&self) -> BTreeMap<u64, &[u8]> {
+        self.damage.homes.iter().filter_map(|(dot, &position)| Some((position, &**self.found.get(dot)?))).collect()
     }
 
     /// Looks up the fetched events in all cuts, stored or fetched.
@@ -114,11 +128,12 @@ impl Placement {
             records.retain(|(_, bytes)| counts[&sum(bytes)] == 1);
         }
         sort_by_key(&mut records, |(event, _)| (event.stamp(), event.dot));
-        let (mut mended, mut rejections) = (Vec::new(), 0);
+        let (mut mended, mut rejections, homes) = (Vec::new(), 0, BTreeSet::from_iter(self.damage.homes.values()));
         for &position in self.damage.damaged.iter().rev() {
             for at in (0..records.len()).rev().take(REJECTIONS_MAX - rejections) {
                 rejections += 1;
-                if store.mend(position, records[at].1)? {
+                let is_its_place = self.damage.homes.get(&records[at].0.dot) == homes.get(&position).copied();
+                if is_its_place && store.mend(position, records[at].1)? {
                     mended.push((position, records.remove(at).1.clone()));
                     rejections = 0;
                     break;
@@ -132,13 +147,12 @@ impl Placement {
     /// Derives the releases and deadlines from the intact records.
     fn constrain(&self, store: &dyn Store) -> Stored<Queues<'_>> {
         let (mut queues, mut intact, mut needed) = (Queues::new(), BTreeMap::new(), VersionVector::default());
-        for event in self.found.values().filter_map(|bytes| event(bytes)) {
+        let events = self.found.values().filter_map(|bytes| event(bytes));
+        for event in events.filter(|event| !self.damage.homes.contains_key(&event.dot)) {
             queues.entry(event.dot.writer).or_default().push_back(Waiting { event, release: 0, deadline: u64::MAX });
         }
-        store.read(self.damage.span.start, &mut |position, found| {
-            if let (Found::Record(bytes), true) = (found, position < self.damage.span.end)
-                && let Some(Event { dot, seen: mut stack, .. }) = event(bytes)
-            {
+        let mut pass = |position: u64, bytes: &[u8]| {
+            if let Some(Event { dot, seen: mut stack, .. }) = event(bytes) {
                 intact.insert(dot, position);
                 stack.push(dot);
                 while let Some(dot) = stack.pop() {
@@ -151,8 +165,16 @@ impl Placement {
                     needed.raise(dot);
                 }
             }
+        };
+        let mut returning = self.returning().into_iter().peekable();
+        store.read(self.damage.span.start, &mut |position, found| {
+            core::iter::from_fn(|| returning.next_if(|&(at, _)| at < position)).for_each(|(at, bytes)| pass(at, bytes));
+            if let (Found::Record(bytes), true) = (found, position < self.damage.span.end) {
+                pass(position, bytes);
+            }
             position < self.damage.span.end
         })?;
+        returning.for_each(|(at, bytes)| pass(at, bytes));
         for one in queues.values_mut().flatten() {
             let position = |&dot: &Dot| intact.range(Dot { seq: 0, ..dot }..=dot).next_back().map(|(_, &at)| at);
             one.release = one.event.seen.iter().chain([&one.event.dot]).filter_map(position).max().unwrap_or(0);
@@ -163,7 +185,8 @@ impl Placement {
     fn schedule(&self, mut queues: Queues<'_>) -> Refill {
         let (mut records, mut is_forced) = (Vec::new(), self.found.len() == self.damage.vacant.len());
         let latest = queues.values().flatten().map(|one| one.deadline).max().unwrap_or(0);
-        for &position in &self.damage.vacant {
+        let homes = BTreeSet::from_iter(self.damage.homes.values());
+        for &position in self.damage.vacant.iter().filter(|position| !homes.contains(position)) {
             queues.retain(|_, queue| {
                 queue.drain(..queue.partition_point(|one| one.deadline < position));
                 !queue.is_empty()
@@ -179,7 +202,8 @@ impl Placement {
                 records.push((position, self.found[&dot].clone()));
             }
         }
-        let ends = self.damage.vacant.first().zip(self.damage.vacant.last()).filter(|_| !is_forced);
+        let ends =
+            self.damage.vacant.first().zip(self.damage.vacant.last()).filter(|_| !is_forced && !records.is_empty());
         let shuffled = ends.map(|(&first, &last)| match records.first().filter(|_| self.damage.is_whole) {
             Some(&(first, _)) => first..latest.min(last + 1),
             None => first..last + 1,

@@ -2,6 +2,9 @@
 //!
 //! It seeks all events that it lacks, as one repair whose span is the whole log. Nothing is lost if a replica *vouches* for its answers:
 //! it has had all those events, and is intact, so the ones that it lacks were compacted.
+//!
+//! If the damage is newer than the opening, compaction still lists each event with its position. Only those events return, each to its
+//! own position, so readers notice nothing.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -16,7 +19,9 @@ use crate::replication::version_vector::Dot;
 /// The most events, compacted ones included, that are examined. Each takes about 64 bytes meanwhile.
 const HISTORY_MAX: u64 = 1 << 22;
 
-/// An opening makes one attempt.
+/// How many one opening makes, in case the damage keeps returning. Not derived.
+const RESTORATIONS_MAX: u32 = 16;
+
 #[derive(Debug, Default)]
 pub enum Restoration {
     #[default]
@@ -24,33 +29,41 @@ pub enum Restoration {
     Due,
     /// With the records that are being written, and their [numbers](Refill::numbers).
     Running(Vec<(u64, Vec<u8>)>, BTreeMap<Dot, u64>),
-    /// The store is removing the damaged records that nothing has replaced. A reader would report them as new damage.
-    Clearing,
+    /// The store is dropping the damage, which a reader would report again.
+    Clearing {
+        is_complete: bool,
+    },
+    /// One has failed, so the opening makes no further attempt.
     Over,
 }
 
 impl Log {
     /// Readers wait meanwhile.
     pub(in crate::log) fn is_restoring(&self) -> bool {
-        matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(..) | Restoration::Clearing)
+        matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(..) | Restoration::Clearing { .. })
+    }
+
+    pub(in crate::log) fn can_restore(&self) -> bool {
+        self.scrub.can_refill
+            && self.positions.is_compacted
+            && matches!(self.scrub.restoration, Restoration::Unneeded)
+            && self.scrub.restorations < RESTORATIONS_MAX
+            && self.floor().lacks(&self.stored) <= HISTORY_MAX
+            && !self.rules.lack(Mutant::NeverRestores)
     }
 
     /// Returns false if it is not possible.
     pub(in crate::log) fn begin_restoration(&mut self) -> bool {
-        let is_possible =
-            self.scrub.can_refill && self.positions.is_compacted && self.floor().lacks(&self.stored) <= HISTORY_MAX;
-        if is_possible
-            && matches!(self.scrub.restoration, Restoration::Unneeded)
-            && !self.rules.lack(Mutant::NeverRestores)
-        {
+        if self.can_restore() {
             self.scrub.restoration = Restoration::Due;
+            self.scrub.restorations += 1;
         }
         self.is_restoring()
     }
 
     /// Also starts over if the store has failed the examination, or retention has ended the repair.
     pub(super) fn continue_restoration(&mut self, out: &mut Outcome) {
-        if matches!(self.scrub.restoration, Restoration::Clearing) {
+        if self.is_clearing() {
             // The removal has failed. Readers must not wait for it.
             return self.end_restoration(out);
         }
@@ -81,28 +94,39 @@ impl Log {
 
     pub(super) fn on_restored(&mut self, key: u64, placed: &Placed, out: &mut Outcome) {
         let Some(repair) = self.scrub.repairs.remove(&key) else { return };
-        let (records, numbers) = match core::mem::replace(&mut self.scrub.restoration, Restoration::Clearing) {
+        let (records, numbers) = match core::mem::take(&mut self.scrub.restoration) {
             Restoration::Running(records, numbers) if matches!(placed, Placed::Written(1..)) => (records, numbers),
             _ => Default::default(),
         };
-        let is_whole = repair.is_vouched && records.len() == repair.found.len();
+        let is_whole = repair.is_vouched && records.len() == repair.needed;
         let is_filled = |position: &u64| records.binary_search_by_key(position, |&(at, _)| at).is_ok();
         let is_void = |position: &u64| {
             if is_whole { repair.damage.positions.binary_search(position).is_ok() } else { is_filled(position) }
         };
-        let mut void = self.last_ones.forget(is_void);
-        void.extend(repair.damage.damaged.iter().copied().filter(is_void));
+        let void = self.last_ones.forget(is_void);
         records.iter().for_each(|(position, record)| self.index.count(*position, record.len() as u64));
         self.last_ones.restore(&records, &numbers);
         void.iter().for_each(|&position| self.index.remove(position, 0));
         self.unremoved.retain(|position| !is_filled(position));
-        out.jobs.push(Job::Remove(void.into_iter().filter(|position| !is_filled(position)).collect()));
+        if is_whole {
+            let lost = repair.damage.damaged.iter().chain(&repair.damage.vacant).take(repair.damage.unlisted as usize);
+            lost.for_each(|&position| self.index.remove(position, 0));
+            self.scrub.has_unknown_events = false;
+        }
+        self.scrub.restoration = Restoration::Clearing { is_complete: is_whole };
+        out.jobs.push(Job::Clear(if is_whole { repair.damage.positions } else { Vec::new() }));
         self.loss.take_if(|loss| is_whole && loss.position <= key);
         self.positions.is_changed = true;
         self.counts.mended += records.len() as u64;
     }
 
+    pub(in crate::log) fn is_clearing(&self) -> bool {
+        matches!(self.scrub.restoration, Restoration::Clearing { .. })
+    }
+
     pub(in crate::log) fn end_restoration(&mut self, out: &mut Outcome) {
-        (self.scrub.restoration, out.has_news) = (Restoration::Over, true);
+        let is_complete = matches!(self.scrub.restoration, Restoration::Clearing { is_complete: true });
+        self.scrub.restoration = if is_complete { Restoration::Unneeded } else { Restoration::Over };
+        out.has_news = true;
     }
 }

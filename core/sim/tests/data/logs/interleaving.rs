@@ -20,8 +20,6 @@ use super::messages::settings;
 use super::*;
 use crate::by_hand::{ID, START, after, member};
 
-const EVENTS: u8 = 150;
-
 struct Replica {
     log: Log,
     store: Arc<Segments>,
@@ -30,8 +28,8 @@ struct Replica {
 }
 
 impl Replica {
-    fn open(id: u64, disk: &Disk, keep: Keep, rules: Rules) -> Replica {
-        let store = Arc::new(Segments::open_on(disk.directory(), 4 << 10..=4 << 10).unwrap());
+    fn open(id: u64, disk: &Disk, &Workload { keep, rules, segment, .. }: &Workload) -> Replica {
+        let store = Arc::new(Segments::open_on(disk.directory(), segment..=segment).unwrap());
         let settings = Settings { keep, span: 40, ..settings(id) };
         let log = Log::open_under(rules, settings, &*store, (1 << 61) + (id << 20), id).unwrap();
         Replica { log, store, jobs: VecDeque::new(), outbox: VecDeque::new() }
@@ -51,9 +49,15 @@ impl Replica {
         self.complete(START, |log, out| log.batch_stored(START, batch, out));
     }
 
+    fn take_broadcast(&mut self, from: &mut Replica) {
+        let (bytes, from) = (from.log.next_message().unwrap(), member(from.log.writer().get()));
+        self.complete(START, |log, out| log.receive(START, (from.run, &from.name), &bytes, out));
+        self.store_queued();
+    }
+
     /// Returns false if there was none.
     fn run_job(&mut self, now: Now) -> bool {
-        let done = self.jobs.pop_front().map(|job| job.run(ID, 2_000, &*self.store).unwrap());
+        let done = self.jobs.pop_front().map(|job| job.run(ID, 20_000, &*self.store).unwrap());
         done.map(|done| self.call(|log, out| log.done(now, done, out))).is_some()
     }
 
@@ -137,90 +141,130 @@ impl Store for Preempted<'_> {
     }
 }
 
-/// Writes a log in which every fifth event has the same topic. A second writer may add concurrent events, which a repair can reorder.
-/// Returns two copies. The second one lags behind in its compaction.
-fn write_log(rng: &mut Rng, keep: Keep, rules: Rules) -> [Disk; 2] {
-    let (disk, compacted_at, share) = (Disk::new(rng.next_u64()), rng.below(EVENTS.into()) as u8, rng.below(3));
-    let (mut writer, mut other) = (Replica::open(1, &disk, keep, rules), Replica::open(4, &Disk::new(0), keep, rules));
-    for number in 1..=EVENTS {
-        if number % 5 != 0 && rng.below(20) < share {
-            other.log.append(START.wall, &number.to_string(), &[number; 80]);
-            other.store_queued();
-            let bytes = other.log.next_message().unwrap();
-            writer.complete(START, |log, out| log.receive(START, (member(4).run, &member(4).name), &bytes, out));
-        } else {
-            let topic = if number % 5 == 0 { "often".into() } else { number.to_string() };
-            writer.log.append(START.wall, &topic, &[number; 80]);
-        }
-        writer.store_queued();
-        if number == compacted_at {
-            writer.complete(START, |log, out| log.tidy(START, out));
-        }
-    }
-    let lagging = disk.synced();
-    writer.complete(START, |log, out| if rng.chance(3, 4) { log.tidy(START, out) } else { log.checkpoint(out) });
-    [disk, lagging]
+/// The parameters of one history, and the events that it has written.
+struct Workload {
+    keep: Keep,
+    rules: Rules,
+    payload: usize,
+    segment: u64,
+    /// How many of ten events have a topic that is soon written again. A high share makes the store rewrite its segments.
+    hot: u64,
+    /// By the number of the event.
+    topics: Vec<u64>,
 }
 
-fn damaged_pair(seed: u64, keep: Keep, is_open: bool, rules: Rules) -> Pair {
-    let mut rng = Rng::new(seed);
-    let [disk, lagging] = write_log(&mut rng, keep, rules);
-    let opened = is_open.then(|| Replica::open(2, &disk, keep, rules));
-    for _ in 0..=rng.below(2) {
-        let (segment, at, size) = (1 + rng.below(4), rng.index(3) * rng.index(1_500), 2 << rng.below(12));
-        disk.damage(&format!("segment-{segment:08}"), |bytes| bytes[at..].iter_mut().take(size).for_each(|b| *b = 0));
+impl Workload {
+    fn append(&mut self, replica: &mut Replica, topic: u64) {
+        let mut payload = self.topics.len().to_le_bytes().to_vec();
+        payload.resize(self.payload, 7);
+        self.topics.push(topic);
+        replica.log.append(START.wall, &topic.to_string(), &payload);
+        replica.store_queued();
     }
-    let mut damaged = opened.unwrap_or_else(|| Replica::open(2, &disk, keep, rules));
-    let mut intact = Replica::open(3, &lagging, keep, rules);
-    damaged.call(|log, out| log.set_peers(START, vec![member(3)], out));
-    intact.complete(START, |log, out| log.set_peers(START, vec![member(2)], out));
-    Pair { damaged, intact, millis: 0, rng }
+
+    fn current(&self) -> BTreeSet<usize> {
+        let key = |number: usize| if self.keep.removes_single() { self.topics[number] } else { number as u64 };
+        BTreeMap::from_iter((0..self.topics.len()).map(|number| (key(number), number))).into_values().collect()
+    }
+
+    /// Returns two copies, of which the second may lag behind in its compaction. Another writer may add concurrent events, which a
+    /// repair can reorder.
+    fn write(&mut self, events: u64, rng: &mut Rng) -> [Disk; 2] {
+        let (disk, compacted_at, share) = (Disk::new(rng.next_u64()), rng.below(2 * events), rng.below(3));
+        let (mut writer, mut other) = (Replica::open(1, &disk, self), Replica::open(4, &Disk::new(0), self));
+        for number in 1..=events {
+            if rng.below(20) < share {
+                self.append(&mut other, number);
+                writer.take_broadcast(&mut other);
+            } else {
+                self.append(&mut writer, if rng.below(10) < self.hot { 0 } else { number });
+            }
+            if number == compacted_at.min(events) {
+                writer.complete(START, |log, out| log.tidy(START, out));
+            }
+        }
+        let lagging = disk.synced();
+        writer.complete(START, |log, out| if rng.chance(3, 4) { log.tidy(START, out) } else { log.checkpoint(out) });
+        [disk, lagging]
+    }
 }
 
-/// The sorted numbers of the events that a new reader gets until it has caught up, and `None` for each gap.
-fn read(store: &Preempted<'_>) -> Result<Vec<Option<u8>>, String> {
-    let (pair, mut numbers) = (store.pair, Vec::new());
+/// Truncates a sealed segment or a patch, or zeroes a part of it.
+fn damage(disk: &Disk, rng: &mut Rng) {
+    let files =
+        Vec::from_iter(disk.list().into_iter().filter(|(name, _)| ("patch".."segment-00000003").contains(&&**name)));
+    let (name, size) = &files[rng.index(files.len())];
+    let (at, len) = (rng.below(3) * rng.below(size / 2 + 1), 1 + (*size as usize >> rng.below(8)));
+    if rng.chance(1, 5) {
+        let file = disk.directory().open(name).unwrap().unwrap();
+        file.truncate(at).and_then(|()| file.sync()).unwrap();
+    } else {
+        disk.damage(name, |bytes| bytes[at as usize..].iter_mut().take(len).for_each(|byte| *byte = 0));
+    }
+}
+
+/// A new reader must get each of these events, and nothing else.
+fn read(pair: &Mutex<Pair>, pace: u64, mut expected: BTreeSet<usize>, may_repeat: bool) -> Verdict {
+    let store = Preempted { pair, store: pair.lock().damaged.store.clone(), pace };
     let mut reader = Reader::new(&pair.lock().damaged.log, "", None, false);
-    for _ in 0..5_000 {
+    for _ in 0..20_000 {
         let extent = reader.extent(&pair.lock().damaged.log);
-        if let Some(position) = extent.and_then(|extent| reader.fill(&extent, store).unwrap()) {
+        if let Some(position) = extent.and_then(|extent| reader.fill(&extent, &store).unwrap()) {
             let Pair { damaged, millis, .. } = &mut *pair.lock();
             if damaged.complete(after(*millis), |log, out| log.on_damage(position, out)).is_some() {
                 return Err(format!("the log gives up on position {position}"));
             }
         }
         while let Some((news, _)) = reader.pop() {
-            if news == LogNews::Ready {
-                numbers.sort();
-                return Ok(numbers);
+            match news {
+                LogNews::Event(event) => {
+                    let number = usize::from_le_bytes(*event.data.first_chunk().unwrap());
+                    if !expected.remove(&number) && !may_repeat {
+                        return Err(format!("event {number} is superseded or repeated"));
+                    }
+                }
+                LogNews::Ready => return expected.first().map_or(Ok(()), |n| Err(format!("event {n} is skipped"))),
+                gap => return Err(format!("the reader gets {gap:?}")),
             }
-            numbers.push(if let LogNews::Event(event) = news { Some(event.data[0]) } else { None });
         }
         pair.lock().step();
     }
-    Err(format!("the reader is stuck after {} items", numbers.len()))
+    Err("the reader is stuck".into())
 }
 
-/// Invariant: with an intact replica, a reader gets every current event, and the repair gives up on none. Only a reader that has
-/// begun before the log knows of the damage may get anything else, because it can be sent back.
-fn a_repair_costs_readers_no_event(seed: u64, rules: Rules) -> Verdict {
-    let (is_compacted, is_open) = (!seed.is_multiple_of(5), seed.is_multiple_of(2));
-    let keep = if is_compacted { Keep { of_topic: 1, ..Keep::ALL } } else { Keep::ALL };
-    let mut pair = damaged_pair(seed, keep, is_open, rules);
-    let (store, pace, gaps) = (pair.damaged.store.clone(), 1 << pair.rng.below(9), pair.damaged.log.counts().gaps);
-    let pair = Mutex::new(pair);
-    let store = Preempted { pair: &pair, store, pace };
-    let current = Vec::from_iter((1..=EVENTS).filter(|&n| !is_compacted || n % 5 != 0 || n == EVENTS).map(Some));
-    for is_exact in [!(is_open && is_compacted), true] {
-        let numbers = read(&store)?;
-        if let Some(number) = current.iter().flatten().find(|&&number| !numbers.contains(&Some(number))) {
-            let how = if numbers.contains(&None) { "with" } else { "without" };
-            return Err(format!("the reader misses event {number}, {how} a gap"));
+/// Invariant: with an intact replica, a reader gets exactly the current events. That also holds after compaction has removed repaired
+/// events, and after further damage.
+fn a_repair_is_invisible_to_readers(seed: u64, rules: Rules) -> Verdict {
+    let mut rng = Rng::new(seed);
+    let keep = if rng.chance(1, 5) { Keep::ALL } else { Keep { of_topic: 1, ..Keep::ALL } };
+    let (events, payload, segment) = [(120, 80, 4 << 10), (500, 8, 8 << 10), (500, 600, 128 << 10)][rng.index(3)];
+    let mut work = Workload { keep, rules, payload, segment, hot: [2, 6, 9][rng.index(3)], topics: Vec::new() };
+    let [disk, lagging] = work.write(events, &mut rng);
+    let opened = rng.chance(1, 2).then(|| Replica::open(2, &disk, &work));
+    (0..=rng.below(2)).for_each(|_| damage(&disk, &mut rng));
+    let mut damaged = opened.unwrap_or_else(|| Replica::open(2, &disk, &work));
+    let mut intact = Replica::open(3, &lagging, &work);
+    damaged.call(|log, out| log.set_peers(START, vec![member(3)], out));
+    intact.complete(START, |log, out| log.set_peers(START, vec![member(2)], out));
+    let (pace, gaps) = (1 << rng.below(10), damaged.log.counts().gaps);
+    let pair = Mutex::new(Pair { damaged, intact, millis: 0, rng: Rng::new(!seed) });
+    for round in ["first damage", "compaction", "second damage"] {
+        if round == "compaction" {
+            let Pair { damaged, intact, .. } = &mut *pair.lock();
+            for topic in (0..events).filter(|_| rng.chance(1, 4)) {
+                work.append(intact, topic);
+                damaged.take_broadcast(intact);
+            }
+        } else if round == "second damage" {
+            damage(&disk, &mut rng);
         }
-        if is_exact && numbers != current {
-            return Err(format!("the reader gets {numbers:?}"));
-        }
+        // A second repair of reordered events sends the reader back to the first of them.
+        let may_repeat = round == "second damage" && !keep.removes_single();
+        read(&pair, pace, work.current(), may_repeat).map_err(|fault| format!("{round}: {fault}"))?;
         (0..50).for_each(|_| pair.lock().step());
+        if round == "compaction" && !opens_intact(&disk.synced(), &work) {
+            return Err("the repaired copy does not open intact".into());
+        }
     }
     match pair.into_inner().damaged.log.counts().gaps - gaps {
         0 => Ok(()),
@@ -228,8 +272,29 @@ fn a_repair_costs_readers_no_event(seed: u64, rules: Rules) -> Verdict {
     }
 }
 
+/// Whether a reader of this copy needs no other member.
+fn opens_intact(disk: &Disk, work: &Workload) -> bool {
+    let Replica { log, store, .. } = Replica::open(5, disk, work);
+    let mut reader = Reader::new(&log, "", None, false);
+    let news = Vec::from_iter(std::iter::from_fn(|| {
+        if reader.is_empty() {
+            reader.extent(&log)?;
+            reader.fill(&log.extent(), &*store).unwrap();
+        }
+        reader.pop()
+    }));
+    news.len() == work.current().len() && news.iter().all(|(news, _)| matches!(news, LogNews::Event(_)))
+}
+
 #[test]
 fn a_reader_that_races_with_a_repair_misses_nothing() {
-    let mutants = [Mutant::LeavesHoles, Mutant::NeverRestores, Mutant::TrustsShuffledPlaces];
-    holds_and_catches(a_repair_costs_readers_no_event, 1_000, &mutants);
+    holds_and_catches(a_repair_is_invisible_to_readers, 300, &[Mutant::LeavesHoles, Mutant::NeverRestores]);
+}
+
+/// A record was mended only in memory, and another one at an unaligned offset.
+#[test]
+fn seeds_that_once_failed() {
+    for seed in [501, 600] {
+        assert_eq!(a_repair_is_invisible_to_readers(seed, Rules::default()), Ok(()), "seed {seed}");
+    }
 }
