@@ -104,6 +104,30 @@ def test_an_open_log_repairs_a_rewritten_segment_twice(tmp_path, one_order):
             assert b.stats()["event_log_mended"] == b.stats()["event_log_gaps"] == 0
 
 
+@pytest.mark.parametrize("has_copy", [True, False], ids=["another copy", "the only copy"])
+def test_an_ordered_reader_does_not_end_before_a_lost_tail(tmp_path, has_copy):
+    def member(name, *seeds):
+        return bruit.Node(name, bind="127.0.0.1:0", quorum="a", seeds=seeds, data_dir=tmp_path / name)
+
+    def read(node, timeout):
+        return list(node.log("orders", one_order=True).read(timeout=timeout))
+
+    with member("a") as a, member("b", a.address) as b:
+        writer = (a if has_copy else b).log("orders", one_order=True)
+        writer.append_all([("", bytes(300))] * 400)
+        until(lambda: len(read(b, 60)) == 400, 60)
+    os.truncate(*tmp_path.glob("b/log-*/segment-00000001"), 60_000)
+    with member("b") as b:
+        with pytest.raises(TimeoutError):
+            read(b, 2)
+        with member("a", b.address) as a:
+            if has_copy:
+                assert len(read(a, 60)) == len(read(b, 60)) == 400
+            else:
+                with pytest.raises(bruit.LostError):
+                    read(b, 60)
+
+
 def test_damaged_metadata_is_rebuilt(tmp_path, caplog):
     for _ in range(2):
         with alone("a", data_dir=tmp_path) as node:

@@ -19,7 +19,7 @@ use super::record::Record;
 use super::replica::{Log, Outcome};
 use super::retention::Keep;
 use crate::crdt::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
-use crate::crdt::replica::Outgoing;
+use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::id::{NodeName, RunId};
 use crate::pace::Pace;
 use crate::replication::acks::Heard;
@@ -248,6 +248,15 @@ impl Log {
         }
         for to in heard.to_compare {
             self.send_compare(to, Outline::whole(&self.stored), Wants::Nothing, out);
+        }
+    }
+
+    /// Compares with the members that were not live before, instead of waiting until anti-entropy draws them.
+    pub(super) fn ask_for_lost_tail(&mut self, peers: &[ReplicaPeer], out: &mut Outcome) {
+        for peer in peers {
+            if peer.is_live && !self.peers.is_live(peer.run) {
+                self.send_compare(peer.run, Outline::whole(&self.stored), Wants::Whole, out);
+            }
         }
     }
 

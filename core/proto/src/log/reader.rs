@@ -442,8 +442,11 @@ impl Reader {
         if let Some(failure) = extent.obstacle.as_ref().filter(|_| self.queue.is_empty() && is_at_end) {
             return Err(StoreError(failure.clone()));
         }
-        let has_own = || self.order.as_ref().is_none_or(|order| !order.is_waiting(&extent.announced));
-        if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready && has_own() {
+        // Until lost announcements return or are given up, their events have neither positions nor a gap.
+        let lacks_cuts = || extent.announced.events.is_none() && extent.positions.awaits(&(0..u64::MAX));
+        let has_order =
+            || self.order.as_ref().is_none_or(|order| !order.is_waiting(&extent.announced) && !lacks_cuts());
+        if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready && has_order() {
             self.is_ready = true;
             self.order.iter_mut().for_each(|order| order.is_ready = true);
             self.queue.push_back((LogNews::Ready, self.idle_place()));
