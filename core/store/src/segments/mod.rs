@@ -416,7 +416,7 @@ impl Store for Segments {
         let is_mended = segment.repair(&*self.files, extent, position, record, &mut writing.failure)?;
         drop(writing);
         if is_mended && segment.is_waiting(position) {
-            // Its offset stays unknown unless all records behind it are mended too.
+            // Its offset stays unknown unless all records after it are repaired too.
             self.refill(vec![(position, record.to_vec())])?;
         }
         Ok(is_mended)

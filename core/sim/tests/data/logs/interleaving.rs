@@ -291,7 +291,7 @@ fn a_reader_that_races_with_a_repair_misses_nothing() {
     holds_and_catches(a_repair_is_invisible_to_readers, 300, &[Mutant::LeavesHoles, Mutant::NeverRestores]);
 }
 
-/// A record was mended only in memory, and another one at an unaligned offset.
+/// A record was repaired only in memory, and another one at an unaligned offset.
 #[test]
 fn seeds_that_once_failed() {
     for seed in [501, 600] {
