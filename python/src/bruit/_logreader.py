@@ -142,7 +142,8 @@ class LogReader(Stream[LogEvent]):
             if native.ended:
                 raise CanceledError(f"{log} was closed before read() reached its end")
             if native.is_stalled:
-                raise TimeoutError(f"{log}: a damaged record was not repaired within {self._timeout} s; wait longer")
+                remedy = "; ".join(self._log.catch_up_stall() or ["wait longer"])
+                raise TimeoutError(f"{log}: a damaged record was not repaired within {self._timeout} s; {remedy}")
             if self._to_end:
                 remedy = "; ".join(self._log.catch_up_stall() or ["wait longer, and restart or forget any replica that is down"])
                 raise TimeoutError(f"{log}: this member has not caught up within {self._timeout} s; {remedy}")

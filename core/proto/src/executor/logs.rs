@@ -345,6 +345,10 @@ fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 /// Stores the last checkpoint and the positions of readers. Only these can be lost: `E_IO`. A second call does nothing.
 pub fn finalize(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     log.serialize(Section::Checkpoint, || {
+        // After this checkpoint, only the backlog shows that a lost tail is still awaited.
+        if log.lock(|log| !log.is_final() && log.log().peers.catch_up.is_unsaved()) {
+            store_replica_set(host, log);
+        }
         if step(host, log, |log, actions| log.finalize(host.now(), actions)) { store_places(log) } else { Ok(()) }
     })
 }

@@ -19,7 +19,7 @@ use super::record::Record;
 use super::replica::{Log, Outcome};
 use super::retention::Keep;
 use crate::crdt::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
-use crate::crdt::replica::{Outgoing, ReplicaPeer};
+use crate::crdt::replica::Outgoing;
 use crate::id::{NodeName, RunId};
 use crate::pace::Pace;
 use crate::replication::acks::Heard;
@@ -62,6 +62,8 @@ pub struct Repair {
     /// The number of the last page that was requested.
     fetches: u64,
     pace: Pace,
+    /// A member that has left repeated requests unanswered, if no event has been fetched since.
+    silent: Option<RunId>,
     /// An event that this member may read, and that others do not have because they may not.
     sought: Option<Dot>,
     /// How often all members were asked for such events, since this one last had everything.
@@ -212,6 +214,9 @@ impl Log {
             }
             Stage::Fetching(fetching) if fetching.until <= now.mono => {
                 fetching.tries += 1;
+                if fetching.tries > 1 && !fetching.is_paused {
+                    self.repair.silent = Some(fetching.from);
+                }
                 if fetching.is_paused || fetching.tries < TRIES_MAX && self.peers.is_live(fetching.from) {
                     self.fetch(now, out);
                 } else {
@@ -248,15 +253,6 @@ impl Log {
         }
         for to in heard.to_compare {
             self.send_compare(to, Outline::whole(&self.stored), Wants::Nothing, out);
-        }
-    }
-
-    /// Compares with the members that were not live before, instead of waiting until anti-entropy draws them.
-    pub(super) fn ask_for_lost_tail(&mut self, peers: &[ReplicaPeer], out: &mut Outcome) {
-        for peer in peers {
-            if peer.is_live && !self.peers.is_live(peer.run) {
-                self.send_compare(peer.run, Outline::whole(&self.stored), Wants::Whole, out);
-            }
         }
     }
 
@@ -304,6 +300,12 @@ impl Log {
     /// Whether the first catch-up is bringing or storing events.
     pub(super) fn is_catching_up(&self) -> bool {
         !self.is_complete() && (self.repair.is_fetching() || self.repair.is_complete && self.queued_bytes > 0)
+    }
+
+    /// The live member at which the first catch-up is stuck. A damaged replica sends nothing past a hole until it is repaired.
+    pub fn silent_source(&self) -> Option<&NodeName> {
+        let silent = self.repair.silent.filter(|_| !self.repair.is_complete)?;
+        self.peers.live().find(|peer| peer.run == silent).map(|peer| &peer.name)
     }
 
     pub(super) fn fetch_from(&mut self, now: Now, from: RunId, out: &mut Outcome) {
@@ -464,6 +466,7 @@ impl Log {
         self.peers.has_received(now, from, count);
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
         fetching.received += count;
+        self.repair.silent.take_if(|_| count > 0);
         if let Taken::Upto(dot) = taken {
             return self.seek_event(now, (from, 1), dot, out);
         }
@@ -497,7 +500,10 @@ impl Log {
             }
         }
         self.commit_parts_within(&page.known);
-        if self.settings.is_ordered {
+        // A sequencer must not give up on events that the sender is still waiting for.
+        if self.settings.is_ordered
+            && (!catch_up::shows_loss(page.backlog) || self.rules.lack(Mutant::ResumesWithoutTail))
+        {
             self.repair.synced.retain(|&run, _| self.peers.is_live(run));
             self.repair
                 .synced
@@ -516,7 +522,8 @@ impl Log {
             return self.ask_next(now, short, out);
         }
         (self.repair.stage, self.repair.sought, self.repair.rounds) = (Stage::Idle, None, 0);
-        let mut next = match page.is_of_newcomer && !self.repair.is_complete {
+        let asks_all = page.is_of_newcomer || self.peers.catch_up.seeks_lost(&self.taken);
+        let mut next = match asks_all && !self.repair.is_complete {
             true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
             false => Next::Complete,
         };
@@ -739,6 +746,10 @@ impl Log {
         let unknown =
             self.loss.iter().flat_map(|loss| loss.dots()).chain(unverified).filter(|&dot| !fetch.known.covers(dot));
         unknown.for_each(|dot| doubted.raise(dot));
+        if fetch.takes_gap && !doubted.is_empty() && self.is_restoring() && !self.rules.lack(Mutant::ServesUnrestored) {
+            // A gap is final, and the restoration may still find those events. The member asks again.
+            return;
+        }
         let trusted = self.loss.as_ref().map_or(0, |loss| loss.position);
         let expected = place.iter().flat_map(|&place| self.last_ones.current(place.max(trusted)));
         out.jobs.push(Job::Page(Box::new(Wanted {

@@ -41,6 +41,14 @@ mutants! {
     LeavesHoles,
     /// The same in a compacted log.
     NeverRestores,
+    /// A copy that has lost its last events does not wait for the replicas that are down.
+    AwaitsNoTail,
+    /// An ordered reader ends although lost announcements have neither returned nor been given up.
+    AwaitsNoCuts,
+    /// A new sequencer relies on an anchor that is still waiting for its last events.
+    ResumesWithoutTail,
+    /// A compacted log passes its holes on as gaps while it is still seeking their events.
+    ServesUnrestored,
     /// A reader resumes among events that a repair has reordered.
     TrustsShuffledPlaces,
     /// A group's new coordinator does not ask which jobs are running.

@@ -204,10 +204,11 @@ impl Positions {
         }
     }
 
-    /// The store ends at `first`, before the checkpoint. `known`: the events that it still has.
-    pub(super) fn lose_tail(&mut self, first: u64, checkpoint: &Mark, known: &VersionVector) {
+    /// The store ends at `first`, before the checkpoint. `known`: the events that it still has. Returns whether the loss is new,
+    /// and includes events.
+    pub(super) fn lose_tail(&mut self, first: u64, checkpoint: &Mark, known: &VersionVector) -> bool {
         if self.lost_tails.last().is_some_and(|tail| tail.checkpoint.position == checkpoint.position) {
-            return;
+            return false;
         }
         let first = first.max(self.lost_tails.last().map_or(0, |tail| tail.checkpoint.position));
         let (events, lacking) = (self.count(first..checkpoint.position), checkpoint.lacking(known));
@@ -217,6 +218,7 @@ impl Positions {
         let unnamed = events.saturating_sub(lacking);
         self.lost_tails.push(LostTail { first, checkpoint: checkpoint.clone(), unnamed, lacking });
         self.is_changed = true;
+        lacking > 0
     }
 
     /// These positions have lost events that no later record names. If a lost tail follows, they are fetched with it, and this
@@ -276,7 +278,11 @@ impl Positions {
 
     /// How many of those were lost with the end of the store.
     pub fn missed_in_tails(&self, range: Range<u64>) -> u64 {
-        let missed = |tail: &LostTail| self.missed(tail.within(&range));
+        let missed = |tail: &LostTail| {
+            // Earlier damage can include events that only the tail had named.
+            let lacking = if range.contains(&tail.first) { tail.lacking } else { 0 };
+            self.missed(tail.within(&range)).max(lacking)
+        };
         self.lost_tails.iter().map(missed).fold(0, u64::saturating_add)
     }
 

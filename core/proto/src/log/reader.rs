@@ -118,6 +118,13 @@ pub struct Extent {
     obstacle: Option<String>,
 }
 
+impl Extent {
+    /// Whether the catch-up may still bring events that these positions have lost.
+    fn awaits(&self, hole: &Range<u64>) -> bool {
+        !self.is_complete && self.positions.awaits(hole) && hole.end > self.positions.start()
+    }
+}
+
 impl Log {
     pub fn extent(&self) -> Extent {
         Extent {
@@ -420,6 +427,7 @@ impl Reader {
                     }
                     // After wide damage a store guesses which positions it had.
                     Found::Damaged if extent.positions.missed(position..position + 1) == 0 => self.next = position + 1,
+                    Found::Damaged if extent.awaits(&(position..position + 1)) => self.is_stalled = true,
                     Found::Damaged => (damaged, self.is_stalled) = (Some(position), true),
                 }
                 !self.is_stalled
@@ -443,7 +451,11 @@ impl Reader {
             return Err(StoreError(failure.clone()));
         }
         // Until lost announcements return or are given up, their events have neither positions nor a gap.
-        let lacks_cuts = || extent.announced.events.is_none() && extent.positions.awaits(&(0..u64::MAX));
+        let lacks_cuts = || {
+            extent.announced.events.is_none()
+                && extent.positions.awaits(&(0..u64::MAX))
+                && !self.rules.lack(Mutant::AwaitsNoCuts)
+        };
         let has_order =
             || self.order.as_ref().is_none_or(|order| !order.is_waiting(&extent.announced) && !lacks_cuts());
         if self.queue.is_empty() && is_at_end && extent.is_complete && !self.is_ready && has_order() {
@@ -481,7 +493,7 @@ impl Reader {
     /// The store has no records up to `end`. Returns false if the reader has to wait for them.
     fn pass_hole(&mut self, end: u64, extent: &Extent) -> bool {
         let (positions, hole) = (&extent.positions, self.next..end);
-        if !extent.is_complete && positions.awaits(&hole) && end > positions.start() {
+        if extent.awaits(&hole) {
             self.is_stalled = true;
             return false;
         }

@@ -136,7 +136,7 @@ pub struct Log {
     /// `caught_up_at` of the opening that found the store empty. `None`: that is this one.
     joined_at: Option<u64>,
     /// The end at the last checkpoint.
-    checkpoint: u64,
+    pub(super) checkpoint: u64,
     /// The store has not confirmed the last list of positions, or the last summary of the order.
     are_positions_unsaved: bool,
     is_order_unsaved: bool,
@@ -460,16 +460,6 @@ impl Log {
         self.index.find(dot)
     }
 
-    /// The store had no record at these positions. That is a loss unless compaction has removed them in the meantime.
-    fn note_absent(&mut self, absent: &[u64]) {
-        if absent.iter().any(|&position| self.last_ones.current(position).next() == Some(position)) {
-            self.loss = Some(Mark::new(self.positions.end(), &self.stored));
-            self.positions.is_changed = true;
-            self.counts.gaps += 1;
-            self.begin_restoration();
-        }
-    }
-
     // --- sending own events ---
 
     fn send_later(&mut self, record: &[u8]) {
@@ -566,9 +556,6 @@ impl Log {
     /// The other members that have the log open, in the order of their names. The first call says that they are known.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
-        if had_live && self.positions.awaits(&(0..u64::MAX)) {
-            self.ask_for_lost_tail(&peers, out);
-        }
         out.confirmed.extend(self.peers.set_peers(now, peers));
         // A question that has overtaken its sender's metadata is still pending.
         self.peers.acks.answer_all(|writer| self.stored.get(writer), &mut out.outgoing);

@@ -27,6 +27,7 @@ pub use self::damage::{Damage, Examination};
 pub use self::placement::{Placed, Placement, Refill};
 use self::restoration::Restoration;
 pub use self::shuffles::{Layout, Shuffles};
+use super::compaction::LastOnes;
 use super::messages;
 use super::mutants::Mutant;
 use super::pages::Job;
@@ -58,7 +59,9 @@ pub struct Scrub {
     /// How many have begun in this opening.
     restorations: u32,
     /// The opening has found damage, so compaction does not know all events that this replica had.
-    pub has_unknown_events: bool,
+    has_unknown_events: bool,
+    /// The only sign of a loss is damaged records. If they stay, readers get their gaps there.
+    is_loss_assumed: bool,
     pub lost: Lost,
     pub shuffles: Shuffles,
     pub layout: Layout,
@@ -78,6 +81,20 @@ struct Repair {
     /// The member that is being asked has vouched for its answers so far; one has done so for all.
     may_be_vouched: bool,
     is_vouched: bool,
+}
+
+impl Repair {
+    /// Whether a restoration has found every record that compaction still counts.
+    fn has_retained(&self, last_ones: &LastOnes) -> bool {
+        let unlisted = || self.found.values().filter(|record| !last_ones.applies_to(record)).count() as u64;
+        self.damage.is_whole
+            && self.damage.homes.keys().all(|dot| self.found.contains_key(dot))
+            && unlisted() >= self.damage.unlisted
+    }
+
+    fn has_all(&self) -> bool {
+        self.found.len() == self.damage.missing.len() || self.is_vouched
+    }
 }
 
 #[derive(Debug)]
@@ -143,6 +160,11 @@ impl Log {
     /// Whether a position without a record is repaired. In a compacted log that is no sign of damage.
     pub(super) fn refills(&self) -> bool {
         self.scrub.can_refill && !self.positions.is_compacted && !self.rules.lack(Mutant::LeavesHoles)
+    }
+
+    /// Whether a repair lacks events, and has no live member left to ask.
+    pub fn is_repair_stalled(&self) -> bool {
+        self.scrub.repairs.values().any(|repair| repair.question.is_none() && !repair.is_final)
     }
 
     /// A record is damaged or absent. If nobody has it, returns the position from which to go on.
@@ -220,12 +242,15 @@ impl Log {
     fn ask_next_member(&mut self, now: Now, key: u64, out: &mut Outcome) {
         let can_restore = self.can_restore();
         let Some(repair) = self.scrub.repairs.get_mut(&key) else { return };
-        let has_all = repair.found.len() == repair.damage.missing.len() || repair.is_vouched;
-        if let Some(to) = self.peers.draw(&mut self.rng, &repair.asked).filter(|_| !has_all) {
+        if let Some(to) = self.peers.draw(&mut self.rng, &repair.asked).filter(|_| !repair.has_all()) {
             repair.asked.push(to);
             repair.may_be_vouched = true;
             return self.ask_member(now, key, to, 0, out);
         }
+        // No other member can vouch for events that were written and compacted in its absence.
+        let knows_retained = !self.scrub.has_unknown_events && self.settings.keep.removes_single();
+        repair.is_vouched |= knows_retained && repair.has_retained(&self.last_ones);
+        let has_all = repair.has_all();
         let have_all_answered = self.peers.are_all(&repair.answered);
         self.scrub.rounds = if has_all { 0 } else { self.scrub.rounds + u32::from(have_all_answered) };
         if have_all_answered {

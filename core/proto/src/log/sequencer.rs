@@ -313,7 +313,8 @@ fn announce(now: Now, cut: Cut, log: &mut Log) -> State {
 /// A note names its events, so that it also follows those which this replica does not have.
 fn append(now: Now, note: &Note, log: &mut Log) -> u64 {
     let (Note::Proposal(cut) | Note::Announcement(cut)) = note;
-    let new: Vec<Dot> = cut.covered.iter().filter(|&dot| !log.order.ordered().covers(dot)).collect();
+    let is_repeated = cut.number <= log.order.last().number;
+    let new: Vec<Dot> = cut.covered.iter().filter(|&dot| is_repeated || !log.order.ordered().covers(dot)).collect();
     log.append_after(now.wall, &[(CUT_TOPIC, &note.bytes())], &new, Tag::None)
 }
 

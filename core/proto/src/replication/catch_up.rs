@@ -8,6 +8,8 @@
 //! | it has the whole backlog | is complete |
 //! | a source is down but still in the replica set, and no complete replica has answered | waits |
 //! | otherwise | reports a [`Shortfall`], and is complete afterwards |
+//!
+//! A log whose disk has lost its last events also has a backlog. It does not know who has them, so every replica is a source.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ack_messages::{self, Frontier};
 use super::enrollment::{Enrollment, Mutant};
-use super::version_vector::VersionVector;
+use super::version_vector::{Dot, VersionVector};
 use crate::id::NodeName;
 use crate::sorted::SortedSet;
 
@@ -32,12 +34,18 @@ const WRITERS_MAX: usize = 64 << 10;
 /// How often a replica asks again before it reports a shortfall, because the writes or the replica set may be in flight. Chosen.
 const RETRIES: u32 = 4;
 
-/// What a replica lacks, as it is sent and stored.
+/// What a replica lacks, as it is sent and stored. An empty part follows if a disk has lost some of it.
 #[derive(Debug, Serialize, Deserialize)]
 struct Backlog {
     sources: Vec<String>,
     writes: Frontier,
     is_unmeasured: bool,
+}
+
+/// Whether a disk has lost some of this backlog.
+pub fn shows_loss(backlog: &[u8]) -> bool {
+    let rest = ack_messages::split::<Backlog>(backlog).ok().flatten().map(|(_, rest)| rest);
+    matches!(rest.map(ack_messages::read), Some(Ok(Some(()))))
 }
 
 /// What a page of a collection or a log says about its sender.
@@ -54,6 +62,8 @@ pub struct Page<'a> {
 pub enum Shortfall {
     /// It has only part of what these members had.
     Interrupted(Vec<NodeName>),
+    /// Its disk, or that of its source, has lost writes that no replica has.
+    Lost,
     /// It began empty and has reached no complete replica, while these are down.
     Unreached(Vec<NodeName>),
 }
@@ -67,6 +77,8 @@ pub struct CatchUp {
     sources: SortedSet<NodeName>,
     /// A source did not say what it has: the first page of a log from release 0d3d937 does not.
     is_unmeasured: bool,
+    /// A disk has lost some of `expected`. A complete replica may never have had those writes, so its answer does not end the wait.
+    has_lost: bool,
     /// This opening or an earlier one has been complete. Such a copy is merely stale, so it does not wait for the sources of others.
     was_whole: bool,
     has_met_complete: bool,
@@ -83,7 +95,18 @@ impl CatchUp {
     /// Starts from the bytes of [`CatchUp::store`].
     pub(super) fn resume(&mut self, stored: &[u8], is_resumed: bool) {
         self.inherit(stored);
-        (self.was_whole, self.is_unsaved) = (is_resumed && !self.is_stored, false);
+        (self.was_whole, self.is_unsaved) = (is_resumed && !self.is_stored, self.has_lost);
+    }
+
+    /// The store has had these writes, and has lost some. Call it before the replica set is resumed.
+    pub fn expect_lost(&mut self, writes: impl Iterator<Item = Dot>) {
+        writes.for_each(|dot| self.expected.raise(dot));
+        (self.has_lost, self.is_stored) = (true, true);
+    }
+
+    /// Whether it must ask every live replica, instead of one that is complete.
+    pub fn seeks_lost(&self, known: &VersionVector) -> bool {
+        self.has_lost && !self.was_whole && !known.covers_all(&self.expected)
     }
 
     /// Call it before a page is applied. `known`: what this replica has.
@@ -114,11 +137,14 @@ impl CatchUp {
 
     /// Takes the backlog of a replica whose data this one copies.
     pub fn inherit(&mut self, bytes: &[u8]) {
-        let (Ok(Some(backlog)), false) = (ack_messages::read::<Backlog>(bytes), self.has_met_complete) else { return };
+        let (Ok(Some(backlog)), false) = (ack_messages::read::<Backlog>(bytes), self.has_met_complete) else {
+            return;
+        };
         let before = (self.expected.fingerprint(), self.sources.len(), self.is_stored);
         let room = WRITERS_MAX.saturating_sub(self.expected.len());
         backlog.writes.dots().take(room).for_each(|dot| self.expected.raise(dot));
         self.is_unmeasured |= backlog.is_unmeasured;
+        self.has_lost |= shows_loss(bytes);
         if !self.was_whole {
             backlog.sources.iter().filter_map(|name| NodeName::new(name).ok()).for_each(|name| self.add_source(name));
             self.is_stored = true;
@@ -128,7 +154,9 @@ impl CatchUp {
 
     /// The sources that may return with the rest.
     pub fn awaited<'a>(&'a self, replicas: &'a Enrollment) -> impl Iterator<Item = &'a NodeName> {
-        let is_open = !self.has_met_complete && !self.has_given_up && !replicas.rules.lack(Mutant::AwaitsNoSource);
+        let is_open = (self.has_lost || !self.has_met_complete)
+            && !self.has_given_up
+            && !replicas.rules.lack(Mutant::AwaitsNoSource);
         replicas.missing().iter().filter(move |&name| is_open && self.sources().any(|source| source == name))
     }
 
@@ -143,6 +171,9 @@ impl CatchUp {
         if !replicas.has_peers() && !self.has_met_complete {
             return false;
         }
+        if self.seeks_lost(known) {
+            self.sources = replicas.missing().iter().take(SOURCES_MAX).cloned().collect();
+        }
         if self.is_unmeasured || !known.covers_all(&self.expected) {
             if self.awaited(replicas).next().is_some() {
                 return false;
@@ -152,8 +183,14 @@ impl CatchUp {
                 return false;
             }
             self.has_given_up = true;
-            self.shortfall = Some(Shortfall::Interrupted(self.sources.iter().cloned().collect()));
-        } else if !self.has_reported && !self.has_met_complete && !self.was_whole && !replicas.missing().is_empty() {
+            let interrupted = Shortfall::Interrupted(self.sources.iter().cloned().collect());
+            self.shortfall = Some(if self.has_lost { Shortfall::Lost } else { interrupted });
+        } else if !(self.has_reported
+            || self.has_met_complete
+            || self.was_whole
+            || self.has_lost
+            || replicas.missing().is_empty())
+        {
             self.shortfall = Some(Shortfall::Unreached(replicas.missing().to_vec()));
         }
         self.shortfall.take_if(|_| replicas.rules.lack(Mutant::HidesShortfall));
@@ -174,7 +211,7 @@ impl CatchUp {
     pub fn to_send(&self, known: &VersionVector) -> Vec<u8> {
         let backlog = self.backlog(known, SENT_WRITERS_MAX);
         let is_done = backlog.writes.is_empty() && !backlog.is_unmeasured;
-        if is_done { Vec::new() } else { ack_messages::append(Vec::new(), &backlog) }
+        if is_done { Vec::new() } else { self.append(Vec::new(), &backlog) }
     }
 
     pub fn is_unsaved(&self) -> bool {
@@ -185,9 +222,14 @@ impl CatchUp {
     pub(super) fn store(&mut self, record: Vec<u8>) -> Vec<u8> {
         (self.is_stored, self.is_unsaved) = (self.is_stored || !self.was_whole, false);
         match self.is_stored {
-            true => ack_messages::append(record, &self.backlog(&VersionVector::default(), WRITERS_MAX)),
+            true => self.append(record, &self.backlog(&VersionVector::default(), WRITERS_MAX)),
             false => record,
         }
+    }
+
+    fn append(&self, bytes: Vec<u8>, backlog: &Backlog) -> Vec<u8> {
+        let bytes = ack_messages::append(bytes, backlog);
+        if self.has_lost { ack_messages::append(bytes, &()) } else { bytes }
     }
 
     fn backlog(&self, known: &VersionVector, writers_max: usize) -> Backlog {

@@ -323,6 +323,14 @@ impl Replicated for Log {
         self.known().get(self.writer())
     }
 
+    fn is_repair_stalled(&self) -> bool {
+        Log::is_repair_stalled(self)
+    }
+
+    fn silent_source(&self) -> Option<&NodeName> {
+        Log::silent_source(self)
+    }
+
     fn is_complete(&self) -> bool {
         Log::is_complete(self)
     }

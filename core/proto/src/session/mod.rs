@@ -76,6 +76,13 @@ pub trait Replicated {
     fn on_complete(&mut self) {
         self.peers_mut().catch_up.end();
     }
+    /// The next two are about damaged records, which only logs repair.
+    fn is_repair_stalled(&self) -> bool {
+        false
+    }
+    fn silent_source(&self) -> Option<&NodeName> {
+        None
+    }
     fn deadline(&self) -> Option<Instant>;
     fn receive(&mut self, now: Now, delivery: &Delivery, out: Output<'_>);
     fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: Output<'_>);

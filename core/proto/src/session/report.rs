@@ -39,6 +39,13 @@ impl<R: Replicated + ?Sized> Session<R> {
                 );
                 (text, Severity::Error)
             }
+            Shortfall::Lost => {
+                let text = format!(
+                    "{label} has only part of its data: a disk has lost the last events, and no replica has sent them; start a \
+                     member that has them in its data_dir, or write them again"
+                );
+                (text, Severity::Error)
+            }
             Shortfall::Unreached(down) => {
                 let down = list(down.iter()).unwrap_or_default();
                 let text = format!(
@@ -50,9 +57,15 @@ impl<R: Replicated + ?Sized> Session<R> {
         Report { text, severity, is_loss: false }
     }
 
-    /// The cause and the remedy, if the first catch-up waits for a member that is down.
+    /// The cause and the remedy, if the first catch-up or a repair waits for another member.
     pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {
-        let sources = list(self.replica.peers().catch_up.awaited(&self.acks().replicas))?;
+        let replicas = &self.acks().replicas;
+        let for_repair = list(replicas.missing().iter().filter(|_| self.replica.is_repair_stalled()));
+        let Some(sources) = for_repair.or_else(|| list(self.replica.peers().catch_up.awaited(replicas))) else {
+            let source = self.replica.silent_source()?.as_str();
+            let cause = format!("{} has only part of its data, and waits for {source:?} to send the rest", self.label);
+            return Some((cause, "check the health of that member, which may be waiting for a repair"));
+        };
         let cause = format!("{} has only part of its data, and waits for {sources}", self.label);
         Some((
             cause,

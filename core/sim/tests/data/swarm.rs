@@ -1,13 +1,15 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
-use bruit_sim::swarm::data::{Fault, Mutant, Plan, Retention, run};
+use bruit_sim::swarm::data::{Fault, Mutant, Plan, Retention, check_damage_in_outage, run};
 
 /// Each mutant must be caught within this many seeds.
 const SEEDS_MAX: u64 = 400;
 
 /// Seeds that catch the mutants, from `swarm --mutants`. They only save time: if one no longer does, the test searches.
 const HINTS: &[(&str, u64)] = &[
+    ("AwaitsNoCuts", 295),
     ("AwaitsNoSource", 6),
+    ("AwaitsNoTail", 3),
     ("BacksOffAtStop", 24),
     ("CommitsUnsynced", 51),
     ("CompactsByArrival", 12),
@@ -23,15 +25,17 @@ const HINTS: &[(&str, u64)] = &[
     ("GrantsTwice", 67),
     ("HidesShortfall", 15),
     ("IgnoresClosedStores", 127),
-    ("IgnoresDoubt", 542),
+    ("IgnoresDoubt", 31),
     ("KeepsTornBatch", 37),
     ("LeavesHoles", 4),
     ("ListsNothing", 26),
     ("LoadsUncommitted", 37),
     ("NeverRestores", 13),
     ("ResumesAlone", 1),
+    ("ResumesWithoutTail", 136),
     ("SendsNoBacklog", 9),
     ("ServesUncommitted", 96),
+    ("ServesUnrestored", 22),
     ("ShowsDeadOwners", 3),
     ("ShowsExpired", 1),
     ("SkipsHoles", 3),
@@ -55,6 +59,42 @@ fn the_first_seeds_keep_all_invariants() {
 #[test]
 fn signed_data_survives_all_faults_and_a_forger() {
     crate::seeds(4).for_each(|seed| assert_passes(&Plan { is_signed: true, ..Plan::draw(seed) }));
+}
+
+fn assert_outages_pass(seeds: impl IntoIterator<Item = u64>) {
+    let failure = |seed| Some((seed, check_damage_in_outage(&Plan::draw(seed)).err()?));
+    let failures = Vec::from_iter(seeds.into_iter().filter_map(failure));
+    assert!(failures.is_empty(), "{failures:?}");
+}
+
+#[test]
+fn a_damaged_log_and_its_copies_wait_for_the_intact_replica() {
+    assert_outages_pass(crate::seeds(40));
+}
+
+/// A lost tail hid a lost segment from the census, and a restart ended the restoration that would have found it.
+#[test]
+fn a_restoration_survives_a_restart() {
+    assert_outages_pass([3085, 4185]);
+}
+
+#[test]
+fn damaged_records_that_only_a_lost_tail_had_named_return_with_it() {
+    assert_outages_pass([1808, 2065, 3496, 6970]);
+}
+
+/// The intact replica could not vouch for events that it had never had.
+#[test]
+fn compaction_during_an_outage_is_no_loss() {
+    assert_outages_pass([1048, 1112, 1493, 2152, 2243, 2491]);
+}
+
+/// The mutant makes a sequencer give up on events. Its announcement overtook the gap for them, and a reader ended without one.
+#[test]
+fn a_repeated_announcement_follows_its_gap() {
+    let mutant = Some(Mutant::Log(bruit_proto::log::mutants::Mutant::ResumesWithoutTail));
+    let failure = check_damage_in_outage(&Plan { mutant, ..Plan::draw(375) }).unwrap_err();
+    assert!(failure.contains("has a gap"), "{failure}");
 }
 
 /// The sole replica confirmed a write that it was still holding back, and the checker counted no copy.

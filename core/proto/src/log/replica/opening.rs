@@ -57,8 +57,12 @@ impl Log {
         let has_lost = (is_short || lacks_head) && !rules.lack(Mutant::TakesNoCensus);
         let loss = if has_lost { Some(Mark::new(positions.end(), &known)) } else { census.loss };
         positions.is_changed |= has_lost;
+        let mut peers = Peers::new(settings.id, settings.writer, settings.patience);
         if end < checkpoint.position {
-            positions.lose_tail(end, &index.with_stale(&checkpoint), &known);
+            let committed = index.with_stale(&checkpoint);
+            if positions.lose_tail(end, &committed, &known) && !rules.lack(Mutant::AwaitsNoTail) {
+                peers.catch_up.expect_lost(committed.dots().filter(|&dot| !known.covers(dot)));
+            }
         }
         positions.recount(&known);
         let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
@@ -74,7 +78,7 @@ impl Log {
         let own = Own { stamp: stamp.max(last_ones.clock.saturating_add(1)), ..Own::default() };
         let mut log = Log {
             rng: Rng::new(seed),
-            peers: Peers::new(settings.id, settings.writer, settings.patience),
+            peers,
             taken: known.clone(),
             stored: known,
             queue: VecDeque::new(),
@@ -116,11 +120,7 @@ impl Log {
             rules,
             settings,
         };
-        // The compacted positions of a lost tail, or those that a damaged store guesses, can hide further losses from the census.
-        if log.loss.is_some() || end < checkpoint.position || !log.last_ones.unread.is_empty() {
-            log.scrub.has_unknown_events = true;
-            log.begin_restoration();
-        }
+        log.restore_after_opening(store, has_lost || end < checkpoint.position)?;
         Ok(log)
     }
 

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::log::record::Record;
+use crate::log::recovery::Mark;
 use crate::log::replica::Log;
 use crate::log::store::{Found, Store, Stored};
 use crate::replication::version_vector::{Dot, VersionVector};
@@ -29,6 +30,8 @@ pub struct Examination {
     /// For a whole log: how many records the index counts, and the positions of those that it no longer counts.
     counted: u64,
     uncounted: Vec<u64>,
+    /// The end of the log when a loss was found.
+    loss: Option<Mark>,
 }
 
 /// All lists are sorted.
@@ -79,6 +82,7 @@ impl Examination {
             can_restore: true,
             counted: log.size().0,
             uncounted: log.unremoved.clone(),
+            loss: log.loss.clone(),
             span,
             expected,
             before,
@@ -128,6 +132,11 @@ impl Examination {
         damage.positions.extend(damage.homes.values().filter(|_| self.can_restore));
         sort(&mut damage.positions);
         damage.positions.dedup();
+        let is_intact_from = |end| damage.damaged.iter().chain(damage.homes.values()).all(|&at| at < end);
+        if let Some(loss) = self.loss.take().filter(|loss| damage.unlisted == 0 && is_intact_from(loss.position)) {
+            // Later holes are compaction, for which a replica that was down could not vouch.
+            self.last = loss.dots().collect();
+        }
         if !damage.positions.is_empty() {
             sort(&mut there);
             damage.missing = self

@@ -13,7 +13,10 @@ use alloc::vec::Vec;
 use super::{Examination, Placed, Refill};
 use crate::log::mutants::Mutant;
 use crate::log::pages::Job;
+use crate::log::record::Record;
+use crate::log::recovery::Mark;
 use crate::log::replica::{Log, Outcome};
+use crate::log::store::{Found, Store, Stored};
 use crate::replication::version_vector::Dot;
 
 /// The most events, compacted ones included, that are examined. Each takes about 64 bytes meanwhile.
@@ -61,6 +64,42 @@ impl Log {
         self.is_restoring()
     }
 
+    /// The compacted positions of a lost tail, or those that a damaged store guesses, can hide losses from the census. The next
+    /// checkpoint counts only what is left, so it must record that the holes so far are in doubt. Later ones are not.
+    pub(in crate::log) fn restore_after_opening(&mut self, store: &dyn Store, has_lost: bool) -> Stored<()> {
+        let doubted_until = self.loss.as_ref().map_or(0, |loss| loss.position);
+        let is_new = has_lost || self.last_ones.unread.iter().any(|&position| position >= doubted_until);
+        self.scrub.has_unknown_events = is_new || self.loss.is_some();
+        let has_begun = self.scrub.has_unknown_events && self.begin_restoration();
+        if has_begun
+            && is_new
+            && let Some(hole) = Examination::of_whole(self).run(store)?.positions.pop()
+        {
+            let (end, mut doubted) = (self.checkpoint.max(hole + 1), self.stored.clone());
+            store.read(end, &mut |_, found| {
+                if let Found::Record(record) = found
+                    && let Some(dot) = Record::dot(record).filter(|&dot| doubted.covers(dot))
+                {
+                    doubted.set(Dot { seq: dot.seq - 1, ..dot });
+                }
+                true
+            })?;
+            self.scrub.is_loss_assumed = self.loss.is_none() && !has_lost;
+            self.loss = Some(Mark::new(end, &doubted));
+        }
+        Ok(())
+    }
+
+    /// The store had no record at these positions. That is a loss unless compaction has removed them in the meantime.
+    pub(in crate::log) fn note_absent(&mut self, absent: &[u64]) {
+        if absent.iter().any(|&position| self.last_ones.current(position).next() == Some(position)) {
+            self.loss = Some(Mark::new(self.positions.end(), &self.stored));
+            (self.positions.is_changed, self.scrub.is_loss_assumed) = (true, false);
+            self.counts.gaps += 1;
+            self.begin_restoration();
+        }
+    }
+
     /// Also starts over if the store has failed the examination, or retention has ended the repair.
     pub(super) fn continue_restoration(&mut self, out: &mut Outcome) {
         if self.is_clearing() {
@@ -98,7 +137,7 @@ impl Log {
             Restoration::Running(records, numbers) if matches!(placed, Placed::Written(1..)) => (records, numbers),
             _ => Default::default(),
         };
-        let is_whole = repair.is_vouched && records.len() == repair.needed;
+        let is_whole = repair.has_all() && records.len() == repair.needed;
         let is_filled = |position: &u64| records.binary_search_by_key(position, |&(at, _)| at).is_ok();
         let is_void = |position: &u64| {
             if is_whole { repair.damage.positions.binary_search(position).is_ok() } else { is_filled(position) }
@@ -127,6 +166,9 @@ impl Log {
     pub(in crate::log) fn end_restoration(&mut self, out: &mut Outcome) {
         let is_complete = matches!(self.scrub.restoration, Restoration::Clearing { is_complete: true });
         self.scrub.restoration = if is_complete { Restoration::Unneeded } else { Restoration::Over };
+        if core::mem::take(&mut self.scrub.is_loss_assumed) {
+            (self.loss, self.positions.is_changed) = (None, true);
+        }
         out.has_news = true;
     }
 }

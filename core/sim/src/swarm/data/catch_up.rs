@@ -2,6 +2,8 @@
 //!
 //! A partial copy is not complete while its source may return. Otherwise it is complete only after a report, and a whole copy causes none.
 
+pub(super) mod damage;
+
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -28,6 +30,8 @@ struct Run<'a> {
     plan: &'a Plan,
     world: World,
     is_log: bool,
+    /// Those of the log.
+    options: Config,
     disks: Vec<Disk>,
     /// The members that have reported a partial copy.
     reporters: Vec<NodeIndex>,
@@ -36,7 +40,7 @@ struct Run<'a> {
 pub(super) fn check(plan: &Plan) -> Checked {
     let rng = &mut Rng::new(plan.seed);
     let (world, is_log) = (World::new(plan.seed), rng.chance(1, 2));
-    let mut run = Run { plan, world, is_log, disks: Vec::new(), reporters: Vec::new() };
+    let mut run = Run { plan, world, is_log, options: Config::new(), disks: Vec::new(), reporters: Vec::new() };
     run.add()?;
     run.fill()?;
     (0..1 + rng.index(2)).try_for_each(|_| run.add())?;
@@ -90,6 +94,9 @@ impl Run<'_> {
         let (i, mut config) = (self.disks.len(), Config::new());
         config.seeds = (0..3).map(|seed| address(seed).to_string()).collect();
         config.sync_interval = Duration::from_secs(5);
+        if self.options.one_order {
+            config.set("quorum", "n1").and(config.set("quorum_lease", "2s")).map_err(|error| error.text)?;
+        }
         self.world.add(&format!("n{i}"), config);
         self.disks.push(Disk::new(self.plan.seed ^ i as u64));
         self.open(i)
@@ -107,7 +114,7 @@ impl Run<'_> {
         self.world.call(i, |engine, _, _| engine.offer_replica_lists());
         let tuning = Plan { has_large_writes: false, ..self.plan.clone() }.tuning();
         let opened = match self.is_log {
-            true => self.world.open_log(i, (NAME, &Config::new(), Default::default()), tuning, |_, _| {}),
+            true => self.world.open_log(i, (NAME, &self.options, Default::default()), tuning, |_, _| {}),
             false => self.world.open_named_collection(i, (Kind::Map, Duration::ZERO, NAME), tuning, |_| {}),
         };
         opened.map(drop).map_err(|error| error.text)
@@ -152,9 +159,13 @@ impl Run<'_> {
         if self.is_complete(i) && (1..ITEMS).contains(&self.len(i)) && !self.reporters.contains(&i) {
             return Err(format!("n{i} is complete with {} of {ITEMS} items, and has not reported it", self.len(i)));
         }
+        self.take_reports(i);
+        Ok(())
+    }
+
+    fn take_reports(&mut self, i: NodeIndex) {
         if self.world.take_told(i).reports.iter().any(|report| report.text.contains("only part of its data")) {
             self.reporters.push(i);
         }
-        Ok(())
     }
 }

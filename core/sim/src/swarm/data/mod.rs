@@ -10,7 +10,7 @@
 //! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
 //! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
 //! | `authorship` | checks that no member accepts forged data |
-//! | `catch_up` | checks that a partial copy never passes for complete |
+//! | `catch_up` | checks that a partial or damaged copy never passes for complete |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
@@ -41,6 +41,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
+pub use self::catch_up::damage::check as check_damage_in_outage;
 use self::faults::Round;
 use self::machines::{Machine, State};
 pub use self::plan::{Fault, Mutant, Plan, Retention};
@@ -160,6 +161,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::Joiner) && self.plan.has(Fault::Kill) {
             catch_up::check(self.plan)?;
             self.count("interrupted catch-up");
+        }
+        if self.plan.has(Fault::Joiner) && self.plan.has(Fault::LostSegment) {
+            check_damage_in_outage(self.plan)?;
+            self.count("damage during an outage");
         }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;

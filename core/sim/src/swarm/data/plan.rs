@@ -156,8 +156,15 @@ impl Mutant {
             self,
             Mutant::Replica(replica::Mutant::TrustsPages) | Mutant::Log(log::mutants::Mutant::TrustsFetchedEvents)
         );
+        // Few outages expose these, so every seed gets one.
+        let needs_outage =
+            matches!(self, Mutant::Log(log::mutants::Mutant::AwaitsNoCuts | log::mutants::Mutant::ResumesWithoutTail));
+        let base = |seed| match needs_outage {
+            true => Plan { faults: [Fault::Joiner, Fault::LostSegment].into(), rounds: 0, ..Plan::draw(seed) },
+            false => Plan::draw(seed),
+        };
         // A run has a group only if the mutant needs one.
-        let draw = |seed| [false, true].map(|has_group| Plan { has_group, is_signed, ..Plan::draw(seed) }).into_iter();
+        let draw = |seed| [false, true].map(|has_group| Plan { has_group, is_signed, ..base(seed) }).into_iter();
         let mut plans = seeds.into_iter().filter_map(|seed| draw(seed).find(|plan| self.can_show_in(plan)));
         plans.find_map(|plan| {
             let failure = run(&Plan { mutant: Some(self), ..plan.clone() }).failure?;
@@ -207,6 +214,9 @@ impl Mutant {
             Mutant::Log(Log::SkipsHoles) => !keeps_all,
             Mutant::Log(Log::ForgetsSkipped | Log::CompactsByArrival) => compacts && !plan.is_ordered,
             Mutant::Log(Log::TakesNoCensus | Log::IgnoresDoubt) => compacts && has(Fault::LostSegment),
+            Mutant::Log(Log::AwaitsNoTail | Log::AwaitsNoCuts | Log::ResumesWithoutTail | Log::ServesUnrestored) => {
+                plan.has(Fault::Joiner) && plan.has(Fault::LostSegment)
+            }
             Mutant::Log(Log::NeverRestores) => compacts && plan.is_durable,
             Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
             Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,
