@@ -80,6 +80,12 @@ struct Pair {
 }
 
 impl Pair {
+    fn connect(mut damaged: Replica, mut intact: Replica, seed: u64) -> Pair {
+        damaged.call(|log, out| log.set_peers(START, vec![member(3)], out));
+        intact.complete(START, |log, out| log.set_peers(START, vec![member(2)], out));
+        Pair { damaged, intact, millis: 0, rng: Rng::new(!seed) }
+    }
+
     fn step(&mut self) {
         let (now, Pair { damaged, intact, .. }) = (after(self.millis), &mut *self);
         if damaged.run_job(now) {
@@ -242,12 +248,9 @@ fn a_repair_is_invisible_to_readers(seed: u64, rules: Rules) -> Verdict {
     let [disk, lagging] = work.write(events, &mut rng);
     let opened = rng.chance(1, 2).then(|| Replica::open(2, &disk, &work));
     (0..=rng.below(2)).for_each(|_| damage(&disk, &mut rng));
-    let mut damaged = opened.unwrap_or_else(|| Replica::open(2, &disk, &work));
-    let mut intact = Replica::open(3, &lagging, &work);
-    damaged.call(|log, out| log.set_peers(START, vec![member(3)], out));
-    intact.complete(START, |log, out| log.set_peers(START, vec![member(2)], out));
+    let damaged = opened.unwrap_or_else(|| Replica::open(2, &disk, &work));
     let (pace, gaps) = (1 << rng.below(10), damaged.log.counts().gaps);
-    let pair = Mutex::new(Pair { damaged, intact, millis: 0, rng: Rng::new(!seed) });
+    let pair = Mutex::new(Pair::connect(damaged, Replica::open(3, &lagging, &work), seed));
     for round in ["first damage", "compaction", "second damage"] {
         if round == "compaction" {
             let Pair { damaged, intact, .. } = &mut *pair.lock();
@@ -272,17 +275,20 @@ fn a_repair_is_invisible_to_readers(seed: u64, rules: Rules) -> Verdict {
     }
 }
 
+fn drain(mut reader: Reader, log: &Log, store: &Segments) -> Vec<(LogNews, u64)> {
+    Vec::from_iter(std::iter::from_fn(|| {
+        if reader.is_empty() {
+            reader.extent(log)?;
+            reader.fill(&log.extent(), store).unwrap();
+        }
+        reader.pop()
+    }))
+}
+
 /// Whether a reader of this copy needs no other member.
 fn opens_intact(disk: &Disk, work: &Workload) -> bool {
     let Replica { log, store, .. } = Replica::open(5, disk, work);
-    let mut reader = Reader::new(&log, "", None, false);
-    let news = Vec::from_iter(std::iter::from_fn(|| {
-        if reader.is_empty() {
-            reader.extent(&log)?;
-            reader.fill(&log.extent(), &*store).unwrap();
-        }
-        reader.pop()
-    }));
+    let news = drain(Reader::new(&log, "", None, false), &log, &store);
     news.len() == work.current().len() && news.iter().all(|(news, _)| matches!(news, LogNews::Event(_)))
 }
 
@@ -296,5 +302,24 @@ fn a_reader_that_races_with_a_repair_misses_nothing() {
 fn seeds_that_once_failed() {
     for seed in [501, 600] {
         assert_eq!(a_repair_is_invisible_to_readers(seed, Rules::default()), Ok(()), "seed {seed}");
+    }
+}
+
+/// A whole repair fits between a reader's look at the log and its read of the store. Outdated places would repeat events on resuming.
+#[test]
+fn a_reader_notices_that_a_repair_has_reordered_events() {
+    for seed in 0..8 {
+        let rules = Rules::default();
+        let mut work = Workload { keep: Keep::ALL, rules, payload: 80, segment: 4 << 10, hot: 0, topics: Vec::new() };
+        let [disk, copy] = work.write(120, &mut Rng::new(seed));
+        disk.directory().remove("segment-00000002").unwrap();
+        let mut pair = Pair::connect(Replica::open(2, &disk, &work), Replica::open(3, &copy, &work), seed);
+        let mut early = Reader::new(&pair.damaged.log, "", None, false);
+        let extent = early.extent(&pair.damaged.log).unwrap();
+        (0..500).for_each(|_| pair.step());
+        let Replica { log, store, .. } = &pair.damaged;
+        assert!(log.counts().mended > 0, "seed {seed}");
+        early.fill(&extent, &**store).unwrap();
+        assert!(drain(early, log, store) == drain(Reader::new(log, "", None, false), log, store), "seed {seed}");
     }
 }
