@@ -86,3 +86,4 @@ def test_forgetting_the_intact_copy_ends_the_wait_with_a_gap_and_a_warning(membe
             list(orders.read(timeout=LIMIT))
         assert node.stats()["catch_ups_incomplete"] == 1
         until(lambda: "a disk has lost the last events" in caplog.text, LIMIT)
+        assert orders.consume("workers").next(LIMIT).missing == EVENTS - len(orders)

@@ -63,7 +63,7 @@ pub struct Repair {
     fetches: u64,
     pace: Pace,
     /// A member that has left repeated requests unanswered, if no event has been fetched since.
-    silent: Option<RunId>,
+    silent: Option<NodeName>,
     /// An event that this member may read, and that others do not have because they may not.
     sought: Option<Dot>,
     /// How often all members were asked for such events, since this one last had everything.
@@ -215,7 +215,8 @@ impl Log {
             Stage::Fetching(fetching) if fetching.until <= now.mono => {
                 fetching.tries += 1;
                 if fetching.tries > 1 && !fetching.is_paused {
-                    self.repair.silent = Some(fetching.from);
+                    let source = self.peers.live().find(|peer| peer.run == fetching.from);
+                    self.repair.silent = source.map(|peer| peer.name.clone()).or(self.repair.silent.take());
                 }
                 if fetching.is_paused || fetching.tries < TRIES_MAX && self.peers.is_live(fetching.from) {
                     self.fetch(now, out);
@@ -304,8 +305,8 @@ impl Log {
 
     /// The live member at which the first catch-up is stuck. A damaged replica sends nothing past a hole until it is repaired.
     pub fn silent_source(&self) -> Option<&NodeName> {
-        let silent = self.repair.silent.filter(|_| !self.repair.is_complete)?;
-        self.peers.live().find(|peer| peer.run == silent).map(|peer| &peer.name)
+        let silent = self.repair.silent.as_ref().filter(|_| !self.repair.is_complete)?;
+        self.peers.live().map(|peer| &peer.name).find(|&name| name == silent)
     }
 
     pub(super) fn fetch_from(&mut self, now: Now, from: RunId, out: &mut Outcome) {
@@ -754,6 +755,7 @@ impl Log {
         let expected = place.iter().flat_map(|&place| self.last_ones.current(place.max(trusted)));
         out.jobs.push(Job::Page(Box::new(Wanted {
             to,
+            may_be_empty: fetch.place == 0 && !self.rules.lack(Mutant::WithholdsFirstPage),
             fetch,
             place,
             end: if self.rules.lack(Mutant::ServesUncommitted) { u64::MAX } else { self.range().end },

@@ -47,6 +47,8 @@ mutants! {
     AwaitsNoCuts,
     /// A new sequencer relies on an anchor that is still waiting for its last events.
     ResumesWithoutTail,
+    /// A member whose first missing event is damaged at its source gets no answer.
+    WithholdsFirstPage,
     /// A compacted log passes its holes on as gaps while it is still seeking their events.
     ServesUnrestored,
     /// A reader resumes among events that a repair has reordered.

@@ -79,6 +79,8 @@ pub struct Wanted {
     pub lost: Lost,
     /// A position without a record is repaired.
     pub refills: bool,
+    /// A first page is sent even if it begins with a damaged record, because it tells the member what to wait for.
+    pub may_be_empty: bool,
     /// If not all members may read everything.
     pub recipient: Option<Recipient>,
 }
@@ -233,7 +235,7 @@ impl Wanted {
             has_lost |= next == 0 && is_lost_before(self.end);
         }
         done.damaged = damaged;
-        if damaged.is_some() && records.is_empty() || !done.absent.is_empty() {
+        if damaged.is_some() && records.is_empty() && !self.may_be_empty || !done.absent.is_empty() {
             return Ok(());
         }
         let is_dense = self.positions.is_dense;

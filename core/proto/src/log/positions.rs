@@ -236,6 +236,14 @@ impl Positions {
         !self.lost_tails.is_empty()
     }
 
+    /// The last events of the lost tails that end at this position or later.
+    pub(super) fn lost_since(&self, position: u64) -> VersionVector {
+        let (mut last, position) = (VersionVector::default(), position.max(self.start));
+        let tails = self.lost_tails.iter().filter(|tail| tail.checkpoint.position >= position);
+        tails.flat_map(|tail| tail.checkpoint.dots()).for_each(|dot| last.raise(dot));
+        last
+    }
+
     /// Notes which events of lost tails have come back.
     pub(super) fn recount(&mut self, known: &VersionVector) {
         self.lost_tails.iter_mut().for_each(|tail| tail.lacking = tail.checkpoint.lacking(known));

@@ -556,6 +556,7 @@ impl Log {
     /// The other members that have the log open, in the order of their names. The first call says that they are known.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
+        self.retry_lost(&peers);
         out.confirmed.extend(self.peers.set_peers(now, peers));
         // A question that has overtaken its sender's metadata is still pending.
         self.peers.acks.answer_all(|writer| self.stored.get(writer), &mut out.outgoing);

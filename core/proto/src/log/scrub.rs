@@ -34,7 +34,7 @@ use super::pages::Job;
 use super::record::Record;
 use super::replica::{Log, Outcome};
 use super::store::Store;
-use crate::crdt::replica::Outgoing;
+use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::id::RunId;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::{Instant, Now};
@@ -48,6 +48,10 @@ pub struct Scrub {
     repairs: BTreeMap<u64, Repair>,
     /// The positions that are being examined.
     reported: BTreeSet<u64>,
+    /// The runs of `lost` for which a new member has not been asked. Readers do not wait for that.
+    retries: BTreeSet<u64>,
+    /// The end of the span that is being examined for them.
+    retried: u64,
     /// That of the last question.
     number: u64,
     /// How often in a row all members have lacked something.
@@ -136,6 +140,14 @@ impl Lost {
         ranges.into_iter().find_map(first)
     }
 
+    fn covers(&self, positions: &[u64]) -> bool {
+        positions.iter().all(|&position| self.end(position).is_some())
+    }
+
+    fn remove(&mut self, positions: &[u64]) {
+        Arc::make_mut(&mut self.0).retain(|first, _| positions.binary_search(first).is_err());
+    }
+
     fn add(&mut self, positions: &[u64], mut events: Vec<(Dot, u64)>) {
         for run in positions.chunk_by(|a, b| a + 1 == *b) {
             let (end, events) = (run[0] + run.len() as u64, core::mem::take(&mut events));
@@ -164,7 +176,8 @@ impl Log {
 
     /// Whether a repair lacks events, and has no live member left to ask.
     pub fn is_repair_stalled(&self) -> bool {
-        self.scrub.repairs.values().any(|repair| repair.question.is_none() && !repair.is_final)
+        let mut paused = self.scrub.repairs.values().filter(|repair| repair.question.is_none() && !repair.is_final);
+        paused.any(|repair| !self.scrub.lost.covers(&repair.damage.positions))
     }
 
     /// A record is damaged or absent. If nobody has it, returns the position from which to go on.
@@ -188,6 +201,7 @@ impl Log {
     pub(super) fn verify_next(&mut self, out: &mut Outcome) {
         // If the store failed during an examination, the readers report their record again.
         out.has_news |= !core::mem::take(&mut self.scrub.reported).is_empty();
+        self.scrub.retried = 0;
         if self.is_restoring() {
             return self.continue_restoration(out);
         }
@@ -196,6 +210,19 @@ impl Log {
             let examination = Examination::new(self, from);
             self.scrub.unverified.start = examination.as_ref().map_or(u64::MAX, Examination::end);
             out.jobs.extend(examination.map(|examination| Job::Examine(Box::new(examination))));
+        } else if self.scrub.repairs.is_empty() {
+            let examination = self.scrub.retries.first().and_then(|&position| Examination::new(self, position));
+            self.scrub.retried = examination.as_ref().map_or(u64::MAX, Examination::end);
+            self.scrub.retries = self.scrub.retries.split_off(&self.scrub.retried);
+            out.jobs.extend(examination.map(|examination| Job::Examine(Box::new(examination))));
+        }
+    }
+
+    /// A member that was not in the replica set may have the events that were given up.
+    pub(super) fn retry_lost(&mut self, peers: &[ReplicaPeer]) {
+        let is_new = |peer: &ReplicaPeer| peer.is_live && !self.peers.is_live(peer.run);
+        if self.refills() && !self.scrub.lost.0.is_empty() && peers.iter().any(is_new) {
+            self.scrub.retries = self.scrub.lost.0.keys().copied().collect();
         }
     }
 
@@ -212,16 +239,15 @@ impl Log {
         out.has_news |= !core::mem::take(&mut scrub.reported).is_empty();
         let overlaps = |other: &Repair| other.damage.span.start < key && damage.span.start < other.damage.span.end;
         let is_cut_off = key <= self.positions.start();
-        if is_cut_off
-            || scrub.repairs.values().any(overlaps)
-            || damage.positions.iter().all(|&at| scrub.lost.end(at).is_some())
-        {
+        if key != scrub.retried {
+            damage.positions.retain(|&at| scrub.lost.end(at).is_none());
+        }
+        if is_cut_off || scrub.repairs.values().any(overlaps) || damage.positions.is_empty() {
             if damage.is_whole && scrub.repairs.is_empty() {
                 self.end_restoration(out);
             }
             return;
         }
-        damage.positions.retain(|&at| scrub.lost.end(at).is_none());
         let (found, asked, answered) = Default::default();
         let repair = Repair {
             damage,
@@ -252,11 +278,13 @@ impl Log {
         repair.is_vouched |= knows_retained && repair.has_retained(&self.last_ones);
         let has_all = repair.has_all();
         let have_all_answered = self.peers.are_all(&repair.answered);
+        let have_live_answered = self.peers.live().all(|peer| repair.answered.contains(&peer.run));
         self.scrub.rounds = if has_all { 0 } else { self.scrub.rounds + u32::from(have_all_answered) };
         if have_all_answered {
             repair.answered.clear();
         }
-        repair.is_final = has_all || have_all_answered && self.scrub.rounds >= ROUNDS;
+        let is_retry = self.scrub.lost.covers(&repair.damage.positions);
+        repair.is_final = has_all || is_retry && have_live_answered || have_all_answered && self.scrub.rounds >= ROUNDS;
         // Readers are waiting. If a member is unreachable, its return ends the pause.
         let pause = if has_all || have_all_answered { self.settings.compare_soon } else { self.settings.compare_every };
         (repair.asked, repair.question, repair.until) = (repair.answered.clone(), None, now.mono + pause);
@@ -377,7 +405,9 @@ impl Log {
             Placed::Written(0) if !repair.is_final => return,
             Placed::Written(0) if repair.damage.unexplained().is_some_and(|run| self.positions.lose_with_tail(run)) => {
             }
+            Placed::Written(0) if self.scrub.lost.covers(&repair.damage.positions) => {}
             Placed::Written(0) => {
+                self.scrub.lost.remove(&repair.damage.positions);
                 let runs = repair.damage.missing.chunk_by(|a, b| (a.writer, a.seq + 1) == (b.writer, b.seq));
                 self.scrub
                     .lost
@@ -386,6 +416,7 @@ impl Log {
             }
             Placed::Written(count) => {
                 self.counts.mended += count;
+                self.scrub.lost.remove(&repair.damage.positions);
                 // The span may have more damage, and so may the next one.
                 let rest = [repair.damage.span.start, key].into_iter().filter_map(|at| Examination::new(self, at));
                 out.jobs.extend(rest.map(|examination| Job::Examine(Box::new(examination))));

@@ -106,7 +106,7 @@ impl CatchUp {
 
     /// Whether it must ask every live replica, instead of one that is complete.
     pub fn seeks_lost(&self, known: &VersionVector) -> bool {
-        self.has_lost && !self.was_whole && !known.covers_all(&self.expected)
+        self.has_lost && !known.covers_all(&self.expected)
     }
 
     /// Call it before a page is applied. `known`: what this replica has.
@@ -145,6 +145,7 @@ impl CatchUp {
         backlog.writes.dots().take(room).for_each(|dot| self.expected.raise(dot));
         self.is_unmeasured |= backlog.is_unmeasured;
         self.has_lost |= shows_loss(bytes);
+        self.was_whole &= !self.has_lost;
         if !self.was_whole {
             backlog.sources.iter().filter_map(|name| NodeName::new(name).ok()).for_each(|name| self.add_source(name));
             self.is_stored = true;

@@ -32,7 +32,7 @@ const HINTS: &[(&str, u64)] = &[
     ("LoadsUncommitted", 37),
     ("NeverRestores", 13),
     ("ResumesAlone", 1),
-    ("ResumesWithoutTail", 136),
+    ("ResumesWithoutTail", 375),
     ("SendsNoBacklog", 9),
     ("ServesUncommitted", 96),
     ("ServesUnrestored", 22),
@@ -44,6 +44,7 @@ const HINTS: &[(&str, u64)] = &[
     ("TrustsFetchedEvents", 1),
     ("TrustsShuffledPlaces", 4),
     ("TrustsSnapshot", 14),
+    ("WithholdsFirstPage", 158),
 ];
 
 fn assert_passes(plan: &Plan) {

@@ -57,6 +57,10 @@ impl Backlog {
         backlog.give_up(&DotSet::up_to(purged), ledger);
         backlog.passed = ledger.all.done.prefixes();
         backlog.position = log.index.first_unknown(&backlog.passed, 0).unwrap_or(log.range().end);
+        // No jump reveals a lost tail. Its events stay unfinished, because a member may yet return with them.
+        let lost = DotSet::up_to(&log.positions.lost_since(backlog.position)).without(&DotSet::up_to(log.known()));
+        backlog.count_missing(&lost, ledger);
+        ledger.unowed.join(&lost);
         backlog
     }
 
@@ -160,9 +164,12 @@ impl Backlog {
     }
 
     fn give_up(&mut self, events: &DotSet, ledger: &mut Ledger) {
-        let events = events.without(&ledger.all.done);
-        self.missing = self.missing.saturating_add(events.without(&ledger.unowed).count());
-        events.runs().for_each(|run| ledger.finish(run));
+        self.count_missing(events, ledger);
+        events.without(&ledger.all.done).runs().for_each(|run| ledger.finish(run));
+    }
+
+    fn count_missing(&mut self, events: &DotSet, ledger: &Ledger) {
+        self.missing = self.missing.saturating_add(events.without(&ledger.all.done).without(&ledger.unowed).count());
     }
 
     pub fn on_scanned(&mut self, scanned: Scanned) {

@@ -114,6 +114,9 @@ impl Election {
                 Some(obstacle) => obstacle,
                 None if has_other => "other members reach one, but this one does not; check the network".into(),
                 None if is_fit => "its lock is not granted; check that a majority of the voters answers".into(),
+                None if cx.log.peers.catch_up.awaited(&cx.log.peers.acks.replicas).next().is_some() => {
+                    "this member waits for events of a replica that is down; start or forget that member".into()
+                }
                 None => "this member has not caught up; check that it reaches its seeds".into(),
             };
             cx.warning = Some(format!("it has no coordinator, so consumers get no jobs: {cause}"));

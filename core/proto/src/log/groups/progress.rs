@@ -33,7 +33,7 @@ pub struct Ledger {
     pub all: Progress,
     pub unsent: Progress,
     pub is_unsaved: bool,
-    /// The events that were gone before the group existed, and so are no gap for it.
+    /// The events that were gone before the group existed, or that it has counted already, and so are no gap for it.
     pub unowed: DotSet,
 }
 

@@ -129,8 +129,10 @@ impl Placement {
         }
         sort_by_key(&mut records, |(event, _)| (event.stamp(), event.dot));
         let (mut mended, mut rejections, homes) = (Vec::new(), 0, BTreeSet::from_iter(self.damage.homes.values()));
+        // Each offer scans the hole, and a refill needs none.
+        let rejections_max = if self.damage.vacant.is_empty() { REJECTIONS_MAX } else { 2 * MENDED_MAX };
         for &position in self.damage.damaged.iter().rev() {
-            for at in (0..records.len()).rev().take(REJECTIONS_MAX - rejections) {
+            for at in (0..records.len()).rev().take(rejections_max - rejections) {
                 rejections += 1;
                 let is_its_place = self.damage.homes.get(&records[at].0.dot) == homes.get(&position).copied();
                 if is_its_place && store.mend(position, records[at].1)? {

@@ -152,13 +152,12 @@ impl Mutant {
 
     /// The first of these seeds that fails with this mutant and passes without it, and its failure.
     pub fn find(self, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
-        let is_signed = matches!(
-            self,
-            Mutant::Replica(replica::Mutant::TrustsPages) | Mutant::Log(log::mutants::Mutant::TrustsFetchedEvents)
-        );
+        use log::mutants::Mutant as Log;
+        let is_signed =
+            matches!(self, Mutant::Replica(replica::Mutant::TrustsPages) | Mutant::Log(Log::TrustsFetchedEvents));
         // Few outages expose these, so every seed gets one.
         let needs_outage =
-            matches!(self, Mutant::Log(log::mutants::Mutant::AwaitsNoCuts | log::mutants::Mutant::ResumesWithoutTail));
+            matches!(self, Mutant::Log(Log::AwaitsNoCuts | Log::ResumesWithoutTail | Log::WithholdsFirstPage));
         let base = |seed| match needs_outage {
             true => Plan { faults: [Fault::Joiner, Fault::LostSegment].into(), rounds: 0, ..Plan::draw(seed) },
             false => Plan::draw(seed),
@@ -214,9 +213,13 @@ impl Mutant {
             Mutant::Log(Log::SkipsHoles) => !keeps_all,
             Mutant::Log(Log::ForgetsSkipped | Log::CompactsByArrival) => compacts && !plan.is_ordered,
             Mutant::Log(Log::TakesNoCensus | Log::IgnoresDoubt) => compacts && has(Fault::LostSegment),
-            Mutant::Log(Log::AwaitsNoTail | Log::AwaitsNoCuts | Log::ResumesWithoutTail | Log::ServesUnrestored) => {
-                plan.has(Fault::Joiner) && plan.has(Fault::LostSegment)
-            }
+            Mutant::Log(
+                Log::AwaitsNoTail
+                | Log::AwaitsNoCuts
+                | Log::WithholdsFirstPage
+                | Log::ResumesWithoutTail
+                | Log::ServesUnrestored,
+            ) => plan.has(Fault::Joiner) && plan.has(Fault::LostSegment),
             Mutant::Log(Log::NeverRestores) => compacts && plan.is_durable,
             Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
             Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,

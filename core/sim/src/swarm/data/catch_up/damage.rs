@@ -23,8 +23,10 @@ struct Outage<'a> {
     rng: Rng,
     /// The events that compaction keeps, by topic.
     current: BTreeMap<u8, u8>,
-    /// A member that has missed the last events. Its copy is whole, so it does not wait.
+    /// A member that has missed the last events.
     stale: Option<NodeIndex>,
+    /// The same if it has settled before it met the damaged copy, and so does not wait.
+    settled: Option<NodeIndex>,
     readings: BTreeMap<NodeIndex, Reading>,
     /// The damage hits an open log, which has events that the source lacks.
     stays_open: bool,
@@ -50,7 +52,8 @@ pub fn check(plan: &Plan) -> Result<(), String> {
         Run { plan, world: World::new(plan.seed), is_log: true, options, disks: Vec::new(), reporters: Vec::new() };
     let (stale, (current, readings)) = (rng.chance(1, 4).then_some(FIRST + 1), Default::default());
     let stays_open = plan.seed % 5 == 4;
-    let mut outage = Outage { run, rng, stays_open, current, stale, readings, is_source_forgotten: false };
+    let settled = stale.filter(|_| !stays_open && plan.seed % 2 == 1);
+    let mut outage = Outage { run, rng, settled, stays_open, current, stale, readings, is_source_forgotten: false };
     outage.play().map_err(|fault| format!("{fault} ({setting}, stale member: {stale:?})"))
 }
 
@@ -65,13 +68,14 @@ impl Outage<'_> {
         } else {
             self.run.world.kill(FIRST);
             (0..=self.rng.index(2)).for_each(|_| self.damage());
+            self.settled.map_or(Ok(()), |i| self.start_stale(i))?;
             self.restart(FIRST)?;
         }
-        self.stale.map_or(Ok(()), |i| self.restart(i))?;
+        self.stale.filter(|_| self.settled.is_none()).map_or(Ok(()), |i| self.start_stale(i))?;
         for _ in 0..self.rng.index(5) {
             match self.rng.index(4) {
-                // A newcomer could take the stale copy for the whole log, as it would without any damage.
-                0 | 1 if self.stale.is_none() => self.run.add()?,
+                // A newcomer could take the settled copy for the whole log, as it would without any damage.
+                0 | 1 if self.settled.is_none() => self.run.add()?,
                 2 => self.append_extra(),
                 _ => self.schedule_power_cut(),
             }
@@ -79,6 +83,9 @@ impl Outage<'_> {
             self.pass(pause)?;
         }
         self.settle()?;
+        if self.stale != self.settled && !self.stays_open {
+            self.interrupt()?;
+        }
         self.is_source_forgotten = self.rng.chance(1, 3);
         if self.is_source_forgotten {
             self.run.forget_source();
@@ -87,7 +94,17 @@ impl Outage<'_> {
             (0..self.rng.index(3)).for_each(|_| self.schedule_power_cut());
         }
         self.finish()?;
-        if !self.is_source_forgotten {
+        // Gaps that a sequencer or a restoration has recorded are final.
+        let is_plain = !self.run.options.one_order && self.run.options.keep_of_topic != 1;
+        if self.is_source_forgotten && is_plain {
+            self.run.restart(SOURCE)?;
+            self.pass(OUTAGE * 2)?;
+            self.readings.remove(&FIRST);
+            self.finish()?;
+            if self.readings[&FIRST].has_gap {
+                return Err("a gap outlasts the return of a forgotten replica".into());
+            }
+        } else if !self.is_source_forgotten {
             // The repair is durable.
             self.run.world.kill(SOURCE);
             self.restart(FIRST)?;
@@ -140,6 +157,20 @@ impl Outage<'_> {
         }
     }
 
+    fn start_stale(&mut self, i: NodeIndex) -> Checked {
+        self.restart(i).map(|()| self.run.world.run_for(OUTAGE))
+    }
+
+    /// The damaged member is down for so long that the others notice.
+    fn interrupt(&mut self) -> Checked {
+        self.run.world.kill(FIRST);
+        self.readings.remove(&FIRST);
+        self.run.world.run_for(OUTAGE);
+        self.check_health()?;
+        self.restart(FIRST)?;
+        self.settle()
+    }
+
     fn schedule_power_cut(&mut self) {
         let (i, most) = (FIRST + self.rng.index(self.run.newcomers().len()), 2 << self.rng.below(6));
         // After a restart, nobody could tell whether the extra events were lost or compacted.
@@ -154,10 +185,14 @@ impl Outage<'_> {
         self.run.restart(i)
     }
 
-    /// Lets the members conclude that the source is down. Those whose readers still wait must say so.
+    /// Lets the members conclude that the source is down.
     fn settle(&mut self) -> Checked {
         self.run.disks.iter().for_each(|disk| disk.cancel_faults());
         self.pass(OUTAGE * 2)?;
+        self.check_health()
+    }
+
+    fn check_health(&self) -> Checked {
         let is_mute = |&i: &NodeIndex| {
             self.run.world.session(i, self.run.id()).is_some_and(|session| session.catch_up_stall().is_none())
         };
@@ -189,7 +224,7 @@ impl Outage<'_> {
                 if !self.run.world.is_up(i) {
                     self.restart(i)?;
                 }
-                if Some(i) != self.stale {
+                if Some(i) != self.settled {
                     self.check_reader_waits(i).map_err(|fault| format!("n{i} {fault}"))?;
                 }
             }
