@@ -34,6 +34,20 @@ HOLDER = """
     time.sleep(60)
 """
 
+# Takes the lock if it leads the voters.
+VOTER = """
+    import json, re, sys, time
+    import bruit
+
+    node = bruit.Node(sys.argv[1], bind="127.0.0.1:0", **json.loads(sys.argv[2])).start()
+    while not re.search("^bruit_quorum_is_leader.* 1$", node.metrics(), re.MULTILINE):
+        time.sleep(0.1)
+    if not any("holds" in member.meta for member in node.members()):
+        node.lock("job").acquire()
+        node.meta["holds"] = "yes"
+    time.sleep(3600)
+"""
+
 
 def member(name: str, voter: bruit.Node, **options: object) -> bruit.Node:
     options = {"quorum": "voter", "quorum_lease": LEASE, **options}
@@ -85,9 +99,24 @@ def test_a_timeout_names_the_lock_and_its_holder(voter, timeout):
             voter.lock("invoices").acquire(timeout)
 
 
-def witnesses(pid: int) -> bool:
-    """Whether this process has a pidfd of that one."""
-    for info in Path("/proc/self/fdinfo").iterdir():
+@pytest.mark.linux("/proc")
+def test_the_exit_of_a_holder_that_leads_the_voters_needs_no_election_timeout(script):
+    # An election timeout would end at least four heartbeats after the kill.
+    options = {"quorum": "a,b,c", "quorum_heartbeat": "1s"}
+    with bruit.Node("waiter", bind="127.0.0.1:0", **options) as waiter:
+        voters = {name: script(VOTER, name, json.dumps({"seeds": [waiter.address], **options})) for name in "abc"}
+        holder = voters.pop(until(lambda: next((one.name for one in waiter.members() if "holds" in one.meta), None), 120))
+        until(lambda: all(witnesses(holder.process.pid, other.process.pid) for other in voters.values()), 30)
+        wait_until_seen(waiter)
+        assert not is_free(waiter, "job")
+        holder.kill()
+        with waiter.lock("job", timeout=3.9):
+            pass
+
+
+def witnesses(pid: int, witness: int | str = "self") -> bool:
+    """Whether the witness has a pidfd of that process."""
+    for info in Path(f"/proc/{witness}/fdinfo").iterdir():
         with contextlib.suppress(OSError):
             if f"\nPid:\t{pid}\n" in info.read_text():
                 return True

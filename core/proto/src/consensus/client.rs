@@ -538,6 +538,11 @@ impl Client {
             }
             self.in_flight = self.asked.is_some().into();
             self.dirty_since = self.dirty_since.filter(|&since| stamp < since);
+        } else if reply.is_greeting() && self.voters.contains(&reply.leader) {
+            self.silent.remove(&reply.leader);
+            (self.gateway, self.news) = (Some(reply.leader), Some(now));
+            (self.asked, self.tries, self.in_flight) = (None, 0, 0);
+            self.lookups.retry(now);
         }
         let confirmed = if self.rules.lack(Mutant::CountsFromReceipt) { now } else { stamp };
         let until = confirmed + self.lease;

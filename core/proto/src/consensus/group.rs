@@ -282,6 +282,9 @@ impl Group {
 
     /// Handles the kernel's report that a run's process has exited. Its session ends without waiting for the lease.
     pub fn on_exit(&mut self, cx: &mut Cx<'_>, run: RunId) {
+        if !self.raft.leads() && self.leader() == Some(run) && !self.rules.lack(Mutant::AwaitsExitedLeader) {
+            raft!(self, cx, |raft, inner| raft.on_leader_exit(inner));
+        }
         self.note_exit(run);
         self.report_exits();
         self.finish(cx);
@@ -457,7 +460,7 @@ impl Group {
             // If all stores were restored from backups, only the clock keeps fencing tokens from repeating. They stay below its second.
             leader.propose(&Command::Raise { above: u64::from(cx.clock.min(CLOCK_MAX).saturating_sub(2)) << 32 });
         }
-        let requests = self.requests.get_or_insert_with(|| Requests::new(cx.now, leader));
+        let requests = self.requests.get_or_insert_with(|| Requests::new(cx, leader));
         requests.on_effects(cx.now, leader, core::mem::take(effects));
         requests.act(cx, leader, &self.exited);
         self.raft.has_committed()

@@ -60,6 +60,10 @@ mutants! {
     Timeless,
     /// Followers do not forward requests.
     Aloof,
+    /// A new leader waits for its clients to retry.
+    GreetsNobody,
+    /// A follower waits for the election timeout although its leader's process has exited.
+    AwaitsExitedLeader,
     /// A claim is reported as held during its hand-over.
     HoldsOn,
     /// A client retries an act that its previous session may have applied.

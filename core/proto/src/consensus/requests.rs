@@ -16,6 +16,7 @@ use super::mutants::Mutant;
 use super::ticker::Ticker;
 use super::upgrade::commands;
 use crate::id::{NodeName, RunId};
+use crate::outbox::PACKETS_MAX;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use crate::wire::agreement::{Act, Command, Found, LIST_MAX, Lookup, News, Reply, Request, Session, Standing, Watch};
@@ -36,6 +37,9 @@ const FOUND_MAX: usize = 64 << 10;
 
 /// The number of waiting claims whose blocker each reply updates. A few dozen names fit in a datagram.
 const BLOCKERS_MAX: usize = 32;
+
+/// Leaves room for Raft's own messages among the packets of one turn. Further clients find a new leader by retrying.
+const GREETINGS_MAX: usize = PACKETS_MAX * 3 / 4;
 
 #[derive(Debug)]
 pub struct Requests {
@@ -86,7 +90,11 @@ struct Contact {
 }
 
 impl Requests {
-    pub fn new(now: Instant, leader: &Leading<'_>) -> Requests {
+    /// Greets the clients, which would otherwise wait for the backoff that they built up during the election.
+    pub fn new(cx: &mut Cx<'_>, leader: &Leading<'_>) -> Requests {
+        let sessions = leader.machine.sessions().filter(|_| !leader.rules.lack(Mutant::GreetsNobody));
+        cx.out.extend(sessions.take(GREETINGS_MAX).map(|session| (session.run, Say::Reply(blank(leader, session)))));
+        let now = cx.now;
         Requests {
             term: leader.raft.term(),
             leases: Leases::new(now, leader),

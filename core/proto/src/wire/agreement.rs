@@ -213,6 +213,13 @@ pub struct Reply {
     pub has_ephemerals: bool,
 }
 
+impl Reply {
+    /// Whether this is the empty notification with which a new leader introduces itself.
+    pub fn is_greeting(&self) -> bool {
+        self.stamp == 0 && self.claims.is_empty() && self.news.is_empty() && self.found.is_empty()
+    }
+}
+
 /// The state of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {

@@ -237,6 +237,39 @@ fn any_voter_on_the_holders_machine_ends_its_lease_at_once() {
     assert!(failover(1, 3) > LEASE * 3 / 4, "no voter shares its machine");
 }
 
+/// Kills a holder that leads the voters. Returns the time until there is a new leader, and from then until member 4 has the lock.
+fn leader_failover(seed: u64, witnesses: usize, mutant: Option<Mutant>) -> Result<[Duration; 2], String> {
+    let mut swarm = Swarm::new(seed, mutant)?;
+    let voters @ [leader, ..] = swarm.cluster.roles()?;
+    swarm.machines = vec![0, 1, 2, 3, 4];
+    voters[..=witnesses].iter().for_each(|&voter| swarm.machines[voter] = leader);
+    swarm.cluster.lock(leader, LOCK)?;
+    swarm.claim(4);
+    let pause = Duration::from_millis(1_000 + swarm.rng.below(500));
+    swarm.run_for(pause)?;
+    swarm.kill(leader);
+    let (killed, claim) = (swarm.cluster.now(), swarm.claims[&4][0]);
+    swarm.cluster.roles()?;
+    let elected = swarm.cluster.now();
+    swarm.cluster.until("the waiter has the lock", LEASE * 2, |world| world.fence(4, claim).is_some())?;
+    Ok([elected.since(killed), swarm.cluster.now().since(elected)])
+}
+
+#[test]
+fn voters_on_their_leaders_machine_replace_it_at_once() {
+    let run = |seed, mutant| ensure(leader_failover(seed, 2, mutant)?[0] < Duration::from_millis(100), "late election");
+    each_seed(20, |seed| run(seed, None));
+    catches(Mutant::AwaitsExitedLeader, "late election", run);
+}
+
+/// The waiter's retries had backed off during the election, which added up to a second.
+#[test]
+fn a_waiter_finds_a_new_leader_at_once() {
+    let run = |seed, mutant| ensure(leader_failover(seed, 1, mutant)?[1] < Duration::from_millis(30), "late grant");
+    each_seed(20, |seed| run(seed, None));
+    catches(Mutant::GreetsNobody, "late grant", run);
+}
+
 /// The first claim of a member waited for its first renewal, a quarter of a lease later.
 #[test]
 fn the_first_claim_of_a_session_is_sent_at_once() {

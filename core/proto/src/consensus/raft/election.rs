@@ -36,6 +36,15 @@ impl Raft {
         None
     }
 
+    /// The leader's process has exited, so no timeout needs to pass. The voters campaign in turn, to avoid a split vote. Even the
+    /// first one pauses, because the others refuse it until they have the same news.
+    pub fn on_leader_exit(&mut self, cx: &mut Cx<'_>) {
+        let survivors = self.log.configuration().1.runs().filter(|&run| Some(run) != self.leader());
+        let rank = survivors.filter(|&run| run < self.me.run).count() as u32;
+        self.due = self.due.min(cx.now + cx.timing.heartbeat / 10 + cx.timing.heartbeat / 2 * rank);
+        self.role = Role::Follower { leader: None };
+    }
+
     fn campaign(&mut self, cx: &mut Cx<'_>, ballot: Ballot) {
         // A pre-vote asks for the next term, and does not begin it.
         let next = Term(self.term.0 + 1);
