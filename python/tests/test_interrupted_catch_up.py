@@ -35,7 +35,7 @@ SOURCE = f"""
 
     node = bruit.Node("source", bind="127.0.0.1:0", compress_with=Fuse(), **options).start()
     data = getattr(node, kind)("data")
-    if role != "serve":
+    if role == "crash":
         if kind == "log":
             for _ in range({ITEMS} // 100):
                 data.append_all([("", bytes(4000))] * 100)
@@ -47,6 +47,7 @@ SOURCE = f"""
     print("at", node.address)
     if role == "park":
         node.join([sys.argv[4]], timeout={LIMIT})
+        budget = int(sys.argv[5])
         node.leave({LIMIT})
     time.sleep(3600)
 """
@@ -132,13 +133,39 @@ def test_a_source_that_exits_without_a_store_causes_a_warning(source, kind, capl
         assert_settles_after_a_warning(node, getattr(node, kind)("data"), caplog)
 
 
-@linux
-def test_a_partly_parked_copy_warns_the_application_that_opens_it(script, caplog):
-    with alone("keeper", compress_with=Deflate(), **OPTIONS) as keeper:
-        script(SOURCE, "map", "park", json.dumps(OPTIONS), keeper.address)
+@pytest.fixture
+def keeper():
+    with alone("keeper", compress_with=Deflate(), **OPTIONS) as node:
+        yield node
+
+
+@pytest.fixture
+def park(script, keeper, tmp_path):
+    """Lets the source crash after so many bytes of a hand-over, and waits until the keeper gives up."""
+    # A source that had written the map itself would spend those bytes on broadcasts.
+    with alone("source", data_dir=tmp_path) as writer:
+        writes = [writer.map("data").settled(LIMIT).put(str(key), bytes(4000)) for key in range(ITEMS)]
+        writes[-1].wait(0, LIMIT, durable=True)
+
+    def run(budget):
+        options = json.dumps({**OPTIONS, "data_dir": str(tmp_path)})
+        script(SOURCE, "map", "park", options, keeper.address, str(budget)).finish(LIMIT)
+        until(lambda: keeper.member("source").state == "dead", LIMIT)
+        keeper.forget("source")
         until(lambda: keeper.stats()["catch_ups_incomplete"], LIMIT)
-        with reader("worker", keeper.address) as worker:
-            assert_settles_after_a_warning(worker, worker.map("data"), caplog)
+
+    return run
+
+
+def test_a_partly_parked_copy_warns_the_application_that_opens_it(park, keeper, caplog):
+    park(ITEMS * 4000 // 2)
+    with reader("worker", keeper.address) as worker:
+        assert_settles_after_a_warning(worker, worker.map("data"), caplog)
+
+
+def test_a_keeper_warns_if_the_source_exits_before_its_first_page(park, caplog):
+    park(10_000)
+    until(lambda: 'only part of its data: the catch-up from "source"' in caplog.text, LIMIT)
 
 
 def test_an_empty_copy_warns_of_a_replica_that_is_down(node, kind, tmp_path, caplog):

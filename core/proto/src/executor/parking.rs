@@ -12,8 +12,9 @@ use crate::crdt::messages::{self, PARK};
 use crate::crdt::replica::{Kind, Replica};
 use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::message::Delivery;
-use crate::replication::ack_messages;
+use crate::replication::enrollment::Mutant;
 use crate::replication::parking::Parking;
+use crate::replication::{ack_messages, catch_up};
 use crate::session::parked::{Descriptor, Parked};
 use crate::session::{Home, Session};
 use crate::time::{Duration, Instant};
@@ -21,10 +22,10 @@ use crate::time::{Duration, Instant};
 /// How long an expired collection looks for another replica. Chosen.
 const LAST_HAND_OVER: Duration = Duration::from_secs(5);
 
-/// Well above a request with the longest name.
+/// Above a request with the longest names.
 const REQUEST_MAX: usize = 1024;
 
-/// The body of PARK.
+/// The body of PARK. A [backlog](catch_up::announce) follows.
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
     collection: Descriptor,
@@ -41,8 +42,8 @@ pub fn is_request(delivery: &Delivery) -> bool {
 /// and calls [`announce`].
 /// The name in `opening` is ignored.
 pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Option<Session<Replica>> {
-    let Request { collection: Descriptor { kind, window, name }, size, left } =
-        ack_messages::read(delivery.body.data().get(9..)?).ok()??;
+    let (Request { collection: Descriptor { kind, window, name }, size, left }, backlog) =
+        ack_messages::split(delivery.body.data().get(9..)?).ok()??;
     let kind = [Kind::Map, Kind::Set, Kind::Counter, Kind::Text].into_iter().find(|&known| known as u32 == kind)?;
     opening::check_name("collection", &name).ok().filter(|()| window.is_zero() || kind == Kind::Counter)?;
     let (id, space) = (opening::collection_id(kind, &name, window), host.peek(|engine| engine.parking_space())?);
@@ -58,6 +59,7 @@ pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Op
         let me = session.replica.settings().name.clone();
         session.replica.acks_mut().replicas.on_closed_store(me);
     }
+    session.replica.peers.catch_up.inherit(backlog);
     session.park(Parked::new(host.now().mono, left.unwrap_or(term), term, size as usize));
     host.peek(|engine| engine.resize_parked(0, size as usize));
     Some(session)
@@ -82,7 +84,11 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
             let left = session.parked.as_ref().map(|parked| parked.until.since(host.now().mono));
             let size = session.replica.bytes().max(1) as u64;
             let head = messages::start(session.replica.settings().id, PARK);
-            let request = ack_messages::append(head, &Request { collection, size, left });
+            let mut request = ack_messages::append(head, &Request { collection, size, left });
+            if !session.acks().replicas.rules.lack(Mutant::ParksWithoutBacklog) {
+                request =
+                    catch_up::announce(request, &session.replica.settings().name, session.replica.known().common());
+            }
             session.replica.acks_mut().parking = Some(Parking::new(request, size));
         }
     });

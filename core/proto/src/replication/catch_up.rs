@@ -28,6 +28,9 @@ const SOURCES_MAX: usize = 16;
 /// How many writers a page's backlog names. One missing write is enough to expose a partial copy.
 const SENT_WRITERS_MAX: usize = 1024;
 
+/// The same for a request to park, which must stay small.
+const ANNOUNCED_WRITERS_MAX: usize = 16;
+
 /// How many writers a replica takes from the backlogs of others.
 const WRITERS_MAX: usize = 64 << 10;
 
@@ -40,6 +43,12 @@ struct Backlog {
     sources: Vec<String>,
     writes: Frontier,
     is_unmeasured: bool,
+}
+
+/// Appends the backlog of an empty replica that is asked to copy `source`, which may fail before its first page.
+pub fn announce(bytes: Vec<u8>, source: &NodeName, offered: &VersionVector) -> Vec<u8> {
+    let writes = offered.iter().take(ANNOUNCED_WRITERS_MAX).collect();
+    ack_messages::append(bytes, &Backlog { sources: [source.as_str().into()].into(), writes, is_unmeasured: false })
 }
 
 /// Whether a disk has lost some of this backlog.

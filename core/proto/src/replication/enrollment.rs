@@ -64,6 +64,8 @@ mutants! {
     ForgetsBacklog,
     /// So does a newcomer that fetches it.
     SendsNoBacklog,
+    /// A parked copy that has received no page passes for complete.
+    ParksWithoutBacklog,
 }
 
 #[derive(Debug)]

@@ -38,9 +38,36 @@ struct Run<'a> {
 }
 
 pub(super) fn check(plan: &Plan) -> Checked {
+    check_newcomers(plan).and_then(|()| check_parking(plan))
+}
+
+/// The source leaves, and is killed at some point after another member has agreed to keep its map.
+fn check_parking(plan: &Plan) -> Checked {
+    let (mut rng, mut run) = (Rng::new(plan.seed), Run::new(plan, false, Config::new()));
+    run.add()?;
+    run.add_member()?;
+    run.world.call(FIRST, |engine, _, _| engine.offer_replica_lists());
+    run.fill()?;
+    run.world.leave_with_data(SOURCE, OUTAGE).map_err(|error| error.text)?;
+    if !run.run_until(OUTAGE, |run| run.world.session(FIRST, run.id()).is_some())? {
+        return Err("the last replica does not park its map".into());
+    }
+    run.run_until(Duration::from_micros(1 << rng.below(21)), |_| false)?;
+    run.world.kill(SOURCE);
+    run.run_until(OUTAGE, |_| false)?;
+    run.forget_source();
+    let is_complete = run.run_until(CONVERGENCE, |run| run.is_complete(FIRST))?;
+    match (run.len(FIRST), run.reporters.len()) {
+        (ITEMS, 0) | (..ITEMS, 1) if is_complete => Ok(()),
+        (items, reports) => {
+            Err(format!("a parked copy has {items} items after {reports} reports (complete: {is_complete})"))
+        }
+    }
+}
+
+fn check_newcomers(plan: &Plan) -> Checked {
     let rng = &mut Rng::new(plan.seed);
-    let (world, is_log) = (World::new(plan.seed), rng.chance(1, 2));
-    let mut run = Run { plan, world, is_log, options: Config::new(), disks: Vec::new(), reporters: Vec::new() };
+    let mut run = Run::new(plan, rng.chance(1, 2), Config::new());
     run.add()?;
     run.fill()?;
     (0..1 + rng.index(2)).try_for_each(|_| run.add())?;
@@ -73,6 +100,10 @@ pub(super) fn check(plan: &Plan) -> Checked {
 }
 
 impl Run<'_> {
+    fn new(plan: &Plan, is_log: bool, options: Config) -> Run<'_> {
+        Run { plan, world: World::new(plan.seed), is_log, options, disks: Vec::new(), reporters: Vec::new() }
+    }
+
     fn id(&self) -> CollectionId {
         if self.is_log { log_id(NAME) } else { collection_id(Kind::Map, NAME, Duration::ZERO) }
     }
@@ -91,6 +122,10 @@ impl Run<'_> {
     }
 
     fn add(&mut self) -> Checked {
+        self.add_member().and_then(|i| self.open(i))
+    }
+
+    fn add_member(&mut self) -> Checked<NodeIndex> {
         let (i, mut config) = (self.disks.len(), Config::new());
         config.seeds = (0..3).map(|seed| address(seed).to_string()).collect();
         config.sync_interval = Duration::from_secs(5);
@@ -99,7 +134,7 @@ impl Run<'_> {
         }
         self.world.add(&format!("n{i}"), config);
         self.disks.push(Disk::new(self.plan.seed ^ i as u64));
-        self.open(i)
+        Ok(i)
     }
 
     fn restart(&mut self, i: NodeIndex) -> Checked {

@@ -187,7 +187,11 @@ impl Mutant {
                 plan.has_root && has(Fault::IdleRestart) && has(Fault::Joiner)
             }
             Mutant::Enrollment(
-                Set::AwaitsNoSource | Set::HidesShortfall | Set::ForgetsBacklog | Set::SendsNoBacklog,
+                Set::AwaitsNoSource
+                | Set::HidesShortfall
+                | Set::ForgetsBacklog
+                | Set::SendsNoBacklog
+                | Set::ParksWithoutBacklog,
             ) => plan.has(Fault::Joiner) && plan.has(Fault::Kill),
             Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
