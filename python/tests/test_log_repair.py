@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import random
+import subprocess
 
 import bruit
 import pytest
+from agents import CLI
 from conftest import alone, until
 
 EVENTS = 1_200
@@ -18,10 +20,14 @@ def erase(path, at, size):
         file.write(bytes(size))
 
 
+def remove_segment(log, number):
+    (log / f"segment-{number:08}").unlink()
+
+
 HARMS = {
     "first sector": lambda log: erase(log / "segment-00000001", 0, 4096),
     "64 KiB": lambda log: erase(log / "segment-00000002", 1000, 64 << 10),
-    "first segment": lambda log: (log / "segment-00000001").unlink(),
+    "first segment": lambda log: remove_segment(log, 1),
     "truncation": lambda log: os.truncate(log / "segment-00000002", 50_000),
 }
 
@@ -72,6 +78,30 @@ def test_a_compacted_log_is_repaired_without_a_gap(bruit_cluster, tmp_path, harm
     for _ in range(2):
         with bruit.Node("b", **options) as node:
             assert [(event.number, event.missing) for event in node.log("orders").read(timeout=60)] == before
+
+
+@pytest.mark.parametrize("limits", [{}, {"keep_of_topic": 1}], ids=["plain", "compacted"])
+@pytest.mark.parametrize("harm", [HARMS["first sector"], lambda log: remove_segment(log, 2)], ids=["header", "segment"])
+def test_verify_accepts_a_repaired_log_until_it_loses_more(bruit_cluster, tmp_path, harm, limits):
+    def is_intact():
+        return subprocess.run([*CLI, "store", "verify", tmp_path], timeout=60).returncode == 0
+
+    nodes = bruit_cluster(1, **limits)
+    options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}
+    nodes[0].log("orders")
+    with bruit.Node("b", **options) as node:
+        for first in range(0, 2 * EVENTS, 100):
+            topics = [str(number) if number % 5 < 4 else "often" for number in range(first, first + 100)]
+            node.log("orders").append_all([(topic, bytes(1000)) for topic in topics]).wait(1, timeout=30)
+        until(lambda: not limits or 0 < node.stats()["event_log_records"] < 2 * EVENTS * 0.81)
+    (log,) = tmp_path.glob("log-*")
+    harm(log)
+    assert not is_intact()
+    with bruit.Node("b", **options) as node:
+        assert not any(event.missing for event in node.log("orders").read(timeout=60))
+    assert is_intact()
+    remove_segment(log, 3)
+    assert not is_intact()
 
 
 @pytest.mark.parametrize("one_order", [False, True], ids=["causal order", "total order"])

@@ -12,6 +12,8 @@ use super::index::Index;
 use super::positions::Positions;
 use super::record::Record;
 use super::recovery::{self, CHECKPOINT, Mark};
+use super::removals::Packed;
+use super::retention::Times;
 use super::store::{Found, Store, Stored};
 use crate::replication::version_vector::{Dot, VersionVector};
 
@@ -55,6 +57,24 @@ impl Uncounted {
     }
 }
 
+/// Stored after [`Uncounted`]: the times of the unsaved spans, and this member's last stamp.
+pub(super) type Clocks = (Option<Times>, u64);
+
+/// Stored after the [`Clocks`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct RepairNotes {
+    /// Lost records have been replaced, so the files may show traces of damage.
+    pub is_repaired: bool,
+    pub removals: Vec<Packed>,
+}
+
+impl RepairNotes {
+    pub fn load(store: &dyn Store) -> RepairNotes {
+        let stored = recovery::load::<(Mark, Census, Uncounted, Clocks, RepairNotes)>(store, CHECKPOINT);
+        stored.map(|(.., notes)| notes).unwrap_or_default()
+    }
+}
+
 impl Census {
     pub fn new(index: &Index, positions: &Positions, loss: Option<Mark>, joined_at: u64) -> Census {
         let count = |from| Count { from, records: index.size().0, cut_off: cut_off(index) };
@@ -84,6 +104,28 @@ impl Census {
 pub fn committed(store: &dyn Store) -> Stored<Option<(u64, bool)>> {
     let checkpoint = store.get(CHECKPOINT)?.and_then(|bytes| recovery::decode::<(Mark, Census)>(&bytes));
     Ok(checkpoint.map(|(mark, census)| (mark.position, census.count.is_some())))
+}
+
+/// For tools that check a store: whether it has been repaired, and now has every record that its checkpoint covers.
+pub fn is_fully_repaired(store: &dyn Store) -> Stored<bool> {
+    let Some((mark, census)) = recovery::load::<(Mark, Census)>(store, CHECKPOINT) else { return Ok(false) };
+    let Some(positions) = Positions::load(store, &mark, store.range().end)? else { return Ok(false) };
+    if !RepairNotes::load(store).is_repaired || census.loss.is_some() {
+        return Ok(false);
+    }
+    let mut unseen = positions.slots(0..mark.position).into_iter().flatten().peekable();
+    let mut is_damaged = false;
+    store.read(positions.start(), &mut |position, found| {
+        is_damaged = found == Found::Damaged;
+        unseen.next_if_eq(&position);
+        !is_damaged
+    })?;
+    let index = Index::load(store)?;
+    Ok(match census.count {
+        _ if is_damaged => false,
+        Some(count) => cut_off(&index) <= count.cut_off && census.shortfall(store, &index, mark.position)? == 0,
+        None => unseen.peek().is_none(),
+    })
 }
 
 fn cut_off(index: &Index) -> u64 {

@@ -13,9 +13,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::census::RepairNotes;
 use super::index::Index;
 use super::mutants::{Mutant, Rules};
 use super::record::{Event, Record};
+use super::removals::Removals;
 use super::replica::Settings;
 use super::store::{Found, Store, Stored};
 use super::total_order::{CUT_TOPIC, Cut, Note};
@@ -34,6 +36,7 @@ pub struct LastOnes {
     overdue: Overdue,
     /// The positions of the events whose cut is lost. They rank too high.
     guessed: BTreeMap<Dot, u64>,
+    highest_guess: u64,
     /// The highest stamp.
     pub clock: u64,
     /// The positions that were damaged at the opening, and whose events are still unknown.
@@ -48,6 +51,7 @@ pub struct LastOnes {
     /// The last of them of each member. The next event may build on it.
     latest: BTreeMap<String, Dot>,
     surplus: Vec<Surplus>,
+    pub(super) removals: Removals,
 }
 
 /// The latest runs of cuts whose last events were not here. A page omits what its sender has compacted, and a delayed broadcast can
@@ -83,6 +87,8 @@ impl Overdue {
 pub struct Surplus {
     pub position: u64,
     pub bytes: u64,
+    /// `None` if a guessed rank may have displaced it wrongly.
+    dot: Option<Dot>,
 }
 
 /// The positions of events by what they have in common, if their number is limited.
@@ -171,6 +177,12 @@ impl LastOnes {
                 true
             })?;
         }
+        if last.is_used && !rules.lack(Mutant::ForgetsRemovals) {
+            last.removals = Removals::unpack(RepairNotes::load(store).removals);
+            // A removal may have been interrupted, and the limits raised since.
+            let noted = last.events.values().chain(last.hidden.values()).map(|noted| noted.rank.2);
+            noted.chain(last.whole.keys().copied()).for_each(|dot| last.removals.revoke(dot));
+        }
         Ok(last)
     }
 
@@ -212,12 +224,18 @@ impl LastOnes {
             }
             return;
         }
+        self.removals.revoke(dot);
         let bytes = record.len() as u64;
         let whole = Dot { seq: dot.seq - back, ..dot };
         if back == 0 {
             // It is needed by itself, and by the events that may follow.
-            self.whole
-                .insert(dot, Whole { at: Surplus { position, bytes }, needed: if is_last { 2 } else { u64::MAX / 2 } });
+            self.whole.insert(
+                dot,
+                Whole {
+                    at: Surplus { position, bytes, dot: Some(dot) },
+                    needed: if is_last { 2 } else { u64::MAX / 2 },
+                },
+            );
             let before = is_last.then(|| self.latest.insert(author.into(), dot)).flatten();
             before.into_iter().for_each(|dot| self.release(dot));
         } else if let Some(whole) = self.whole.get_mut(&whole) {
@@ -255,6 +273,7 @@ impl LastOnes {
         for last in cut.covered.iter() {
             for (dot, position) in self.take_unranked(Dot { seq: 0, ..last }, last.seq) {
                 self.guessed.extend(cut.list.is_some().then_some((dot, position)));
+                self.highest_guess = self.highest_guess.max(number);
                 self.rank(position, number);
             }
         }
@@ -307,9 +326,13 @@ impl LastOnes {
         self.topics.remove(topic, rank);
         self.members.remove(member, rank);
         self.unranked.iter_mut().for_each(|unranked| _ = unranked.remove(&dot));
+        let is_certain = self.guessed.is_empty() || rank.0 > self.highest_guess;
+        let gone = Surplus { position, bytes, dot: is_certain.then_some(dot) };
         self.guessed.remove(&dot);
         if dot != whole {
-            self.surplus.push(Surplus { position, bytes });
+            self.surplus.push(gone);
+        } else if let Some(whole) = self.whole.get_mut(&dot) {
+            whole.at.dot = gone.dot;
         }
         self.release(whole);
     }
@@ -359,6 +382,7 @@ impl LastOnes {
 
     /// The records that may go.
     pub fn surplus(&mut self) -> Vec<Surplus> {
+        self.removals.extend(self.surplus.iter().filter_map(|gone| Some((gone.dot?, gone.position))));
         core::mem::take(&mut self.surplus)
     }
 

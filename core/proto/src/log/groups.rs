@@ -6,7 +6,7 @@
 //! | module | |
 //! |---|---|
 //! | `options` | the types that applications see |
-//! | `progress`, `dot_set` | the replicated state |
+//! | `progress` | the replicated state |
 //! | `group` | one group at one replica |
 //! | `link`, `messages` | what replicas tell each other |
 //! | `consumers`, `dead_letters` | a member's jobs |
@@ -20,7 +20,6 @@ mod backlog;
 mod consumers;
 mod coordinator;
 mod dead_letters;
-mod dot_set;
 mod election;
 mod group;
 mod link;
@@ -37,13 +36,13 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-pub use self::dot_set::DotSet;
 use self::group::Group;
 use self::messages::{Notice, Subject};
 pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
 use self::progress::Progress;
 use self::scan::Purpose;
 pub use self::scan::{Scan, Scanned};
+pub use super::dot_set::DotSet;
 use super::reader::LogEvent;
 use super::record::Record;
 use super::replica::{Log, Outcome};

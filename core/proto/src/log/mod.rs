@@ -12,6 +12,7 @@
 //! | [`stats`] | what a log holds, and how far its readers lag |
 //! | [`positions`] | which positions a copy has used, to count what a reader missed |
 //! | [`census`] | telling lost records from compacted ones |
+//! | `removals` | which events were compacted most recently |
 //! | [`fetch`] | finding out which events are missing, and fetching them |
 //! | [`scrub`] | fetching damaged records again |
 //! | [`causality`] | which of two events came first |
@@ -25,6 +26,7 @@
 //! | [`messages`] | what members send each other |
 //! | [`record`] | what stands at each position of a log |
 //! | [`index`] | where which events are |
+//! | `dot_set` | sets of events |
 //! | [`store`] | what a store of records promises |
 //! | [`memory`] | the records of a store in memory |
 //! | [`mutants`] | faults that tests plant, to show that they notice them |
@@ -34,6 +36,7 @@ pub mod batch;
 pub mod causality;
 pub mod census;
 pub mod compaction;
+mod dot_set;
 pub mod fetch;
 pub mod groups;
 pub mod idempotency;
@@ -46,6 +49,7 @@ pub mod positions;
 pub mod reader;
 pub mod record;
 pub mod recovery;
+mod removals;
 pub mod replica;
 pub mod retention;
 pub mod scrub;

@@ -41,6 +41,8 @@ mutants! {
     LeavesHoles,
     /// The same in a compacted log.
     NeverRestores,
+    /// An opening does not know which events were compacted while the other replicas were down.
+    ForgetsRemovals,
     /// A copy that has lost its last events does not wait for the replicas that are down.
     AwaitsNoTail,
     /// An ordered reader ends although lost announcements have neither returned nor been given up.
@@ -61,6 +63,8 @@ mutants! {
     KeepsLeasesOfDead,
     /// It skips the events that its own replica lacks.
     SeeksNoJobs,
+    /// It does not count the events of a lost tail.
+    OverlooksLostTail,
     /// It leases several events of one topic in an ordered group.
     IgnoresTopicOrder,
     /// A failed job is finished without a dead letter.

@@ -27,6 +27,7 @@ pub use self::damage::{Damage, Examination};
 pub use self::placement::{Placed, Placement, Refill};
 use self::restoration::Restoration;
 pub use self::shuffles::{Layout, Shuffles};
+use super::census::RepairNotes;
 use super::compaction::LastOnes;
 use super::messages;
 use super::mutants::Mutant;
@@ -66,6 +67,8 @@ pub struct Scrub {
     has_unknown_events: bool,
     /// The only sign of a loss is damaged records. If they stay, readers get their gaps there.
     is_loss_assumed: bool,
+    /// See [`RepairNotes::is_repaired`].
+    pub(super) is_repaired: bool,
     pub lost: Lost,
     pub shuffles: Shuffles,
     pub layout: Layout,
@@ -160,7 +163,8 @@ impl Scrub {
     pub fn new(writer: Writer, store: &dyn Store) -> Scrub {
         let (can_refill, shuffles) = (store.can_refill(), Shuffles::load(store));
         let unverified = 0..if can_refill { store.range().end } else { 0 };
-        Scrub { number: writer.request_base(), unverified, can_refill, shuffles, ..Scrub::default() }
+        let is_repaired = RepairNotes::load(store).is_repaired;
+        Scrub { number: writer.request_base(), is_repaired, unverified, can_refill, shuffles, ..Scrub::default() }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -416,6 +420,7 @@ impl Log {
             }
             Placed::Written(count) => {
                 self.counts.mended += count;
+                self.positions.is_changed |= !core::mem::replace(&mut self.scrub.is_repaired, true);
                 self.scrub.lost.remove(&repair.damage.positions);
                 // The span may have more damage, and so may the next one.
                 let rest = [repair.damage.span.start, key].into_iter().filter_map(|at| Examination::new(self, at));

@@ -15,9 +15,10 @@ use bruit_proto::error::Code;
 use bruit_proto::id::NodeName;
 use bruit_proto::log::causality::compare;
 use bruit_proto::log::mutants::{Mutant, Rules};
-use bruit_proto::log::record::Record;
+use bruit_proto::log::record::{Event, Record, Tag};
 use bruit_proto::log::replica::Outcome;
 use bruit_proto::log::retention::Keep;
+use bruit_proto::log::scrub::{Damage, Placement};
 use bruit_proto::log::store::Store;
 use bruit_proto::replication::messages::ask;
 use bruit_proto::replication::partners::Choice;
@@ -439,4 +440,21 @@ fn events_tell_which_of_them_came_first() {
     assert!(outcomes.is_superset(&[None, Some(Ordering::Less), Some(Ordering::Greater)].into()), "{outcomes:?}");
     let unknown = Dot { seq: 10_000, ..dots[0] };
     assert_eq!(compare(store, &place, (dots[0], unknown), true).unwrap(), Err(unknown));
+}
+
+/// Each offer makes a store scan its hole, so one repair read 900 MB.
+#[test]
+fn a_repair_that_can_refill_stops_offering_rejected_records() {
+    let event = |seq| {
+        let (dot, mut bytes) = (Dot { writer: Writer::new(1).unwrap(), seq }, Vec::new());
+        let (author, topic, payload, seen, tag) = ("a", "", &[][..], Vec::new(), Tag::None);
+        let event = Event { dot, created: 0, author, topic, back: 0, seen, payload, more: 0, lead: 0, tag };
+        event.write(&mut bruit_proto::wire::cursor::Writer(&mut bytes));
+        (dot, bytes)
+    };
+    let (store, positions) = (FaultyStore::default(), Vec::from_iter(0..32));
+    let damage = Damage { damaged: positions.clone(), vacant: positions.clone(), positions, ..Damage::default() };
+    let (found, [is_final, needs_numbers, can_restore, is_shuffled]) = ((1..=32).map(event).collect(), [false; 4]);
+    Placement { damage, found, is_final, needs_numbers, can_restore, is_shuffled }.run(&store).unwrap();
+    assert!((1..=64).contains(&*store.offers.lock()));
 }

@@ -87,7 +87,7 @@ fn damaged_records_that_only_a_lost_tail_had_named_return_with_it() {
 /// The intact replica could not vouch for events that it had never had.
 #[test]
 fn compaction_during_an_outage_is_no_loss() {
-    assert_outages_pass([1048, 1112, 1493, 2152, 2243, 2491]);
+    assert_outages_pass([1048, 1112, 1493, 1859, 2152, 2243, 2491]);
 }
 
 /// The mutant makes a sequencer give up on events. Its announcement overtook the gap for them, and a reader ended without one.

@@ -60,6 +60,8 @@ pub(super) fn read(path: &Path, entry: &mut Entry) -> Stored<()> {
     if is_dense && (index.first().is_some() || index.floor().is_empty()) {
         audit.expect_start(index.first());
     }
+    let is_repaired = || census::is_fully_repaired(&Audit::open(path)?.recovered()?);
+    audit.ignore_repaired(|| !before.has_lost_tail && is_repaired().unwrap_or(false));
     if !is_readable && audit.defects.is_empty() {
         audit.defects.push(("values".into(), Defect::Records));
     }

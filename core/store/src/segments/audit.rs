@@ -63,7 +63,8 @@ impl<'a> Audit<'a> {
             Opened::Damaged => None,
         });
         let (format, salt) = (found.map(|(format, _)| format), found.map_or(0, |(_, salt)| salt));
-        let patches = Patches::open(Arc::new(View { path: path.into(), pinned: [].into() }), salt, &listing.names);
+        let view = View { path: path.into(), pinned: [].into(), others: Vec::new() };
+        let patches = Patches::open(Arc::new(view), salt, &listing.names);
         Ok(Audit {
             format,
             defects: Vec::new(),
@@ -79,9 +80,20 @@ impl<'a> Audit<'a> {
 
     /// A store with the values and the last segments, as an opening would recover them.
     pub fn recovered_tail(&self) -> Stored<Segments> {
+        self.recover(Vec::new())
+    }
+
+    /// The same with all records. Reads can fail or miss records if the owner removes some meanwhile.
+    pub fn recovered(&self) -> Stored<Segments> {
+        let sealed = self.listing.segments.values().filter(|&name| !self.listing.tail.contains_key(name));
+        let patches = self.listing.names.iter().filter(|name| patches::parse_name(name).is_some());
+        self.recover(sealed.chain(patches).cloned().collect())
+    }
+
+    fn recover(&self, others: Vec<String>) -> Stored<Segments> {
         let mut pinned = self.listing.tail.clone();
         pinned.extend(self.values.clone().map(|file| (values::NAME.into(), file)));
-        Segments::open_on(Arc::new(View { path: self.path.into(), pinned }), SIZES)
+        Segments::open_on(Arc::new(View { path: self.path.into(), pinned, others }), SIZES)
     }
 
     /// Checks all files, and calls `each` with every intact record.
@@ -110,6 +122,17 @@ impl<'a> Audit<'a> {
     pub fn ignore_damage_before(&mut self, start: u64) {
         for (name, _) in self.damaged.iter().filter(|(_, last)| *last < start) {
             self.defects.retain(|(file, defect)| (file, defect) != (name, &Defect::Records));
+        }
+    }
+
+    /// After [`Audit::run`]: a repair replaces records, but not the headers and files that were lost with them. Drops those defects
+    /// if `is_repaired` confirms that nothing else is missing.
+    pub fn ignore_repaired(&mut self, is_repaired: impl FnOnce() -> bool) {
+        let is_trace = |(file, defect): &(String, Defect)| {
+            file != values::NAME && matches!(defect, Defect::Header | Defect::Missing | Defect::Truncated)
+        };
+        if self.defects.iter().any(is_trace) && is_repaired() {
+            self.defects.retain(|defect| !is_trace(defect));
         }
     }
 
@@ -156,7 +179,18 @@ impl<'a> Audit<'a> {
         }
         let head = self.check_head(&name, &file)?;
         self.oldest.get_or_insert((number, head));
-        let Some(head) = head else { return Ok(None) };
+        let Some(head) = head else {
+            walk(&file, self.salt, FILE_HEAD, 0).run(&mut |item| {
+                if let Item::Record { head, data: Some(data), .. } = item
+                    && !head.is_removed
+                    && !self.has_patch(head.link.position)
+                {
+                    each(data);
+                }
+                true
+            })?;
+            return Ok(None);
+        };
         previous.into_iter().for_each(|previous| self.check_link(previous, number, head));
         let limit = if is_last { self.recovered_len(&file, head)? } else { file.metadata.len() };
         let (mut end, mut is_marked, mut damaged) = (head.first, false, None);

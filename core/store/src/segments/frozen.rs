@@ -28,10 +28,12 @@ pub struct Frozen {
     pub written: u64,
 }
 
-/// A directory that lists only its pinned files, and discards all changes.
+/// A directory that lists only some of its files, and discards all changes.
 pub(super) struct View {
     pub path: PathBuf,
     pub pinned: BTreeMap<String, Arc<Frozen>>,
+    /// Also listed, but opened on demand.
+    pub others: Vec<String>,
 }
 
 struct Discarded;
@@ -114,7 +116,7 @@ impl Files for View {
     }
 
     fn names(&self) -> Stored<Vec<String>> {
-        Ok(self.pinned.keys().cloned().collect())
+        Ok(self.pinned.keys().chain(&self.others).cloned().collect())
     }
 
     fn open(&self, name: &str) -> Stored<Option<Arc<dyn File>>> {

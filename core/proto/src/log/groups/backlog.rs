@@ -9,11 +9,11 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::Cx;
-use super::dot_set::DotSet;
 use super::link::{Link, Links};
 use super::messages::Subject;
 use super::progress::Ledger;
 use super::scan::{Purpose, Scan, Scanned};
+use crate::log::dot_set::DotSet;
 use crate::log::mutants::Mutant;
 use crate::log::pages::Job;
 use crate::log::record::Record;
@@ -59,7 +59,9 @@ impl Backlog {
         backlog.position = log.index.first_unknown(&backlog.passed, 0).unwrap_or(log.range().end);
         // No jump reveals a lost tail. Its events stay unfinished, because a member may yet return with them.
         let lost = DotSet::up_to(&log.positions.lost_since(backlog.position)).without(&DotSet::up_to(log.known()));
-        backlog.count_missing(&lost, ledger);
+        if !log.rules.lack(Mutant::OverlooksLostTail) {
+            backlog.count_missing(&lost, ledger);
+        }
         ledger.unowed.join(&lost);
         backlog
     }

@@ -11,11 +11,11 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::dot_set::DotSet;
 use super::messages::Demand;
 use super::options::{ConsumerOptions, Job, JobId, JobVerdict};
 use super::progress::Ledger;
 use crate::error::{Code, Error, Result};
+use crate::log::dot_set::DotSet;
 use crate::log::reader::LogEvent;
 use crate::replication::version_vector::Dot;
 use crate::time::{Duration, Instant, Now, earliest};

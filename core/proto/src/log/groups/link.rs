@@ -3,10 +3,10 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::dot_set::DotSet;
 use super::messages::{Demand, Sequence, Stance};
 use super::progress::Progress;
 use crate::id::RunId;
+use crate::log::dot_set::DotSet;
 use crate::replication::version_vector::{Dot, Writer};
 use crate::time::{Duration, Instant, Now, earliest};
 

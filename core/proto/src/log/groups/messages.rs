@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::dot_set::DotSet;
 use super::options::GroupKey;
 use super::progress::Progress;
 use crate::crdt::messages::{CollectionId, start};
+use crate::log::dot_set::DotSet;
 use crate::log::messages::GROUP;
 use crate::replication::version_vector::Writer;
 

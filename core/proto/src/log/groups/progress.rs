@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::dot_set::{DotSet, Run};
+use crate::log::dot_set::{DotSet, Run};
 use crate::replication::version_vector::Dot;
 use crate::time::Wall;
 

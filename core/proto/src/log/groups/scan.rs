@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::dot_set::DotSet;
 use super::options::GroupKey;
 use crate::log::access::Recipient;
+use crate::log::dot_set::DotSet;
 use crate::log::messages;
 use crate::log::pages::Done;
 use crate::log::record::Record;

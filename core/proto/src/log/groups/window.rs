@@ -9,10 +9,10 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-use super::dot_set::DotSet;
 use super::options::UNACKED_MAX;
 use super::progress::Progress;
 use crate::blob::Blob;
+use crate::log::dot_set::DotSet;
 use crate::replication::version_vector::Dot;
 use crate::time::Wall;
 

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{Log, Outcome};
-use crate::log::census::{Census, Uncounted};
+use crate::log::census::{Census, RepairNotes, Uncounted};
 use crate::log::pages::Job;
 use crate::log::positions::POSITIONS;
 use crate::log::recovery::{self, Mark};
@@ -92,6 +92,7 @@ impl Log {
             census,
             Uncounted::new(&self.unremoved),
             (self.index.unsaved_times(), self.own.stamp),
+            RepairNotes { is_repaired: self.scrub.is_repaired, removals: self.last_ones.removals.pack() },
         ));
         out.jobs.push(Job::Checkpoint { values, checkpoint, surplus: self.unremoved.clone() });
     }

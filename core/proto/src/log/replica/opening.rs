@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::{Counts, Log, Own, Refused, Settings};
 use crate::log::batch::Unfinished;
-use crate::log::census::{self, Census, Uncounted};
+use crate::log::census::{self, Census, Clocks, Uncounted};
 use crate::log::compaction::LastOnes;
 use crate::log::fetch::Repair;
 use crate::log::groups::Groups;
@@ -15,7 +15,6 @@ use crate::log::mutants::{Mutant, Rules};
 use crate::log::positions::Positions;
 use crate::log::record::stamp_of;
 use crate::log::recovery::{self, CHECKPOINT, Mark, Rollback};
-use crate::log::retention::Times;
 use crate::log::scrub::Scrub;
 use crate::log::store::{Store, Stored};
 use crate::log::total_order::Progress;
@@ -126,7 +125,7 @@ impl Log {
 
     /// Call it after opening, so that no writer's clock decides when the last events expire.
     pub fn restore_times(&mut self, now: Wall, store: &dyn Store) {
-        let saved = recovery::load::<(Mark, Census, Uncounted, (Option<Times>, u64))>(store, CHECKPOINT);
+        let saved = recovery::load::<(Mark, Census, Uncounted, Clocks)>(store, CHECKPOINT);
         let (times, stamp) = saved.map(|(.., clocks)| clocks).unwrap_or_default();
         self.index.correct_times(times, self.checkpoint, now);
         (self.wall, self.own.stamp) = (now, self.own.stamp.max(stamp.saturating_add(1)));

@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::log::dot_set::Run;
 use crate::log::record::Record;
 use crate::log::recovery::Mark;
 use crate::log::replica::Log;
@@ -30,6 +31,8 @@ pub struct Examination {
     /// For a whole log: how many records the index counts, and the positions of those that it no longer counts.
     counted: u64,
     uncounted: Vec<u64>,
+    /// Events that compaction is known to have removed.
+    removed: Vec<Run>,
     /// The end of the log when a loss was found.
     loss: Option<Mark>,
 }
@@ -82,6 +85,7 @@ impl Examination {
             can_restore: true,
             counted: log.size().0,
             uncounted: log.unremoved.clone(),
+            removed: log.last_ones.removals.events().runs().collect(),
             loss: log.loss.clone(),
             span,
             expected,
@@ -95,8 +99,8 @@ impl Examination {
     }
 
     pub fn run(mut self, store: &dyn Store) -> Stored<Damage> {
-        let (mut damage, mut there) =
-            (Damage { span: self.span.clone(), is_whole: self.is_whole, ..Damage::default() }, Vec::new());
+        let mut damage = Damage { span: self.span.clone(), is_whole: self.is_whole, ..Damage::default() };
+        let mut there = core::mem::take(&mut self.removed);
         let mut expected = self.expected.iter().cloned().flatten().peekable();
         store.read(self.span.start, &mut |position, found| {
             match found {

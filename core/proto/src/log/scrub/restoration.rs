@@ -150,7 +150,7 @@ impl Log {
         if is_whole {
             let lost = repair.damage.damaged.iter().chain(&repair.damage.vacant).take(repair.damage.unlisted as usize);
             lost.for_each(|&position| self.index.remove(position, 0));
-            self.scrub.has_unknown_events = false;
+            (self.scrub.has_unknown_events, self.scrub.is_repaired) = (false, true);
         }
         self.scrub.restoration = Restoration::Clearing { is_complete: is_whole };
         out.jobs.push(Job::Clear(if is_whole { repair.damage.positions } else { Vec::new() }));

@@ -219,6 +219,8 @@ impl Mutant {
             Mutant::Log(Log::TakesNoCensus | Log::IgnoresDoubt) => compacts && has(Fault::LostSegment),
             Mutant::Log(
                 Log::AwaitsNoTail
+                | Log::ForgetsRemovals
+                | Log::OverlooksLostTail
                 | Log::AwaitsNoCuts
                 | Log::WithholdsFirstPage
                 | Log::ResumesWithoutTail

@@ -27,6 +27,8 @@ const NAME: &str = "events";
 pub struct FaultyStore {
     memory: Memory,
     pub damaged: Mutex<BTreeSet<u64>>,
+    /// The number of calls of `mend`.
+    pub offers: Mutex<usize>,
 }
 
 impl FaultyStore {
@@ -65,6 +67,7 @@ impl Store for FaultyStore {
     }
 
     fn mend(&self, position: u64, record: &[u8]) -> Stored<bool> {
+        *self.offers.lock() += 1;
         let mut is_same = false;
         self.memory.read(position, &mut |at, found| {
             is_same = at == position && found == Found::Record(record);

@@ -9,8 +9,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{CONVERGENCE, Checked, FIRST, ITEMS, OUTAGE, Plan, Run, SOURCE};
-use crate::{NodeIndex, World};
+use crate::NodeIndex;
 use bruit_proto::config::Config;
+use bruit_proto::log::groups::JobVerdict;
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
@@ -48,8 +49,7 @@ pub fn check(plan: &Plan) -> Result<(), String> {
         options.keep_of_topic = 1;
     }
     let setting = format!("one_order={}, keep_of_topic={}", options.one_order, options.keep_of_topic);
-    let run =
-        Run { plan, world: World::new(plan.seed), is_log: true, options, disks: Vec::new(), reporters: Vec::new() };
+    let run = Run::new(plan, true, options);
     let (stale, (current, readings)) = (rng.chance(1, 4).then_some(FIRST + 1), Default::default());
     let stays_open = plan.seed % 5 == 4;
     let settled = stale.filter(|_| !stays_open && plan.seed % 2 == 1);
@@ -83,7 +83,10 @@ impl Outage<'_> {
             self.pass(pause)?;
         }
         self.settle()?;
-        if self.stale != self.settled && !self.stays_open {
+        if self.stays_open && self.rng.chance(1, 2) {
+            self.run.world.kill(FIRST);
+            self.restart(FIRST)?;
+        } else if self.stale != self.settled && !self.stays_open {
             self.interrupt()?;
         }
         self.is_source_forgotten = self.rng.chance(1, 3);
@@ -97,6 +100,7 @@ impl Outage<'_> {
         // Gaps that a sequencer or a restoration has recorded are final.
         let is_plain = !self.run.options.one_order && self.run.options.keep_of_topic != 1;
         if self.is_source_forgotten && is_plain {
+            self.check_group_counts_losses()?;
             self.run.restart(SOURCE)?;
             self.pass(OUTAGE * 2)?;
             self.readings.remove(&FIRST);
@@ -173,10 +177,7 @@ impl Outage<'_> {
 
     fn schedule_power_cut(&mut self) {
         let (i, most) = (FIRST + self.rng.index(self.run.newcomers().len()), 2 << self.rng.below(6));
-        // After a restart, nobody could tell whether the extra events were lost or compacted.
-        if i != FIRST || !self.stays_open {
-            self.run.disks[i].lose_power_after(self.rng.below(most));
-        }
+        self.run.disks[i].lose_power_after(self.rng.below(most));
     }
 
     fn restart(&mut self, i: NodeIndex) -> Checked {
@@ -199,6 +200,30 @@ impl Outage<'_> {
         self.waiting()
             .find(is_mute)
             .map_or(Ok(()), |i| Err(format!("a reader at n{i} waits, and no health check fails")))
+    }
+
+    /// A consumer group on the damaged copy gets each event, or counts it as missing.
+    fn check_group_counts_losses(&mut self) -> Checked {
+        let (id, mut unseen, mut missing) = (self.run.id(), BTreeSet::from_iter(self.current.values().copied()), 0);
+        // The count arrives with a job.
+        self.append_extra();
+        let joined = self.run.world.use_log(FIRST, id, |log, now| log.consume(now.mono, "group", Default::default()));
+        let consumer = joined.and_then(Result::ok).ok_or("a consumer is refused")?;
+        let end = self.run.world.now().mono + CONVERGENCE;
+        while missing < unseen.len() as u64 {
+            if self.run.world.now().mono > end {
+                return Err(format!("a group skips {} events, and counts {missing}", unseen.len()));
+            }
+            self.pass(POLL)?;
+            self.run.world.use_log(FIRST, id, |log, now| {
+                while let Some(job) = log.groups.take(now.mono, consumer).0 {
+                    unseen.remove(&job.event.data[0]);
+                    missing += job.missing;
+                    let _ = log.groups.settle(now, consumer, job.id(), JobVerdict::Ack);
+                }
+            });
+        }
+        Ok(())
     }
 
     fn finish(&mut self) -> Checked {
