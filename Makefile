@@ -88,7 +88,7 @@ help:
 	@echo 'make soak-features every feature under churn for an hour; fails on a leak or a timeout; ARGS=--help lists the options'
 	@echo "make sim           one simulation: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or a file such as examples/sim/crash.scn"
 	@echo
-	@echo 'make bench         benchmarks, about 15 minutes; BRUIT_UPDATE=1 records the results'
+	@echo 'make bench         benchmarks, about 25 minutes; BRUIT_UPDATE=1 records the results'
 	@echo 'make bench-peers   the same workloads on similar libraries, over two hours; ARGS=--quick takes half an hour'
 	@echo 'make bench-regression  the short ones of them beside the last release, ten minutes; fails at 5 % worse'
 	@echo 'make bench-servers bruit beside Redis, Valkey, etcd, ZooKeeper and NATS, half an hour. Its parts take ARGS=--help:'
@@ -362,13 +362,12 @@ build/bench/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --target build/bench/python build/bench/wheels/*.whl
 	@touch $@
 
-# The chart needs matplotlib, which `make test` installs into .venv.
-FIGURES = PYTHONPATH=bench/side_by_side $(or $(wildcard $(BIN)/python),$(PYTHON)) bench/figures
+FIGURES = PYTHONPATH=bench/side_by_side $(BIN)/python bench/figures
 
-figures:
+figures: $(VENV)/tested-with
 	@$(FIGURES) write
 
-bench: tools build/bench/callbacks build/bench/collections build/bench/wheel
+bench: tools build/bench/callbacks build/bench/collections build/bench/wheel cli
 	$(SAY) 'building the benchmarks'
 	@$(CARGO) bench --package bruit-core --no-run
 	@$(FIGURES) $(if $(filter 1,$(BRUIT_UPDATE)),record,run) $(ARGS)

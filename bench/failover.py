@@ -3,12 +3,13 @@
 failover.py      in a Python environment with an optimised bruit
 
 Three voters and the holder are child processes, and this process waits for the lock. SIGKILL is a failure that a voter on the
-same machine can prove. SIGSTOP stands for a silent machine.
+same machine can prove. SIGSTOP stands for a silent machine. In further trials, the holder is the Raft leader itself.
 """
 
 from __future__ import annotations
 
 import contextlib
+import re
 import signal
 import statistics
 import subprocess
@@ -20,7 +21,6 @@ from concurrent.futures import ThreadPoolExecutor
 import bruit
 
 VOTERS = ["a", "b", "c"]
-TRIALS = {signal.SIGKILL: 30, signal.SIGSTOP: 5}
 TIMEOUT = 60.0
 
 # Lets the waiter's claim reach the voters.
@@ -33,7 +33,15 @@ def node(name: str, seeds: list[str]) -> bruit.Node:
 
 def serve(name: str, seeds: list[str]) -> None:
     """A child: prints its address, a holder after taking the lock, and runs until its standard input ends."""
+
+    def lock_if_leader(_: bruit.Message) -> bytes:
+        if not re.search("^bruit_quorum_is_leader.* 1$", member.metrics(), re.MULTILINE):
+            return b""
+        member.lock("lock").acquire(TIMEOUT)
+        return b"held"
+
     with node(name, seeds) as member:
+        member.on_message("lock", lock_if_leader)
         if name not in VOTERS:
             member.lock("lock").acquire(TIMEOUT)
         print(member.address, flush=True)
@@ -41,14 +49,14 @@ def serve(name: str, seeds: list[str]) -> None:
 
 
 @contextlib.contextmanager
-def child(name: str, seeds: list[str]) -> Iterator[tuple[subprocess.Popen[str], str]]:
+def child(name: str, seeds: list[str]) -> Iterator[subprocess.Popen[str]]:
     command = [sys.executable, __file__, name, *seeds]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
-            if not (address := process.stdout.readline().strip()):
+            if not process.stdout.readline():
                 raise RuntimeError(f"{name} has exited with status {process.wait()}")
-            yield process, address
+            yield process
         finally:
             process.kill()
 
@@ -66,18 +74,41 @@ def failover(waiter: bruit.Node, holder: subprocess.Popen[str], fault: signal.Si
         return granted.result() - failed
 
 
-def main() -> None:
+@contextlib.contextmanager
+def cluster() -> Iterator[tuple[bruit.Node, dict[str, subprocess.Popen[str]]]]:
+    """Yields the waiter and the voters, once they grant locks."""
     with contextlib.ExitStack() as stack:
-        seeds: list[str] = []
-        for name in VOTERS:
-            seeds.append(stack.enter_context(child(name, seeds))[1])
-        waiter = stack.enter_context(node("waiter", seeds))
-        for fault, trials in TRIALS.items():
-            times = []
-            for trial in range(trials):
-                with child(f"{fault.name}-{trial}", seeds) as (holder, _):
-                    times.append(1000 * failover(waiter, holder, fault))
-            print(f"{fault.name}: median {statistics.median(times):,.1f} ms, longest {max(times):,.1f} ms, {trials} trials")
+        waiter = stack.enter_context(node("waiter", []))
+        voters = {name: stack.enter_context(child(name, [waiter.address])) for name in VOTERS}
+        with waiter.lock("lock", timeout=TIMEOUT):
+            pass
+        yield waiter, voters
+
+
+def fail_clients(fault: signal.Signals, trials: int) -> Iterator[float]:
+    with cluster() as (waiter, _):
+        for trial in range(trials):
+            with child(f"holder-{trial}", [waiter.address]) as holder:
+                yield failover(waiter, holder, fault)
+
+
+def fail_leaders(fault: signal.Signals, trials: int) -> Iterator[float]:
+    for _ in range(trials):
+        with cluster() as (waiter, voters):
+            (leader,) = (name for name in VOTERS if waiter.request(name, b"", topic="lock", timeout=TIMEOUT).data)
+            yield failover(waiter, voters[leader], fault)
+
+
+def report(what: str, seconds: Iterator[float]) -> None:
+    times = [1000 * one for one in seconds]
+    print(f"{what}: median {statistics.median(times):,.1f} ms, longest {max(times):,.1f} ms, {len(times)} trials", flush=True)
+
+
+def main() -> None:
+    report("SIGKILL", fail_clients(signal.SIGKILL, 30))
+    report("SIGSTOP", fail_clients(signal.SIGSTOP, 5))
+    report("SIGKILL of the leader", fail_leaders(signal.SIGKILL, 10))
+    report("SIGSTOP of the leader", fail_leaders(signal.SIGSTOP, 5))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Throughput with `authorship = require`, relative to `off`: `python bench/signing.py [--rounds 5]`.
 
 Two certified members run in this process. One sends batches of 500 items of 100 bytes, and the clock stops when the other
-has all. Rounds with and without signatures alternate, and the table shows medians.
+has all. Rounds with and without signatures alternate, and the output shows medians.
 """
 
 from __future__ import annotations
@@ -70,13 +70,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     rounds = range(parser.parse_args().rounds)
-    print("| Items per second | Unsigned | Signed | Ratio |\n|---|---:|---:|---:|")
     workloads: list[Workload] = [broadcasts, puts, appends]
     for workload in workloads:
         results = [[items_per_second(workload, authorship) for authorship in ("off", "require")] for _ in rounds]
         unsigned, signed = map(statistics.median, zip(*results))
-        rates = " | ".join(f"{round(rate, -3):,.0f}" for rate in (unsigned, signed))
-        print(f"| {workload.__name__.title()} | {rates} | {signed / unsigned:.0%} |", flush=True)
+        print(f"{workload.__name__}, unsigned {unsigned:,.0f} /s")
+        print(f"{workload.__name__}, signed {signed:,.0f} /s ({signed / unsigned:.0%})", flush=True)
 
 
 if __name__ == "__main__":

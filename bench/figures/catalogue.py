@@ -19,6 +19,8 @@ BENCHMARKS = {
     "collections-c": "build/bench/collections",
     "callbacks-python": f"{PYTHON} bench/callbacks.py",
     "failover": f"{PYTHON} bench/failover.py",
+    "cli": f"{PYTHON} bench/cli.py build/release/bruit",
+    "signing": f"{PYTHON} bench/signing.py",
 }
 
 NUMBER = r"(\d[\d,]*(?:\.\d+)?)"
@@ -57,6 +59,11 @@ def failover(name: str, label: str, signal: str, statistic: str, unit: str) -> F
     return Figure(name, label, unit, "failover", pattern, 1e-3 if unit == "s" else 1.0)
 
 
+def command(members: int, name: str) -> Figure:
+    pattern = rf"^{members} members, {name}\b.*: median {NUMBER} ms"
+    return Figure(f"cli-{members}-{name.replace(' ', '-')}", f"`bruit {name}`, {members} members", "ms", "cli", pattern)
+
+
 def request(mode: str) -> Figure:
     pattern = detail(f"request and reply, {mode} mode: p50", "us; # x and")
     return Figure(f"request-{mode}", f"Request latency (p50) in {mode} mode", "× a raw round trip", "messages", pattern)
@@ -82,6 +89,17 @@ TABLES = {
         failover("failover-kill", "Holder killed on a voter's host (SIGKILL), median", "SIGKILL", "median", "ms"),
         failover("failover-kill-max", "The same, maximum", "SIGKILL", "longest", "ms"),
         failover("failover-stop", "Holder goes silent (SIGSTOP), median", "SIGSTOP", "median", "s"),
+        failover("failover-kill-leader", "Holder leads the voters and is killed, median", "SIGKILL of the leader", "median", "ms"),
+        failover("failover-kill-leader-max", "The same, maximum", "SIGKILL of the leader", "longest", "ms"),
+        failover("failover-stop-leader", "Holder leads the voters and goes silent, median", "SIGSTOP of the leader", "median", "s"),
+    ),
+    "cli": (
+        *(command(3, name) for name in ("members", "kv put", "kv get")),
+        *(command(500, name) for name in ("members", "top", "why", "doctor", "query")),
+    ),
+    "signing": tuple(
+        Figure(f"{items}-{kind}", f"{items.title()}, {kind}", "per second", "signing", row(f"{items}, {kind}"))
+        for items in ("broadcasts", "puts", "appends") for kind in ("unsigned", "signed")
     ),
     "membership": (
         Figure("join-200", "200 nodes start with one seed and converge", "s", "cluster",

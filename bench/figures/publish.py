@@ -8,7 +8,7 @@ import re
 from dataclasses import asdict, dataclass
 
 from catalogue import FIGURES, TABLES
-from samples import Results
+from samples import Results, Summary
 from servers_table import server_blocks
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -81,22 +81,21 @@ def comparison_source() -> str:
 
 
 def headline(measurements: Measurements, peers: Results) -> list[str]:
-    def median(workload: str, figure: str) -> float:
+    def summarize(workload: str, figure: str) -> Summary:
         summary = peers.summary(workload, "bruit", figure)
         if summary is None:
             raise ValueError(f"the comparison has no {workload} result for bruit; run `make bench-peers` with that workload")
-        return summary.median
+        return summary
 
-    detection, rate = rounded(median("detect-50", "all_s"), 2), rounded(median("broadcast-10", "per_second"))
-    rounds = peers.rounds
-    killed, silent = measurements["failover-kill"], measurements["failover-stop"]
+    detection, rate = summarize("detect-50", "all_s"), summarize("broadcast-10", "per_second")
+    killed, leader, silent = (measurements[f"failover-{name}"] for name in ("kill", "kill-leader", "stop"))
     return [
-        f"- **Failure detection:** in a cluster of 50, every member detects a killed process within {detection} s "
-        f"(median of {rounds} rounds).",
-        f"- **Broadcast:** one sender delivers {rate} encrypted 256-byte messages per second to a 10-node cluster "
-        f"(median of {rounds} rounds).",
-        f"- **Lock failover:** {killed} when the holder is killed in a voter's PID namespace, plus an election if it led the "
-        f"voters; {silent} (10 s lease) when it goes silent.",
+        f"- **Failure detection:** in a cluster of 50, the last member detects a killed process after "
+        f"{rounded(detection.median, 2)} s (median of {detection.rounds} trials; the slowest took {rounded(detection.most, 2)} s).",
+        f"- **Broadcast:** one Rust sender delivers {rounded(rate.median)} encrypted 256-byte messages per second to a 10-node "
+        f"cluster (median of {rate.rounds} rounds).",
+        f"- **Lock failover:** {killed} when the holder is killed in the voters' PID namespace, or {leader} if it led them; "
+        f"{silent} with a 10 s lease when it goes silent (medians).",
     ]
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from samples import Results, number
+from samples import Results, Trouble, number
 from servers_catalogue import COMPARISONS, FLOOR, RESULTS, Comparison, Row
 from table import cell, filled
+from this_machine import require_publishable
 
 UNRECORDED = "No run has been recorded."
 LEASE_SOAK = RESULTS / "lease-soak.json"
@@ -22,7 +23,13 @@ class ServerResults(Results):
 
 
 def recorded() -> list[tuple[Comparison, ServerResults]]:
-    return [(comparison, ServerResults.load(comparison.path)) for comparison in COMPARISONS if comparison.path.exists()]
+    runs = [(comparison, ServerResults.load(comparison.path)) for comparison in COMPARISONS if comparison.path.exists()]
+    for comparison, results in runs:
+        try:
+            require_publishable(results)
+        except Trouble as trouble:
+            raise Trouble(f"{comparison.path}: {trouble}") from None
+    return runs
 
 
 def server_blocks() -> dict[str, list[str]]:
@@ -41,15 +48,19 @@ def advantage(results: ServerResults, row: Row) -> tuple[float, str] | None:
     return min((ours / theirs if row.figure == "per_second" else theirs / ours, name) for name, theirs in medians.items())
 
 
+def overlaps(results: ServerResults, row: Row, server: str) -> bool:
+    """Whether the difference to that server is smaller than the spread of the rounds."""
+    ours, theirs = (results.summary(row.workload, name, row.figure) for name in ("bruit", server))
+    return bool(ours and theirs and ours.least <= theirs.most and theirs.least <= ours.most)
+
+
 def verdict(results: ServerResults, row: Row) -> str:
-    """Marks a loss, and a lead that is smaller than the spread of the rounds."""
-    factor, best = advantage(results, row) or (0, "")
-    ours, theirs = (results.summary(row.workload, name, row.figure) for name in ("bruit", best))
-    if not (ours and theirs):
+    if not (found := advantage(results, row)):
         return ""
-    if factor < 1:
-        return f"**{number(factor)}, loses**"
-    return number(factor) + (", overlaps" if ours.least <= theirs.most and theirs.least <= ours.most else "")
+    factor, best = found
+    text = f"**{number(factor)}, loses**" if factor < 1 else number(factor)
+    text += ", overlaps" if overlaps(results, row, best) else ""
+    return text + (f"; misses {row.goal:g}" if row.goal and factor < row.goal else "")
 
 
 def table(comparison: Comparison, results: ServerResults) -> list[str]:
@@ -65,7 +76,7 @@ def table(comparison: Comparison, results: ServerResults) -> list[str]:
         if has_floor:
             cells.append(cell(results.summary(row.workload, FLOOR, row.figure)))
         if any(cells):
-            lines.append(f"| {row.label.format(size=results.size)} | {' | '.join(cells)} |")
+            lines.append(f"| {row.title(results.size)} | {' | '.join(cells)} |")
     fsyncs = results.summary("sync", "disk", "per_second")
     disk = f" The disk alone completes {cell(fsyncs)} fsyncs per second." if fsyncs else ""
     rounds = f"{results.rounds} rounds, {results.seconds:g} s per trial. "
@@ -82,6 +93,8 @@ def lease_soak(results: ServerResults) -> list[str]:
 
 
 def provenance(results: ServerResults, systems: dict[str, str]) -> str:
-    versions = ", ".join(f"{systems.get(name, name)} {version}" for name, version in results.versions.items())
+    # Unless Redis is one of the systems, the name stands for its Python client.
+    names = {"redis": "redis-py"} | systems
+    versions = ", ".join(f"{names.get(name, name)} {version}" for name, version in results.versions.items())
     machine = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
     return f"Measured on {results.made} with {versions} ({machine})."

@@ -23,7 +23,16 @@ from samples import Figures, Trouble
 from servers_catalogue import FLOOR, Comparison
 from servers_chart import draw
 from servers_table import ServerResults, table
-from this_machine import BACKGROUND, MIN_ROUNDS, background_load, require_publishable, this_machine, wait_until_idle
+from this_machine import (
+    BACKGROUND,
+    BUSY_BACKGROUND,
+    DISTURBED,
+    MIN_ROUNDS,
+    background_load,
+    require_publishable,
+    this_machine,
+    wait_until_idle,
+)
 
 
 @dataclass(frozen=True)
@@ -114,6 +123,8 @@ class Benchmark:
                 for system in systems[first:] + systems[:first]:
                     self.take_turn(Turn(system, workloads, results))
                     background.append(background_load())
+                    if background[-1] > BUSY_BACKGROUND and min(background_load(), background_load()) > BUSY_BACKGROUND:
+                        results.machine[DISTURBED] = f"{system} in round {number + 1}"
         results.machine[BACKGROUND] = f"{statistics.mean(background):.2f}"
         results.minutes = (time.monotonic() - began) / 60
 

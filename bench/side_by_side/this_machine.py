@@ -23,7 +23,14 @@ BACKGROUND = "other load between trials, in cores"
 # The highest mean of that load that counts as idle. Chosen.
 IDLE_BACKGROUND = 0.1
 
+# The load that rules a run out if it lasts for three samples in a row, whatever the mean. Chosen.
+BUSY_BACKGROUND = 0.5
+DISTURBED = "other programs were busy after"
+
 MIN_ROUNDS = 5
+
+# Sizes do not vary, so these are measured once.
+UNTIMED = ("footprint", "bulk")
 
 
 def this_machine() -> dict[str, str]:
@@ -72,13 +79,19 @@ def background_load(seconds: float = 0.3) -> float:
 
 
 def require_publishable(results: Results, may_fail: Container[str] = ()) -> None:
-    """Refuses a quick run, one from a busy machine, and one with a failed trial of a system outside `may_fail`."""
+    """Refuses a quick or partial run, one from a busy machine, and one with a failed trial of a system outside `may_fail`."""
     if results.quick or results.rounds < MIN_ROUNDS:
         raise Trouble(f"not published: that needs a full run of at least {MIN_ROUNDS} rounds")
-    for workload, systems in results.failures.items():
-        for system, errors in systems.items():
+    for workload, failures in results.failures.items():
+        for system, errors in failures.items():
             if system not in may_fail:
                 raise Trouble(f"not published: {system} failed a trial of {workload}: {errors[0]}")
+    for workload, systems in results.samples.items():
+        for system, samples in systems.items():
+            if len(samples) < results.rounds and system not in may_fail and workload not in UNTIMED:
+                raise Trouble(f"not published: {system} has {len(samples)} trials of {workload} in {results.rounds} rounds")
     require_idle(results.machine)
     if float(results.machine[BACKGROUND]) > IDLE_BACKGROUND:
         raise Trouble(f"not published: other programs used {results.machine[BACKGROUND]} cores; measure on an idle machine")
+    if turn := results.machine.get(DISTURBED):
+        raise Trouble(f"not published: {DISTURBED} {turn}; measure on an idle machine")

@@ -18,6 +18,10 @@ from samples import Results, Trouble  # noqa: E402
 
 # Excerpts in the format of each benchmark, with rows that a careless pattern would match first.
 OUTPUT = """\
+SIGKILL of the leader: median 14.0 ms, longest 16.0 ms, 10 trials
+SIGSTOP of the leader: median 12,000.0 ms, longest 12,100.0 ms, 5 trials
+3 members, kv put m k v: median 2.4 ms, best 2.0 ms, exit {0}, load 0.1
+puts, signed 146,000 /s (34%)
 SIGKILL: median 4.9 ms, longest 6.2 ms, 30 trials
 SIGSTOP: median 10,912.4 ms, longest 10,930.0 ms, 5 trials
 the owner of a key in a ring of 1000 members                   1,400 ns
@@ -38,6 +42,11 @@ PARSED = {
     "failover-kill": 4.9,
     "failover-kill-max": 6.2,
     "failover-stop": 10.9124,
+    "failover-kill-leader": 14,
+    "failover-kill-leader-max": 16,
+    "failover-stop-leader": 12,
+    "cli-3-kv-put": 2.4,
+    "puts-signed": 146_000,
     "ring-100": 0.2,
     "ring-1000": 1.4,
     "stream": 1179,

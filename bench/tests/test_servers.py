@@ -16,7 +16,7 @@ import servers_catalogue  # noqa: E402
 from samples import Trouble  # noqa: E402
 from servers_catalogue import MEMORY  # noqa: E402
 from servers_table import ServerResults, recorded, table  # noqa: E402
-from this_machine import BACKGROUND, LOAD, require_publishable  # noqa: E402
+from this_machine import BACKGROUND, LOAD  # noqa: E402
 
 
 @pytest.fixture
@@ -74,16 +74,33 @@ def test_a_run_with_one_failed_trial_is_not_published(sandbox, capsys):
     assert "| failed |" in printed.out
 
 
-def test_the_recorded_results_were_fit_to_publish():
-    for _, results in recorded():
-        require_publishable(results)
+def test_one_busy_turn_prevents_publishing(sandbox, monkeypatch, capsys):
+    loads = [1.0] * 3
+    monkeypatch.setattr(harness, "background_load", lambda: loads.pop() if loads else 0)
+    assert sandbox() == 1 and not MEMORY.path.exists()
+    assert "busy after bruit in round 1" in capsys.readouterr().err
+
+
+def test_a_results_file_that_lacks_a_trial_is_refused(sandbox):
+    assert sandbox() == 0
+    ((_, results),) = recorded()
+    results.samples["put"]["redis"].pop()
+    results.save(MEMORY.path)
+    with pytest.raises(Trouble, match="memory.json.*redis has 4 trials of put in 5 rounds"):
+        recorded()
+
+
+def test_every_recorded_maximum_has_a_row():
+    for comparison, results in recorded():
+        measured = {workload for workload in comparison.workloads if results.values(workload, "bruit", "longest_ms")}
+        assert measured == {row.workload for row in comparison.rows if row.figure == "longest_ms"}
 
 
 def test_a_lead_within_the_spread_of_the_rounds_is_marked():
     results = ServerResults("2026-12-20 10:00 UTC", {}, 2, quick=True)
     for system, rate in ("bruit", 200.0), ("bruit", 400.0), ("redis", 100.0), ("redis", 300.0):
         results.add("put", system, {"per_second": rate})
-    assert table(MEMORY, results)[2].endswith("| 1.50, overlaps |")
+    assert table(MEMORY, results)[2].endswith("| 1.50, overlaps; misses 3 |")
 
 
 def test_the_table_compares_with_the_best_server_and_marks_losses():
@@ -93,8 +110,8 @@ def test_the_table_compares_with_the_best_server_and_marks_losses():
         results.add("lock", system, {"p50_ms": ms})
     results.add("lock", "floor", {"p50_ms": 0.1})
     assert table(MEMORY, results)[2:5] == [
-        "| Replicated puts per second, 64 in flight | 900 | 300 | 100 | 3.00 |  |",
-        "| Lock and release, p50, ms | 0.500 | 0.600 | 0.400 | **0.800, loses** | 0.100 |",
+        "| Replicated puts per second, 64 in flight † | 900 | 300 | 100 | 3.00 |  |",
+        "| Lock and release, p50, ms | 0.500 | 0.600 | 0.400 | **0.800, loses**; misses 1 | 0.100 |",
         "",
     ]
 
