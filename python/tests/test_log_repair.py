@@ -24,6 +24,10 @@ def remove_segment(log, number):
     (log / f"segment-{number:08}").unlink()
 
 
+def is_intact(data_dir):
+    return subprocess.run([*CLI, "store", "verify", data_dir], timeout=60).returncode == 0
+
+
 HARMS = {
     "first sector": lambda log: erase(log / "segment-00000001", 0, 4096),
     "64 KiB": lambda log: erase(log / "segment-00000002", 1000, 64 << 10),
@@ -83,9 +87,6 @@ def test_a_compacted_log_is_repaired_without_a_gap(bruit_cluster, tmp_path, harm
 @pytest.mark.parametrize("limits", [{}, {"keep_of_topic": 1}], ids=["plain", "compacted"])
 @pytest.mark.parametrize("harm", [HARMS["first sector"], lambda log: remove_segment(log, 2)], ids=["header", "segment"])
 def test_verify_accepts_a_repaired_log_until_it_loses_more(bruit_cluster, tmp_path, harm, limits):
-    def is_intact():
-        return subprocess.run([*CLI, "store", "verify", tmp_path], timeout=60).returncode == 0
-
     nodes = bruit_cluster(1, **limits)
     options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}
     nodes[0].log("orders")
@@ -96,12 +97,12 @@ def test_verify_accepts_a_repaired_log_until_it_loses_more(bruit_cluster, tmp_pa
         until(lambda: not limits or 0 < node.stats()["event_log_records"] < 2 * EVENTS * 0.81)
     (log,) = tmp_path.glob("log-*")
     harm(log)
-    assert not is_intact()
+    assert not is_intact(tmp_path)
     with bruit.Node("b", **options) as node:
         assert not any(event.missing for event in node.log("orders").read(timeout=60))
-    assert is_intact()
+    assert is_intact(tmp_path)
     remove_segment(log, 3)
-    assert not is_intact()
+    assert not is_intact(tmp_path)
 
 
 @pytest.mark.parametrize("one_order", [False, True], ids=["causal order", "total order"])
@@ -196,3 +197,16 @@ def test_an_append_without_a_free_descriptor_fails_alone(script, tmp_path, writt
     with alone("a", data_dir=tmp_path) as node:
         events = [(event.topic, event.number, event.missing) for event in node.log("orders").read(timeout=20)]
     assert events == [("kept", number, 0) for number in range(1, written + 3)]
+
+
+def test_verify_notices_a_loss_that_looks_like_compaction(tmp_path):
+    with alone("a", data_dir=tmp_path, keep_of_topic=1) as node:
+        for first in range(0, EVENTS, 100):
+            node.log("orders").append_all([(str(number), bytes(1000)) for number in range(first, first + 100)])
+    assert is_intact(tmp_path)
+    remove_segment(*tmp_path.glob("log-*"), 1)
+    assert not is_intact(tmp_path)
+    # The next checkpoint counts only what is left.
+    with alone("a", data_dir=tmp_path, keep_of_topic=1) as node:
+        node.log("orders").append(b"")
+    assert not is_intact(tmp_path)

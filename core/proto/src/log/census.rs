@@ -128,6 +128,12 @@ pub fn is_fully_repaired(store: &dyn Store) -> Stored<bool> {
     })
 }
 
+/// For tools that check a store: whether a compacted log has lost records, which its files alone may not show.
+pub fn has_lost_records(store: &dyn Store) -> Stored<bool> {
+    let Some((mark, census)) = recovery::load::<(Mark, Census)>(store, CHECKPOINT) else { return Ok(false) };
+    Ok(census.loss.is_some() || census.shortfall(store, &Index::load(store)?, mark.position)? > 0)
+}
+
 fn cut_off(index: &Index) -> u64 {
     index.floor().iter().map(|dot| dot.seq).fold(0, u64::saturating_add)
 }

@@ -65,6 +65,11 @@ pub(super) fn read(path: &Path, entry: &mut Entry) -> Stored<()> {
     if !is_readable && audit.defects.is_empty() {
         audit.defects.push(("values".into(), Defect::Records));
     }
+    // A running node writes a checkpoint before it removes records.
+    let has_lost = || Stored::Ok(census::has_lost_records(&audit.recovered()?)? && audit.is_unchanged()?);
+    if audit.defects.is_empty() && !is_dense && has_lost().unwrap_or(false) {
+        audit.defects.push(("segment-*".into(), Defect::Records));
+    }
     (entry.format, entry.events) = (audit.format, Some(events));
     entry.defects =
         audit.defects.into_iter().map(|(file, defect)| (format!("{}/{file}", entry.file), defect)).collect();

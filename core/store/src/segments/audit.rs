@@ -96,6 +96,12 @@ impl<'a> Audit<'a> {
         Segments::open_on(Arc::new(View { path: self.path.into(), pinned, others }), SIZES)
     }
 
+    /// Whether the owner has left the values and the names of the files as they were at the opening.
+    pub fn is_unchanged(&self) -> Stored<bool> {
+        let state = |audit: &Audit<'_>| audit.values.as_ref().map(|file| (file.written, file.metadata.modified().ok()));
+        Audit::open(self.path).map(|now| state(&now) == state(self) && now.listing.names == self.listing.names)
+    }
+
     /// Checks all files, and calls `each` with every intact record.
     pub fn run(&mut self, each: &mut dyn FnMut(&[u8])) {
         self.check(values::NAME, Audit::check_values);
