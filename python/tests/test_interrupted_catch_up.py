@@ -163,6 +163,25 @@ def test_a_partly_parked_copy_warns_the_application_that_opens_it(park, keeper, 
         assert_settles_after_a_warning(worker, worker.map("data"), caplog)
 
 
+def test_a_keeper_that_leaves_passes_its_partial_copy_on(park, keeper, caplog):
+    park(ITEMS * 4000 // 2)
+    with reader("next", keeper.address) as node:
+        keeper.wait_for(2, timeout=LIMIT)
+        keeper.leave(10)
+        until(lambda: node.stats()["catch_ups_incomplete"], LIMIT)
+        with reader("worker", node.address) as worker:
+            assert_settles_after_a_warning(worker, worker.map("data"), caplog)
+
+
+def test_leaving_with_an_emptied_collection_is_no_failure(keeper):
+    with reader("worker", keeper.address) as worker:
+        data = worker.map("data").settled(LIMIT)
+        data.put("key", b"value")
+        data.clear()
+        worker.leave(LIMIT)
+        assert worker.stats()["hand_overs_failed"] == 0
+
+
 def test_a_keeper_warns_if_the_source_exits_before_its_first_page(park, caplog):
     park(10_000)
     until(lambda: 'only part of its data: the catch-up from "source"' in caplog.text, LIMIT)

@@ -12,9 +12,9 @@ use crate::crdt::messages::{self, PARK};
 use crate::crdt::replica::{Kind, Replica};
 use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::message::Delivery;
+use crate::replication::ack_messages;
 use crate::replication::enrollment::Mutant;
 use crate::replication::parking::Parking;
-use crate::replication::{ack_messages, catch_up};
 use crate::session::parked::{Descriptor, Parked};
 use crate::session::{Home, Session};
 use crate::time::{Duration, Instant};
@@ -25,7 +25,7 @@ const LAST_HAND_OVER: Duration = Duration::from_secs(5);
 /// Above a request with the longest names.
 const REQUEST_MAX: usize = 1024;
 
-/// The body of PARK. A [backlog](catch_up::announce) follows.
+/// The body of PARK. A [backlog](crate::replication::catch_up::CatchUp::announce) follows.
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
     collection: Descriptor,
@@ -85,11 +85,13 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
             let size = session.replica.bytes().max(1) as u64;
             let head = messages::start(session.replica.settings().id, PARK);
             let mut request = ack_messages::append(head, &Request { collection, size, left });
-            if !session.acks().replicas.rules.lack(Mutant::ParksWithoutBacklog) {
-                request =
-                    catch_up::announce(request, &session.replica.settings().name, session.replica.known().common());
+            let (peers, known) = (&session.replica.peers, session.replica.known().common());
+            if !peers.acks.replicas.rules.lack(Mutant::ParksWithoutBacklog) {
+                request = peers.catch_up.announce(request, &session.replica.settings().name, known);
             }
-            session.replica.acks_mut().parking = Some(Parking::new(request, size));
+            let is_sole_keeper = left.is_some() && peers.live().next().is_none();
+            let lacking = if is_sole_keeper { peers.catch_up.lacking(known) } else { Default::default() };
+            session.replica.acks_mut().parking = Some(Parking::new(request, size, lacking));
         }
     });
 }

@@ -45,12 +45,6 @@ struct Backlog {
     is_unmeasured: bool,
 }
 
-/// Appends the backlog of an empty replica that is asked to copy `source`, which may fail before its first page.
-pub fn announce(bytes: Vec<u8>, source: &NodeName, offered: &VersionVector) -> Vec<u8> {
-    let writes = offered.iter().take(ANNOUNCED_WRITERS_MAX).collect();
-    ack_messages::append(bytes, &Backlog { sources: [source.as_str().into()].into(), writes, is_unmeasured: false })
-}
-
 /// Whether a disk has lost some of this backlog.
 pub fn shows_loss(backlog: &[u8]) -> bool {
     let rest = ack_messages::split::<Backlog>(backlog).ok().flatten().map(|(_, rest)| rest);
@@ -222,6 +216,21 @@ impl CatchUp {
         let backlog = self.backlog(known, SENT_WRITERS_MAX);
         let is_done = backlog.writes.is_empty() && !backlog.is_unmeasured;
         if is_done { Vec::new() } else { self.append(Vec::new(), &backlog) }
+    }
+
+    /// The last write of each writer of whom it lacks some.
+    pub fn lacking(&self, known: &VersionVector) -> VersionVector {
+        let mut lacking = VersionVector::default();
+        self.backlog(known, SENT_WRITERS_MAX).writes.dots().for_each(|dot| lacking.raise(dot));
+        lacking
+    }
+
+    /// Appends the backlog of an empty replica that is asked to copy this one, which may fail before its first page.
+    pub fn announce(&self, bytes: Vec<u8>, me: &NodeName, known: &VersionVector) -> Vec<u8> {
+        let lacking = self.lacking(known);
+        let source = self.sources().next().filter(|_| !lacking.is_empty()).unwrap_or(me);
+        let writes = lacking.iter().chain(known.iter()).take(ANNOUNCED_WRITERS_MAX).collect();
+        ack_messages::append(bytes, &Backlog { sources: [source.as_str().into()].into(), writes, is_unmeasured: false })
     }
 
     pub fn is_unsaved(&self) -> bool {

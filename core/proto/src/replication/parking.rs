@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::census::{Census, Listed};
 use super::peers::Outgoing;
+use super::version_vector::VersionVector;
 use crate::id::RunId;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant};
@@ -19,6 +20,9 @@ pub struct Parking {
     /// The PARK message, and the memory that the collection takes.
     request: Vec<u8>,
     size: u64,
+    /// What a partial parked copy lacks. No version vector describes its pages, so it asks for these writes too, and thus keeps
+    /// serving the next keeper until its time is over.
+    pub lacking: VersionVector,
     /// The members whose latest answer has offered enough space.
     willing: SortedSet<RunId>,
     asked: SortedMap<RunId, Instant>,
@@ -26,8 +30,8 @@ pub struct Parking {
 }
 
 impl Parking {
-    pub fn new(request: Vec<u8>, size: u64) -> Parking {
-        Parking { request, size, willing: SortedSet::new(), asked: SortedMap::new(), has_met_member: false }
+    pub fn new(request: Vec<u8>, size: u64, lacking: VersionVector) -> Parking {
+        Parking { request, size, lacking, willing: SortedSet::new(), asked: SortedMap::new(), has_met_member: false }
     }
 
     /// A member has said how many bytes it would keep. One that has begun to leave says 0.

@@ -78,16 +78,24 @@ impl<R: Replicated + ?Sized> Session<R> {
         let verdict = self.replica.peers_mut().acks.take_verdict()?;
         let (label, is_stored, is_closed) = (&self.label, self.home != Home::Memory, self.phase == Phase::Lingering);
         if self.parked.is_some() {
-            let text = format!(
-                "{label} was parked here by its last replica, and is now dropped; open it on a member that stays, set data_dir, or \
-                 raise park_time and park_bytes"
-            );
+            let fate = if self.acks().parking.as_ref().is_some_and(|parking| !parking.lacking.is_empty()) {
+                "which failed partway, so no member can confirm it; start that replica if it has a data_dir, or write the data again"
+            } else {
+                "and is now dropped; open it on a member that stays, set data_dir, or raise park_time and park_bytes"
+            };
+            let text = format!("{label} was parked here by its last replica, {fate}");
             let is_lost = !self.acks().has_had_heir() && self.replica.has_data();
             return is_lost.then_some(Report { text, severity: Severity::Warning, is_loss: false });
         }
         let (cause, is_loss) = match verdict {
             Verdict::Done => return None,
             Verdict::LastReplica if is_stored => return None,
+            // An empty collection that was not worth parking.
+            Verdict::LastReplica
+                if self.descriptor.is_some() && self.acks().parking.is_none() && !self.replica.has_data() =>
+            {
+                return None;
+            }
             Verdict::LastReplica if self.acks().parking.as_ref().is_some_and(Parking::was_declined) => (
                 "no member that stays has it open or has parked it; allow a longer timeout, or raise park_bytes",
                 false,

@@ -34,8 +34,9 @@ impl Acks {
     pub fn hand_over(&mut self, now: Now, until: Instant, own: u64, known: &VersionVector) {
         self.replicas.stop_saving();
         self.parking.take_if(|_| self.replicas.rules.lack(Mutant::NeverParks));
-        let known = if self.is_read_only { &VersionVector::default() } else { known };
-        let hand_over = self.hand_over.get_or_insert_with(|| HandOver::new(now.mono, until, own, known));
+        let mut known = if self.is_read_only { VersionVector::default() } else { known.clone() };
+        self.parking.iter().for_each(|parking| known.join(&parking.lacking));
+        let hand_over = self.hand_over.get_or_insert_with(|| HandOver::new(now.mono, until, own, &known));
         hand_over.until = until;
         self.judge(now.mono);
     }

@@ -45,8 +45,7 @@ pub(super) fn check(plan: &Plan) -> Checked {
 fn check_parking(plan: &Plan) -> Checked {
     let (mut rng, mut run) = (Rng::new(plan.seed), Run::new(plan, false, Config::new()));
     run.add()?;
-    run.add_member()?;
-    run.world.call(FIRST, |engine, _, _| engine.offer_replica_lists());
+    run.add_bystander()?;
     run.fill()?;
     run.world.leave_with_data(SOURCE, OUTAGE).map_err(|error| error.text)?;
     if !run.run_until(OUTAGE, |run| run.world.session(FIRST, run.id()).is_some())? {
@@ -58,10 +57,24 @@ fn check_parking(plan: &Plan) -> Checked {
     run.forget_source();
     let is_complete = run.run_until(CONVERGENCE, |run| run.is_complete(FIRST))?;
     match (run.len(FIRST), run.reporters.len()) {
-        (ITEMS, 0) | (..ITEMS, 1) if is_complete => Ok(()),
+        (ITEMS, 0) | (..ITEMS, 1) if is_complete => check_parking_again(run),
         (items, reports) => {
             Err(format!("a parked copy has {items} items after {reports} reports (complete: {is_complete})"))
         }
+    }
+}
+
+/// The keeper leaves too. The next one gets all that it had, and reports a partial copy.
+fn check_parking_again(mut run: Run<'_>) -> Checked {
+    let (items, next) = (run.len(FIRST), run.add_bystander()?);
+    run.run_until(OUTAGE, |_| false)?;
+    run.world.leave_with_data(FIRST, OUTAGE).map_err(|error| error.text)?;
+    let is_passed_on = |run: &Run<'_>| {
+        run.is_complete(next) && run.len(next) == items && run.reporters.contains(&next) == (items < ITEMS)
+    };
+    match run.run_until(CONVERGENCE, is_passed_on)? {
+        true => Ok(()),
+        false => Err(format!("the next keeper has {} of {items} items; reporters: {:?}", run.len(next), run.reporters)),
     }
 }
 
@@ -123,6 +136,10 @@ impl Run<'_> {
 
     fn add(&mut self) -> Checked {
         self.add_member().and_then(|i| self.open(i))
+    }
+
+    fn add_bystander(&mut self) -> Checked<NodeIndex> {
+        self.add_member().inspect(|&i| self.world.call(i, |engine, _, _| engine.offer_replica_lists()))
     }
 
     fn add_member(&mut self) -> Checked<NodeIndex> {
