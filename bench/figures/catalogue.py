@@ -89,9 +89,9 @@ TABLES = {
         failover("failover-kill", "Holder killed on a voter's host (SIGKILL), median", "SIGKILL", "median", "ms"),
         failover("failover-kill-max", "The same, maximum", "SIGKILL", "longest", "ms"),
         failover("failover-stop", "Holder goes silent (SIGSTOP), median", "SIGSTOP", "median", "s"),
-        failover("failover-kill-leader", "Holder leads the voters and is killed, median", "SIGKILL of the leader", "median", "ms"),
+        failover("failover-kill-leader", "Holder is the Raft leader, killed, median", "SIGKILL of the leader", "median", "ms"),
         failover("failover-kill-leader-max", "The same, maximum", "SIGKILL of the leader", "longest", "ms"),
-        failover("failover-stop-leader", "Holder leads the voters and goes silent, median", "SIGSTOP of the leader", "median", "s"),
+        failover("failover-stop-leader", "Holder is the Raft leader, silent, median", "SIGSTOP of the leader", "median", "s"),
     ),
     "cli": (
         *(command(3, name) for name in ("members", "kv put", "kv get")),

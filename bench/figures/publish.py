@@ -91,7 +91,7 @@ def headline(measurements: Measurements, peers: Results) -> list[str]:
     killed, leader, silent = (measurements[f"failover-{name}"] for name in ("kill", "kill-leader", "stop"))
     return [
         f"- **Failure detection:** in a cluster of 50, the last member detects a killed process after "
-        f"{rounded(detection.median, 2)} s (median of {detection.rounds} trials; the slowest took {rounded(detection.most, 2)} s).",
+        f"{rounded(detection.median, 2)} s (median of {detection.rounds} trials; slowest {rounded(detection.most, 2)} s).",
         f"- **Broadcast:** one Rust sender delivers {rounded(rate.median)} encrypted 256-byte messages per second to a 10-node "
         f"cluster (median of {rate.rounds} rounds).",
         f"- **Lock failover:** {killed} when the holder is killed in the voters' PID namespace, or {leader} if it led them; "

@@ -143,7 +143,8 @@ def broadcast_table(nodes: int) -> Table:
         f"Broadcasts to {nodes} nodes",
         "Latency is the time until the last node has a single 256-byte incompressible message. For throughput, one node sends "
         "with at most 1,000 messages in flight. A message is lost or late if it has not arrived 2.5 s after the last delivery, "
-        "or 6 s after the last send. serf's bytes include its RPC."
+        "or 6 s after the last send. serf's bytes include its RPC. Every delivery is verified. The Python drivers do that for "
+        "all nodes on one thread, so their rates are below that of `bench/callbacks.py`, which only counts."
         if nodes == 10
         else "The same workload as with 10 nodes.",
         (
