@@ -15,7 +15,8 @@ def expect(agent, check, text, ready):
     until(lambda: text in agent.get("/status")[1], LIMIT)
     until(lambda: (done := agent.attempt("doctor"))[0] == 1 and text in done[1], LIMIT)
     until(lambda: agent.get("/readyz")[0] == (200 if ready else 503), LIMIT)
-    assert agent.attempt("health")[0] == (0 if ready else 1)
+    # An election can interrupt readiness.
+    until(lambda: agent.attempt("health")[0] == (0 if ready else 1), LIMIT)
     assert agent.get("/livez")[0] == 200
 
 
