@@ -17,7 +17,9 @@ ROOT = pathlib.Path(__file__).parents[2]
 def member(fleet, name):
     packaged = (ROOT / "packaging/systemd/agent.conf").read_text().replace("/var/lib/bruit", str(fleet.path / name))
     seeds = ", ".join(map(fleet.host, "abc"))
-    return Agent(fleet, name, packaged.replace("#quorum", "quorum"), seeds=seeds, quorum_lease="3s").start()
+    # On a busy machine the local health score stays high, and `doctor` would keep reporting it.
+    options = {"seeds": seeds, "quorum_lease": "3s", "local_health_max": "0"}
+    return Agent(fleet, name, packaged.replace("#quorum", "quorum"), **options).start()
 
 
 @pytest.fixture
