@@ -54,6 +54,7 @@ fn a_value_is_seen_by_all_and_a_deletion_too() {
 #[test]
 fn an_exchange_brings_each_what_the_other_one_has() {
     let (_nodes, open) = share(3, Kind::Map);
+    until_all(&open[..2], "the opening at n002 is known", |map| map.exchange(Some("n002"), LONG).is_ok());
     open[0].put(b"a", b"1", None).unwrap();
     open[2].put(b"b", b"2", None).unwrap();
     let done = open[0].exchange(Some("n002"), LONG).unwrap();
