@@ -60,7 +60,10 @@ def verdict(results: ServerResults, row: Row) -> str:
     factor, best = found
     text = f"**{number(factor)}, loses**" if factor < 1 else number(factor)
     text += ", overlaps" if overlaps(results, row, best) else ""
-    return text + (f"; misses {row.goal:g}" if row.goal and factor < row.goal else "")
+    if row.goal and factor < row.goal:
+        misses = "narrowly misses" if number(factor) == number(row.goal) else "misses"
+        text += f"; {misses} {row.goal:g}"
+    return text
 
 
 def table(comparison: Comparison, results: ServerResults) -> list[str]:

@@ -103,6 +103,13 @@ def test_a_lead_within_the_spread_of_the_rounds_is_marked():
     assert table(MEMORY, results)[2].endswith("| 1.50, overlaps; misses 3 |")
 
 
+def test_a_miss_that_rounding_hides_is_called_narrow():
+    results = ServerResults("2026-12-20 10:00 UTC", {}, 1, quick=True)
+    for system, rate in ("bruit", 299.9), ("redis", 100.0):
+        results.add("put", system, {"per_second": rate})
+    assert table(MEMORY, results)[2].endswith("| 3.00; narrowly misses 3 |")
+
+
 def test_the_table_compares_with_the_best_server_and_marks_losses():
     results = ServerResults("2026-12-20 10:00 UTC", {}, 1, quick=True)
     for system, rate, ms in ("bruit", 900.0, 0.5), ("redis", 300.0, 0.6), ("nats", 100.0, 0.4):
