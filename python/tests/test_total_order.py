@@ -129,3 +129,10 @@ def test_a_stall_is_reported_with_its_cause(caplog):
         until(lambda: node.stats()["event_logs_stalled"] == 1 and "no new events: no quorum" in caplog.text, 60)
         with pytest.raises(bruit.TimeoutError):
             list(node.log("orders").read(timeout=0.01))
+
+
+def test_the_startup_lease_of_the_voters_is_no_stall(caplog):
+    with alone("a", quorum="a", quorum_lease="12s") as node:
+        node.log("orders", one_order=True).append(b"first")
+        assert positions(node.log("orders").read(timeout=60)) == [(1, b"first")]
+    assert "stalled" not in caplog.text

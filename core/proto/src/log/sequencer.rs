@@ -109,6 +109,7 @@ pub struct Status {
     pub fence: u64,
     pub voters: Vec<NodeName>,
     pub has_quorum: bool,
+    pub lease: Duration,
     /// `cut` contains everything that was agreed on before this time.
     pub current: Option<Instant>,
     /// The version and the value of the cut's key, while a refresh is outstanding.

@@ -42,6 +42,7 @@ impl Engine {
         let unseated = Status {
             voters: self.roster().seats.clone(),
             has_quorum: self.reaches_quorum(now.mono),
+            lease: self.config.quorum_lease,
             ..Status::default()
         };
         let Some(seat) = self.agreement.sequencers.0.get(&(opening, log.into())) else { return unseated };

@@ -9,8 +9,11 @@ use super::anchors::Anchors;
 use crate::log::replica::Log;
 use crate::time::{Duration, Instant};
 
-/// Chosen: longer than a change of the sequencer usually takes.
+/// Chosen: longer than a change of the sequencer takes once its lock is free.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+const UNKNOWN_CAUSE: &str = "no sequencer makes progress; unless the voters have started within the last quorum_lease, \
+    check the disks and the warnings of the other members";
 
 #[derive(Debug, Default)]
 pub struct Stall {
@@ -24,8 +27,12 @@ impl Stall {
         let position = log.order.announced().until;
         let waiting = self.waiting.filter(|&(before, _)| before == position).unwrap_or((position, now));
         self.waiting = (is_open && log.order.has_unordered()).then_some(waiting);
-        let is_stalled = self.waiting.is_some_and(|(_, since)| since + STALLED_AFTER <= now);
-        let cause = is_stalled.then(|| cause(status, log));
+        let waited = self.waiting.map(|(_, since)| now.since(since)).filter(|&waited| waited >= STALLED_AFTER);
+        let cause = waited.and_then(|waited| {
+            // A healthy cluster waits a lease for the lock, at its first start and after the holder has gone silent.
+            let is_overdue = log.order_stall.is_some() || waited >= STALLED_AFTER + status.lease * 9 / 8;
+            cause(status, log).or_else(|| is_overdue.then(|| UNKNOWN_CAUSE.into()))
+        });
         if let (None, Some(cause)) = (&log.order_stall, &cause) {
             self.warning = Some(format!("the total order is stalled, so readers get no new events: {cause}"));
         }
@@ -34,10 +41,10 @@ impl Stall {
 }
 
 /// The cause and its remedy, separated by a semicolon.
-fn cause(status: &Status, log: &Log) -> String {
+fn cause(status: &Status, log: &Log) -> Option<String> {
     let anchors = Anchors::new(log, &status.voters);
     let missing: Vec<&str> = anchors.missing().take(5).map(|name| name.as_str()).collect();
-    match log.failure() {
+    Some(match log.failure() {
         Some(failure) => format!("{failure}; reopen the log"),
         None if !status.has_quorum => "no quorum of the voters answers; start them, or check the network".into(),
         None if log.peers.acks.replicas.others().is_none() => "the replica set is unknown; start the seeds".into(),
@@ -47,6 +54,6 @@ fn cause(status: &Status, log: &Log) -> String {
                 missing.join(", ")
             )
         }
-        None => "no sequencer makes progress; check the disks and the warnings of the other members".into(),
-    }
+        None => return None,
+    })
 }
