@@ -14,6 +14,9 @@ use bruit_proto::storage::files::{File, Files};
 /// How many zeros are written at once.
 const ZEROS: usize = 1 << 20;
 
+/// An fsync of another file can wait for all zeros that are being flushed, so they are flushed in pieces. Smaller ones gain nothing.
+const ZEROS_PER_SYNC: u64 = 2 * ZEROS as u64;
+
 pub struct Directory {
     path: PathBuf,
     lock: Lock,
@@ -103,6 +106,9 @@ impl Files for Directory {
                 let part = &zeros[..(len - at).min(zeros.len() as u64) as usize];
                 file.write_all_at(part, at)?;
                 at += part.len() as u64;
+                if at < len && at.is_multiple_of(ZEROS_PER_SYNC) {
+                    file.sync_data()?;
+                }
             }
             file.sync_all()?;
             durable::sync_parent(&path)?;
