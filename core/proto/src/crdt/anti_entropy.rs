@@ -253,13 +253,11 @@ impl Replica {
         if self.repair.compare_at.is_none_or(|at| at > now.mono) {
             return;
         }
-        let every = self.settings.compare_every;
         self.known.settle();
         self.tidy_orphans();
         self.repair.compare_at = None;
-        let Some(to) = self.draw() else { return };
-        // Not all replicas at the same time.
-        let pause = every * 3 / 4 + Duration::from_nanos(self.rng.below(crate::time::nanos(every) / 2));
+        let (every, is_blocked) = (self.settings.compare_every, !self.waiting.is_empty());
+        let Some((to, pause)) = self.peers.plan_comparison(&mut self.rng, every, is_blocked) else { return };
         self.repair.expect_news(now.mono + pause);
         if self.lacks_first_pull() && matches!(self.repair.stage, Stage::Idle) {
             let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
@@ -510,6 +508,8 @@ impl Replica {
             self.known.settle();
             if !self.repair.is_complete {
                 self.peers.catch_up.on_last_page(name, !is_from_newcomer, self.known.common());
+            } else if pulled.1 > 0 {
+                self.peers.follow_ups.on_repaired(from);
             }
             self.after_repair(now, out);
             self.repair.expect_news(now.mono + self.settings.compare_soon);

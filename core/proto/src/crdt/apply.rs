@@ -30,6 +30,7 @@ impl Replica {
         self.counts.deltas_in += 1;
         if let Some(needed) = self.apply(now, from, delta, out) {
             self.keep_waiting(needed, Waiting { from: from.clone(), delta: bytes.to_vec() });
+            self.peers.follow_ups.on_blocked(from);
             self.repair.expect_news(now.mono + self.settings.patience);
         } else {
             self.apply_waiting(now, delta.writer, out);

@@ -16,6 +16,7 @@ use core::ops::Range;
 use super::census::RepairNotes;
 use super::index::Index;
 use super::mutants::{Mutant, Rules};
+use super::pins::Pins;
 use super::record::{Event, Record};
 use super::removals::Removals;
 use super::replica::Settings;
@@ -50,8 +51,11 @@ pub struct LastOnes {
     whole: BTreeMap<Dot, Whole>,
     /// The last of them of each member. The next event may build on it.
     latest: BTreeMap<String, Dot>,
+    /// Those that no known event needs. They become surplus unless one returns.
+    unneeded: Vec<Dot>,
     surplus: Vec<Surplus>,
     pub(super) removals: Removals,
+    pub(super) pins: Pins,
 }
 
 /// The latest runs of cuts whose last events were not here. A page omits what its sender has compacted, and a delayed broadcast can
@@ -162,8 +166,8 @@ impl LastOnes {
     ) -> Stored<LastOnes> {
         let (keep, unranked) = (&settings.keep, settings.is_ordered.then(BTreeMap::new));
         let (topics, members) = (Group::new(keep.of_topic), Group::new(keep.of_member));
-        let mut last =
-            LastOnes { is_used: keep.removes_single(), rules, unranked, topics, members, ..LastOnes::default() };
+        let (is_used, pins) = (keep.removes_single(), Pins::new(settings.few_writers()));
+        let mut last = LastOnes { is_used, rules, unranked, topics, members, pins, ..LastOnes::default() };
         if is_compacted {
             index.count_anew();
             store.read(0, &mut |position, found| {
@@ -218,6 +222,7 @@ impl LastOnes {
         let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record) else { return };
         let Event { dot, author, topic, back, .. } = event;
         self.clock = self.clock.max(event.stamp());
+        let is_pinned = self.pins.add(position, &event, Record::has_data(record));
         if topic == CUT_TOPIC {
             if let Some(Note::Announcement(cut)) = Note::read(event.payload) {
                 self.on_cut(&cut);
@@ -228,12 +233,12 @@ impl LastOnes {
         let bytes = record.len() as u64;
         let whole = Dot { seq: dot.seq - back, ..dot };
         if back == 0 {
-            // It is needed by itself, and by the events that may follow.
+            // It is needed by itself, by the events that may follow, and by its pin.
             self.whole.insert(
                 dot,
                 Whole {
                     at: Surplus { position, bytes, dot: Some(dot) },
-                    needed: if is_last { 2 } else { u64::MAX / 2 },
+                    needed: if is_last { 2 + u64::from(is_pinned) } else { u64::MAX / 2 },
                 },
             );
             let before = is_last.then(|| self.latest.insert(author.into(), dot)).flatten();
@@ -339,11 +344,10 @@ impl LastOnes {
 
     /// One event less needs what this one says.
     fn release(&mut self, dot: Dot) {
-        let Some(whole) = self.whole.get_mut(&dot) else { return };
+        let Some(whole) = self.whole.get_mut(&dot).filter(|whole| whole.needed > 0) else { return };
         whole.needed -= 1;
         if whole.needed == 0 {
-            self.surplus.push(whole.at);
-            self.whole.remove(&dot);
+            self.unneeded.push(dot);
         }
     }
 
@@ -363,7 +367,7 @@ impl LastOnes {
     /// The records that it knows of in a range, by position. Each has its event, if that is known and still needed.
     pub fn inventory(&self, range: Range<u64>) -> BTreeMap<u64, Option<Dot>> {
         let others = self.surplus.iter().map(|at| at.position).chain(self.unread.iter().copied()).map(|at| (at, None));
-        let whole = self.whole.iter().map(|(&dot, whole)| (whole.at.position, Some(dot)));
+        let whole = self.whole.iter().map(|(&dot, whole)| (whole.at.position, (whole.needed > 0).then_some(dot)));
         let noted = self.events.range(range.clone()).chain(self.hidden.range(range.clone()));
         let noted = noted.map(|(&at, noted)| (at, Some(noted.rank.2)));
         others.chain(whole).filter(|(at, _)| range.contains(at)).chain(noted).collect()
@@ -377,11 +381,27 @@ impl LastOnes {
 
     /// Whether the log is compacted, and has events of this writer.
     pub fn has_writer(&self, writer: Writer) -> bool {
-        self.whole.range(Dot { writer, seq: 0 }..).next().is_some_and(|(dot, _)| dot.writer == writer)
+        self.pins.has_writer(writer)
+            || self.whole.range(Dot { writer, seq: 0 }..).next().is_some_and(|(dot, _)| dot.writer == writer)
     }
 
-    /// The records that may go.
-    pub fn surplus(&mut self) -> Vec<Surplus> {
+    /// The records that may go. Before `doubted_until`, a repair may still bring back events that build on others.
+    pub fn surplus(&mut self, doubted_until: u64) -> Vec<Surplus> {
+        let oldest = match doubted_until {
+            _ if self.rules.lack(Mutant::CompactsPinned) => u64::MAX,
+            0 => self.current(0).take(1).chain(self.unread.first().copied()).min().unwrap_or(u64::MAX),
+            _ => 0,
+        };
+        while let Some(dot) = self.pins.pop_up_to(oldest) {
+            self.release(dot);
+        }
+        for dot in core::mem::take(&mut self.unneeded) {
+            match self.whole.get(&dot).filter(|whole| whole.needed == 0) {
+                Some(whole) if whole.at.position < doubted_until => self.unneeded.push(dot),
+                Some(_) => self.surplus.extend(self.whole.remove(&dot).map(|whole| whole.at)),
+                None => {}
+            }
+        }
         self.removals.extend(self.surplus.iter().filter_map(|gone| Some((gone.dot?, gone.position))));
         core::mem::take(&mut self.surplus)
     }

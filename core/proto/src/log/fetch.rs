@@ -27,7 +27,7 @@ use crate::replication::catch_up;
 use crate::replication::newcomers::{Newcomers, Next};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::SortedMap;
-use crate::time::{Duration, Instant, Now};
+use crate::time::{Instant, Now};
 
 /// How often a page is asked for before another member is.
 const TRIES_MAX: u32 = 3;
@@ -233,10 +233,8 @@ impl Log {
             return;
         }
         self.repair.compare_at = None;
-        let Some(to) = self.peers.draw(&mut self.rng, &[]) else { return };
-        // Not all members at the same time.
-        let every = self.settings.compare_every;
-        let pause = every * 3 / 4 + Duration::from_nanos(self.rng.below(crate::time::nanos(every) / 2));
+        let (every, is_blocked) = (self.settings.compare_every, self.is_blocked());
+        let Some((to, pause)) = self.peers.plan_comparison(&mut self.rng, every, is_blocked) else { return };
         self.repair.expect_news(now.mono + pause);
         if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) {
             let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
@@ -533,6 +531,8 @@ impl Log {
             if next == Next::Complete && !self.peers.may_complete(&self.taken) {
                 next = Next::Pause;
             }
+        } else if fetched.1 > 0 {
+            self.peers.follow_ups.on_repaired(from);
         }
         if next == Next::Complete && !core::mem::replace(&mut self.repair.is_complete, true) {
             (self.repair.fetched, self.repair.newcomers) = (self.taken_whole(), Newcomers::default());

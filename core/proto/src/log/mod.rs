@@ -22,6 +22,7 @@
 //! | `signing` | proofs of authorship |
 //! | [`retention`] | removing the oldest events |
 //! | [`compaction`] | keeping the newest events of each topic or member |
+//! | `pins` | the events that compaction spares for their causal metadata |
 //! | [`pages`] | work that reads the store, which is done without the log's lock |
 //! | [`messages`] | what members send each other |
 //! | [`record`] | what stands at each position of a log |
@@ -45,6 +46,7 @@ pub mod memory;
 pub mod messages;
 pub mod mutants;
 pub mod pages;
+mod pins;
 pub mod positions;
 pub mod reader;
 pub mod record;

@@ -65,6 +65,8 @@ mutants! {
     SeeksNoJobs,
     /// It does not count the events of a lost tail.
     OverlooksLostTail,
+    /// Compaction removes an event through which later ones name their predecessors.
+    CompactsPinned,
     /// It leases several events of one topic in an ordered group.
     IgnoresTopicOrder,
     /// A failed job is finished without a dead letter.

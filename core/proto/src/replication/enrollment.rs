@@ -66,6 +66,8 @@ mutants! {
     SendsNoBacklog,
     /// A parked copy that has received no page passes for complete.
     ParksWithoutBacklog,
+    /// Writes that a broadcast and one comparison have missed wait for the next `sync_interval`.
+    NeverFollowsUp,
 }
 
 #[derive(Debug)]

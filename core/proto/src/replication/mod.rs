@@ -5,7 +5,7 @@
 //! | [`exchange`] | syncing with one peer on request |
 //! | [`version_vector`] | dots and version vectors |
 //! | [`peers`] | the other members that have the data open |
-//! | [`partners`], [`newcomers`] | which peer is asked next |
+//! | [`partners`], [`newcomers`], [`follow_ups`] | which peer is asked next |
 //! | [`catch_up`] | what an interrupted first catch-up still lacks |
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`audience`] | the members that may have a restricted write |
@@ -24,6 +24,7 @@ pub mod catch_up;
 pub mod census;
 pub mod enrollment;
 pub mod exchange;
+pub mod follow_ups;
 pub mod founding;
 pub mod hand_over;
 pub mod messages;

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::acks::Acks;
 use super::catch_up::CatchUp;
 use super::enrollment::Mutant;
+use super::follow_ups::FollowUps;
 use super::messages::CollectionId;
 use super::notary::Notary;
 use super::partners::{Choice, Partners};
@@ -66,6 +67,7 @@ pub struct Peers {
     partners: Partners,
     exchanges: Exchanges,
     pub catch_up: CatchUp,
+    pub follow_ups: FollowUps,
 }
 
 impl Peers {
@@ -78,6 +80,7 @@ impl Peers {
             partners: Partners::default(),
             exchanges: Exchanges::default(),
             catch_up: CatchUp::default(),
+            follow_ups: FollowUps::default(),
         }
     }
 
@@ -141,6 +144,18 @@ impl Peers {
     pub fn draw(&mut self, rng: &mut Rng, others: &[RunId]) -> Option<RunId> {
         let free = self.acks.replicas.live().filter(|peer| !others.contains(&peer.run));
         self.partners.choose(rng, free)
+    }
+
+    /// The partner of a comparison that is due, and the pause before the next. `is_blocked`: writes wait for their dependencies.
+    pub fn plan_comparison(&mut self, rng: &mut Rng, every: Duration, is_blocked: bool) -> Option<(RunId, Duration)> {
+        let live = self.acks.replicas.live();
+        let draw =
+            |others: &[RunId]| self.partners.choose(rng, live.clone().filter(|peer| !others.contains(&peer.run)));
+        let partner = self.follow_ups.next(is_blocked, live.clone(), draw)?;
+        // Not all replicas at the same time.
+        let pause = every * 3 / 4 + Duration::from_nanos(rng.below(crate::time::nanos(every) / 2));
+        let is_urgent = self.follow_ups.are_due() && !self.acks.replicas.rules.lack(Mutant::NeverFollowsUp);
+        Some((partner, if is_urgent { pause.min(self.patience * 4) } else { pause }))
     }
 
     /// The members in the order of their names. The first call says that they are known. Returns the waits that are over.

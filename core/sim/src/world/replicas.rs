@@ -209,6 +209,10 @@ impl World {
         self.nodes[i].replicas.logs.get(&id).map(|(session, _)| session.log())
     }
 
+    pub fn log_store(&self, i: NodeIndex, id: CollectionId) -> Option<&dyn Store> {
+        self.nodes[i].replicas.logs.get(&id).map(|(_, storage)| &*storage.store)
+    }
+
     /// Changes a log directly. The worker stores and sends what that has queued.
     pub fn use_log<T>(&mut self, i: NodeIndex, id: CollectionId, call: impl FnOnce(&mut Log, Now) -> T) -> Option<T> {
         self.with_host(i, |host| Some(host.log(id)?.lock(|log| call(&mut log.session.replica, host.now()))))
@@ -235,7 +239,6 @@ impl World {
         self.with_host(i, |host| logs::fill(host, host.log(id).ok_or_else(not_open)?, reader).map_err(io))
     }
 
-    /// Where a named reader resumes.
     /// The first events of a log, for an audit.
     pub fn audited_events(&mut self, i: NodeIndex, id: CollectionId) -> Result<AuditedEvents> {
         self.with_host(i, |host| {
@@ -243,6 +246,7 @@ impl World {
         })
     }
 
+    /// Where a named reader resumes.
     pub fn place(&mut self, i: NodeIndex, id: CollectionId, reader: &str) -> Result<Option<u64>> {
         self.with_host(i, |host| logs::place(host.log(id).ok_or_else(not_open)?, reader).map_err(io))
     }

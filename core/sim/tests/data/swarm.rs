@@ -1,6 +1,6 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
-use bruit_sim::swarm::data::{Fault, Mutant, Plan, Retention, check_damage_in_outage, run};
+use bruit_sim::swarm::data::{Fault, Mutant, Plan, Retention, check_damage_in_outage, check_restarted_writer, run};
 
 /// Each mutant must be caught by its hint, or within this many seeds.
 const SEEDS_MAX: u64 = 400;
@@ -13,6 +13,7 @@ const HINTS: &[(&str, u64)] = &[
     ("BacksOffAtStop", 23),
     ("CommitsUnsynced", 51),
     ("CompactsByArrival", 12),
+    ("CompactsPinned", 21),
     ("CoordinatesWithoutLock", 1),
     ("CountsPlaceholders", 1),
     ("CoversLostRecords", 39),
@@ -23,14 +24,15 @@ const HINTS: &[(&str, u64)] = &[
     ("ForgetsSkipped", 13),
     ("ForgetsStoredSet", 3),
     ("FoundsBlindly", 1),
-    ("GrantsTwice", 31),
+    ("GrantsTwice", 38),
     ("HidesShortfall", 15),
-    ("IgnoresClosedStores", 127),
+    ("IgnoresClosedStores", 164),
     ("IgnoresDoubt", 31),
     ("KeepsTornBatch", 37),
     ("LeavesHoles", 4),
     ("ListsNothing", 26),
     ("LoadsUncommitted", 37),
+    ("NeverFollowsUp", 21),
     ("NeverRestores", 13),
     ("OverlooksLostTail", 20),
     ("ParksWithoutBacklog", 15),
@@ -45,7 +47,7 @@ const HINTS: &[(&str, u64)] = &[
     ("SkipsNumbers", 26),
     ("TakesNoCensus", 36),
     ("TrustsFetchedEvents", 1),
-    ("TrustsShuffledPlaces", 4),
+    ("TrustsShuffledPlaces", 9),
     ("TrustsSnapshot", 14),
     ("WithholdsFirstPage", 418),
 ];
@@ -65,8 +67,23 @@ fn signed_data_survives_all_faults_and_a_forger() {
     crate::seeds(4).for_each(|seed| assert_passes(&Plan { is_signed: true, ..Plan::draw(seed) }));
 }
 
+#[test]
+fn a_restarted_writer_delays_no_write_and_adds_little_metadata() {
+    assert_check_passes(check_restarted_writer, crate::seeds(16));
+}
+
+/// Compaction removed the event on which a damaged one built, and the repair put that before its predecessors.
+#[test]
+fn a_damaged_event_keeps_its_causal_metadata() {
+    assert_check_passes(check_restarted_writer, [80]);
+}
+
 fn assert_outages_pass(seeds: impl IntoIterator<Item = u64>) {
-    let failure = |seed| Some((seed, check_damage_in_outage(&Plan::draw(seed)).err()?));
+    assert_check_passes(check_damage_in_outage, seeds);
+}
+
+fn assert_check_passes(check: fn(&Plan) -> Result<(), String>, seeds: impl IntoIterator<Item = u64>) {
+    let failure = |seed| Some((seed, check(&Plan::draw(seed)).err()?));
     let failures = Vec::from_iter(seeds.into_iter().filter_map(failure));
     assert!(failures.is_empty(), "{failures:?}");
 }

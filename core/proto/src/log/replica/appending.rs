@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{EVENT_MAX, Log};
+use super::{EVENT_MAX, Log, Settings};
 use crate::error::{Code, Error, Result};
 use crate::log::batch::{Arrival, Batch, What};
 use crate::log::record::{Event, Tag, stamp_of};
@@ -17,6 +17,13 @@ use crate::time::Wall;
 /// was this many events ago.
 const SEEN_MAX: usize = 32;
 const BACK_MAX: u64 = 256;
+
+impl Settings {
+    /// Up to this many writers, an event names them all.
+    pub(in crate::log) fn few_writers(&self) -> usize {
+        SEEN_MAX.min(self.span as usize / 2)
+    }
+}
 
 impl Log {
     /// Whether events can be added. `E_INVALID` for a topic that is too long or has control characters; `E_TOO_BIG` for a
@@ -115,14 +122,16 @@ impl Log {
 
     /// Whether events may omit the predecessors that another of their predecessors names.
     pub fn has_many_writers(&self) -> bool {
-        self.stored.len() > SEEN_MAX.min(self.settings.span as usize / 2)
+        self.stored.len() > self.settings.few_writers()
     }
 
     /// The last retained event of each other writer. Among many writers, naming all would make restarts cost quadratic space.
     fn predecessors(&self) -> Vec<Dot> {
-        // Compaction can remove the event that names another.
-        let is_lasting = |dot: Dot| !self.last_ones.has_writer(dot.writer);
-        let is_implied = |dot| self.has_many_writers() && self.index.implied.covers(dot) && is_lasting(dot);
+        // Compaction can remove the event that names another, unless it is pinned.
+        let is_named = |dot: Dot| {
+            self.last_ones.pins.imply(dot) || self.index.implied.covers(dot) && !self.last_ones.has_writer(dot.writer)
+        };
+        let is_implied = |dot| self.has_many_writers() && is_named(dot);
         self.stored
             .iter()
             .filter(|&dot| dot.writer != self.writer() && !self.floor().covers(dot) && !is_implied(dot))

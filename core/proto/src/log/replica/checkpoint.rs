@@ -31,7 +31,8 @@ impl Log {
             let expired = self.unfinished.expire(now.mono, |since| since + limit <= now.mono);
             expired.into_iter().for_each(|before| self.taken.set(before));
         }
-        let surplus = self.last_ones.surplus();
+        let loss = self.loss.as_ref().filter(|_| self.is_restoring());
+        let surplus = self.last_ones.surplus(loss.map_or(0, |loss| loss.position));
         surplus.iter().for_each(|gone| self.index.remove(gone.position, gone.bytes));
         let recent = self.index.recent();
         self.wall = now.wall;

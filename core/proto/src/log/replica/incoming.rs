@@ -79,6 +79,7 @@ impl Log {
             };
             if let Some(needed) = self.needed(&event) {
                 self.keep_waiting(needed, from, records);
+                self.peers.follow_ups.on_blocked(from);
                 self.repair.expect_news(now.mono + self.settings.patience);
                 break;
             }
@@ -201,6 +202,11 @@ impl Log {
         events.iter().for_each(|(first, _)| self.commit_part(first.writer));
         events.iter().for_each(|&(first, last)| self.taken.raise(Dot { seq: last, ..first }));
         self.queue(What::Note(events.clone()), |w| write(w, &events));
+    }
+
+    /// Whether events are waiting for their predecessors.
+    pub(in crate::log) fn is_blocked(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     fn keep_waiting(&mut self, needed: Dot, from: &NodeName, records: &[u8]) {

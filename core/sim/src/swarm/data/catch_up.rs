@@ -3,6 +3,7 @@
 //! A partial copy is not complete while its source may return. Otherwise it is complete only after a report, and a whole copy causes none.
 
 pub(super) mod damage;
+pub(super) mod restarts;
 
 use alloc::format;
 use alloc::string::ToString;
@@ -32,6 +33,7 @@ struct Run<'a> {
     is_log: bool,
     /// Those of the log.
     options: Config,
+    sync_interval: Duration,
     disks: Vec<Disk>,
     /// The members that have reported a partial copy.
     reporters: Vec<NodeIndex>,
@@ -114,7 +116,8 @@ fn check_newcomers(plan: &Plan) -> Checked {
 
 impl Run<'_> {
     fn new(plan: &Plan, is_log: bool, options: Config) -> Run<'_> {
-        Run { plan, world: World::new(plan.seed), is_log, options, disks: Vec::new(), reporters: Vec::new() }
+        let (world, sync_interval) = (World::new(plan.seed), Duration::from_secs(5));
+        Run { plan, world, is_log, options, sync_interval, disks: Vec::new(), reporters: Vec::new() }
     }
 
     fn id(&self) -> CollectionId {
@@ -145,7 +148,7 @@ impl Run<'_> {
     fn add_member(&mut self) -> Checked<NodeIndex> {
         let (i, mut config) = (self.disks.len(), Config::new());
         config.seeds = (0..3).map(|seed| address(seed).to_string()).collect();
-        config.sync_interval = Duration::from_secs(5);
+        config.sync_interval = self.sync_interval;
         if self.options.one_order {
             config.set("quorum", "n1").and(config.set("quorum_lease", "2s")).map_err(|error| error.text)?;
         }
@@ -172,17 +175,17 @@ impl Run<'_> {
         opened.map(drop).map_err(|error| error.text)
     }
 
+    fn write(&mut self, item: u64) -> Checked {
+        let (id, key, value) = (self.id(), item.to_be_bytes(), [7; 900]);
+        let error = match self.is_log {
+            true => self.world.append(SOURCE, id, &[&[("", &value)]]).remove(0).err(),
+            false => self.world.use_replica(SOURCE, id, |map, now| map.put(now, &key, &value, None).err()).flatten(),
+        };
+        error.map_or(Ok(()), |error| Err(error.text))
+    }
+
     fn fill(&mut self) -> Checked {
-        let (id, value) = (self.id(), [7; 900]);
-        for key in (0..ITEMS).map(u64::to_be_bytes) {
-            let error = match self.is_log {
-                true => self.world.append(SOURCE, id, &[&[("", &value)]]).remove(0).err(),
-                false => {
-                    self.world.use_replica(SOURCE, id, |map, now| map.put(now, &key, &value, None).err()).flatten()
-                }
-            };
-            error.map_or(Ok(()), |error| Err(error.text))?;
-        }
+        (0..ITEMS).try_for_each(|item| self.write(item))?;
         // Newcomers must not get these as broadcasts.
         self.world.run_for(CONVERGENCE);
         Ok(())

@@ -10,7 +10,7 @@
 //! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
 //! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
 //! | `authorship` | checks that no member accepts forged data |
-//! | `catch_up` | checks that a partial or damaged copy never passes for complete |
+//! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer costs |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
@@ -42,6 +42,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 pub use self::catch_up::damage::check as check_damage_in_outage;
+pub use self::catch_up::restarts::check as check_restarted_writer;
 use self::faults::Round;
 use self::machines::{Machine, State};
 pub use self::plan::{Fault, Mutant, Plan, Retention};
@@ -165,6 +166,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::Joiner) && self.plan.has(Fault::LostSegment) {
             check_damage_in_outage(self.plan)?;
             self.count("damage during an outage");
+        }
+        if self.plan.has(Fault::ShortLives) && self.plan.has(Fault::PowerCut) {
+            check_restarted_writer(self.plan)?;
+            self.count("restarted writer");
         }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;

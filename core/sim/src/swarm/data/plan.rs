@@ -226,6 +226,9 @@ impl Mutant {
                 | Log::ResumesWithoutTail
                 | Log::ServesUnrestored,
             ) => plan.has(Fault::Joiner) && plan.has(Fault::LostSegment),
+            Mutant::Enrollment(Set::NeverFollowsUp) | Mutant::Log(Log::CompactsPinned) => {
+                plan.has(Fault::ShortLives) && plan.has(Fault::PowerCut)
+            }
             Mutant::Log(Log::NeverRestores) => compacts && plan.is_durable,
             Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
             Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,
