@@ -102,8 +102,6 @@ TABLES = {
         for items in ("broadcasts", "puts", "appends") for kind in ("unsigned", "signed")
     ),
     "membership": (
-        Figure("join-200", "200 nodes start with one seed and converge", "s", "cluster",
-               row("200 nodes start at once, one seed: each lists 200")),
         Figure("freeze", "One of 50 nodes freezes with its ports open, until all report DEAD", "s", "cluster",
                row("one of 50 freezes, ports open: all DEAD")),
     ),

@@ -109,7 +109,7 @@ def test_a_measurement_records_its_command_commit_and_load(tmp_path: pathlib.Pat
 
 @pytest.mark.usefixtures("fake_benchmarks")
 def test_a_missing_figure_a_failed_command_and_a_loaded_machine_record_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(Trouble, match="lacks the figure join-200"):
+    with pytest.raises(Trouble, match="lacks the figure freeze"):
         measure.measure("cluster", "abc1234")
     monkeypatch.setitem(BENCHMARKS, "failover", BENCHMARKS["failover"] + "; exit 3")
     with pytest.raises(Trouble, match="status 3"):
