@@ -102,8 +102,8 @@
 /** The version of this header. bruit_version() returns the version of the loaded library. */
 #define BRUIT_VERSION_MAJOR 0
 #define BRUIT_VERSION_MINOR 1
-#define BRUIT_VERSION_PATCH 0
-#define BRUIT_VERSION "0.1.0"
+#define BRUIT_VERSION_PATCH 3
+#define BRUIT_VERSION "0.1.3"
 /** The version as a number: `#if BRUIT_VERSION_NUM >= 0x000200` tests for 0.2.0 or later. */
 #define BRUIT_VERSION_NUM ((BRUIT_VERSION_MAJOR << 16) | (BRUIT_VERSION_MINOR << 8) | BRUIT_VERSION_PATCH)
 

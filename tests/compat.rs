@@ -39,7 +39,12 @@ fn example(file: &str) -> PathBuf {
 
 #[test]
 fn the_c_tests_of_an_earlier_version_pass() {
-    run_suite(&c::compile_suite_in(&tree(), VERSION, Link::Shared, &[]), &[]);
+    // One test expects the loaded library to report BRUIT_VERSION, so that macro alone gets today's value.
+    let prelude = c::out().join("loaded-version.h");
+    let version = env!("CARGO_PKG_VERSION");
+    fs::write(&prelude, format!("#include <bruit.h>\n#undef BRUIT_VERSION\n#define BRUIT_VERSION {version:?}\n"))
+        .unwrap();
+    run_suite(&c::compile_suite_in(&tree(), VERSION, Link::Shared, &["-include", prelude.to_str().unwrap()]), &[]);
 }
 
 #[test]

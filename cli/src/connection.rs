@@ -615,7 +615,7 @@ mod tests {
     use crate::settings::Login;
 
     #[test]
-    fn a_request_that_release_0d3d937_lacks_gets_a_remedy() {
+    fn a_request_that_an_earlier_release_lacks_gets_a_remedy() {
         let text = "version 0.1.0 of bruit does not answer this: unknown variant `consensus`, expected one of `info`";
         let failure = refused(&serde_json::json!({ "code": "E_UNSUPPORTED", "text": text }));
         assert!(failure.text.contains("upgrade it"), "{failure}");

@@ -284,7 +284,7 @@ fn by_value(infos: &[&Value], value: impl Fn(&Value) -> String) -> String {
 fn look_at_keys(program: &mut Program, findings: &[Finding], problems: &mut Vec<String>) -> Result<()> {
     let mut members =
         Vec::from_iter(findings.iter().filter_map(|finding| Some(finding.info.as_ref()?["keys"].clone())));
-    // Release 0d3d937 reports its keys only to a query.
+    // Release 0.1.1 reports its keys only to a query.
     if members.contains(&Value::Null) {
         members = program.ask(&Request::Keys {})?.into_iter().map(|piece| piece.value).collect();
     }

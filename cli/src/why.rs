@@ -15,7 +15,7 @@ use crate::members::{about, is_live, status};
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, WELL, output};
 
-/// The number of concurrent requests. A node serves at most 128, or 32 in release 0d3d937.
+/// The number of concurrent requests. A node serves at most 128, or 32 in release 0.1.1.
 const AT_ONCE: usize = 16;
 
 /// The maximum number of members to query.

@@ -1,4 +1,4 @@
-//! The CLI tests of release 0d3d937 pass with today's CLI. See tests/compat/0d3d937/README.md.
+//! The CLI tests of release 0.1.1 pass with today's CLI. See tests/compat/0d3d937/README.md.
 
 #![cfg(unix)] // That release had no other platform.
 #![allow(unused_imports, deprecated, clippy::all, reason = "frozen programs cannot follow new lints")]

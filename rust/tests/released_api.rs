@@ -1,4 +1,4 @@
-//! Rust programs written against release 0d3d937 still compile and run. See tests/compat/0d3d937/README.md.
+//! Rust programs written against release 0.1.1 still compile and run. See tests/compat/0d3d937/README.md.
 
 #![allow(dead_code, unused_imports, deprecated, clippy::all, reason = "frozen programs cannot follow new lints")]
 

@@ -34,7 +34,7 @@ fn mixed_voters(infos: &[&Value]) -> Option<String> {
 }
 
 fn old_voters(infos: &[&Value]) -> Option<String> {
-    // Release 0d3d937 does not report this field.
+    // Release 0.1.1 does not report this field.
     let is_old = |info: &Value| info.get("durable_voter").is_none();
     let upgraded = infos.iter().filter(|info| !is_old(info));
     let seats: Vec<&str> =

@@ -38,7 +38,7 @@ pub struct IdentityFile {
     secret: Zeroizing<[u8; 32]>,
     start: u64,
     pub certificate: Option<Certificate>,
-    /// Unknown if release 0d3d937 has written the file.
+    /// Unknown if release 0.1.1 has written the file.
     pub subject: Option<Subject>,
 }
 

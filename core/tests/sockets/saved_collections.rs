@@ -303,7 +303,7 @@ fn every_write_that_succeeds_during_a_close_is_there_after_reopening() {
     stop(node);
 }
 
-/// Commit 0d3d937 wrote these files. "second" had caught up with "first", which its files do not record, and then both wrote more.
+/// Release 0.1.1 wrote these files. "second" had caught up with "first", which its files do not record, and then both wrote more.
 #[test]
 fn writes_after_an_unsaved_catch_up_are_loaded_migrated_and_replicated() {
     let scratch = Scratch::new();

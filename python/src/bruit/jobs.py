@@ -117,7 +117,7 @@ def _decorator(
 class _Record:
     """What the voters know of a job: when it was first registered, and when its last completed run was due.
 
-    The job's own key holds that run's number, which is all that release 0d3d937 reads and writes. A number means nothing once the
+    The job's own key holds that run's number, which is all that release 0.1.1 reads and writes. A number means nothing once the
     schedule changes, so a second key holds the times.
     """
 

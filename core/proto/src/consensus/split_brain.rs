@@ -7,7 +7,7 @@
 //! |---|---|
 //! | of the same [lineage](Generation::is_related) | the later roster counts: a group beats its ancestors |
 //! | unrelated | the one with a working majority wins; then the latest explicit reset; then one that has granted or stored something; then the older, by monotonic clocks if they tell the two apart, or else by the founders' wall clocks; then the greater identity |
-//! | unrelated, and a seat of either is held by release 0d3d937 | the later generation wins, because that voter will follow no other |
+//! | unrelated, and a seat of either is held by release 0.1.1 | the later generation wins, because that voter will follow no other |
 //!
 //! Gossip is stale, and an election looks like a lost quorum. A group that still has voters is therefore abandoned
 //! immediately only for a working group that outranks it regardless. Otherwise the rival must stay ahead for the whole
@@ -268,7 +268,7 @@ impl Arbiter {
         let is_unrelated =
             |s: &&Sighting| !s.roster.group.is_related(self.roster.group) && s.state != MemberState::Left;
         let candidates = others.iter().filter(is_unrelated).map(|sighting| Standing::of(&sighting.roster, others));
-        // A member of release 0d3d937 keeps publishing the latest generation that it has heard of, even a defeated one.
+        // A member of release 0.1.1 keeps publishing the latest generation that it has heard of, even a defeated one.
         let candidates = candidates.filter(|other| other.has_status || !self.defeated.contains(&other.roster.group));
         let delay = |other: &Standing<'_>| match self.roster.group.exists() {
             true => other.challenges(&own, evidence),

@@ -418,7 +418,7 @@ impl Index {
             let newest = if times.newest < bounds.oldest { bounds.newest } else { bounds.clamp(times.newest) };
             *times = Times { oldest: bounds.clamp(times.oldest), newest };
         }
-        // Release 0d3d937 stored the writers' times.
+        // Release 0.1.1 stored the writers' times.
         let released = self.spans.iter_mut().filter(|span| span.times.oldest == 0);
         released.for_each(|span| span.times.newest = span.times.newest.min(saved.newest.max(now.0)));
     }

@@ -28,7 +28,7 @@ pub(super) const GROUP: u8 = 37;
 /// The last record of a FOUND whose sender has lost none of the sought events. It is a note about no removed events.
 pub(super) const VOUCHER: &[u8] = &[3, 0];
 
-/// How many events a SEEK asks for at most, and how many of them release 0d3d937 looks for.
+/// How many events a SEEK asks for at most, and how many of them release 0.1.1 looks for.
 pub const SOUGHT_MAX: usize = 1024;
 pub const SOUGHT_MAX_RELEASED: usize = 64;
 

@@ -78,7 +78,7 @@ pub struct CatchUp {
     /// What the sources of earlier fetches had, and which of them were interrupted.
     expected: VersionVector,
     sources: SortedSet<NodeName>,
-    /// A source did not say what it has: the first page of a log from release 0d3d937 does not.
+    /// A source did not say what it has: the first page of a log from release 0.1.1 does not.
     is_unmeasured: bool,
     /// A disk has lost some of `expected`. A complete replica may never have had those writes, so its answer does not end the wait.
     has_lost: bool,

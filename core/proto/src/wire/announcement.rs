@@ -4,7 +4,7 @@
 //! roster · format (u8) · status (postcard)
 //! ```
 //! Voters and past voters publish the roster that they follow, and so does a member that has just abandoned a group. All others
-//! publish a roster without seats. Release 0d3d937 reads the roster and ignores the rest. It skips a roster without seats as
+//! publish a roster without seats. Release 0.1.1 reads the roster and ignores the rest. It skips a roster without seats as
 //! malformed, but still takes the key as the signal to publish its own.
 
 use alloc::vec::Vec;

@@ -8,7 +8,7 @@
 //!              certificate, or nothing
 //! ```
 //!
-//! The role shares a field with the expiry, so that release 0d3d937 verifies and forwards it.
+//! The role shares a field with the expiry, so that release 0.1.1 verifies and forwards it.
 
 use alloc::format;
 use alloc::vec::Vec;

@@ -26,7 +26,7 @@
 //!   72  the `certificate`, or nothing
 //! ```
 //!
-//! With the flag `SIGNS_KEY`, the *binding* follows as a field of its own, which release 0d3d937 does not forward: a signature over
+//! With the flag `SIGNS_KEY`, the *binding* follows as a field of its own, which release 0.1.1 does not forward: a signature over
 //! "bruit key" ‖ label ‖ name ‖ run id ‖ public key of the run. `Traits::proof` includes that field with its length byte.
 //!
 //! Strings are signed with a 2-byte length prefix, and a record's fields in their wire encoding.

@@ -185,7 +185,7 @@ pub enum Request {
     },
 }
 
-/// A request about a log that release 0d3d937 does not know.
+/// A request about a log that release 0.1.1 does not know.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

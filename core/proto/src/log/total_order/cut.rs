@@ -1,6 +1,6 @@
 //! A cut: one step of the total order.
 //!
-//! A cut lists its events, so their positions do not depend on what a replica retains. Release 0d3d937 knows only the version vector,
+//! A cut lists its events, so their positions do not depend on what a replica retains. Release 0.1.1 knows only the version vector,
 //! sorts the events itself, and numbers notes too. While such a member has the log open, cuts have no list.
 
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ pub const CUT_TOPIC: &str = "\u{1}cut";
 /// The version of what follows the vector.
 const TRAILER: u8 = 1;
 
-/// Release 0d3d937 reads this as cut number 0, and ignores it.
+/// Release 0.1.1 reads this as cut number 0, and ignores it.
 const PROPOSAL: [u8; 4] = [0; 4];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Cut {
     pub size: u64,
     /// With a list, it may omit the writers that have nothing in this cut.
     pub covered: VersionVector,
-    /// Grows with each sequencer. 0 for one of release 0d3d937.
+    /// Grows with each sequencer. 0 for one of release 0.1.1.
     pub term: u64,
     pub list: Option<List>,
 }

@@ -1,6 +1,6 @@
 //! Builds the next cut from the unordered events in the store.
 //!
-//! It sorts them as release 0d3d937 would. Events that this replica no longer has get positions too, because others may have them.
+//! It sorts them as release 0.1.1 would. Events that this replica no longer has get positions too, because others may have them.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ const RUNS_MAX: usize = 300;
 const WRITERS_MAX: usize = 64;
 const EVENTS_MAX: usize = 16_384;
 
-/// Up to this many writers, a cut names them all. A member of release 0d3d937 that joins later then finds the same order.
+/// Up to this many writers, a cut names them all. A member of release 0.1.1 that joins later then finds the same order.
 const NAMED_MAX: usize = 16;
 
 #[derive(Debug)]

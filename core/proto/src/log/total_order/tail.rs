@@ -42,7 +42,7 @@ impl Tail {
                         .for_each(|dot| push(before + dot.seq - first.seq));
                     before += count;
                 }
-                // A cut of release 0d3d937 has no list.
+                // A cut of release 0.1.1 has no list.
                 for dot in cut.covered.iter() {
                     take(&mut unordered, Dot { seq: 0, ..dot }, dot.seq).for_each(|_| push(cut.start()));
                 }

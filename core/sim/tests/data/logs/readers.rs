@@ -36,7 +36,7 @@ impl Cluster {
         (dots(&news).len(), gaps(&news))
     }
 
-    /// Orders the events of the first member, as a sequencer of release 0d3d937 does.
+    /// Orders the events of the first member, as a sequencer of release 0.1.1 does.
     fn announce_cut(&mut self, cut: &mut Cut) {
         *cut = cut.next(self.log(0).known().clone(), &cut.covered);
         self.world.use_log(0, self.id, |log, now| log.append(now.wall, CUT_TOPIC, &cut.bytes()));
