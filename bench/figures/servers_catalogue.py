@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pathlib
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 RESULTS = pathlib.Path(__file__).resolve().parents[1] / "results"
 
@@ -17,8 +17,6 @@ class Row:
     figure: str
     # It may refer to `{size}`.
     label: str
-    # The advantage that bruit aims for.
-    goal: float | None = None
     # bruit guarantees less than the servers here.
     is_weaker: bool = False
 
@@ -57,14 +55,14 @@ MEMORY = Comparison(
     "In memory",
     {"bruit": "bruit", "redis": "Redis", "nats": "NATS"},
     (
-        Row("put", "per_second", "Replicated puts per second, 64 in flight", goal=3, is_weaker=True),
+        Row("put", "per_second", "Replicated puts per second, 64 in flight", is_weaker=True),
         Row("put", "longest_ms", "Longest stall of puts, ms"),
-        Row("see", "p50_ms", "Write → seen by two others, p50, ms", goal=2),
-        Row("see", "p99_ms", "Write → seen by two others, p99, ms", goal=2),
+        Row("see", "p50_ms", "Write → seen by two others, p50, ms"),
+        Row("see", "p99_ms", "Write → seen by two others, p99, ms"),
         Row("add", "per_second", "Increments per second, three clients", is_weaker=True),
-        Row("lock", "p50_ms", "Lock and release, p50, ms", goal=1),
+        Row("lock", "p50_ms", "Lock and release, p50, ms"),
         Row("lock", "best_p50_ms", "Lock and release at the fastest of three clients, p50, ms"),
-        replace(GRANTS, goal=1.5),
+        GRANTS,
         LONGEST_WAIT,
         *FAILOVER,
     ),
@@ -76,20 +74,20 @@ CONSENSUS = Comparison(
     "Fsynced by a majority",
     {"bruit": "bruit", "etcd": "etcd", "zookeeper": "ZooKeeper"},
     (
-        Row("put", "per_second", "Puts per second, 64 in flight", goal=5),
+        Row("put", "per_second", "Puts per second, 64 in flight"),
         Row("put", "longest_ms", "Longest stall of puts, ms"),
-        Row("read", "per_second", "Linearizable reads per second, 64 in flight", goal=5),
+        Row("read", "per_second", "Linearizable reads per second, 64 in flight"),
         Row("read", "longest_ms", "Longest stall of reads, ms"),
-        Row("lock", "p50_ms", "Lock and release, p50, ms", goal=3),
+        Row("lock", "p50_ms", "Lock and release, p50, ms"),
         GRANTS,
         LONGEST_WAIT,
         *FAILOVER,
         Row("append", "per_second", "Appends per second, one at a time", is_weaker=True),
         Row("append", "longest_ms", "Slowest append, ms"),
-        Row("append-100", "per_second", "Appends per second, in batches of 100", goal=10, is_weaker=True),
+        Row("append-100", "per_second", "Appends per second, in batches of 100", is_weaker=True),
         Row("append-100", "longest_ms", "Slowest batch, ms"),
-        Row("restart", "seconds", "Restart of all voters with {size:,} keys → first write, s", goal=1),
-        Row("restart", "resident_mib", "Memory per voter after the restart, MiB", goal=2),
+        Row("restart", "seconds", "Restart of all voters with {size:,} keys → first write, s"),
+        Row("restart", "resident_mib", "Memory per voter after the restart, MiB"),
         Row("restart", "anonymous_mib", "Memory per voter without mapped files, MiB"),
     ),
     floors=("append", "append-100"),
@@ -100,13 +98,13 @@ QUEUES = Comparison(
     "Queues",
     {"bruit": "bruit", "nats": "JetStream", "valkey": "Valkey"},
     (
-        Row("drain", "per_second", "Drain a backlog of {size:,} jobs, jobs per second", goal=3, is_weaker=True),
-        Row("end-to-end", "per_second", "Produce and consume {size:,} jobs, jobs per second", goal=3, is_weaker=True),
-        Row("ordered", "p50_ms", "Ordered append → delivery, p50, ms", goal=1),
+        Row("drain", "per_second", "Drain a backlog of {size:,} jobs, jobs per second", is_weaker=True),
+        Row("end-to-end", "per_second", "Produce and consume {size:,} jobs, jobs per second", is_weaker=True),
+        Row("ordered", "p50_ms", "Ordered append → delivery, p50, ms"),
         Row("ordered", "p99_ms", "Ordered append → delivery, p99, ms"),
-        Row("append", "per_second", "Unreplicated appends per second, one at a time", goal=2.4),
+        Row("append", "per_second", "Unreplicated appends per second, one at a time"),
         Row("append", "longest_ms", "Slowest unreplicated append, ms"),
-        Row("append-100", "per_second", "Unreplicated appends per second, in batches of 100", goal=5.7),
+        Row("append-100", "per_second", "Unreplicated appends per second, in batches of 100"),
         Row("append-100", "longest_ms", "Slowest unreplicated batch, ms"),
     ),
 )
@@ -116,12 +114,12 @@ WEB = Comparison(
     "Web backends",
     {"bruit": "bruit", "valkey": "Valkey", "valkey-alt": "Valkey (alt.)"},
     (
-        Row("get", "per_second", "Django cache, gets per second", goal=1.5),
-        Row("set", "per_second", "Django cache, sets per second", goal=1.5),
-        Row("fan-out-30", "per_second", "Channels, a group of 30, deliveries per second", goal=3),
-        Row("fan-out-300", "per_second", "Channels, a group of 300, deliveries per second", goal=3),
-        Row("exact", "per_second", "limits, exact checks per second", goal=1.5, is_weaker=True),
-        Row("approximate", "per_second", "limits, approximate checks per second", goal=20, is_weaker=True),
+        Row("get", "per_second", "Django cache, gets per second"),
+        Row("set", "per_second", "Django cache, sets per second"),
+        Row("fan-out-30", "per_second", "Channels, a group of 30, deliveries per second"),
+        Row("fan-out-300", "per_second", "Channels, a group of 300, deliveries per second"),
+        Row("exact", "per_second", "limits, exact checks per second", is_weaker=True),
+        Row("approximate", "per_second", "limits, approximate checks per second", is_weaker=True),
         Row("capacity", "one", "Cache entries on one member"),
         Row("capacity", "ten", "Cache entries on ten members"),
     ),

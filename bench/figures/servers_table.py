@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from samples import Results, Trouble, number
 from servers_catalogue import COMPARISONS, FLOOR, RESULTS, Comparison, Row
-from table import cell, filled
+from table import build_name, cell, filled
 from this_machine import require_publishable
 
 UNRECORDED = "No run has been recorded."
@@ -59,11 +59,7 @@ def verdict(results: ServerResults, row: Row) -> str:
         return ""
     factor, best = found
     text = f"**{number(factor)}, loses**" if factor < 1 else number(factor)
-    text += ", overlaps" if overlaps(results, row, best) else ""
-    if row.goal and factor < row.goal:
-        misses = "narrowly misses" if number(factor) == number(row.goal) else "misses"
-        text += f"; {misses} {row.goal:g}"
-    return text
+    return f"{text}, overlaps" if overlaps(results, row, best) else text
 
 
 def table(comparison: Comparison, results: ServerResults) -> list[str]:
@@ -98,6 +94,6 @@ def lease_soak(results: ServerResults) -> list[str]:
 def provenance(results: ServerResults, systems: dict[str, str]) -> str:
     # Unless Redis is one of the systems, the name stands for its Python client.
     names = {"redis": "redis-py"} | systems
-    versions = ", ".join(f"{names.get(name, name)} {version}" for name, version in results.versions.items())
+    versions = ", ".join(f"{names.get(name, name)} {build_name(version)}" for name, version in results.versions.items())
     machine = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
     return f"Measured on {results.made} with {versions} ({machine})."

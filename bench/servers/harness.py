@@ -71,7 +71,7 @@ class Benchmark:
     prepare: Callable[[], dict[str, str]] = lambda: {"bruit": client.build()}
 
     def main(self) -> int:
-        """A missed goal is no failure, but a full run that cannot be published is."""
+        """Losing to a server is no failure, but a full run that cannot be published is."""
         options = self.parse()
         leave_nobody_behind()
         everything = {*self.comparison.systems, *self.comparison.workloads}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from samples import Results, number
-from table import LISTS_ALL, filled, markdown, rows
+from table import LISTS_ALL, build_name, filled, markdown, rows
 from works import MACHINE, TABLES
 
 LIMITS = (
@@ -65,7 +65,8 @@ def entrants(results: Results) -> list[str]:
         if not any(results.trials(work, name) for work in (*results.samples, *results.failures)):
             continue
         sealed, broadcast = entrant.sealed or "none", entrant.broadcast or "none"
-        lines.append(f"| {name} | {entrant.language}, {entrant.version} | {entrant.configuration} | {sealed} | {broadcast} |")
+        version = build_name(entrant.version)
+        lines.append(f"| {name} | {entrant.language}, {version} | {entrant.configuration} | {sealed} | {broadcast} |")
     lines.append("")
     odd = [f"{name}: {entrant.joined}" for name, entrant in results.entrants.items() if entrant.joined != LISTS_ALL]
     if odd:

@@ -1,4 +1,4 @@
-"""Compares bruit with its last release in alternating runs of the same workloads: `make bench-regression`.
+"""Compares bruit with an earlier release in alternating runs of the same workloads: `make bench-regression`.
 
 The exit status is 1 if a figure has regressed: it is more than 5 % worse, and noise does not explain that it is worse.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import math
+import re
 import statistics
 import sys
 import time
@@ -14,14 +15,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from jobs import Entrants
-from peers import BUILT, crate, release
+from peers import BUILT, ROOT, crate, release
 from rounds import measure
 from running import leave_nobody_behind
 from samples import Results, Trouble, number
 from this_machine import this_machine, wait_until_idle
 from works import TABLES, WORKS, Column, Work
 
-RELEASE = "0d3d937"
+RELEASE = "0.1.1"
 TOLERANCE = 1.05
 
 # One of twenty figures often fails the sign test by chance, so its workload runs again with this many times the rounds. Chosen.
@@ -77,9 +78,16 @@ def regressed(entrants: Entrants, works: list[Work], rounds: int, against: str) 
     return [work for work in works if work.name in names]
 
 
+def commit_of(name: str) -> str:
+    """Looks up a release in the manual's table. Any other name is a git revision already."""
+    page = (ROOT / "docs" / "reference" / "abi.md").read_text(encoding="utf-8")
+    commits: dict[str, str] = dict(re.findall(r"^\| ([\d.]+) \| ([0-9a-f]+) \|$", page, re.MULTILINE))
+    return commits.get(name, name)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--against", default=RELEASE, metavar="COMMIT", help="default: %(default)s")
+    parser.add_argument("--against", default=RELEASE, metavar="RELEASE", help="a release or a commit (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=15, help="default: %(default)s")
     parser.add_argument("--works", default=DEFAULT_WORKS, help="comma-separated prefixes of workloads (default: %(default)s)")
     options = parser.parse_args()
@@ -87,7 +95,7 @@ def main() -> int:
     if not works:
         parser.error(f"no such workload; choose from {', '.join(work.name for work in WORKS)}")
     leave_nobody_behind()
-    programs = {"release": release(options.against), "current": crate("bruit")}
+    programs = {"release": release(commit_of(options.against)), "current": crate("bruit")}
     entrants = {name: program.entrants(name)["bruit"] for name, program in programs.items()}
     wait_until_idle()
     suspects = regressed(entrants, works, options.rounds, options.against)

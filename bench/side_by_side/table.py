@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import statistics
 import textwrap
 from dataclasses import replace
@@ -16,6 +17,11 @@ LISTS_ALL = "each lists all"
 
 def formatted(value: float, is_count: bool) -> str:
     return number(round(value)).partition(".")[0] if is_count else number(value)
+
+
+def build_name(version: str) -> str:
+    """Names a build from git by its commit alone, because it need not be the release whose number it reports."""
+    return re.sub(r"^[\d.]+ \(([0-9a-f]{7,})\)$", r"commit \1", version)
 
 
 def cell(summary: Optional[Summary], is_count: bool = False) -> str:

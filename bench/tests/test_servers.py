@@ -100,14 +100,12 @@ def test_a_lead_within_the_spread_of_the_rounds_is_marked():
     results = ServerResults("2026-12-20 10:00 UTC", {}, 2, quick=True)
     for system, rate in ("bruit", 200.0), ("bruit", 400.0), ("redis", 100.0), ("redis", 300.0):
         results.add("put", system, {"per_second": rate})
-    assert table(MEMORY, results)[2].endswith("| 1.50, overlaps; misses 3 |")
+    assert table(MEMORY, results)[2].endswith("| 1.50, overlaps |")
 
 
-def test_a_miss_that_rounding_hides_is_called_narrow():
-    results = ServerResults("2026-12-20 10:00 UTC", {}, 1, quick=True)
-    for system, rate in ("bruit", 299.9), ("redis", 100.0):
-        results.add("put", system, {"per_second": rate})
-    assert table(MEMORY, results)[2].endswith("| 3.00; narrowly misses 3 |")
+def test_a_development_build_is_named_by_its_commit():
+    results = ServerResults("today", {}, 1, quick=True, versions={"bruit": "0.1.0 (abc1234)", "redis": "8.8.0"})
+    assert "with bruit commit abc1234, Redis 8.8.0" in " ".join(table(MEMORY, results))
 
 
 def test_the_table_compares_with_the_best_server_and_marks_losses():
@@ -118,7 +116,7 @@ def test_the_table_compares_with_the_best_server_and_marks_losses():
     results.add("lock", "floor", {"p50_ms": 0.1})
     assert table(MEMORY, results)[2:5] == [
         "| Replicated puts per second, 64 in flight † | 900 | 300 | 100 | 3.00 |  |",
-        "| Lock and release, p50, ms | 0.500 | 0.600 | 0.400 | **0.800, loses**; misses 1 | 0.100 |",
+        "| Lock and release, p50, ms | 0.500 | 0.600 | 0.400 | **0.800, loses** | 0.100 |",
         "",
     ]
 
