@@ -237,6 +237,9 @@ impl Engine {
                     self.detection.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
                 }
                 self.joining.contacts.on_unreachable(cx!(self, now, out), addr, via);
+                if self.is_closing() {
+                    self.joining.contacts.on_unreachable_while_leaving(cx!(self, now, out), addr, via);
+                }
                 if via == Via::Stream {
                     self.on_stream_unreachable(now, addr, out);
                     self.give_up_refusing(addr, out);

@@ -567,6 +567,19 @@ impl Contacts {
         }
     }
 
+    /// The same for a node that is leaving. It has no time to wait for a peer that crashed halfway through a call.
+    pub fn on_unreachable_while_leaving(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, via: Via) {
+        let Some(i) = self.calls.iter().position(|c| c.addr == addr && !matches!(c.stage, Stage::Hello)) else {
+            return;
+        };
+        if via == Via::Stream {
+            self.end_call(i, Silence::Closed);
+            self.end_joins(cx);
+        } else {
+            self.calls[i].again = cx.now.mono;
+        }
+    }
+
     /// Remembers the address of a forgotten member.
     pub fn remember(&mut self, addr: SocketAddr, max: usize) {
         if max == 0 || self.remembered.contains(&addr) {

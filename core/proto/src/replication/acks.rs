@@ -285,7 +285,7 @@ impl Acks {
                 Some(seeds) if seeds.standing == Standing::Unjoined => {
                     "the replica set is unknown, because no seed has answered: start one, or correct the option seeds"
                 }
-                Some(_) if !self.replicas.is_searching() && self.replicas.live().all(|peer| self.holder(peer).is_some()) => {
+                Some(_) if !self.replicas.is_searching(&|_| true) && self.replicas.live().all(|peer| self.holder(peer).is_some()) => {
                     "the replica set is unknown, because too few seeds have answered: start them, or correct the option seeds"
                 }
                 _ => "this node has not learned the replica set yet",

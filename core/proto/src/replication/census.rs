@@ -87,6 +87,11 @@ impl Census {
         self.members.binary_search_by(|listed| listed.name.cmp(name)).ok().map(|at| &self.members[at])
     }
 
+    /// Whether the member's process may still exist: it has refused no connection, and no kernel has reported its exit.
+    pub fn may_be_running(&self, listed: &Listed) -> bool {
+        listed.refused_at.is_none() && self.exits.iter().all(|exit| exit.run != listed.run)
+    }
+
     /// Whether both show the same members and seeds. Refused connections do not count.
     pub fn has_same_view(&self, other: &Census) -> bool {
         let key = |listed: &Listed| (listed.run, listed.state, listed.version);
@@ -96,6 +101,10 @@ impl Census {
 }
 
 impl Listed {
+    pub fn has_refused_since(&self, since: Instant) -> bool {
+        self.refused_at.is_some_and(|at| at >= since)
+    }
+
     pub fn is_live(&self) -> bool {
         self.state <= MemberState::Suspect
     }

@@ -228,16 +228,16 @@ impl Enrollment {
             .then(|| self.live().count() + self.missing.len())
     }
 
-    /// Whether a live replica that this node does not see yet may turn up within moments.
-    pub fn is_searching(&self) -> bool {
+    /// Whether a live replica that this node does not see yet may turn up within moments, through members that `may_answer`.
+    pub fn is_searching(&self, may_answer: &dyn Fn(&Listed) -> bool) -> bool {
         let Some(census) = self.census() else { return !self.has_peers() };
-        let is_asking = matches!(&self.stage, Stage::Newcomer(founding) if !founding.has_heard_enough(census));
-        census.seeds.is_calling || is_asking || self.awaits_metadata()
+        let is_asking = self.founding().is_some_and(|founding| founding.awaits_answer(census, may_answer));
+        census.seeds.is_calling || is_asking || self.awaits_metadata(may_answer)
     }
 
     /// Whether a live member is known to be a replica, although the member table does not show that yet.
-    pub fn awaits_metadata(&self) -> bool {
-        self.census().is_some_and(|census| self.set.awaits_metadata(census))
+    pub fn awaits_metadata(&self, may_answer: &dyn Fn(&Listed) -> bool) -> bool {
+        self.census().is_some_and(|census| self.set.awaits_metadata(census, may_answer))
     }
 
     /// Whether this node has reached no member, while one may be running at a seed.
@@ -245,12 +245,12 @@ impl Enrollment {
         self.census().is_some_and(|census| census.seeds.standing == Standing::Unjoined && census.seeds.has_silent)
     }
 
-    /// Whether a replica may be running that this node cannot reach at present. Only a refused connection shows that a process
-    /// is gone: a member that was declared dead may be paused. `is_leaving`: the member has said that it is leaving.
+    /// Whether a replica may be running that this node cannot reach at present. A member that was declared dead may be paused.
+    /// `is_leaving`: the member has said that it is leaving.
     pub fn may_find_replica(&self, is_leaving: impl Fn(&NodeName) -> bool) -> bool {
         let Some(census) = self.census() else { return false };
         let is_silent = |name: &NodeName| match census.get(name) {
-            Some(listed) => !listed.is_live() && listed.refused_at.is_none() && !is_leaving(name),
+            Some(listed) => !listed.is_live() && census.may_be_running(listed) && !is_leaving(name),
             // A stored set says nothing about who is running now.
             None => !self.is_resumed,
         };
@@ -590,7 +590,7 @@ impl Enrollment {
             && self.have_peers_answered()
             && founding.may_found(census)
             // A replica that has only just opened its store may know a larger set.
-            && !self.awaits_metadata()
+            && !self.awaits_metadata(&|_| true)
         {
             self.settle(now);
         }

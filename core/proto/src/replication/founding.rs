@@ -8,7 +8,7 @@
 //! Two things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, and writes of
 //! other members in this replica's own store. Either rules out founding, until a replica answers or an operator forgets them.
 
-use super::census::{Census, Standing, Witness};
+use super::census::{Census, Listed, Standing, Witness};
 use crate::id::{NodeName, RunId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::view::MemberState;
@@ -87,9 +87,16 @@ impl Founding {
     }
 
     /// Whether enough witnesses have answered, whatever their answers are worth.
-    pub fn has_heard_enough(&self, census: &Census) -> bool {
+    fn has_heard_enough(&self, census: &Census) -> bool {
         let answered = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).count();
         answered == census.witnesses.len() || answered > 0 && self.rounds >= ROUNDS_FOR_ALL
+    }
+
+    /// Whether an answer is still needed, and can still come.
+    pub fn awaits_answer(&self, census: &Census, may_answer: &dyn Fn(&Listed) -> bool) -> bool {
+        let mut unheard = census.witnesses.iter().filter(|witness| self.standing_of(witness).is_none());
+        let is_silent = |run| census.members.iter().any(|listed| listed.run == run && !may_answer(listed));
+        !self.has_heard_enough(census) && unheard.any(|witness| !is_silent(witness.run))
     }
 
     /// Whether the replicas that this node has heard of are all there are.

@@ -151,9 +151,11 @@ impl ReplicaSet {
     }
 
     /// Whether a live run holds a seat although the member table does not show its opening yet.
-    pub fn awaits_metadata(&self, census: &Census) -> bool {
+    pub fn awaits_metadata(&self, census: &Census, may_answer: &dyn Fn(&Listed) -> bool) -> bool {
         let is_running = |name, seat: &Seat| {
-            census.get(name).is_some_and(|listed| listed.is_live() && listed.run.get() == seat.record.run)
+            census
+                .get(name)
+                .is_some_and(|listed| listed.is_live() && listed.run.get() == seat.record.run && may_answer(listed))
         };
         self.seats.iter().any(|(name, seat)| seat.absent_since.is_some() && is_running(name, seat))
     }

@@ -182,8 +182,12 @@ impl Engine {
     }
 
     /// The address refuses connections, so a hand-over does not wait for a replica there. It stays in the replica set.
+    ///
+    /// Any member counts: it may have crashed before its metadata showed what it had opened.
     pub(in crate::engine) fn note_refusing_replica(&mut self, now: Now, addr: SocketAddr) {
-        let is_there = |entry: &Entry| !entry.has_left() && entry.is_at(addr) && entry.metadata.is_replica();
+        let has_open = self.has_anything_open();
+        let is_there =
+            |entry: &Entry| !entry.has_left() && entry.is_at(addr) && (has_open || entry.metadata.is_replica());
         for (_, entry) in self.members.iter().filter(|(_, entry)| is_there(entry)) {
             self.open.census.refusals.retain(|&run, _| self.members.find(run).is_some());
             self.open.census.refusals.insert(entry.run, now.mono);

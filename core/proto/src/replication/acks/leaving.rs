@@ -5,7 +5,7 @@ use core::cmp::Reverse;
 
 use super::super::ack_messages::Question;
 use super::super::audience::Audience;
-use super::super::census::{Listed, Standing};
+use super::super::census::{Census, Listed, Standing};
 use super::super::enrollment::{Errand, Mutant};
 use super::super::hand_over::{HandOver, Verdict};
 use super::super::version_vector::VersionVector;
@@ -94,6 +94,15 @@ impl Acks {
         !self.is_handed_over(None) || self.audiences.keys().any(|one| one.has(name) && !self.is_handed_over(Some(one)))
     }
 
+    /// A hand-over does not wait for a member that has refused a connection since it began, although that member is not dead yet.
+    fn may_answer(&self, listed: &Listed) -> bool {
+        self.hand_over.as_ref().is_none_or(|hand_over| !listed.has_refused_since(hand_over.began))
+    }
+
+    fn awaits_metadata(&self) -> bool {
+        self.replicas.awaits_metadata(&|listed| self.may_answer(listed))
+    }
+
     /// The live members that are not listed as replicas, and have not yet told this hand-over whether they are one. An opening
     /// takes a moment to reach the member table, and a replacement often opens just before its predecessor leaves.
     fn bystanders(&self, now: Instant) -> Vec<RunId> {
@@ -114,7 +123,7 @@ impl Acks {
     fn heirs(&self, since: Instant) -> impl Iterator<Item = &ReplicaPeer> + Clone {
         let refuses = move |peer: &ReplicaPeer| {
             let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
-            listed.is_some_and(|listed| listed.refused_at.is_some_and(|at| at >= since))
+            listed.is_some_and(|listed| listed.has_refused_since(since))
         };
         let leaves = move |peer: &ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.is_leaving);
         self.replicas
@@ -151,8 +160,8 @@ impl Acks {
         if !bystanders.is_empty() {
             self.hand_over.iter_mut().for_each(|hand_over| _ = hand_over.canvassed_at.get_or_insert(now));
             self.run(bystanders.into_iter().map(Errand::AskWitness).collect(), outgoing);
-        } else if let (Some(parking), Some(census), false) =
-            (&mut self.parking, self.replicas.census(), self.replicas.awaits_metadata())
+        } else if let (false, Some(parking), Some(census)) =
+            (self.awaits_metadata(), &mut self.parking, self.replicas.census())
         {
             let awaited = parking.awaited(census).map(Errand::AskWitness).collect();
             outgoing.extend(parking.ask(now, self.patience, census));
@@ -173,15 +182,15 @@ impl Acks {
             return;
         };
         let (has_heirs, is_over) = (self.heirs(began).next().is_some(), until <= now);
-        let is_searching = self.replicas.is_searching();
+        let is_searching = self.replicas.is_searching(&|listed| self.may_answer(listed));
         let is_unjoined = self.replicas.census().is_none_or(|census| census.seeds.standing == Standing::Unjoined);
         // A failure to park is no worse than not having tried.
         let is_parking = |peer: &ReplicaPeer| self.parking.as_ref().is_some_and(|parking| parking.has_asked(peer.run));
         let stays = |peer: &ReplicaPeer| self.holder(peer).is_none_or(|holder| !holder.is_leaving) && !is_parking(peer);
         // It was asked, and was declared dead without an answer or a refusal.
         let fell_silent = |peer: &ReplicaPeer| {
-            let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
-            let is_silent = !peer.is_live && listed.is_some_and(|listed| listed.refused_at.is_none());
+            let may_be_running = |census: &Census| census.get(&peer.name).is_some_and(|one| census.may_be_running(one));
+            let is_silent = !peer.is_live && self.replicas.census().is_some_and(may_be_running);
             is_silent && asked.contains(&peer.run) && stays(peer) && (own == 0 || !self.has(peer, own))
         };
         let is_leaving = |name: &NodeName| self.replicas.peers().iter().any(|peer| peer.name == *name && !stays(peer));
@@ -194,9 +203,7 @@ impl Acks {
             (false, _) if self.replicas.rules.lack(Mutant::LeavesUnheard) => Verdict::Done,
             // It was opened a moment ago, and its driver has not listed the other replicas yet.
             (false, false) if !self.replicas.has_peers() => return,
-            (false, false)
-                if !self.bystanders(now).is_empty() || self.replicas.awaits_metadata() || self.may_park(now) =>
-            {
+            (false, false) if !self.bystanders(now).is_empty() || self.awaits_metadata() || self.may_park(now) => {
                 return;
             }
             // What it has came from others or from its store. Their writers may have relied on this copy.
