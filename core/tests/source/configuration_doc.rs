@@ -160,7 +160,7 @@ A node needs only a key and a seed. Set any other option by name:
 machine. [`resources`](#resources) overrides some of them. An option that you set always keeps its value.
 
 In the tables' last column, *tuned* refers to the parameter sweeps in [Tuning](../operations/tuning.md), and *heuristic* marks a
-value that was not derived and may change. Three values are another library's LAN, WAN and local defaults. SWIM is Das, Gupta and
+value that was not derived. Three values are another library's LAN, WAN and local defaults. SWIM is Das, Gupta and
 Motivala (2002); Lifeguard is Dadgar, Phillips and Currey (2017).
 
 ## Value syntax

@@ -168,7 +168,7 @@ group "Identity and addresses" {
     /// A SOCKS5 or HTTP CONNECT proxy for all connections. The proxy resolves seed names, and the node sends members no datagrams. Write `@` in a password as `%40`. See docs/operations/transports.md.
     proxy: String as ProxyUrl = "", from "opt-in";
     /// Whether connections to URLs follow `HTTPS_PROXY`, `http_proxy`, `ALL_PROXY` and `NO_PROXY`. `proxy` takes precedence.
-    proxy_from_env: bool as Bool = false, from "earlier releases ignore them";
+    proxy_from_env: bool as Bool = false, from "release 0.1.1 ignores them";
     /// Let a node without keys bind beyond loopback. Anyone who can reach the port can then join, and read and forge packets.
     insecure_plaintext: bool as Bool = false, from "unlike memberlist and Serf, which default to plaintext";
     /// A file that saves keys changed at run time. At the next start they replace the configured keys, unless those have changed too. The agent defaults to `keyring` in `data_dir`.
@@ -348,7 +348,7 @@ group "Messages" {
     /// The maximum message size, excluding the topic.
     max_message: usize as Size = "4MiB", in "1KiB" to "1GiB", from "gRPC's default";
     /// In Python, accept `str` as the data of messages and replies, and encode it as UTF-8, as maps and logs do. Receivers get `bytes`.
-    str_payloads: bool as Bool = false, from "earlier releases raise TypeError";
+    str_payloads: bool as Bool = false, from "release 0.1.1 raises TypeError";
     /// Compress packets of at least this size, if that shrinks them and the receiver also enables compression. 0 disables it. See docs/guides/messaging.md.
     compress_min: usize as Size = "0", in "0" to "1MiB", from "costs CPU, and leaks information through packet sizes";
     /// The algorithm for `compress_min`: `lz4`, `snappy`, or the name of your own. Packets are compressed only between members with the same name.
@@ -385,7 +385,7 @@ group "Shared collections" {
     /// The collections and logs that a node opens when it starts and keeps open, with the node's options: `map:flags, log:orders, rate:1s:api`. The start fails if one cannot be opened.
     open: String as OpenList = "", from "most programs open what they use";
     /// Whether a watch callback that resumes from a position skips the change at that position. Watches that you iterate always do.
-    exact_resume: bool as Bool = false, from "earlier releases repeat that change";
+    exact_resume: bool as Bool = false, from "release 0.1.1 repeats that change";
     /// The memory that this node gives to one cache, including backup copies. Beyond it, the least recently used entries are evicted.
     cache_bytes: usize as Size = "64MiB", in "64KiB" to "1024GiB", from "memcached's default";
     /// How many members hold each cache entry. With 2, a crash causes no misses, and a write waits for the backup.

@@ -205,7 +205,7 @@ pub fn latency(size: Size) -> Table {
         about: format!(
             "Lifeguard §V, Table V: among {MEMBERS} members, C = {} block in sends and receives for D = {} s; time \
              until the first and until all other members report DEAD, in {} runs. Baseline: the paper's SWIM with α \
-             5. The targets are 54 % and 76 % of its figures.",
+             5.",
             if size == Size::Full { "1 to 32" } else { "16" },
             if size == Size::Full { "16.4 and 32.8" } else { "32.8" },
             cells.len(),

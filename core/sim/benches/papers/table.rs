@@ -308,6 +308,9 @@ pub fn write_down(tables: &[Table], last: &Last) {
     let read = |path: PathBuf| (std::fs::read_to_string(&path).expect("a page can be read"), path);
     let mut pages: Vec<(String, PathBuf)> = papers.chain([docs.join("guides/simulator.md")]).map(read).collect();
     for table in tables {
+        // The manual shows results without the project's targets.
+        let rows = table.rows.iter().map(|row| Row { reach: None, ..row.clone() }).collect();
+        let table = &Table { name: table.name, about: table.about.clone(), rows };
         let verdicts: Vec<Verdict> = table.rows.iter().map(|row| row.verdict(last.of(table, row))).collect();
         let text = format!("{}\n\n{}", table.about, table.text(&verdicts));
         let is_written = pages.iter_mut().any(|(page, _)| replace_block(page, table.name, &text));
