@@ -208,6 +208,7 @@ def test_the_last_replica_leaves_without_an_error_and_says_what_it_takes_along(w
 
 @both_kinds
 @pytest.mark.parametrize("has_joined", [False, True], ids=["failed-join", "declared-dead"])
+@pytest.mark.slow
 def test_leave_waits_for_a_replica_that_is_only_paused(replica, write, has_joined):
     service = replica("service")
     if not has_joined:
@@ -249,6 +250,7 @@ def test_close_returns_while_the_replica_is_paused_and_the_hand_over_follows(rep
 
 @both_kinds
 @pytest.mark.parametrize("is_stored", [False, True], ids=["memory", "data_dir"])
+@pytest.mark.slow
 def test_opening_again_right_after_close_loses_nothing(replica, write, is_stored, tmp_path):
     service = replica("service")
     with alone("writer", seeds=[service.address], **OPTIONS, **({"data_dir": tmp_path} if is_stored else {})) as node:
@@ -309,6 +311,7 @@ def test_a_lone_node_stays_a_majority_under_a_new_name(write, tmp_path):
 
 @both_kinds
 @pytest.mark.parametrize("writer", ["first", "other"])
+@pytest.mark.slow
 def test_a_first_node_that_is_killed_right_after_an_acknowledgement_remembers_its_peer(script, write, writer, tmp_path):
     program = """
         import os, sys, time, bruit

@@ -34,6 +34,7 @@ def ask(agent, topic):
     return agent.json("query", "--timeout", "1m", topic)["Responses"].get("a")
 
 
+@pytest.mark.slow
 def test_the_name_and_the_rotated_keys_survive_a_crash(fleet):
     a = fleet.agent("a", data_dir="data", **CALM)
     b = fleet.agent("b", name=None, seed=a.host, data_dir="data", **CALM)
@@ -55,6 +56,7 @@ def test_the_name_and_the_rotated_keys_survive_a_crash(fleet):
 
 
 @pytest.mark.parametrize("reloads", [False, True])
+@pytest.mark.slow
 def test_an_edit_from_before_a_rotation_does_not_undo_it(fleet, reloads):
     a = fleet.agent("a", data_dir="data")
     third = a.run("keygen").strip()
@@ -112,6 +114,7 @@ def test_slow_failed_and_forking_handlers_block_no_other(fleet):
 
 
 @pytest.mark.parametrize("end", ["timeout", "stop", "kill"])
+@pytest.mark.slow
 def test_a_handler_ends_with_all_its_processes(fleet, end):
     a = fleet.agent("a", STUBBORN, handler_grace="100ms", handler_timeout="3s" if end == "timeout" else None)
     pid = hang(a)
@@ -119,6 +122,7 @@ def test_a_handler_ends_with_all_its_processes(fleet, end):
     until(lambda: is_gone(pid), LIMIT)
 
 
+@pytest.mark.slow
 def test_a_stopping_agent_lets_its_handler_finish(fleet):
     a = fleet.agent("a", "handler = user=echo $$ >pid; until test -e go; do sleep 0.1; done; echo yes >done", handler_grace="1m")
     hang(a)
@@ -127,6 +131,7 @@ def test_a_stopping_agent_lets_its_handler_finish(fleet):
     assert a.process.wait(LIMIT) == 0 and a.read("done")
 
 
+@pytest.mark.slow
 def test_a_full_or_closed_log_stops_nothing(fleet):
     a = Agent(fleet, "a", "handler = query:q=seq 30000 >&2; echo ok", log_format="json").start(stderr=subprocess.PIPE)
     assert ask(a, "q") == "ok\n"
@@ -137,6 +142,7 @@ def test_a_full_or_closed_log_stops_nothing(fleet):
     a.stop()
 
 
+@pytest.mark.slow
 def test_config_check_names_the_mistake(fleet):
     a = Agent(fleet, "a", 'log = l keep_time="7d"', quorum="a")
     assert "set data_dir" in a.run("config", "check")

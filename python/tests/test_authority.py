@@ -138,6 +138,7 @@ def test_outbound_only_members_reach_each_other(realm):
     assert b.request("c", b"?", timeout=30).data == b"?"
 
 
+@pytest.mark.slow
 def test_a_relayed_request_keeps_the_rights_of_its_origin(realm, caplog):
     caplog.set_level(logging.INFO, "bruit")
     hr = realm.start("hr", "member")
@@ -184,6 +185,7 @@ def test_without_an_authority_a_tool_must_read_the_members_identity(realm):
     assert realm.tool(None, a, "members").returncode == realm.tool("moved", a, "tags", "--set", "k=3").returncode == 0
 
 
+@pytest.mark.slow
 def test_the_cli_certifies_a_public_key_and_revokes_a_name(realm):
     a, file, authority = realm.start("a", "admin"), realm.directory / "b", realm.directory / "authority"
 

@@ -12,6 +12,7 @@ import sys
 from types import SimpleNamespace
 
 import bruit
+import pytest
 from authority import Realm
 from conftest import until
 
@@ -31,6 +32,7 @@ def ask(member, expression):
     return ast.literal_eval(member.stdout.readline())
 
 
+@pytest.mark.slow
 def test_no_step_of_the_upgrade_loses_data(tmp_path):
     members, written = {}, []
 

@@ -102,6 +102,7 @@ def take_baseline(realm, node):
 
 
 @pytest.mark.parametrize("before", ["off", "require"], ids=["rollout", "rotation"])
+@pytest.mark.slow
 def test_older_data_reaches_only_newcomers_with_a_baseline(realm, before):
     data_dir, new = realm.directory / "data", bruit.identity(realm.directory / "new")
     with realm.start("author", "member", data_dir=data_dir, authorship=before) as author:

@@ -61,6 +61,7 @@ def members(request):
         yield members
 
 
+@pytest.mark.slow
 def test_joins_and_leaves_lose_no_entry_and_no_increment(members):
     def count():
         total = 0
@@ -81,6 +82,7 @@ def test_joins_and_leaves_lose_no_entry_and_no_increment(members):
     assert members.cache.get_many(KEYS) == dict.fromkeys(KEYS, b"old")
 
 
+@pytest.mark.slow
 def test_a_crash_costs_entries_only_without_a_backup(members):
     while members.others:
         before, victim = len(members.cache.get_many(KEYS)), members.others.pop()
@@ -91,6 +93,7 @@ def test_a_crash_costs_entries_only_without_a_backup(members):
         members.settle()
 
 
+@pytest.mark.slow
 def test_a_member_that_was_suspended_serves_no_stale_value(members):
     sleeper = members.others[0]
     pause(sleeper.pid)

@@ -7,6 +7,7 @@ import itertools
 import bruit
 import flask
 import flask_caching
+import pytest
 import upstream
 
 ADAPTER = """
@@ -25,6 +26,7 @@ class TestBruit(common.CommonTests, clear.ClearTests, has.HasTests, serializer.S
 WITHOUT_XPROCESS = "import sys, types; sys.modules['xprocess'] = types.SimpleNamespace(ProcessStarter=None)"
 
 
+@pytest.mark.slow
 def test_the_tests_of_cachelib_pass(tmp_path):
     upstream.extract("cachelib", tmp_path, "tests/*.py")
     (tmp_path / "pytest.ini").touch()

@@ -30,6 +30,7 @@ sys.modules["channels_redis.core"] = types.SimpleNamespace(ChannelFull=bruit.cha
 """
 
 
+@pytest.mark.slow
 def test_the_tests_of_channels_redis_pass(tmp_path):
     upstream.extract("channels_redis", tmp_path, "tests/test_core.py")
     (tmp_path / "conftest.py").write_text(ADAPTER)

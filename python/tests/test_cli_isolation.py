@@ -22,6 +22,7 @@ def command(node, line):
     "line", ["request a t", "request a t --format json", "request a fail", "query t", "kv get m k", "members"]
 )
 @pytest.mark.unix("a pseudo-terminal")
+@pytest.mark.slow
 def test_a_terminal_gets_no_control_characters(line):
     with alone("a", meta={"k": HOSTILE}) as node:
         node.on_message("t", lambda message: message.reply(HOSTILE.encode()))
@@ -81,6 +82,7 @@ def test_a_monitor_is_not_a_receiver(monitored):
     assert [next(items)["data"] for _ in range(2)] == ["1", "2"]
 
 
+@pytest.mark.slow
 def test_a_blocked_monitor_loses_messages_and_learns_how_many(node, monitored):
     (b, items), sent, handled = monitored, 12_000, []
     node.on_message("t", lambda message: handled.append(len(message.data)))

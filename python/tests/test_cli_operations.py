@@ -3,12 +3,14 @@
 import signal
 import subprocess
 
+import pytest
 from agents import CALM, KEY, LIMIT, LINUX, OTHER_KEY
 from conftest import until
 
 pytestmark = LINUX
 
 
+@pytest.mark.slow
 def test_link_eviction_spares_locks_and_relayed_streams(fleet):
     a = fleet.agent("a", max_links=2, quorum="a", quorum_lease="5s", **CALM)
     b = fleet.agent("b", "map = m", seed=a.host, **CALM)
@@ -42,6 +44,7 @@ def test_a_member_at_max_links_answers_a_relayed_request(fleet):
         assert node.name in a.run("info", node.name)
 
 
+@pytest.mark.slow
 def test_a_member_behind_a_relay_answers(fleet):
     gateway = fleet.agent("gateway", **CALM)
     b = fleet.agent("b", seed=gateway.host, **CALM)
@@ -54,6 +57,7 @@ def test_a_member_behind_a_relay_answers(fleet):
     until(lambda: b.attempt("doctor")[0] == 0, LIMIT)
 
 
+@pytest.mark.slow
 def test_a_stream_reports_a_frozen_node_and_continues(fleet):
     a = fleet.agent("a", "map = m")
     a.run("kv", "put", "m", "k", "1")
@@ -66,6 +70,7 @@ def test_a_stream_reports_a_frozen_node_and_continues(fleet):
     assert b"responds again" in watch.stderr.readline() and watch.stdout.readline() == b"k = 2\n"
 
 
+@pytest.mark.slow
 def test_every_kind_of_data_is_listed_and_read(fleet):
     kinds = "open = map:m, set:s, counter:c, rate:1h:r, text:t, log:l"
     a = fleet.agent("a", quorum="a", quorum_lease="4s", **CALM)
@@ -99,6 +104,7 @@ def test_every_kind_of_data_is_listed_and_read(fleet):
         assert a.run("leader", "jobs", "nightly") == "n\n"
 
 
+@pytest.mark.slow
 def test_keys_warns_of_a_member_that_has_left(fleet):
     a, b = fleet.agent("a"), fleet.agent("b", join_commands="true", join_timeout="10s")
     assert "E_REFUSED" in b.attempt("join", "exec:true")[2]

@@ -313,6 +313,7 @@ def test_a_set_tells_its_changes(node):
     assert [(change.key, change.value) for change in watch] == [("new", True), ("old", None)]
 
 
+@pytest.mark.slow
 def test_a_counter_adds_up_what_all_members_add(bruit_cluster):
     nodes = bruit_cluster(3)
 

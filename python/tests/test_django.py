@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import upstream
 
 ADAPTER = """
@@ -48,6 +49,7 @@ class TestCoroutines(tests.BaseCacheTests, test.TestCase):
 """
 
 
+@pytest.mark.slow
 def test_the_tests_of_django_pass(tmp_path):
     upstream.extract("django", tmp_path, "tests/cache/*", "tests/sessions_tests/*")
     (tmp_path / "tests/test_bruit.py").write_text(ADAPTER)

@@ -48,6 +48,7 @@ def count(total, event):
 # Batches.
 
 
+@pytest.mark.slow
 def test_a_killed_writer_leaves_whole_batches_on_its_disk_and_at_others(bruit_cluster, script, tmp_path):
     nodes = bruit_cluster(1)
     theirs = nodes[0].log("orders")
@@ -313,6 +314,7 @@ def write_segments(node, **keep):
 
 
 @pytest.mark.parametrize("keep", [{"keep_of_topic": 1}, {"keep_of_member": 1_000}, {}], ids=["topic", "member", "released"])
+@pytest.mark.slow
 def test_a_missing_segment_file_is_not_taken_for_compaction(bruit_cluster, tmp_path, keep):
     with alone("a", data_dir=tmp_path) as node:
         write_segments(node, **keep)

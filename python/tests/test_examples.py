@@ -68,6 +68,7 @@ def test_asyncio_chat(example):
     assert bob.finish()[0] == 0
 
 
+@pytest.mark.slow
 def test_fanout(example):
     first = example("fanout.py", "work", "w1", "127.0.0.1:0")
     address = first.expect("w1 at")
@@ -118,6 +119,7 @@ def test_flags(example):
         assert worker.finish()[0] == 0
 
 
+@pytest.mark.slow
 def test_run_once(example):
     workers, seeds = [], []
     for name in "abc":

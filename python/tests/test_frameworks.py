@@ -31,6 +31,7 @@ def alive(members: dict[str, Any]) -> int:
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.slow
 def test_fastapi_workers_find_each_other_and_share_flags(tmp_path):
     pytest.importorskip("fastapi")
     from_page("app.py", tmp_path)

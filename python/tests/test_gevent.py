@@ -112,6 +112,7 @@ WAITS = """
 
 
 @pytest.mark.parametrize("mode", ["patched", "unpatched"])
+@pytest.mark.slow
 def test_waits_yield_to_other_greenlets(script, mode):
     script(WAITS, mode).succeed(90)
 
@@ -120,6 +121,7 @@ def test_waits_yield_to_other_greenlets(script, mode):
 @pytest.mark.skipif(importlib.util.find_spec("gunicorn") is None, reason="gunicorn is not installed")
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("options", [["--preload"], []], ids=["preload", "lazy"])
+@pytest.mark.slow
 def test_gunicorn_with_gevent_workers(tmp_path, options):
     (tmp_path / "app.py").write_text(
         "import os, bruit\n"

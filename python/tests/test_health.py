@@ -3,6 +3,7 @@
 import signal
 import socket
 
+import pytest
 from agents import LIMIT, LINUX, OTHER_KEY, Agent
 from conftest import until
 
@@ -24,6 +25,7 @@ def recovers(agent):
     agent.run("health", "--strict", "--wait", "1m")
 
 
+@pytest.mark.slow
 def test_a_node_is_unready_until_its_seed_starts(fleet):
     b = fleet.agent("b", seed=fleet.host("a"), seed_retry_max="1s")
     expect(b, "never_joined", "no process listens", ready=False)
@@ -35,6 +37,7 @@ def test_a_node_is_unready_until_its_seed_starts(fleet):
     recovers(b)
 
 
+@pytest.mark.slow
 def test_the_first_member_is_ready_but_not_one_with_a_wrong_key_or_name(fleet):
     seeds = ", ".join(map(fleet.host, "abc"))
     a = fleet.agent("a", seeds=seeds)
@@ -43,6 +46,7 @@ def test_the_first_member_is_ready_but_not_one_with_a_wrong_key_or_name(fleet):
     expect(fleet.agent("c", seed=a.host, name="a"), "refused", "name in use", ready=False)
 
 
+@pytest.mark.slow
 def test_lost_voters_stall_the_order(fleet):
     options = {"seed": fleet.host("a"), "quorum": "a,b,c", "readiness": "quorum", "quorum_lease": "2s"}
     a, b, c = (fleet.agent(name, "log = orders one_order=true", **options) for name in "abc")
@@ -58,6 +62,7 @@ def test_lost_voters_stall_the_order(fleet):
     expect(a, "order_stalled", "no quorum of the voters answers", ready=False)
 
 
+@pytest.mark.slow
 def test_a_full_disk_causes_lag(fleet):
     a = fleet.agent("a", "map = m", "log = l")
     b = fleet.agent("b", "map = m", "log = l", seed=a.host, data_dir="data", health_patience="2s")
@@ -73,6 +78,7 @@ def test_a_full_disk_causes_lag(fleet):
     b.run("health", "--wait", "1m")
 
 
+@pytest.mark.slow
 def test_a_script_that_holds_up_events_is_named(fleet):
     a = fleet.agent("a", "handler = user:x=until test -e go; do sleep 0.1; done", health_patience="1s")
     a.run("event", "x")

@@ -102,6 +102,7 @@ CHUNKED = 'sub_filter_types *; sub_filter "this never occurs" "";'
     [("http", ""), ("https", ""), ("http", KEEP_ALIVE + CHUNKED), ("https", "keepalive_timeout 0;")],
     ids=["http", "https", "keep-alive and chunked", "no keep-alive"],
 )
+@pytest.mark.slow
 def test_a_member_joins_talks_and_leaves_by_post(site, scheme, directives):
     nginx = site.nginx(scheme, directives)
     a, b = site.member(), site.client(nginx.url)

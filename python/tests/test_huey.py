@@ -52,6 +52,7 @@ def crash_once():
 """
 
 
+@pytest.mark.slow
 def test_the_tests_of_huey_pass(tmp_path, monkeypatch):
     upstream.extract("huey", tmp_path / "source", "huey/tests/base.py", "huey/tests/test_storage.py")
     tests = tmp_path / "source/huey/tests"
@@ -64,6 +65,7 @@ def test_the_tests_of_huey_pass(tmp_path, monkeypatch):
 
 
 @pytest.mark.unix("huey's process workers")
+@pytest.mark.slow
 def test_a_consumer_runs_the_tasks_of_other_processes_despite_a_crash(tmp_path, script):
     producer = """
     import sys

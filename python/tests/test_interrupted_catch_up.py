@@ -93,6 +93,7 @@ def assert_settles_after_a_warning(node, data, caplog):
     until(lambda: 'only part of its data: the catch-up from "source"' in caplog.text, LIMIT)
 
 
+@pytest.mark.slow
 def test_a_partial_copy_and_its_copies_wait_for_the_source(source, kind, tmp_path):
     seed = source("crash", data_dir=str(tmp_path / "source"))
     with reader("first", seed, data_dir=str(tmp_path / "first")) as first:
@@ -108,6 +109,7 @@ def test_a_partial_copy_and_its_copies_wait_for_the_source(source, kind, tmp_pat
             assert first.stats()["catch_ups_incomplete"] == second.stats()["catch_ups_incomplete"] == 0
 
 
+@pytest.mark.slow
 def test_forgetting_the_source_ends_the_wait_and_the_lag(source, kind, tmp_path, caplog):
     with reader("first", source("crash", data_dir=str(tmp_path))) as node:
         data = getattr(node, kind)("data")
@@ -118,6 +120,7 @@ def test_forgetting_the_source_ends_the_wait_and_the_lag(source, kind, tmp_path,
         assert all(f'check="{check}"}} 0' in node.metrics() for check in ("catch_up_stalled", "replication_lag"))
 
 
+@pytest.mark.slow
 def test_a_source_that_returns_empty_causes_a_warning(source, kind, tmp_path, caplog):
     with reader("first", source("crash", data_dir=str(tmp_path))) as node:
         data = getattr(node, kind)("data")
@@ -128,6 +131,7 @@ def test_a_source_that_returns_empty_causes_a_warning(source, kind, tmp_path, ca
 
 
 @linux
+@pytest.mark.slow
 def test_a_source_that_exits_without_a_store_causes_a_warning(source, kind, caplog):
     with reader("first", source("crash")) as node:
         assert_settles_after_a_warning(node, getattr(node, kind)("data"), caplog)
@@ -157,12 +161,14 @@ def park(script, keeper, tmp_path):
     return run
 
 
+@pytest.mark.slow
 def test_a_partly_parked_copy_warns_the_application_that_opens_it(park, keeper, caplog):
     park(ITEMS * 4000 // 2)
     with reader("worker", keeper.address) as worker:
         assert_settles_after_a_warning(worker, worker.map("data"), caplog)
 
 
+@pytest.mark.slow
 def test_a_keeper_that_leaves_passes_its_partial_copy_on(park, keeper, caplog):
     park(ITEMS * 4000 // 2)
     with reader("next", keeper.address) as node:
@@ -182,6 +188,7 @@ def test_leaving_with_an_emptied_collection_is_no_failure(keeper):
         assert worker.stats()["hand_overs_failed"] == 0
 
 
+@pytest.mark.slow
 def test_a_keeper_warns_if_the_source_exits_before_its_first_page(park, caplog):
     park(10_000)
     until(lambda: 'only part of its data: the catch-up from "source"' in caplog.text, LIMIT)

@@ -67,6 +67,7 @@ async def home(request: fastapi.Request, node: bruit.fastapi.Node):
 """
 
 
+@pytest.mark.slow
 def test_the_tests_of_limits_pass(tmp_path):
     upstream.extract("limits", tmp_path, "tests/*__init__.py", "tests/utils.py", "tests/*test_st*.py")
     (tmp_path / "test_bruit.py").write_text(ADAPTER)

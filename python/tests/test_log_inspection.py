@@ -25,6 +25,7 @@ def read(log, **selection):
 
 
 @in_both_orders
+@pytest.mark.slow
 def test_selections(bruit_cluster, order):
     a, b, late = bruit_cluster(3, **order)
     log, other = a.log("log"), b.log("log")
@@ -46,6 +47,7 @@ def test_selections(bruit_cluster, order):
 
 @in_both_orders
 @pytest.mark.parametrize("limit", [{}, {"keep_events": 100}], ids=["all", "100"])
+@pytest.mark.slow
 def test_counts_leave_out_compacted_events(bruit_cluster, order, limit):
     logs = [node.log("log", keep_of_topic=2, **limit) for node in bruit_cluster(2, **order)]
     events = [(f"t{i % 7 if i % 5 else i + 10}", b"%d" % i) for i in range(600)]
@@ -125,6 +127,7 @@ def test_a_purge_erases_the_files(tmp_path):
     assert not any(b"secret" in path.read_bytes() for path in tmp_path.glob("log-*/*"))
 
 
+@pytest.mark.slow
 def test_the_size_of_an_event_does_not_grow_with_past_writers(tmp_path):
     sizes = []
     with alone("a", data_dir=tmp_path) as node:

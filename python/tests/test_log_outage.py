@@ -70,6 +70,7 @@ def fill_and_stop(member, **options):
     [(lose_tail, {}), (lose_head, COMPACTED), (lose_tail, {"quorum": "b", "quorum_lease": "2s"})],
     ids=["tail", "compacted", "ordered"],
 )
+@pytest.mark.slow
 def test_a_damaged_copy_and_a_newcomer_wait_for_the_intact_one(member, tmp_path, harm, options):
     fill_and_stop(member, **options)
     harm(tmp_path.glob("b/log-*/segment-*"))
@@ -87,6 +88,7 @@ def test_a_damaged_copy_and_a_newcomer_wait_for_the_intact_one(member, tmp_path,
         assert json.loads(reader.expect("read", LIMIT)) == expected
 
 
+@pytest.mark.slow
 def test_events_that_were_compacted_during_the_outage_leave_no_gap(member, tmp_path):
     fill_and_stop(member, **COMPACTED)
     assert member("b", "overwrite", **COMPACTED).finish(LIMIT)[0] == 0
@@ -99,6 +101,7 @@ def test_events_that_were_compacted_during_the_outage_leave_no_gap(member, tmp_p
     assert json.loads(damaged.expect("read", LIMIT)) == expected
 
 
+@pytest.mark.slow
 def test_a_stale_member_waits_behind_the_damaged_copy(member, tmp_path):
     with alone("stale", data_dir=tmp_path / "stale") as node:
         node.log("orders").append(b"-1")
@@ -113,6 +116,7 @@ def test_a_stale_member_waits_behind_the_damaged_copy(member, tmp_path):
     assert json.loads(stale.expect("read", LIMIT)) == [[number, 0] for number in range(-1, EVENTS)]
 
 
+@pytest.mark.slow
 def test_a_forgotten_member_that_returns_fills_the_gap(member, tmp_path):
     def read():
         return [(int(event.data), event.missing) for event in orders.read(timeout=LIMIT)]

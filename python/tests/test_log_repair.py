@@ -68,6 +68,7 @@ def test_damage_among_expired_events_hides_no_others(tmp_path, count, harm):
 
 
 @pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.slow
 def test_a_compacted_log_is_repaired_without_a_gap(bruit_cluster, tmp_path, harm):
     nodes = bruit_cluster(1, keep_of_topic=1)
     options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}
@@ -86,6 +87,7 @@ def test_a_compacted_log_is_repaired_without_a_gap(bruit_cluster, tmp_path, harm
 
 @pytest.mark.parametrize("limits", [{}, {"keep_of_topic": 1}], ids=["plain", "compacted"])
 @pytest.mark.parametrize("harm", [HARMS["first sector"], lambda log: remove_segment(log, 2)], ids=["header", "segment"])
+@pytest.mark.slow
 def test_verify_accepts_a_repaired_log_until_it_loses_more(bruit_cluster, tmp_path, harm, limits):
     nodes = bruit_cluster(1, **limits)
     options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}
@@ -106,6 +108,7 @@ def test_verify_accepts_a_repaired_log_until_it_loses_more(bruit_cluster, tmp_pa
 
 
 @pytest.mark.parametrize("one_order", [False, True], ids=["causal order", "total order"])
+@pytest.mark.slow
 def test_an_open_log_repairs_a_rewritten_segment_twice(tmp_path, one_order):
     rng, current = random.Random(1), {}
     options = {"bind": "127.0.0.1:0", "quorum": "a", "keep_of_topic": 1}
@@ -136,6 +139,7 @@ def test_an_open_log_repairs_a_rewritten_segment_twice(tmp_path, one_order):
 
 
 @pytest.mark.parametrize("has_copy", [True, False], ids=["another copy", "the only copy"])
+@pytest.mark.slow
 def test_an_ordered_reader_does_not_end_before_a_lost_tail(tmp_path, has_copy):
     def member(name, *seeds):
         return bruit.Node(name, bind="127.0.0.1:0", quorum="a", seeds=seeds, data_dir=tmp_path / name)

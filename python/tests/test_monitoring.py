@@ -57,6 +57,7 @@ def test_the_address_is_checked():
 
 @pytest.mark.skipif(not (shutil.which("prometheus") and shutil.which("promtool")), reason=NO_PROMETHEUS)
 @pytest.mark.timeout(180)
+@pytest.mark.slow
 def test_prometheus_reads_the_metrics_and_knows_the_rules_and_the_dashboard(tmp_path):
     check = subprocess.run(["promtool", "check", "rules", MONITORING / "alerts.yml"], capture_output=True, text=True)
     assert check.returncode == 0, check.stdout + check.stderr
@@ -109,6 +110,7 @@ def test_prometheus_reads_the_metrics_and_knows_the_rules_and_the_dashboard(tmp_
 
 @pytest.mark.skipif(not CHROMIUM, reason=NO_CHROMIUM)
 @pytest.mark.timeout(180)
+@pytest.mark.slow
 def test_the_page_shows_the_cluster_in_a_browser():
     evil = "<img src=x onerror=document.title='broken'>"
     with cluster(3, timeout=60, http=0, quorum="n0", **CALM) as nodes:

@@ -100,6 +100,7 @@ def test_a_timeout_names_the_lock_and_its_holder(voter, timeout):
 
 
 @pytest.mark.linux("/proc")
+@pytest.mark.slow
 def test_the_exit_of_a_holder_that_leads_the_voters_needs_no_election_timeout(script):
     # An election timeout would end at least four heartbeats after the kill.
     options = {"quorum": "a,b,c", "quorum_heartbeat": "1s"}

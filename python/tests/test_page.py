@@ -20,6 +20,7 @@ def click(tab, selector):
 
 
 @pytest.mark.parametrize("size", [5, 150])
+@pytest.mark.slow
 def test_a_dead_member_comes_first(fleet, size):
     a = fleet.agent("a", probe_interval="1s", probe_timeout="900ms", probe_timeout_min="900ms")
     nodes = [fleet.node(f"web-{number:03}", a, **CALM) for number in range(size - 1)]
@@ -40,6 +41,7 @@ def test_a_dead_member_comes_first(fleet, size):
         assert tab.problems == []
 
 
+@pytest.mark.slow
 def test_a_page_without_responses_says_that_it_is_stale(fleet):
     a = fleet.agent("a", seed=fleet.host("nobody"))
     with Browser(f"http://{a.host}:9100/") as tab:
@@ -51,6 +53,7 @@ def test_a_page_without_responses_says_that_it_is_stale(fleet):
 
 
 @pytest.mark.parametrize("token", [None, "secret"])
+@pytest.mark.slow
 def test_shared_data_is_listed_and_its_values_need_the_token(fleet, token):
     a = fleet.agent("a", "map = prices", "log = orders", quorum="a", quorum_lease="4s", http_token=token, **CALM)
     node = fleet.node("worker", a, quorum="a", quorum_lease="4s", **CALM)

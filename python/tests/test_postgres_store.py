@@ -67,21 +67,25 @@ def read(log, **selection):
     return [event.data for event in log.read(timeout=60, **selection)]
 
 
+@pytest.mark.slow
 def test_the_store_keeps_the_contract(postgres):
     bruit.testing.check_log_store(lambda: PostgresStore(postgres.url, "contract"))
 
 
+@pytest.mark.slow
 def test_a_schema_has_one_writer(postgres):
     with contextlib.closing(PostgresStore(postgres.url, "taken")), pytest.raises(RuntimeError, match="in use"):
         PostgresStore(postgres.url, "taken")
 
 
+@pytest.mark.slow
 def test_the_example_resumes_its_reader(postgres, capsys):
     for text in ("hello", "again"):
         EXAMPLE["main"](postgres.url, text)
         assert capsys.readouterr().out == f"{text}\n"
 
 
+@pytest.mark.slow
 def test_events_survive_a_crash_of_the_database(postgres):
     with alone("a") as node:
         log = node.log("log", store=PostgresStore(postgres.url, "crash"))
@@ -97,6 +101,7 @@ def test_events_survive_a_crash_of_the_database(postgres):
         assert read(log) == [b"before", b"after"]
 
 
+@pytest.mark.slow
 def test_selections_statistics_and_purge_work_after_a_restart(postgres):
     def opened(node):
         return node.log("log", store=PostgresStore(postgres.url, "queries"))

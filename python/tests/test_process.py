@@ -531,6 +531,7 @@ def test_children_of_a_busy_process_may_make_their_own_nodes(script):
 
 @pytest.mark.unix("fork")
 @pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+@pytest.mark.slow
 def test_multiprocessing(script, tmp_path, method):
     program = f"""
 import multiprocessing, os, sys

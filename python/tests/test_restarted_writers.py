@@ -33,6 +33,7 @@ def test_unsent_writes_reach_all_replicas_without_periodic_anti_entropy(bruit_cl
 
 
 @pytest.mark.parametrize("overwrites", [False, True])
+@pytest.mark.slow
 def test_a_compacted_log_grows_linearly_with_its_openings_and_keeps_their_order(tmp_path, overwrites):
     openings = 300
     with alone("a", data_dir=tmp_path, keep_of_topic=1) as node:

@@ -172,6 +172,7 @@ ACTIONS = [join, read, get_keys, send, broadcast, write, append, lock, vote, set
 
 
 @pytest.mark.parametrize("action", [*ACTIONS, tool_write])
+@pytest.mark.slow
 def test_the_table_of_rights_is_true(action, tmp_path):
     row = start = f"| {action.__doc__} |"
     for kind in ACTORS:

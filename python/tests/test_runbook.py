@@ -55,6 +55,7 @@ def follow(agents, title, blocks=slice(None)):
                     subprocess.run(["sh", "-exc", shell], cwd=agent.path, env=agent.env, check=True, timeout=2 * LIMIT)
 
 
+@pytest.mark.slow
 def test_key_rotation_and_upgrade(agents):
     follow(agents, "Rotate the key")
     follow(agents, "Upgrade")
@@ -63,6 +64,7 @@ def test_key_rotation_and_upgrade(agents):
 
 
 @pytest.mark.parametrize(("title", "lost", "new"), [("A voter is lost", "c", "d"), ("A majority is lost", "bc", "de")])
+@pytest.mark.slow
 def test_lost_voters(fleet, agents, title, lost, new):
     # A list waits until this voter has the write.
     agents["a"].run("agreed", "list", "config")
@@ -76,6 +78,7 @@ def test_lost_voters(fleet, agents, title, lost, new):
     until(lambda: agents["a"].attempt("doctor")[0] == 0, LIMIT)
 
 
+@pytest.mark.slow
 def test_a_full_disk(agents):
     a = agents["a"]
     a.set_disk_full(True)
@@ -90,6 +93,7 @@ def test_a_full_disk(agents):
     assert a.run("kv", "get", "config", "other") == "x"
 
 
+@pytest.mark.slow
 def test_backup_and_restore(agents):
     until(lambda: any(b"before" in file.read_bytes() for file in agents["a"].path.glob("data/map-*.bruit")), LIMIT)
     follow(agents, "Back up")

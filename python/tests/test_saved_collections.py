@@ -65,6 +65,7 @@ node.stop()
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.slow
 def test_writes_during_a_rewrite_survive_a_stop_and_a_kill_leaves_an_earlier_state(tmp_path: Path, is_killed: bool) -> None:
     command = [sys.executable, "-c", WRITER, str(tmp_path)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as writer:

@@ -121,6 +121,7 @@ def script(fleet, serf):
     return {**results, "keyring": json.loads(read("keyring")), "events": set(normalized(read("events.a")))}
 
 
+@pytest.mark.slow
 def test_a_script_gets_the_same_results(tmp_path):
     with Fleet(tmp_path / "serf") as theirs, Fleet(tmp_path / "bruit") as ours, concurrent.futures.ThreadPoolExecutor() as pool:
         expected = pool.submit(script, theirs, ["serf"])

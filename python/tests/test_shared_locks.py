@@ -172,6 +172,7 @@ def test_any_member_learns_who_holds_a_lock(nodes):
     assert not any(lock.locked() for lock in locks)
 
 
+@pytest.mark.slow
 def test_more_tasks_than_a_node_has_claims_take_turns_in_order(nodes):
     async def crowd(node):
         lock, order = node.lock("crowd"), []

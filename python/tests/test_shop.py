@@ -48,6 +48,7 @@ class Visitor:
 
 @pytest.mark.unix("SIGHUP")
 @pytest.mark.parametrize("server", COMMANDS)
+@pytest.mark.slow
 def test_the_shop_survives_a_reload_and_a_killed_worker(server, tmp_path, monkeypatch):
     def prices():
         return [until(lambda item=item: web.ask(f"/prices/{item}"), 60)["cents"] for item in range(20)]

@@ -97,6 +97,7 @@ def test_a_text_that_each_opening_rewrites_does_not_grow(node):
 
 
 @linux
+@pytest.mark.slow
 def test_a_killed_writer_continues_its_part_even_from_a_restored_backup(node, member, tmp_path):
     hits, sizes = node.counter("hits").settled(20), set()
     disk, backup = tmp_path / "disk", tmp_path / "backup"
@@ -121,6 +122,7 @@ def test_an_heir_replays_a_write_that_reached_neither_a_replica_nor_the_disk(mem
         assert heir.counter("hits").settled(20).value == (1 if is_restored else 11)
 
 
+@pytest.mark.slow
 def test_restarts_add_no_parts_to_a_rate(node, member):
     rate, sizes = node.rate("api", window=36_000).settled(20), set()
     for _ in range(6):

@@ -354,6 +354,7 @@ def test_without_matplotlib_a_picture_says_what_to_install(script):
     assert "pip install bruit[plot]" in program.succeed()
 
 
+@pytest.mark.slow
 def test_pictures_are_written_as_png_and_svg(report, tmp_path):
     pytest.importorskip("matplotlib", reason="matplotlib is not installed; pip install bruit[plot]")
     from bruit.sim import plot

@@ -204,6 +204,7 @@ def history(seed):
     return simulate(busy_cluster, seeds=[seed], network={"loss": 0.05}, **options)[0]
 
 
+@pytest.mark.slow
 def test_a_seed_replays_exactly_in_any_process():
     expected = history(1)
     for hash_seed in ("1", "2"):
@@ -211,6 +212,7 @@ def test_a_seed_replays_exactly_in_any_process():
         assert (done.stdout.strip(), done.stderr) == (expected, "")
 
 
+@pytest.mark.slow
 def test_the_example_finds_its_bug_and_the_fix_passes():
     found = python(EXAMPLE)
     assert found.returncode == 1 and "was issued twice" in found.stderr

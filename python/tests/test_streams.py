@@ -105,6 +105,7 @@ def test_written_data_is_read_at_the_other_end(pair, data, compress):
 
 @pytest.mark.parametrize("compress", [False, True])
 @pytest.mark.timeout(180)
+@pytest.mark.slow
 def test_a_hundred_megabytes_pass_both_ways_at_once_and_leave_no_memory_behind(pair, compress):
     a, b = pair
     near, far = both_ends(a, b, compress=compress)
@@ -536,6 +537,7 @@ async def test_asyncio_raises_for_missing_data_and_for_long_lines():
         far.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [False, True])
 @pytest.mark.timeout(180)
 @run

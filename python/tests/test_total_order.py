@@ -33,6 +33,7 @@ MEMBER = """
 """
 
 
+@pytest.mark.slow
 def test_all_members_read_one_order_although_each_is_killed_in_turn(bruit_cluster, script, tmp_path):
     voter, names = bruit_cluster(1, quorum="n0", quorum_lease="2s"), "abc"
 
@@ -68,6 +69,7 @@ def positions(events):
     return [(event.position, event.data) for event in events]
 
 
+@pytest.mark.slow
 def test_the_order_survives_kills_that_cost_the_voter_its_state(script, tmp_path):
     options = {**VOTER, "name": "a", "bind": "127.0.0.1:0", "data_dir": str(tmp_path / "a"), "log_level": 0}
     for run in "xyz":

@@ -102,6 +102,7 @@ def test_an_ephemeral_key_ends_with_its_owner(keys, member, fault):
 
 
 @FAULTS
+@pytest.mark.slow
 def test_a_lock_delay_outlasts_the_holder(nodes, keys, member, fault):
     holder = member(DELAYING_HOLDER)
     before = time.monotonic()
@@ -124,6 +125,7 @@ def test_the_voters_refuse_a_paused_holders_write(nodes, keys, member):
     assert keys.get("k", consistent=True) == b"second"
 
 
+@pytest.mark.slow
 def test_lifetimes_and_history_survive_a_kill_of_all_durable_voters(tmp_path, script):
     options = {"bind": "127.0.0.1:0", "profile": "local", "quorum": "a,b,c", "quorum_lease": "2s", "quorum_recovery": "manual"}
 

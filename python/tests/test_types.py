@@ -25,6 +25,7 @@ def run(*args: object, cwd: pathlib.Path) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.slow
 def test_stubtest():
     run(
         "-m",
@@ -40,6 +41,7 @@ def test_stubtest():
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.slow
 def test_a_sample_passes_mypy_strict(tmp_path):
     """`make lint` checks the package itself."""
     run("-m", "mypy", "--strict", "--cache-dir", tmp_path, HERE / "typed_sample.py", cwd=tmp_path)

@@ -74,6 +74,7 @@ def group(script: Callable[..., Script], tmp_path: Path) -> Iterator[Group]:
 
 
 @pytest.mark.unix("signals between processes")
+@pytest.mark.slow
 def test_a_silent_holders_lease_ends_although_the_leader_keeps_changing(group: Group) -> None:
     def take_over() -> None:
         with group.client.lock("job", timeout=TIMEOUT):
@@ -94,6 +95,7 @@ def test_a_silent_holders_lease_ends_although_the_leader_keeps_changing(group: G
 
 
 @pytest.mark.unix("signals between processes")
+@pytest.mark.slow
 def test_a_voter_restored_from_a_backup_rejoins_as_a_learner_and_nothing_is_lost(group: Group, tmp_path: Path) -> None:
     keys = group.client.agreed("keys")
     keys.put("before", "1", timeout=TIMEOUT)

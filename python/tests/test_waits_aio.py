@@ -91,6 +91,7 @@ def count(what: str) -> int:
 
 @pytest.mark.linux("/proc")
 @pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.slow
 def test_a_thousand_waiters_need_no_thread_and_end_with_their_node(kind: str) -> None:
     async def main() -> None:
         async with stalled() as nodes:

@@ -50,6 +50,7 @@ def drain(consumer):
 
 
 @with_and_without_voters
+@pytest.mark.slow
 def test_each_event_goes_to_one_consumer_of_each_group(bruit_cluster, voters):
     logs = [node.log("jobs") for node in bruit_cluster(3, **voters)]
     fill(logs[0], *range(3000)).wait(2, 30)
@@ -66,6 +67,7 @@ def test_each_event_goes_to_one_consumer_of_each_group(bruit_cluster, voters):
 
 
 @with_and_without_voters
+@pytest.mark.slow
 def test_progress_outlives_short_lived_consumers(bruit_cluster, worker, voters):
     nodes = bruit_cluster(1, **voters)
     fill(nodes[0].log("jobs"), *(f"exit{number}" for number in range(4)))
@@ -74,6 +76,7 @@ def test_progress_outlives_short_lived_consumers(bruit_cluster, worker, voters):
 
 @with_and_without_voters
 @pytest.mark.parametrize("fate", [Script.kill, Script.pause])
+@pytest.mark.slow
 def test_the_job_of_a_lost_coordinator_is_redelivered_before_its_timeout(bruit_cluster, worker, voters, fate):
     nodes = bruit_cluster(1, **voters)
     jobs = nodes[0].log("jobs")

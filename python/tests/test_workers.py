@@ -87,6 +87,7 @@ def check_reload(web, reload):
 
 @pytest.mark.unix("SIGHUP")
 @pytest.mark.parametrize("server", SERVERS)
+@pytest.mark.slow
 def test_locks_data_caches_and_jobs_survive_a_reload(tmp_path, server):
     (tmp_path / "app.py").write_text(APP)
     with Server(tmp_path, *SERVERS[server].split()) as web:
@@ -97,6 +98,7 @@ def test_locks_data_caches_and_jobs_survive_a_reload(tmp_path, server):
         assert (node.map("shop")["sale"], len(node.log("orders"))) == (b"on", 1)
 
 
+@pytest.mark.slow
 def test_djangos_development_server_reloads(tmp_path):
     (tmp_path / "app.py").write_text(APP)
     (tmp_path / "settings.py").write_text("SECRET_KEY = 'test'\nDEBUG = True\nWSGI_APPLICATION = 'app.wsgi'\n")
@@ -145,6 +147,7 @@ def test_a_lone_worker_confirms_writes_after_predecessors_that_exited_at_once(tm
         node.map("flags").put("c", "").wait("all", timeout=30)
 
 
+@pytest.mark.slow
 def test_a_cache_survives_uvicorn_workers_that_are_recycled_together(tmp_path):
     (tmp_path / "app.py").write_text(APP.replace("_SUCCESSOR = 25", "_SUCCESSOR = 55"))
     with Server(tmp_path, *SERVERS["uvicorn"].replace("60", "10").split(), "--limit-max-requests", "1") as web:

@@ -1,4 +1,4 @@
-"""Runs another project's own tests against a backend. `make test-python` fetches their source distributions."""
+"""Runs another project's own tests against a backend. `make test-python-slow` fetches their source distributions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def extract(project: str, directory: pathlib.Path, *patterns: str) -> None:
     """Extract the files that match any of `patterns`, or skip the test if the project has not been fetched."""
     archives = sorted(UPSTREAM.glob(f"{project}-*.tar.gz"))
     if not archives:
-        pytest.skip(f"`make test-python` fetches the tests of {project}")
+        pytest.skip(f"`make test-python-slow` fetches the tests of {project}")
     with tarfile.open(archives[-1]) as archive:
         for member in archive:
             name = member.name.partition("/")[2]
