@@ -133,7 +133,7 @@ fn declarations(header: &str) -> String {
     bare += rest;
     let mut text = String::from(
         "/* bruit.h for ffi.cdef() in LuaJIT and Python's cffi: no comments, directives or string constants.\n   \
-         Generated from ffi/. To regenerate: BRUIT_UPDATE=1 cargo test --test header */\n",
+         Generated from ffi/. To regenerate: BRUIT_UPDATE=1 cargo test --test c header:: */\n",
     );
     let mut is_skipped = false;
     // cbindgen puts the macro on a line of its own, or in front of the declaration.

@@ -94,7 +94,7 @@
 #ifndef BRUIT_H
 #define BRUIT_H
 
-/* Generated from ffi/ by cbindgen. To regenerate: BRUIT_UPDATE=1 cargo test --test header */
+/* Generated from ffi/ by cbindgen. To regenerate: BRUIT_UPDATE=1 cargo test --test c header:: */
 
 #include <stddef.h>
 #include <stdint.h>

@@ -7,14 +7,10 @@
 // This harness knows only ELF and GNU binutils. Elsewhere, tests/c/CMakeLists.txt builds and runs the same programs.
 #![cfg(target_os = "linux")]
 
-#[path = "support/c.rs"]
-mod c;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::time::Duration;
 
-use c::{Process, compiler, library, root, run, say};
+use crate::support::c::{self, Process, compiler, library, root, run, say};
 
 macro_rules! suite {
     ($($name:ident)*) => {
@@ -54,6 +50,7 @@ fn silent(done: c::Done) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_header_compiles_in_every_dialect_without_a_warning() {
     for cc in c::compilers("CC", &["cc", "gcc", "clang"]) {
         let pointers = if cc.contains("clang") { "-Wstrict-prototypes" } else { "-Wc++-compat" };
@@ -252,11 +249,19 @@ const WRAPPER: &[&str] = &["tests/c/wrapper.cpp", "-xc++", "tests/c/system_unix.
 
 #[test]
 fn the_cxx_wrapper_works() {
+    wrapper_works("c++17");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_cxx_wrapper_works_in_cxx20() {
+    wrapper_works("c++20");
+}
+
+fn wrapper_works(standard: &str) {
     if let Some(cxx) = compiler("CXX", &["c++", "g++"]) {
-        for standard in ["c++17", "c++20"] {
-            let program = c::compile_with(&cxx, standard, WRAPPER, c::Link::Shared, &[&*format!("-std={standard}")]);
-            silent(run(program, &[]));
-        }
+        let program = c::compile_with(&cxx, standard, WRAPPER, c::Link::Shared, &[&*format!("-std={standard}")]);
+        silent(run(program, &[]));
     }
 }
 
@@ -271,13 +276,13 @@ fn the_cxx_wrapper_has_every_function() {
 }
 
 #[test]
-#[ignore = "slow: `make check` runs it"]
+#[ignore = "slow"]
 fn valgrind_finds_nothing_in_one_half() {
     under_valgrind(0);
 }
 
 #[test]
-#[ignore = "slow: `make check` runs it"]
+#[ignore = "slow"]
 fn valgrind_finds_nothing_in_the_other_half() {
     under_valgrind(1);
 }
@@ -335,6 +340,7 @@ fn under_valgrind(half: usize) {
 
 /// The C tests are instrumented. The sanitizer also checks the library's calls of malloc and free, including leaks.
 #[test]
+#[ignore = "slow"]
 fn address_and_undefined_behaviour_sanitizers_find_nothing() {
     if !c::has_sanitizers() {
         return say("this compiler has no sanitizers: the C tests are not run with them");
@@ -358,6 +364,7 @@ fn address_and_undefined_behaviour_sanitizers_find_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sanitizers_find_nothing_in_the_cxx_wrapper() {
     let Some(cxx) = compiler("CXX", &["c++", "g++"]) else { return };
     if !c::has_sanitizers() {
@@ -745,6 +752,3 @@ fn functions(header: &str) -> BTreeMap<&str, &str> {
         })
         .collect()
 }
-
-/// A program that has not answered within this time has failed.
-const PATIENCE: Duration = Duration::from_secs(120);

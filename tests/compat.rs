@@ -6,8 +6,6 @@
 // The earlier releases ran only on Linux.
 #![cfg(target_os = "linux")]
 
-#[path = "support/c.rs"]
-mod c;
 #[path = "compat/release_0d3d937.rs"]
 mod release_0d3d937;
 #[path = "compat/0.1/rust.rs"]
@@ -16,18 +14,14 @@ mod rust;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
-use std::time::Duration;
 use std::{env, fs, thread};
 
-use c::{Link, Process, compiler, root, run, say};
+use crate::support::c::{self, Link, Process, compiler, root, run, say};
 
 const VERSION: &str = "0.1";
 
 /// All frozen releases, for the checks that apply to each of them alike.
-const RELEASES: [&str; 2] = [VERSION, release_0d3d937::RELEASE];
-
-/// Longer than any test takes, also on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RELEASES: [&str; 3] = [VERSION, release_0d3d937::RELEASE, "0.1.2"];
 
 fn tree() -> PathBuf {
     c::of_version(VERSION)
@@ -222,6 +216,33 @@ fn example_request_reply() {
     store.passed();
 }
 
+/// The last user logs out before the crash of the other is detected, and perhaps before the two have exchanged their metadata.
+#[test]
+fn example_presence_leaves_after_its_only_peer_has_crashed() {
+    if compiler("CXX", &["c++", "g++"]).is_none() {
+        return;
+    }
+    let program = c::example_in(&c::of_version(release_0d3d937::RELEASE), "presence.cpp");
+    for _ in 0..10 {
+        let mut ann = Process::start(&program, &["ann", "127.0.0.1:0"]);
+        let address = ann.line_after("ann is at ");
+        let ben = Process::start(&program, &["ben", "127.0.0.1:0", &address]);
+        ann.line_after("ben is online");
+        drop(ben);
+        ann.end_input();
+        ann.passed();
+    }
+}
+
+#[test]
+fn the_calls_that_release_0_1_2_added_work() {
+    let tree = c::of_version("0.1.2");
+    run(c::example_in(&tree, "added.c"), &[]).passed();
+    if compiler("CXX", &["c++", "g++"]).is_some() {
+        run(c::example_in(&tree, "added.cpp"), &[]).passed();
+    }
+}
+
 #[test]
 fn a_rust_program_of_an_earlier_version_compiles_and_runs() {
     rust::main().unwrap();
@@ -338,7 +359,7 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
     let later = c::out().join("later-library");
     fs::create_dir_all(later.join("ffi")).unwrap();
     let _ = std::os::unix::fs::symlink(root().join("core"), later.join("core"));
-    // Only the name differs from the library of `make demo`, and no header is made. So both share the build of the core.
+    // Only the name differs from the library of `make test-install`, and no header is made. So both share the build of the core.
     fs::write(later.join("build.rs"), "fn main() {}\n").unwrap();
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let line = |key: &str| manifest.lines().find(|line| line.starts_with(key)).expect("the workspace has members");
@@ -380,10 +401,10 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
             cargo.env_remove(name);
         }
     }
-    let words = "build --quiet --offline --profile plain --package later --features like-wheel --target-dir";
+    let words = "build --quiet --offline --package later --features bruit-core/like-tests --target-dir";
     let built = cargo.current_dir(&later).args(words.split(' ')).arg(target).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    let dir = target.join("plain").display().to_string();
+    let dir = target.join("debug").display().to_string();
     let flags = [&*format!("-L{dir}"), &*format!("-Wl,-rpath,{dir}"), "-llater", "-pthread"];
     run_suite(&c::compile_suite_in(root(), "with-later", Link::Not, &flags), TAKE_LONG);
 }
@@ -408,9 +429,9 @@ fn abidiff_finds_no_change_but_additions() {
         c::compile_in(tree, &cc, name, &[source.to_str().unwrap()], Link::Not, &["-w", "-shared", "-fPIC"])
     };
     let now = described(root(), "now");
-    for (release, growth) in RELEASES.into_iter().zip(["growth.abignore", "0d3d937/growth.abignore"]) {
+    for release in RELEASES {
         let before = described(&c::of_version(release), release);
-        let growth = root().join("tests/compat").join(growth);
+        let growth = c::of_version(if release == VERSION { "" } else { release }).join("growth.abignore");
         let growth = ["--no-added-syms", "--suppressions", growth.to_str().unwrap()];
         run("abidiff", &[&growth[..], &[before.to_str().unwrap(), now.to_str().unwrap()]].concat()).passed();
     }

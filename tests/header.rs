@@ -1,4 +1,4 @@
-//! `include/bruit.h` and `include/bruit.cdef` match the sources in `ffi`. `BRUIT_UPDATE=1 cargo test --test header` updates them.
+//! `include/bruit.h` and `include/bruit.cdef` match the sources in `ffi`. `BRUIT_UPDATE=1 cargo test --test c header::` updates them.
 //!
 //! `tests/c.rs` compiles the header as C and C++, and checks the layout of its structs.
 
@@ -33,7 +33,7 @@ fn matches_the_sources(name: &str) {
     let difference = kept.lines().zip(made.lines()).position(|(a, b)| a != b);
     assert!(
         kept == made,
-        "include/{name} differs from ffi/, first in line {}: run BRUIT_UPDATE=1 cargo test --test header",
+        "include/{name} differs from ffi/, first in line {}: run BRUIT_UPDATE=1 cargo test --test c header::",
         difference.map_or(kept.lines().count().min(made.lines().count()) + 1, |line| line + 1)
     );
 }

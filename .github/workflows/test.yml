@@ -9,10 +9,6 @@ on:
 permissions:
   contents: read
 
-env:
-  CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_DEV_DEBUG: 0
-
 defaults:
   run:
     shell: bash
@@ -41,7 +37,7 @@ jobs:
           python-version: "3.12"
       - name: Add the loopback addresses that Linux has by default
         run: for host in {2..254}; do sudo ifconfig lo0 alias "127.0.0.$host"; done
-      - run: ulimit -n 10240 && make test
+      - run: ulimit -n 10240 && make test test-rust-slow test-simulated-slow test-python-slow
 
   windows:
     runs-on: windows-2025

@@ -2,13 +2,11 @@
 
 #![cfg(unix)] // See windows.rs.
 
-mod support;
-
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixDatagram;
 
+use crate::support::{CALM, Cluster, LIMIT, PATIENCE, Running, bruit, ended, eventually};
 use bruit_core::MemberState;
-use support::{CALM, Cluster, LIMIT, PATIENCE, Running, bruit, ended, eventually};
 
 #[test]
 fn an_agent_joins_runs_commands_and_leaves() {
@@ -61,7 +59,7 @@ fn an_agent_joins_runs_commands_and_leaves() {
 
 #[test]
 fn sighup_reloads_the_configuration() {
-    let folder = support::Folder::new();
+    let folder = crate::support::Folder::new();
     let config = folder.file("agent.conf", "bind = 127.0.0.1:0\nname = web\nmeta.version = 1\n");
     let mut agent = Running(bruit(&format!("agent --config {config}")).env("BRUIT_CLUSTER", "shop").spawn().unwrap());
     let mut lines = BufReader::new(agent.0.stderr.take().unwrap()).lines().map(Result::unwrap);

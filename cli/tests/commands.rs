@@ -1,15 +1,13 @@
 //! The CLI against running nodes.
 
-mod support;
-
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
+use crate::support::{Cluster, KEY, LIMIT, PATIENCE, QUICK, Running, VOTER, bruit, ended, eventually, start};
 use bruit_core::Config;
 use bruit_core::runtime::{CollectionKind, Node, testing};
 use serde_json::{Value, json};
-use support::{Cluster, KEY, LIMIT, PATIENCE, QUICK, Running, VOTER, bruit, ended, eventually, start};
 
 #[test]
 fn members_are_listed_in_the_format_of_serf() {
@@ -90,7 +88,7 @@ fn a_configuration_of_the_program_says_everything() {
         node.start().unwrap();
         node
     };
-    let (node, folder) = (node("127.0.0.1:0"), support::Folder::new());
+    let (node, folder) = (node("127.0.0.1:0"), crate::support::Folder::new());
     let text = format!("bind = {}\ncluster = x\nkey = {KEY}\n", node.address().unwrap());
     let config = folder.file("bruit.conf", &text);
     let output = bruit(&format!("members --config {config}")).output().unwrap();
@@ -221,6 +219,7 @@ fn maps_and_logs_are_used_where_a_program_has_them_open() {
 }
 
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_reader_that_its_program_has_dropped_fails_instead_of_hanging() {
     let cluster = Cluster::new(1, &[]);
     let log = cluster.nodes[0].log("orders").unwrap();
@@ -228,10 +227,10 @@ fn a_reader_that_its_program_has_dropped_fails_instead_of_hanging() {
     let mut follow = Running(cluster.command("log follow orders").spawn().unwrap());
     let mut output = BufReader::new(follow.0.stdout.take().unwrap());
     output.read_line(&mut String::new()).unwrap();
-    support::system::set_frozen(&follow.0, true);
+    crate::support::system::set_frozen(&follow.0, true);
     // The limit for a silent tool is fixed, and nothing shows that it has passed.
     std::thread::sleep(std::time::Duration::from_secs(31));
-    support::system::set_frozen(&follow.0, false);
+    crate::support::system::set_frozen(&follow.0, false);
     eventually("the tool exits", || follow.0.try_wait().unwrap().is_some());
     assert_eq!(follow.0.wait().unwrap().code(), Some(3));
 }

@@ -1,12 +1,10 @@
 //! docs/reference/cli.md lists every command, and its examples work.
 
-mod support;
-
 use std::process::Command;
 
+use crate::support::{Cluster, PATIENCE, VOTER, bruit};
 use bruit_core::MemberState;
 use bruit_core::runtime::{CollectionKind, Message};
-use support::{Cluster, PATIENCE, VOTER, bruit};
 
 const PAGE: &str = include_str!("../../docs/reference/cli.md");
 
@@ -52,7 +50,7 @@ fn the_examples_work() {
             "config" => drop(cluster.folder.file("agent.conf", "map = prices\n")),
             "store" => {
                 let data_dir = cluster.folder.0.join("data");
-                support::start("d", &[], &[("data_dir", data_dir.to_str().unwrap())]).stop(PATIENCE).unwrap();
+                crate::support::start("d", &[], &[("data_dir", data_dir.to_str().unwrap())]).stop(PATIENCE).unwrap();
             }
             "forget" => {
                 cluster.nodes[2].leave(PATIENCE).unwrap();

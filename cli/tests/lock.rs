@@ -2,8 +2,6 @@
 
 #![cfg(target_os = "linux")]
 
-mod support;
-
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -14,10 +12,10 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Instant;
 use std::{io, ptr, thread};
 
+use crate::support::{Cluster, Folder, LIMIT, PATIENCE, Running, VOTER, bruit, eventually};
 use bruit_core::runtime::Wait;
 use libc::{SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, c_int, pid_t};
 use parking_lot::Mutex;
-use support::{Cluster, Folder, LIMIT, PATIENCE, Running, VOTER, bruit, eventually};
 
 /// A shell and its background job, which both ignore SIGTERM. It prints the job's process ID.
 const STUBBORN: &str = "trap '' TERM; sleep 100 & echo $!; wait";

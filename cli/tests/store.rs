@@ -1,7 +1,5 @@
 //! `bruit store`, on the directories of real nodes and on the frozen files of earlier releases.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 #[cfg(unix)]
@@ -9,10 +7,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
+use crate::support::{Folder, PATIENCE, VOTER, bruit, ended, eventually};
 use bruit_core::replication::store_names::log_directory;
 use bruit_core::runtime::{CollectionKind, Copies, EventLog, LogNews, Node};
 use serde_json::{Value, json};
-use support::{Folder, PATIENCE, VOTER, bruit, ended, eventually};
 
 const FORMATS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../core/tests/formats");
 const LOG: &str = "log-orders-e52ffdee";
@@ -89,8 +87,11 @@ fn a_log_that_another_replica_has_repaired_is_intact() {
     fs::remove_file(folder.0.join(format!("data/{LOG}/segment-00000002"))).unwrap();
     run(&folder, "verify data", 1);
     let a = start(&folder, "data", &[]);
-    let b =
-        support::start("b", &[a.address().unwrap().to_string()], &[("data_dir", folder.0.join("b").to_str().unwrap())]);
+    let b = crate::support::start(
+        "b",
+        &[a.address().unwrap().to_string()],
+        &[("data_dir", folder.0.join("b").to_str().unwrap())],
+    );
     a.wait_for(PATIENCE, |view| view.live().count() == 2).unwrap();
     let logs = [&b, &a].map(|node| node.log("orders").unwrap());
     let reader = logs[1].read("", None).unwrap();
@@ -165,11 +166,13 @@ fn the_raft_store_is_restored_only_on_request() {
 }
 
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_backup_during_retention_has_every_retained_event() {
     back_up_under_load(&[RETENTION], 700);
 }
 
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_backup_during_compaction_has_the_last_event_of_every_topic() {
     back_up_under_load(&[("keep_of_topic", "1")], 100);
 }
@@ -263,7 +266,7 @@ fn filled() -> Folder {
 }
 
 fn start(folder: &Folder, name: &str, options: &[(&str, &str)]) -> Node {
-    support::start("a", &[], &[options, &[("data_dir", folder.0.join(name).to_str().unwrap())]].concat())
+    crate::support::start("a", &[], &[options, &[("data_dir", folder.0.join(name).to_str().unwrap())]].concat())
 }
 
 /// Appends a batch of numbered events, which cycle through 100 topics, and waits for its fsync.

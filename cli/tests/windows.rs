@@ -2,8 +2,6 @@
 
 #![cfg(windows)]
 
-mod support;
-
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
 use std::os::windows::process::CommandExt;
@@ -11,10 +9,10 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::{env, fs};
 
+use crate::support::system::set_frozen;
+use crate::support::{CALM, Cluster, LIMIT, PATIENCE, Running, VOTER, eventually};
 use bruit_core::runtime::Wait;
 use bruit_core::{MemberState, View};
-use support::system::set_frozen;
-use support::{CALM, Cluster, LIMIT, PATIENCE, Running, VOTER, eventually};
 
 const CTRL_C_EVENT: u32 = 0;
 /// Gives a process a hidden console of its own.
@@ -32,7 +30,7 @@ fn cluster() -> &'static Cluster {
 
 fn helper(name: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", name, "--ignored", "--nocapture"]);
+    command.args(["--exact", &format!("windows::{name}"), "--ignored", "--nocapture"]);
     command
 }
 

@@ -1,9 +1,5 @@
 //! A node in a quiet cluster allocates no memory, packet after packet. A busy node frees what it has allocated.
 
-mod stage;
-
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -15,45 +11,9 @@ use bruit_core::time::{Instant, Now, Wall};
 use bruit_core::view::{EventKind, Member, MemberState, Ring, View};
 use bruit_core::wire::envelope::{Envelope, HEADER, Limits, Sessions};
 use bruit_core::wire::frame::{Beats, Frame, Frames};
-use stage::{Stage, addr, ms, name, record, run};
 
-/// Counts the allocations of this thread, and the bytes that it holds.
-struct Counting;
-
-thread_local! {
-    static CALLS: Cell<u64> = const { Cell::new(0) };
-    static HELD: Cell<i64> = const { Cell::new(0) };
-}
-
-fn count(calls: u64, bytes: i64) {
-    CALLS.with(|c| c.set(c.get() + calls));
-    HELD.with(|h| h.set(h.get() + bytes));
-}
-
-// SAFETY: every call is passed unchanged to the system's allocator, and the counters are plain cells without
-// destructors.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(1, layout.size() as i64);
-        // SAFETY: the caller's promise is passed on.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
-        count(0, -(layout.size() as i64));
-        // SAFETY: as above.
-        unsafe { System.dealloc(ptr, layout) }
-    }
-
-    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        count(1, new_size as i64 - layout.size() as i64);
-        // SAFETY: as above.
-        unsafe { System.realloc(ptr, layout, new_size) }
-    }
-}
-
-#[global_allocator]
-static GLOBAL: Counting = Counting;
+use crate::allocator::{CALLS, HELD};
+use crate::stage::{Stage, addr, ms, name, record, run};
 
 const PEERS: u64 = 20;
 

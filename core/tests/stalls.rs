@@ -3,16 +3,12 @@
 
 #![cfg(target_os = "linux")] // It finds the thread in /proc.
 
-mod support;
-
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering::SeqCst};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::support::{LIMIT, config, eventually, free_address, in_own_process, set};
 use bruit_core::runtime::{Node, Wait};
-use support::{LIMIT, config, eventually, free_address, set};
 
 /// Well above `stall_threshold`, and longer than all timers of this test.
 const STALL: Duration = Duration::from_millis(250);
@@ -21,25 +17,10 @@ const STALL: Duration = Duration::from_millis(250);
 static DRIVER: AtomicI32 = AtomicI32::new(0);
 static LEFT: AtomicU32 = AtomicU32::new(0);
 
-struct Stalling;
-
-#[global_allocator]
-static ALLOCATOR: Stalling = Stalling;
-
-// SAFETY: every call is passed on to the system's allocator. Some are delayed.
-unsafe impl GlobalAlloc for Stalling {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: no arguments.
-        if LEFT.load(SeqCst) > 0 && DRIVER.load(SeqCst) == unsafe { libc::gettid() } && LEFT.fetch_sub(1, SeqCst) == 1 {
-            std::thread::sleep(STALL);
-        }
-        // SAFETY: the caller's promise is passed on to the system's allocator.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
-        // SAFETY: as above.
-        unsafe { System.dealloc(ptr, layout) }
+pub fn on_allocation() {
+    // SAFETY: no arguments.
+    if LEFT.load(SeqCst) > 0 && DRIVER.load(SeqCst) == unsafe { libc::gettid() } && LEFT.fetch_sub(1, SeqCst) == 1 {
+        std::thread::sleep(STALL);
     }
 }
 
@@ -54,9 +35,6 @@ fn threads(name: &str) -> Vec<i32> {
 /// A node that calls this seed again and again, so that something is always due. It is paused at one place after the
 /// other.
 fn notices_all_stalls(seed: &str) {
-    // One test at a time.
-    static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut config = config("a", &[seed]);
     for (key, value) in [("seed_retry_max", "50ms"), ("heal_interval", "100ms"), ("join_timeout", "100ms")] {
         set(&mut config, key, value);
@@ -81,6 +59,12 @@ fn notices_all_stalls(seed: &str) {
 
 #[test]
 fn a_driver_notices_a_stall_wherever_it_happens() {
+    in_own_process(module_path!(), "silent_seed");
+}
+
+#[test]
+#[ignore = "run by a_driver_notices_a_stall_wherever_it_happens"]
+fn silent_seed() {
     // A seed that accepts everything and answers nothing.
     let (udp, _tcp) = loop {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -93,5 +77,11 @@ fn a_driver_notices_a_stall_wherever_it_happens() {
 
 #[test]
 fn a_driver_notices_a_stall_even_if_the_seed_refuses_packets() {
+    in_own_process(module_path!(), "refusing_seed");
+}
+
+#[test]
+#[ignore = "run by a_driver_notices_a_stall_even_if_the_seed_refuses_packets"]
+fn refusing_seed() {
     notices_all_stalls(&free_address().to_string());
 }

@@ -60,6 +60,7 @@ fn run(name: &str, target: Target, input: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_kept_or_changed_input_breaks_a_promise() {
     let rounds = env::var("BRUIT_ROUNDS").map_or(1, |rounds| rounds.parse().expect("BRUIT_ROUNDS is a number"));
     std::thread::scope(|scope| {

@@ -1,9 +1,7 @@
 //! Errors: which of them the other member's application has caused.
 
-mod support;
-
+use crate::support::{SOON, node};
 use bruit::{Code, Error};
-use support::{SOON, node};
 
 #[test]
 fn an_error_tells_whether_the_other_application_caused_it() {

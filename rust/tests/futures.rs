@@ -1,15 +1,13 @@
 //! Futures of requests, queues, locks and agreed keys, on an executor of a few lines: nothing else is needed.
 
-mod support;
-
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
+use crate::support::{SOON, node};
 use bruit::{AgreedWrite, Code, Config, EventKind, Node, Profile, Sending};
-use support::{SOON, node};
 
 struct Unpark(Thread);
 

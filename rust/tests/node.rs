@@ -1,13 +1,11 @@
 //! The manners of the handles in Rust: weak references, conditions to wait for, loops, comparisons, errors and descriptors.
 
-mod support;
-
 use std::error::Error as _;
 use std::io;
 use std::sync::mpsc::channel;
 
+use crate::support::{SOON, node};
 use bruit::{Code, Config, Error, EventKind, Node, NodeState, Profile, Sending, Wait};
-use support::{SOON, node};
 
 #[test]
 fn a_node_ends_although_its_handler_uses_it() {

@@ -1,15 +1,11 @@
 //! Two nodes under tokio, and under smol's executor. Neither runtime needs its own timers or sockets for them.
 
-#[path = "support/in_time.rs"]
-mod in_time;
-mod support;
-
+use crate::support::in_time::in_time;
+use crate::support::{SOON, node};
 use async_executor::Executor;
 use bruit::{Heard, MessageQueue, MixedQueue, Node, Sending, Stream, Wait};
 use futures_lite::future::block_on;
 use futures_lite::{AsyncWriteExt, io};
-use in_time::in_time;
-use support::{SOON, node};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, FuturesAsyncWriteCompatExt};
 
 /// Ten times as much as may arrive without being read.

@@ -1,11 +1,9 @@
 //! Registers, flags, nested collections, projections and jobs that run once.
 
-mod support;
-
 use std::thread;
 
+use crate::support::{SOON, node};
 use bruit::{Code, CollectionKind, Config, Copies, Error, LogEvent, Node, Profile, Projection};
-use support::{SOON, node};
 
 #[test]
 fn registers_and_flags_are_the_empty_key_of_a_map_and_a_set() -> bruit::Result<()> {

@@ -1,16 +1,12 @@
 //! Byte streams in tasks of any executor: `AsyncRead` and `AsyncWrite`, between two nodes.
 
-#[path = "support/in_time.rs"]
-mod in_time;
-mod support;
-
 use std::thread;
 
+use crate::support::in_time::in_time;
+use crate::support::{SOON, node};
 use bruit::{Code, Error, Heard, Node, Stream, Wait};
 use futures_lite::future::{block_on, poll_once, zip};
 use futures_lite::{AsyncReadExt, AsyncWriteExt, io};
-use in_time::in_time;
-use support::{SOON, node};
 
 /// Two nodes, and both ends of a stream between them.
 fn streams(compress: bool) -> ([Node; 2], Stream, Stream) {

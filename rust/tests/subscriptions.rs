@@ -1,9 +1,5 @@
 //! Awaiting watches, log readers and locks.
 
-#[path = "support/in_time.rs"]
-mod in_time;
-mod support;
-
 use std::fmt::Debug;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,12 +8,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
+use crate::support::in_time::in_time;
+use crate::support::{SOON, node};
 use bruit::{
     Activity, ActivityFilter, Change, Claim, Code, CollectionKind, Config, LogNews, Node, Profile, Result, Wait,
 };
 use futures_lite::future::{block_on, poll_once};
-use in_time::in_time;
-use support::{SOON, node};
 
 struct Wakes(Sender<()>);
 

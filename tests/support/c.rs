@@ -14,17 +14,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 use std::{env, fs, io};
 
-use super::PATIENCE;
+/// A program that has not answered within this time has failed, even on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The folder for compiled programs.
+/// The directory for compiled programs. Stages that run at the same time each have their own.
 pub fn out() -> &'static Path {
     static OUT: OnceLock<PathBuf> = OnceLock::new();
     OUT.get_or_init(|| {
-        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("c");
+        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(env::var("BRUIT_STAGE").unwrap_or("c".into()));
         fs::create_dir_all(&path).expect("cargo's folder for tests can be written");
         path
     })
@@ -121,9 +122,10 @@ fn which(program: &str) -> Option<PathBuf> {
     env::split_paths(&dirs).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
-/// Prints a note even if the test passes. The test harness would hide the output of a passing test.
-pub fn say(text: &str) {
-    let _ = writeln!(io::stderr(), "\nnote: {text}");
+/// Reports that a test skips something. It bypasses the harness, which hides the output of a passing test.
+pub fn say(why: &str) {
+    let _ = io::stderr()
+        .write_all(format!("\nskipped: {}: {why}\n", thread::current().name().unwrap_or("a test")).as_bytes());
 }
 
 #[derive(Clone, Copy, PartialEq)]

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use bruit_core::runtime::{AgreedWrite, Claim};
 use serde_json::{Value, json};
 
-use crate::assert_fails;
+use super::assert_fails;
 use crate::support::{Cluster, PATIENCE, Running, bruit, ended, eventually};
 
 fn cluster(options: &[(&str, &str)]) -> Cluster {

@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use bruit_core::runtime::{AgreedWrite, Lifetime};
 
-use crate::agent::Agent;
-use crate::assert_fails;
+use super::agent::Agent;
+use super::assert_fails;
 use crate::support::{Cluster, Folder, PATIENCE, bruit, ended, eventually};
 
 fn save(agent: &Agent, folder: &Folder, file: &str) {

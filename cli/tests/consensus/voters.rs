@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::agent::Agent;
-use crate::assert_fails;
+use super::agent::Agent;
+use super::assert_fails;
 use crate::support::{Folder, eventually};
 
 #[test]

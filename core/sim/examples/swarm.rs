@@ -12,7 +12,7 @@ use bruit_proto::rng::mix;
 use bruit_sim::swarm::{self, Coverage, data};
 
 const USAGE: &str = "usage: swarm [--seeds n] [--first seed] [--only cluster|data] [--keep-going] [--coverage] \
-    [--transcript] [--hash] [--mutants]";
+    [--transcript] [--hash]";
 
 /// A run of this many seeds or more must hit every coverage point.
 const FULL: u64 = 400;
@@ -35,8 +35,6 @@ struct Options {
     transcript: bool,
     /// Prints only a hash over all runs of each swarm.
     hash: bool,
-    /// Prints the first seed that catches each mutant of the data swarm.
-    mutants: bool,
 }
 
 fn options() -> Result<Options, String> {
@@ -56,7 +54,6 @@ fn options() -> Result<Options, String> {
             "--coverage" => options.table = true,
             "--transcript" => options.transcript = true,
             "--hash" => (options.hash, options.keep_going) = (true, true),
-            "--mutants" => options.mutants = true,
             _ => return Err(format!("{arg}: no such option; {USAGE}")),
         }
     }
@@ -71,13 +68,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let has_passed = if options.mutants {
-        find_mutants(&options)
-    } else {
-        // A panic is caught, and reported with its seed like any other failure.
-        std::panic::set_hook(Box::new(|_| {}));
-        sweep::<Clusters>(&options) & sweep::<Data>(&options)
-    };
+    // A panic is caught, and reported with its seed like any other failure.
+    std::panic::set_hook(Box::new(|_| {}));
+    let has_passed = sweep::<Clusters>(&options) & sweep::<Data>(&options);
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -177,18 +170,6 @@ fn commit() -> String {
     let output = Command::new("git").args(["rev-parse", "--short=12", "HEAD"]).output().ok();
     let commit = output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_string());
     commit.filter(|commit| !commit.is_empty()).unwrap_or("unknown".into())
-}
-
-fn find_mutants(options: &Options) -> bool {
-    let is_caught = |mutant: &data::Mutant| {
-        let found = mutant.find(options.first..options.first + options.seeds);
-        match &found {
-            Some((seed, failure)) => println!("{mutant:?}: seed {seed}: {failure}"),
-            None => println!("{mutant:?}: survives"),
-        }
-        found.is_some()
-    };
-    data::Mutant::all().into_iter().filter(|mutant| !is_caught(mutant)).count() == 0
 }
 
 #[derive(Default)]

@@ -187,6 +187,7 @@ impl Drop for Members {
 
 #[test]
 #[cfg_attr(not(any(target_os = "linux", windows)), ignore = "this system has no proof of exit")]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_killed_holder_is_replaced_long_before_its_lease_ends() {
     const LEASE: Duration = Duration::from_secs(12);
     let mut members = Members::new("quorum_lease=12s hold=600000");

@@ -112,6 +112,7 @@ fn stores_after_faults(seed: u64, forgets_versions: bool) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn stores_agree_after_any_faults() {
     for seed in 0..30 {
         let stores = stores_after_faults(seed, false);

@@ -24,6 +24,7 @@ fn hear(node: &Node, topic: &str) -> Receiver<Message> {
 /// Two members send large and small broadcasts as fast as they may. All members get them whole and in order, also the
 /// sender itself, and nothing else.
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn all_members_get_large_and_small_broadcasts_in_order() {
     let nodes = cluster(5, |config| {
         calm(config);

@@ -1,6 +1,6 @@
 //! Nobody loses a lock or its lead because the machine is busy. It takes long, so it runs when asked:
 //!
-//!     MINUTES=30 cargo test -p bruit-core --test sockets locks_on_a_busy_machine:: -- --ignored --nocapture
+//!     MINUTES=30 cargo test --test runtime locks_on_a_busy_machine:: -- --ignored --nocapture
 //!
 //! Other work has to keep the machine busy meanwhile, for example a build.
 

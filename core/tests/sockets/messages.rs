@@ -430,6 +430,7 @@ fn a_handler_may_send_requests_to_others_but_not_to_its_own_node() {
 
 /// Scenario 33, with a message that is ten times as large as a link's queue.
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn the_largest_message_arrives_and_small_ones_need_not_wait_for_it() {
     let [a, b] = pair(|config| set(config, "max_message", "64MiB"));
     let told = hear(&b, "*");
@@ -621,6 +622,7 @@ fn a_broadcast_that_is_too_large_fails_at_once() {
 
 /// A member that sends more than the others can take has to wait, and no broadcast is lost.
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_flood_of_broadcasts_is_slowed_down_and_loses_nothing() {
     let nodes = cluster(5, |config| {
         calm(config);

@@ -157,8 +157,5 @@ fn the_page_lists_all_metrics_and_no_name_disappears() {
     if std::env::var_os("BRUIT_UPDATE").is_some_and(|v| v == "1") {
         return fs::write(path, format!("{text}{HEAD}{table}")).unwrap();
     }
-    assert!(
-        old == table,
-        "docs/reference/metrics.md differs: run BRUIT_UPDATE=1 cargo test -p bruit-core --test sockets metrics::"
-    );
+    assert!(old == table, "docs/reference/metrics.md differs: run BRUIT_UPDATE=1 cargo test --test runtime metrics::");
 }

@@ -35,7 +35,7 @@ fn a_join_through_a_secondary_address_succeeds_by_udp() {
     // address.
     for bind in ["0.0.0.0:0", "[::]:0"] {
         if UdpSocket::bind(bind).is_err() {
-            eprintln!("skipped: this machine has no IPv6");
+            crate::support::skipped("this machine has no IPv6");
             continue;
         }
         let a = Witness::start(&bound("a", bind, &[]));

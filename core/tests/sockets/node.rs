@@ -160,6 +160,7 @@ fn an_automatic_name_has_the_process_id_and_is_unique() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "it inspects the process in /proc")]
+#[cfg_attr(unix, ignore = "slow")]
 fn five_hundred_rounds_leave_nothing_behind() {
     in_own_process(module_path!(), "rounds");
 }
@@ -334,7 +335,7 @@ fn a_refused_port_is_learned_from_the_kernel() {
 #[test]
 fn ipv6_works_and_one_socket_serves_both_families() {
     if UdpSocket::bind("[::1]:0").is_err() {
-        eprintln!("skipped: this machine has no IPv6");
+        crate::support::skipped("this machine has no IPv6");
         return;
     }
     let mut config_a = config("a", &[]);

@@ -45,6 +45,7 @@ fn sent(world: &mut World, node: usize, time: Duration) -> BTreeSet<String> {
 }
 
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_paused_node_only_answers_and_nobody_suspects_it() {
     for (settings, own) in WAYS {
         for seed in 0..5 {

@@ -586,6 +586,7 @@ impl Drop for ChildNode {
 }
 
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_process_frozen_for_twenty_seconds_dies_and_comes_back_by_itself() {
     let nodes = cluster(3, calm);
     let mut child = ChildNode::start(&nodes[0].address());

@@ -39,7 +39,7 @@ impl NameServer {
             dnsmasq.arg(format!("--srv-host={name},localhost,{port},{priority}"));
         }
         let Ok(process) = dnsmasq.stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
-            eprintln!("skipped: this machine has no dnsmasq");
+            crate::support::skipped("this machine has no dnsmasq");
             return None;
         };
         let server = NameServer { process, address };
@@ -270,16 +270,19 @@ fn a_node_ends_while_its_command_runs() {
 
 /// Runs `f` on a thread with a network of its own, which has nothing but the loopback interface. `None`: this is not allowed here.
 fn in_own_network<T: Send>(f: impl FnOnce() -> T + Send) -> Option<T> {
-    std::thread::scope(|scope| {
+    let result = std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
             if !unshare_network() || !ip("link set lo up") {
-                eprintln!("skipped: this process may not make network namespaces, or there is no command `ip`");
                 return None;
             }
             Some(f())
         });
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+    });
+    if result.is_none() {
+        crate::support::skipped("it needs Linux, root, and the ip command");
+    }
+    result
 }
 
 fn ip(arguments: &str) -> bool {

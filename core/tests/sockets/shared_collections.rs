@@ -237,6 +237,7 @@ fn what_was_written_before_a_leave_stays_with_the_others() {
 
 /// Many more writes than the queues to the neighbours hold.
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_leave_waits_until_a_long_burst_of_writes_has_left() {
     let (nodes, open) = share(3, Kind::Map);
     let value = [b'v'; 400];

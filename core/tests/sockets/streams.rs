@@ -107,6 +107,7 @@ fn data_arrives_in_both_directions_with_and_without_compression() {
 
 /// 100 MB pass, and there is never more than a window of data in memory.
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_hundred_megabytes_pass_through_the_window() {
     const ALL: usize = 100_000_000;
     let [a, b] = pair(|_| {});

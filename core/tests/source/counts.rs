@@ -1,6 +1,6 @@
 //! `make counts` refuses higher counts, and says when it cannot compare. These tests use its table, without valgrind.
 
-#[path = "../../benches/counts/table.rs"]
+#[path = "../../sim/benches/counts/table.rs"]
 mod table;
 // This file formats the numbers of the table.
 #[path = "../../benches/report/mod.rs"]

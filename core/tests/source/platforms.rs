@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::layers::{code, files, root};
+use super::layers::{code, files, root};
 
 const SHIPPED: [&str; 9] =
     ["src", "os/src", "proto/src", "sim/src", "store/src", "../cli/src", "../ffi", "../python/rust", "../rust/src"];

@@ -9,6 +9,7 @@ pub mod places;
 pub mod relay;
 pub mod system;
 
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -31,6 +32,12 @@ pub fn eventually(what: &str, mut fact: impl FnMut() -> bool, state: impl Fn() -
         assert!(Instant::now() < end, "not within {LIMIT:?}: {what}\n{}", state());
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// Reports that a test skips something. It bypasses the harness, which hides the output of a passing test.
+pub fn skipped(why: &str) {
+    let _ = io::stderr()
+        .write_all(format!("\nskipped: {}: {why}\n", std::thread::current().name().unwrap_or("a test")).as_bytes());
 }
 
 /// This test program, told to run only one test of a module. `module` is `module_path!()`.

@@ -32,7 +32,7 @@ impl Place {
         let id = told.recv().expect("the thread says it");
         let has_ip = id.is_some() && Command::new("ip").arg("-V").output().is_ok_and(|run| run.status.success());
         let (Some(id), true) = (id, has_ip) else {
-            eprintln!("skipped: it needs Linux, root, and the ip command");
+            crate::support::skipped("it needs Linux, root, and the ip command");
             return None;
         };
         let path = format!("/proc/{}/task/{id}/ns/net", std::process::id());

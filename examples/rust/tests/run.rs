@@ -4,12 +4,8 @@
 mod c;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use c::{Process, run};
-
-/// Longer than any test takes, also on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
 fn hello_lists_the_members_and_says_who_comes_and_goes() {

@@ -1,5 +1,7 @@
 //! A running node, for the tests of the crate.
 
+pub mod in_time;
+
 use std::time::Duration;
 
 use bruit::{Config, Node, Profile, Wait};

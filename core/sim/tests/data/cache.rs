@@ -4,6 +4,12 @@ use bruit_proto::cache::mutants::Rules;
 use bruit_sim::swarm::cache::{Mutant, run};
 
 #[test]
+fn a_short_swarm_passes() {
+    assert_eq!(run(0, Rules::default()).err(), None);
+}
+
+#[test]
+#[ignore = "slow"]
 fn no_seed_has_a_stale_value_or_a_needless_miss() {
     let failed = crate::seeds(30)
         .filter_map(|seed| run(seed, Rules::default()).err().map(|text| format!("seed {seed}: {text}")));
@@ -12,12 +18,15 @@ fn no_seed_has_a_stale_value_or_a_needless_miss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equal_seeds_give_equal_runs() {
     assert_eq!(run(1, Rules::default()), run(1, Rules::default()));
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_mutant_is_caught() {
-    let survives = |&&mutant: &&Mutant| (0..300).all(|seed| run(seed, Rules::without(Some(mutant))).is_ok());
-    assert_eq!(Mutant::ALL.iter().find(survives), None);
+    for &mutant in Mutant::ALL {
+        crate::mutants::assert_caught("cache", mutant, |seed| run(seed, Rules::without(Some(mutant))).is_err());
+    }
 }

@@ -9,6 +9,7 @@ use bruit_proto::wire::cache::{Action, Operation, Packet};
 const SETTINGS: Settings = Settings { max_bytes: 8 << 10, copies: 2 };
 
 #[test]
+#[ignore = "slow"]
 fn no_packet_causes_a_panic_or_overfills_the_store() {
     assert!(crate::seeds(100).map(run).sum::<usize>() > 0, "some calls finish");
 }

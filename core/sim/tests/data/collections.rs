@@ -10,7 +10,7 @@ use bruit_proto::replication::peers::Copies;
 use bruit_proto::replication::version_vector::Writer;
 use bruit_proto::time::{Duration, Now};
 
-use crate::by_hand::*;
+use crate::data::by_hand::*;
 
 fn put(replica: &mut Replica, key: &[u8], value: &[u8]) -> u64 {
     replica.put(START, key, value, None).unwrap()
@@ -81,6 +81,7 @@ fn a_late_page_for_the_previous_opening_does_not_complete_the_next_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_lost_write_among_many_keys_costs_one_range() {
     let [mut a, mut b] = [1, 2].map(|id| replica(Kind::Map, id, PAGE));
     (0..50_000).for_each(|n| _ = put(&mut a, format!("{n:06}").as_bytes(), b"first"));
@@ -95,6 +96,7 @@ fn one_lost_write_among_many_keys_costs_one_range() {
 
 /// A process that restarts each minute for a week opens the collection ten thousand times.
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_openings_cost_a_newcomer_one_vector() {
     let [mut first, mut late] = [1, 2].map(|id| replica(Kind::Counter, id, PAGE));
     for n in 1..=10_000u64 {

@@ -69,6 +69,7 @@ fn fetch_map(world: &mut World) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn catching_up_on_a_slow_link_uses_most_of_its_rate() {
     for rate in [120_000, 200_000] {
         let at_best = Duration::from_secs(1) * (COUNT * ITEM.len() as u32) / rate;
@@ -78,12 +79,14 @@ fn catching_up_on_a_slow_link_uses_most_of_its_rate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_map_catches_up_by_several_pages_per_round_trip() {
     let (time, pages) = (fetch_map(&mut pair(None)), COUNT * ITEM.len() as u32 / (48 << 10));
     assert!(time < ROUND_TRIP * pages / 3, "{time:?} for {pages} pages");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_catches_up_by_several_pages_per_round_trip() {
     let (_, time) = fetch_log(&mut pair_with(("profile", "wan"), None), 3 * COUNT, &ITEM);
     let pages = 3 * COUNT * ITEM.len() as u32 / (256 << 10);
@@ -91,6 +94,7 @@ fn a_log_catches_up_by_several_pages_per_round_trip() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fast_consumer_far_from_its_coordinator_gets_several_pages_per_round_trip() {
     // About 150 pages.
     const JOBS: u32 = 20_000;
@@ -119,6 +123,7 @@ fn a_fast_consumer_far_from_its_coordinator_gets_several_pages_per_round_trip() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn events_larger_than_the_send_queue_rarely_wait_for_a_timeout() {
     let mut world = pair_with(("send_queue", "64KiB"), None);
     let id = open_log(&mut world, 0);
@@ -145,6 +150,7 @@ fn a_log_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_map_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
     let mut world = pair(None);
     let id = open_filled_map(&mut world);
@@ -153,6 +159,7 @@ fn a_map_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_newcomers_whose_source_dies_do_not_complete_each_other() {
     let mut world = cluster(3, ("profile", "lan"), None);
     let id = open_filled_map(&mut world);

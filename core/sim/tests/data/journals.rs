@@ -14,7 +14,7 @@ use bruit_proto::rng::Rng;
 use bruit_proto::time::{Duration, Now};
 
 use self::records::{Records, load, successor};
-use crate::by_hand::*;
+use crate::data::by_hand::*;
 
 /// Two empty replicas, of each kind in turn.
 fn pair(seed: u64) -> [Replica; 2] {
@@ -77,12 +77,13 @@ fn history(seed: u64, mutant: Option<Mutant>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reloading_the_journal_gives_the_state_of_the_replica() {
     for seed in crate::seeds(25) {
         assert!(catch_unwind(|| history(seed, None)).is_ok(), "seed {seed}");
     }
     for mutant in [Mutant::SkipsDeletions, Mutant::TrustsSnapshot, Mutant::LoadsUncommitted] {
-        assert!((0..25).any(|seed| catch_unwind(|| history(seed, Some(mutant))).is_err()), "{mutant:?} survives");
+        crate::mutants::assert_caught("journal", mutant, |seed| catch_unwind(|| history(seed, Some(mutant))).is_err());
     }
 }
 

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use bruit_proto::crdt::replica::Kind;
 use bruit_proto::rng::Rng;
 
-use crate::by_hand::*;
+use crate::data::by_hand::*;
 
 #[test]
+#[ignore = "slow"]
 fn a_key_with_many_values_reaches_a_newcomer_in_bounded_messages() {
     let [mut source, mut newcomer] = [1, 2].map(|id| replica(Kind::Map, id, PAGE));
     for id in 10..40 {

@@ -39,8 +39,7 @@ fn holds_and_catches(invariant: fn(u64, Rules) -> Verdict, histories: u64, mutan
     let failures: Vec<(u64, String)> = seeds(histories).filter_map(|seed| Some((seed, run(seed).err()?))).collect();
     assert!(failures.is_empty(), "these seeds fail: {failures:#?}");
     for &mutant in mutants {
-        let is_caught = (0..histories).any(|seed| invariant(seed, Rules::without(Some(mutant))).is_err());
-        assert!(is_caught, "{mutant:?} survives");
+        crate::mutants::assert_caught("log", mutant, |seed| invariant(seed, Rules::without(Some(mutant))).is_err());
     }
 }
 
@@ -124,6 +123,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_member_gets_each_event_once_in_causal_order_and_the_data_that_it_may_read() {
     for seed in seeds(18) {
         let (mut cluster, has_rules) = (Cluster::new(seed, 0, Keep::ALL), seed % 2 == 1);
@@ -144,6 +144,7 @@ fn each_member_gets_each_event_once_in_causal_order_and_the_data_that_it_may_rea
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_choice_of_partners_repairs_everything() {
     for choice in [Choice::Random, Choice::Robin, Choice::Oldest, Choice::Reliable] {
         let mut cluster = Cluster::new(7, 6, Keep::ALL);
@@ -247,6 +248,7 @@ fn write_without(cluster: &mut Cluster, away: NodeIndex, writers: &[NodeIndex], 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_was_away_for_longer_than_the_retention_gets_a_gap() {
     for seed in seeds(3) {
         let mut cluster = Cluster::new(seed, 3, Keep { events: 60, ..Keep::ALL });
@@ -273,6 +275,7 @@ fn events_of_a_writer_that_was_cut_off_for_longer_than_its_retention_arrive_behi
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_can_keep_the_newest_events_of_each_topic() {
     for seed in seeds(4) {
         let mut cluster = Cluster::new(seed, 3, Keep { of_topic: 2, ..Keep::ALL });
@@ -293,6 +296,7 @@ fn a_log_can_keep_the_newest_events_of_each_topic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_busy_writer_does_not_evict_the_events_of_others() {
     for seed in seeds(2) {
         // Without the limit per member, all 100 events of the log would be those of n0.
@@ -369,6 +373,7 @@ fn only_members_that_may_read_an_event_count_as_its_copies(seed: u64, rules: Rul
 }
 
 #[test]
+#[ignore = "slow"]
 fn placeholders_of_restricted_events_are_no_copies() {
     holds_and_catches(only_members_that_may_read_an_event_count_as_its_copies, 9, &[Mutant::CountsPlaceholders]);
 }

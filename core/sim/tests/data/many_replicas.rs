@@ -17,6 +17,7 @@ fn cluster(members: usize, topology: Topology) -> World {
 
 /// Each announcement made every newcomer ask 16 others again, and each answer carried the whole set.
 #[test]
+#[ignore = "slow"]
 fn members_that_open_a_map_together_do_not_ask_again_for_each_announcement() {
     let mut world = cluster(60, Topology::One);
     let before = world.traffic().all_bytes();

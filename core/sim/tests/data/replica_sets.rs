@@ -229,6 +229,7 @@ fn false_majority(seed: u64, mutant: Option<Mutant>) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_confirmed_write_is_on_a_majority_of_the_true_replica_set() {
     for seed in crate::seeds(6) {
         assert_eq!(false_majority(seed, None), None, "seed {seed}");
@@ -236,9 +237,10 @@ fn a_confirmed_write_is_on_a_majority_of_the_true_replica_set() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_invariant_catches_its_mutants() {
     for mutant in [Mutant::FoundsBlindly, Mutant::ForgetsStoredSet, Mutant::ExpiresInMinority] {
-        assert!((0..40).any(|seed| false_majority(seed, Some(mutant)).is_some()), "{mutant:?}");
+        crate::mutants::assert_caught("replicas", mutant, |seed| false_majority(seed, Some(mutant)).is_some());
     }
 }
 
@@ -262,7 +264,9 @@ fn forgets_its_peer(seed: u64, mutant: Option<Mutant>) -> bool {
 #[test]
 fn a_replica_remembers_every_peer_of_an_acknowledgement_after_a_crash() {
     assert_eq!((0..8).find(|&seed| forgets_its_peer(seed, None)), None);
-    assert!((0..8).any(|seed| forgets_its_peer(seed, Some(Mutant::AcksBeforeStoring))));
+    crate::mutants::assert_caught("replicas", Mutant::AcksBeforeStoring, |seed| {
+        forgets_its_peer(seed, Some(Mutant::AcksBeforeStoring))
+    });
 }
 
 // --- learning the set ---
@@ -528,11 +532,14 @@ fn false_hand_over(seed: u64, mutant: Option<Mutant>) -> Option<NodeIndex> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hand_over_succeeds_only_if_a_member_that_stays_has_the_writes() {
     for seed in crate::seeds(30) {
         assert_eq!(false_hand_over(seed, None), None, "seed {seed}");
     }
-    assert!((0..60).any(|seed| false_hand_over(seed, Some(Mutant::CountsWhileLeaving)).is_some()));
+    crate::mutants::assert_caught("replicas", Mutant::CountsWhileLeaving, |seed| {
+        false_hand_over(seed, Some(Mutant::CountsWhileLeaving)).is_some()
+    });
 }
 
 #[test]
@@ -624,4 +631,33 @@ fn a_hand_over_says_why_nobody_took_the_writes() {
     let script = cluster.replica(&[0]);
     cluster.put(script);
     assert_eq!(cluster.leave(script), Verdict::SeedsSilent);
+}
+
+/// The survivor waited for the dead member's metadata, or for its answer as a witness, although it refused connections.
+#[test]
+fn a_leave_succeeds_whenever_the_only_other_replica_has_crashed() {
+    let times_out = |survivor: NodeIndex, lifetime: Duration, delay: Duration| {
+        let mut cluster = Cluster::new(1, None);
+        for seeds in [&[][..], &[0]] {
+            let i = cluster.member(seeds);
+            cluster.open_on(i, None, None);
+            cluster.put(i);
+        }
+        cluster.world.run_for(lifetime);
+        cluster.world.kill(1 - survivor);
+        cluster.world.run_for(delay);
+        cluster.put(survivor);
+        cluster.begin_leave_within(survivor, SECOND * 2);
+        cluster.world.run_for(SECOND * 3);
+        let verdict = cluster.map(survivor).acks().verdict();
+        !matches!(verdict, Some(Verdict::OthersDown | Verdict::LastReplica))
+            || cluster.world.call(survivor, |engine, _, _| engine.has_lost_writes())
+    };
+    let mut failed = Vec::new();
+    for lifetime in (0..24).map(|step| Duration::from_micros(200).mul_f64(1.5f64.powi(step))) {
+        for delay in [0, 50, 500, 3000].map(Duration::from_millis) {
+            failed.extend((0..2).filter(|&i| times_out(i, lifetime, delay)).map(|i| (i, lifetime, delay)));
+        }
+    }
+    assert_eq!(failed, []);
 }

@@ -4,6 +4,7 @@
 mod workloads;
 
 #[test]
+#[ignore = "slow"]
 fn the_scaling_workloads_verify_their_results_in_a_small_cluster() {
     for (name, workload) in workloads::WORKLOADS {
         for (label, values) in workload(5) {

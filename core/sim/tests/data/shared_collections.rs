@@ -26,6 +26,7 @@ fn put(world: &mut World, i: NodeIndex, key: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_of_a_thousand_members_share_a_map() {
     let mut world = World::new(1);
     world.keep_events = false;
@@ -47,6 +48,7 @@ fn three_of_a_thousand_members_share_a_map() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_was_away_for_a_day_has_what_the_others_have_and_nothing_deleted_returns() {
     let mut world = World::new(2);
     world.keep_events = false;
@@ -75,6 +77,7 @@ fn a_member_that_was_away_for_a_day_has_what_the_others_have_and_nothing_deleted
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_that_agree_add_at_most_five_bytes_a_second_each() {
     let bytes_a_second = |has_map: bool| {
         let mut world = World::new(3);
@@ -116,6 +119,7 @@ fn pages(world: &World, nodes: &[NodeIndex]) -> u64 {
 
 /// A member that had just opened a map took the empty copy of another such member for the whole.
 #[test]
+#[ignore = "slow"]
 fn members_that_open_a_map_together_are_complete_only_with_its_entries() {
     let mut from_each_other = 0;
     for (seed, n) in (0..12).zip([3, 3, 5, 40].into_iter().cycle()) {
@@ -140,6 +144,7 @@ fn members_that_open_a_map_together_are_complete_only_with_its_entries() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_members_that_all_open_a_new_map_ask_each_other_little() {
     let mut world = World::new(4);
     let nodes = world.cluster(100, &Config::new());
@@ -207,6 +212,7 @@ fn a_counter_counts_each_addition_once_including_those_of_dead_writers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_addition_counts_for_the_window_at_every_member_even_if_its_writer_dies() {
     let (window, latency) = (Duration::from_secs(1), Duration::from_millis(350));
     for seed in crate::seeds(5) {

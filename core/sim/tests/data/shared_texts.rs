@@ -72,6 +72,7 @@ impl Editors {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_copies_converge_and_no_character_is_lost_doubled_or_revived() {
     for seed in crate::seeds(6) {
         let (mut world, mut rng, mut config) = (World::new(seed), Rng::new(!seed), Config::new());

@@ -147,6 +147,7 @@ impl Model {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_acknowledged_is_there_after_each_loss_of_power() {
     each_history(2_000, |seed| {
         let (mut rng, disk, mut model) = (Rng::new(seed), Disk::new(seed), Model::default());
@@ -195,6 +196,7 @@ fn damage(disk: &Disk, rng: &mut Rng, names: &str, longest: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_record_is_reported_and_mended_and_costs_no_other() {
     each_history(1_000, |seed| {
         let (mut rng, disk, mut model) = (Rng::new(seed), Disk::new(seed), Model::default());
@@ -235,6 +237,7 @@ fn a_damaged_record_is_reported_and_mended_and_costs_no_other() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_an_error_of_the_disk_nothing_is_added_and_nothing_acknowledged_is_lost() {
     each_history(500, |seed| {
         let (mut rng, disk, mut model) = (Rng::new(seed), Disk::new(seed), Model::default());
@@ -284,6 +287,7 @@ fn after_an_error_of_the_disk_nothing_is_added_and_nothing_acknowledged_is_lost(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_that_lies_about_syncs_never_makes_up_a_record() {
     each_history(500, |seed| {
         let (mut rng, disk, mut model) = (Rng::new(seed), Disk::new(seed), Model::default());
@@ -312,6 +316,7 @@ fn a_disk_that_lies_about_syncs_never_makes_up_a_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wide_damage_costs_the_records_that_it_hits_and_those_can_be_removed() {
     each_history(500, |seed| {
         let (mut rng, disk, mut model) = (Rng::new(seed), Disk::new(seed), Model::default());
@@ -358,6 +363,7 @@ fn wide_damage_costs_the_records_that_it_hits_and_those_can_be_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_records_of_a_lost_sector_are_mended_in_any_order() {
     each_history(50, |seed| {
         let (mut rng, disk) = (Rng::new(seed), Disk::new(seed));
@@ -393,6 +399,7 @@ fn the_records_of_a_lost_sector_are_mended_in_any_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_damaged_byte_costs_no_value_and_wide_damage_is_an_error_and_no_older_value() {
     each_history(500, |seed| {
         let (mut rng, disk) = (Rng::new(seed), Disk::new(seed));

@@ -8,7 +8,7 @@ use bruit_proto::rng::Rng;
 use bruit_sim::disk::Disk;
 use bruit_store::segments::Segments;
 
-use crate::store_faults::{each_history, open, read_all};
+use crate::data::store_faults::{each_history, open, read_all};
 
 const RECORDS: u64 = 200;
 
@@ -45,6 +45,7 @@ fn assert_keeps_the_rest(found: &BTreeMap<u64, Option<Vec<u8>>>, removed: &[u64]
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_during_a_read_hides_no_other_record() {
     each_history(300, |seed| {
         let (mut rng, disk) = (Rng::new(seed), Disk::new(seed));
@@ -68,6 +69,7 @@ fn a_removal_during_a_read_hides_no_other_record() {
 
 /// The failure freezes each state that a concurrent reader could see.
 #[test]
+#[ignore = "slow"]
 fn an_unfinished_removal_uncovers_no_damage() {
     each_history(300, |seed| {
         let (mut rng, disk) = (Rng::new(seed), Disk::new(seed));
@@ -84,6 +86,7 @@ fn an_unfinished_removal_uncovers_no_damage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removed_records_of_a_patch_stay_removed_after_a_restart() {
     each_history(100, |seed| {
         let (mut rng, disk) = (Rng::new(seed), Disk::new(seed));

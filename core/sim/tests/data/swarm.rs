@@ -2,78 +2,32 @@
 
 use bruit_sim::swarm::data::{Fault, Mutant, Plan, Retention, check_damage_in_outage, check_restarted_writer, run};
 
-/// Each mutant must be caught by its hint, or within this many seeds.
-const SEEDS_MAX: u64 = 400;
-
-/// Seeds that catch the mutants, from `swarm --mutants`. If one no longer does, the test searches.
-const HINTS: &[(&str, u64)] = &[
-    ("AwaitsNoCuts", 295),
-    ("AwaitsNoSource", 6),
-    ("AwaitsNoTail", 3),
-    ("BacksOffAtStop", 23),
-    ("CommitsUnsynced", 51),
-    ("CompactsByArrival", 12),
-    ("CompactsPinned", 21),
-    ("CoordinatesWithoutLock", 1),
-    ("CountsPlaceholders", 1),
-    ("CoversLostRecords", 39),
-    ("DropsProposal", 1),
-    ("EndsAtDamage", 17),
-    ("ForgetsBacklog", 9),
-    ("ForgetsRemovals", 164),
-    ("ForgetsSkipped", 13),
-    ("ForgetsStoredSet", 3),
-    ("FoundsBlindly", 1),
-    ("GrantsTwice", 38),
-    ("HidesShortfall", 15),
-    ("IgnoresClosedStores", 164),
-    ("IgnoresDoubt", 31),
-    ("KeepsTornBatch", 37),
-    ("LeavesHoles", 4),
-    ("ListsNothing", 26),
-    ("LoadsUncommitted", 37),
-    ("NeverFollowsUp", 21),
-    ("NeverRestores", 13),
-    ("OverlooksLostTail", 20),
-    ("ParksWithoutBacklog", 15),
-    ("ResumesAlone", 1),
-    ("ResumesWithoutTail", 375),
-    ("SendsNoBacklog", 9),
-    ("ServesUncommitted", 96),
-    ("ServesUnrestored", 31),
-    ("ShowsDeadOwners", 3),
-    ("ShowsExpired", 1),
-    ("SkipsHoles", 3),
-    ("SkipsNumbers", 26),
-    ("TakesNoCensus", 36),
-    ("TrustsFetchedEvents", 1),
-    ("TrustsShuffledPlaces", 9),
-    ("TrustsSnapshot", 14),
-    ("WithholdsFirstPage", 418),
-];
-
 fn assert_passes(plan: &Plan) {
     let outcome = run(plan);
     assert_eq!(outcome.failure, None, "{plan:?}\n{}", outcome.story.join("\n"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_seeds_keep_all_invariants() {
     crate::seeds(20).for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn signed_data_survives_all_faults_and_a_forger() {
     crate::seeds(4).for_each(|seed| assert_passes(&Plan { is_signed: true, ..Plan::draw(seed) }));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restarted_writer_delays_no_write_and_adds_little_metadata() {
     assert_check_passes(check_restarted_writer, crate::seeds(16));
 }
 
 /// Compaction removed the event on which a damaged one built, and the repair put that before its predecessors.
 #[test]
+#[ignore = "slow"]
 fn a_damaged_event_keeps_its_causal_metadata() {
     assert_check_passes(check_restarted_writer, [80]);
 }
@@ -89,23 +43,27 @@ fn assert_check_passes(check: fn(&Plan) -> Result<(), String>, seeds: impl IntoI
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_log_and_its_copies_wait_for_the_intact_replica() {
     assert_outages_pass(crate::seeds(40));
 }
 
 /// A lost tail hid a lost segment from the census, and a restart ended the restoration that would have found it.
 #[test]
+#[ignore = "slow"]
 fn a_restoration_survives_a_restart() {
     assert_outages_pass([3085, 4185]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_records_that_only_a_lost_tail_had_named_return_with_it() {
     assert_outages_pass([1808, 2065, 3496, 6970]);
 }
 
 /// The intact replica could not vouch for events that it had never had.
 #[test]
+#[ignore = "slow"]
 fn compaction_during_an_outage_is_no_loss() {
     assert_outages_pass([1048, 1112, 1493, 1859, 2152, 2243, 2491]);
 }
@@ -120,30 +78,35 @@ fn a_repeated_announcement_follows_its_gap() {
 
 /// The sole replica confirmed a write that it was still holding back, and the checker counted no copy.
 #[test]
+#[ignore = "slow"]
 fn a_sole_replica_is_its_own_majority() {
     assert_passes(&Plan::draw(19_001_348));
 }
 
 /// An intact event whose cut was lost ranked too high, and displaced a newer event that the repair brought back.
 #[test]
+#[ignore = "slow"]
 fn a_restored_cut_corrects_the_ranks_of_its_events() {
     assert_passes(&Plan::draw(19_010_500));
 }
 
 /// A late answer to an earlier question had brought the events of a full answer, which so looked like the last one.
 #[test]
+#[ignore = "slow"]
 fn a_repair_asks_again_after_an_answer_that_another_has_preempted() {
     assert_passes(&Plan::draw(19_025_769));
 }
 
 /// A disk error tore the removal of a superseded event. After a restart, the repair restored it without telling compaction.
 #[test]
+#[ignore = "slow"]
 fn a_mended_event_is_compacted() {
     assert_passes(&Plan::draw(7_300_395));
 }
 
 /// A replica fetched a partial copy before it had seen the member table, and concluded that it had asked everybody.
 #[test]
+#[ignore = "slow"]
 fn a_newcomer_without_a_member_table_does_not_complete() {
     [38, 162].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
@@ -155,12 +118,14 @@ fn without_group(seed: u64) -> Plan {
 
 /// A newcomer began its log behind the events that retention had removed, and its disk failed before it had recorded that.
 #[test]
+#[ignore = "slow"]
 fn events_that_were_never_stored_do_not_count_as_lost() {
     [611, 704].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// In the first, a newcomer's only seed dies before it answers. In the second, a member acknowledges in the turn in which it loses power.
 #[test]
+#[ignore = "slow"]
 fn seeds_that_once_confirmed_a_false_majority_pass() {
     [2286, 2740].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
@@ -168,111 +133,124 @@ fn seeds_that_once_confirmed_a_false_majority_pass() {
 /// Two newcomers took each other's word before their seed, which had a stored copy, had answered. In the last, the seed had opened
 /// that copy a moment ago, and the member table did not show it yet.
 #[test]
+#[ignore = "slow"]
 fn newcomers_wait_for_their_seed() {
     [1_001_423, 1_002_065, 1_001_672].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// A copy that had lost all its segments began again like a new one, behind retention.
 #[test]
+#[ignore = "slow"]
 fn a_reader_gets_a_gap_after_the_loss_of_all_segments() {
     [1_000_062, 1_000_305, 1_003_510].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// The count of records hid the loss: first behind records that a full disk could not remove, then behind a tail lost earlier.
 #[test]
+#[ignore = "slow"]
 fn a_compacted_log_notices_a_lost_segment() {
     [1_002_245, 1_002_455].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// A journal was continued after a commit whose fsync had failed. A checkpoint relied on an index that the disk had refused.
 #[test]
+#[ignore = "slow"]
 fn nothing_builds_on_a_failed_write() {
     [1_001_056, 1_002_373].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// A reader saved its place behind compacted events that it had not reported yet. In the last, damage elsewhere cost it several cuts.
 #[test]
+#[ignore = "slow"]
 fn gaps_in_total_order_count_compacted_events() {
     [2_001_033, 2_001_861, 2_002_232].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// The first members to return made a majority, which at once expired the seat of one that returned a moment later.
 #[test]
+#[ignore = "slow"]
 fn a_healing_partition_expires_no_seat() {
     assert_passes(&without_group(2_000_415));
 }
 
 /// A member deleted a value from a damaged file, and lost the tombstone to a full disk. The others had dropped its delta.
 #[test]
+#[ignore = "slow"]
 fn a_deleted_orphan_does_not_return() {
     assert_passes(&without_group(2_007_248));
 }
 
 /// The reader left out the cut that followed a gap, but the missing event belonged to a later one, which it numbered differently.
 #[test]
+#[ignore = "slow"]
 fn a_gap_does_not_renumber_the_total_order() {
     assert_passes(&without_group(2_008_427));
 }
 
 /// A new sequencer caught up behind retention. Its cut omitted a writer whose events another member had not read yet.
 #[test]
+#[ignore = "slow"]
 fn events_that_the_sequencer_never_had_leave_a_gap() {
     assert_passes(&without_group(3_000_632));
 }
 
 /// A newcomer stored an event whose predecessors its source had lost, and crashed before its first checkpoint. It never fetched them.
 #[test]
+#[ignore = "slow"]
 fn a_newcomer_takes_no_event_whose_predecessors_are_in_doubt() {
     assert_passes(&without_group(4_002_983));
 }
 
 /// A log lost its last segment, appended one event and crashed. Its old index then fitted again, and claimed the lost events.
 #[test]
+#[ignore = "slow"]
 fn an_index_of_lost_records_is_never_trusted_again() {
     assert_passes(&Plan { is_ordered: false, rounds: 2, ..without_group(6_006_554) });
 }
 
 /// A put from before a restart had a stamp from a fast clock, passed for an early put, and deleted a concurrent value.
 #[test]
+#[ignore = "slow"]
 fn only_early_puts_replace_what_arrives_later() {
     assert_passes(&without_group(309));
 }
 
 /// A member parked a collection of which it had an unopened stored copy, and founded a new replica set with the leaver.
 #[test]
+#[ignore = "slow"]
 fn parking_does_not_hide_a_stored_copy() {
     [9_002_853, 9_009_570].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// An announcement overtook the gap for its event. In the others, a copy had lost announcements, and a newcomer's reader skipped them.
 #[test]
+#[ignore = "slow"]
 fn a_new_reader_in_total_order_skips_nothing() {
     [119, 2238, 3447].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 /// The lost end of a log reached into its stored index. In the second, it had the only records that named the events of a hole.
 #[test]
+#[ignore = "slow"]
 fn events_that_return_with_a_lost_tail_are_no_gap() {
     [157, 347].into_iter().for_each(|seed| assert_passes(&without_group(seed)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
     assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_invariants_catch_the_mutants_of_logs() {
     assert_caught(|mutant| matches!(mutant, Mutant::Log(_)));
 }
 
 fn assert_caught(is_chosen: fn(&Mutant) -> bool) {
     for mutant in Mutant::all().into_iter().filter(is_chosen) {
-        let name = format!("{mutant:?}");
-        let hint = HINTS.iter().find(|(of, _)| name.contains(of)).map(|&(_, seed)| seed);
-        let (seed, failure) =
-            mutant.find(hint.into_iter().chain(0..SEEDS_MAX)).unwrap_or_else(|| panic!("{name} survives"));
-        println!("{name}: seed {seed}: {failure}");
+        crate::mutants::assert_caught("data", mutant, |seed| mutant.find([seed]).is_some());
     }
 }
 
@@ -296,54 +274,63 @@ fn one_seed_replays_a_locked_ordered_durable_log_through_a_power_cut() {
 
 /// An event lost to an earlier one of its topic, and the reader saved its place behind it before any event had reported the gap.
 #[test]
+#[ignore = "slow"]
 fn a_resumed_reader_counts_an_event_that_was_superseded_on_arrival() {
     assert_passes(&without_group(11_005_671));
 }
 
 /// A lost tail hid the loss of another segment from the census of a compacted log.
 #[test]
+#[ignore = "slow"]
 fn a_compacted_log_that_has_lost_its_tail_seeks_all_that_it_lacks() {
     assert_passes(&Plan::draw(765));
 }
 
 /// A member closed its consumer and opened another while a grant was on its way.
 #[test]
+#[ignore = "slow"]
 fn a_grant_in_transit_counts_as_held() {
     [25, 39].into_iter().for_each(|seed| assert_passes(&Plan { rounds: 0, ..Plan::draw(seed) }));
 }
 
 /// The hole spanned a jump of positions. The store took its last event for the first position, which left no place for the others.
 #[test]
+#[ignore = "slow"]
 fn a_record_is_not_repaired_at_a_guessed_position() {
     assert_passes(&Plan::draw(12_001_367));
 }
 
 /// Only the checkpoint named a writer's last events. Once restored, they were missing from the index, and so from answers to others.
 #[test]
+#[ignore = "slow"]
 fn restored_events_can_be_found() {
     assert_passes(&Plan::draw(13_000_487));
 }
 
 /// A member that had missed the broadcast took the deleter's vector from a page, and kept the value.
 #[test]
+#[ignore = "slow"]
 fn a_page_brings_the_deletion_of_an_orphan() {
     assert_passes(&Plan::draw(13_000_979));
 }
 
 /// The store reported compacted positions as damaged, and the census counted them in place of lost records.
 #[test]
+#[ignore = "slow"]
 fn damage_does_not_hide_a_loss_in_a_compacted_log() {
     [14_002_980, 14_005_012, 14_009_059].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
 /// An ordered reader that had caught up without an event began behind later ones, because their cut also listed a removed event.
 #[test]
+#[ignore = "slow"]
 fn a_reader_that_is_ready_skips_no_new_event() {
     assert_passes(&Plan::draw(15_002_321));
 }
 
 /// A full disk took the cut of all records, but not the checkpoint that counted the last of them.
 #[test]
+#[ignore = "slow"]
 fn a_cut_without_its_checkpoint_counts_in_a_gap() {
     assert_passes(&Plan::draw(15_005_899));
 }
@@ -351,6 +338,7 @@ fn a_cut_without_its_checkpoint_counts_in_a_gap() {
 /// The leader seated a voter that was restored from a backup, just before another voter noticed the rollback. The voter took a new id
 /// with the same epoch, so the leader never seated it again, and the next failure cost the quorum.
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_is_demoted_after_its_promotion_regains_its_seat() {
     assert_passes(&Plan::draw(16_001_707));
 }
@@ -358,6 +346,7 @@ fn a_voter_that_is_demoted_after_its_promotion_regains_its_seat() {
 /// A page ended at a damaged record, and the repair put that event at an earlier position. The fetch continued behind it, and took
 /// the event for compacted.
 #[test]
+#[ignore = "slow"]
 fn a_fetch_gets_an_event_that_a_repair_has_moved() {
     assert_passes(&Plan::draw(16_007_687));
 }
@@ -365,30 +354,35 @@ fn a_fetch_gets_an_event_that_a_repair_has_moved() {
 /// Another member had already removed a newcomer's first events, and the newcomer adopted that floor. After a restart its index omitted
 /// those events, but readers still got them.
 #[test]
+#[ignore = "slow"]
 fn a_newcomers_own_events_count_towards_retention() {
     assert_passes(&Plan::draw(17_003_003));
 }
 
 /// The store accepted a later event of the same writer for the first position of a hole, which left no place for the earlier ones.
 #[test]
+#[ignore = "slow"]
 fn a_repair_leaves_room_for_a_writers_earlier_events() {
     assert_passes(&Plan::draw(17_010_256));
 }
 
 /// The rebuilt index took lost notes of the total order for events, so `keep_events` hid as many real ones.
 #[test]
+#[ignore = "slow"]
 fn lost_notes_make_no_event_expire() {
     [168, 1000].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
 /// A reader was among the events that a repair moved, and went back to one that had expired.
 #[test]
+#[ignore = "slow"]
 fn a_repair_can_repeat_events_but_not_reorder_a_writer() {
     assert_passes(&Plan::draw(18_004_627));
 }
 
 /// The others, which call one random address per `heal_interval`, took more than two minutes.
 #[test]
+#[ignore = "slow"]
 fn a_restarted_member_without_seeds_is_found_again() {
     assert_passes(&Plan::draw(18_005_834));
 }

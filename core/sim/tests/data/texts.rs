@@ -11,7 +11,7 @@ use bruit_proto::replication::version_vector::Writer;
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
 
-use crate::by_hand::{self, ID, PAGE, START};
+use crate::data::by_hand::{self, ID, PAGE, START};
 
 fn replica(id: u64) -> Replica {
     by_hand::replica(Kind::Text, id, PAGE)
@@ -82,6 +82,7 @@ fn a_text_that_members_rewrite_in_turn_stops_growing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pasted_and_typed_insertions_at_one_place_do_not_interleave_in_refilled_spans() {
     for seed in 0..300 {
         let ([mut a, mut b], mut rng) = ([1, 2].map(replica), Rng::new(seed));
@@ -169,6 +170,7 @@ fn a_text_that_is_written_anew_again_and_again_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_entries_are_counted_and_are_no_part_of_the_text() {
     let (mut rng, mut a) = (Rng::new(7), replica(1));
     insert(&mut a, 0, "some text, ünïcode as well");
@@ -262,7 +264,7 @@ fn busy() -> Duration {
     Duration::from_nanos(times.split_whitespace().next().unwrap().parse().unwrap())
 }
 
-/// `cargo test --release -p bruit-sim --test data texts:: -- --ignored --nocapture`
+/// `cargo test --release -p bruit-sim --test simulated texts:: -- --ignored --nocapture`
 #[test]
 #[ignore = "it measures"]
 fn speed() {

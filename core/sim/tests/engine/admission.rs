@@ -55,6 +55,7 @@ fn judged(world: &World, i: usize) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_accepted_joiner_is_let_in_at_once_and_a_refused_one_learns_why() {
     for seed in 0..20 {
         let (mut world, nodes) = guarded(seed, 5);

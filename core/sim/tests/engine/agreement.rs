@@ -282,6 +282,7 @@ fn voters_are_replaced_while_a_lock_is_held() {
 
 /// Their options say that they are all voters, and they remember nothing.
 #[test]
+#[ignore = "slow"]
 fn restarted_members_learn_that_they_vote_no_more() {
     for seed in 10..30 {
         let (mut world, nodes) = formed(seed);

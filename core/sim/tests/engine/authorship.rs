@@ -48,6 +48,7 @@ fn survives_forgers(config: &Config) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn altered_broadcasts_are_dropped_and_fetched_from_other_members() {
     for mode in [("broadcast", "tree"), ("broadcast", "rumor"), ("membership", "partial")] {
         let options = [mode, ("max_broadcast", "1MiB")];

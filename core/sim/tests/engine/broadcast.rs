@@ -84,6 +84,7 @@ fn a_cluster_without_broadcasts_has_no_overlay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_broadcast_builds_the_overlay_and_reaches_all_once() {
     for (n, limit) in [(2, 50), (3, 50), (5, 100), (10, 150), (50, 300), (300, 500)] {
         for seed in 0..5 {
@@ -109,6 +110,7 @@ fn needs_no_announcement(world: &mut World, by: usize, nodes: &[usize]) -> bool 
 
 /// While the overlay forms, links end and GRAFTs cross broadcasts. Both used to cut the tree.
 #[test]
+#[ignore = "slow"]
 fn the_first_broadcasts_of_a_cluster_rarely_wait_for_announcements() {
     let is_slow = |&seed: &u64| {
         let (mut world, nodes) = formed(seed, 50, &Config::new());
@@ -122,6 +124,7 @@ fn the_first_broadcasts_of_a_cluster_rarely_wait_for_announcements() {
 
 /// Each member used to keep the link of the broadcast that it had got last. These links together were no tree.
 #[test]
+#[ignore = "slow"]
 fn broadcasts_of_all_members_at_once_leave_a_tree_that_reaches_all() {
     for n in [10, 50] {
         let is_cut = |&seed: &u64| {
@@ -141,6 +144,7 @@ fn broadcasts_of_all_members_at_once_leave_a_tree_that_reaches_all() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tree_that_has_formed_carries_each_message_once() {
     let (mut world, nodes) = formed(2, 100, &Config::new());
     let mut said = BTreeSet::new();
@@ -159,6 +163,7 @@ fn a_tree_that_has_formed_carries_each_message_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_senders_at_once_reach_all() {
     for seed in 0..5 {
         let (mut world, nodes) = formed(seed, 30, &Config::new());
@@ -198,6 +203,7 @@ fn broadcasts_from_a_partition_are_delivered_when_it_heals() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packet_loss_delays_broadcasts_and_loses_none() {
     for loss in [0.05, 0.3] {
         let (mut world, nodes) = formed(5, 20, &Config::new());
@@ -214,6 +220,7 @@ fn packet_loss_delays_broadcasts_and_loses_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_members_deliver_the_broadcasts_of_many_senders() {
     let (mut world, nodes) = formed(3, 1_000, &Config::new());
     let mut said = BTreeSet::new();
@@ -230,6 +237,7 @@ fn a_thousand_members_deliver_the_broadcasts_of_many_senders() {
 /// announcement, because several copies carried contradicting information about the tree. Of the later broadcasts, one
 /// in fifty was late because of shortcuts.)
 #[test]
+#[ignore = "slow"]
 fn the_first_broadcasts_of_many_senders_arrive_at_once() {
     let quick = Delay::Uniform { least: Duration::from_micros(20), most: Duration::from_micros(60) };
     for n in [3, 10, 30, 100] {
@@ -349,6 +357,7 @@ fn a_member_that_has_a_large_broadcast_says_so_and_does_not_get_it_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_broadcast_of_a_burst_reaches_all() {
     for seed in 0..10 {
         let (mut world, nodes) = formed(seed, 10, &Config::new());
@@ -367,6 +376,7 @@ fn the_last_broadcast_of_a_burst_reaches_all() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_neighbours_are_replaced_at_once() {
     for n in [8, 20, 100] {
         let (mut world, nodes) = formed(6, n, &Config::new());
@@ -385,6 +395,7 @@ fn dead_neighbours_are_replaced_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn churn_and_restarts_neither_lose_nor_duplicate_broadcasts() {
     for seed in 0..5 {
         let mut config = Config::new();
@@ -410,6 +421,7 @@ fn churn_and_restarts_neither_lose_nor_duplicate_broadcasts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_run_delivers_no_earlier_broadcast_and_all_later_ones() {
     for seed in 0..10 {
         let (mut world, mut nodes) = formed(seed, 8, &Config::new());
@@ -470,6 +482,7 @@ fn broadcasts_that_no_member_keeps_any_more_are_reported_as_a_gap() {
 /// The broadcasts are sent while half of the members are away, and right after that. The members that were away are
 /// pushed the later ones first.
 #[test]
+#[ignore = "slow"]
 fn ordered_broadcasts_are_delivered_in_order_when_plain_ones_are_not() {
     let run = |ordered: bool, seed: u64| {
         let (mut world, nodes) = formed(seed, 10, &Config::new());
@@ -637,6 +650,7 @@ fn broadcasts_that_wait_for_a_verdict_are_bounded_and_the_others_are_fetched_lat
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sender_is_listed_before_its_first_broadcast_is_delivered() {
     for seed in 0..20 {
         let (mut world, nodes) = formed(seed, 12, &Config::new());
@@ -708,6 +722,7 @@ fn narrow(window: usize) -> Config {
 
 /// This is also true for members that are no neighbours of the sender, because the members in between wait for them.
 #[test]
+#[ignore = "slow"]
 fn a_pause_of_any_member_slows_the_sender_down() {
     let (mut world, nodes) = formed(21, 12, &narrow(4 << 20));
     (0..20).for_each(|_| say_one(&mut world, nodes[0]));
@@ -729,6 +744,7 @@ fn a_pause_of_any_member_slows_the_sender_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sender_waits_half_a_second_for_a_slow_neighbour_and_then_no_longer() {
     let (mut world, nodes) = formed(22, 12, &narrow(256 << 10));
     (0..20).for_each(|_| say_one(&mut world, nodes[0]));
@@ -754,6 +770,7 @@ fn a_sender_waits_half_a_second_for_a_slow_neighbour_and_then_no_longer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equal_seeds_give_equal_runs() {
     let run = |seed| {
         let (mut world, nodes) = formed(seed, 40, &Config::new());

@@ -93,6 +93,7 @@ fn receipts_need_full_membership() {
 
 /// A thousand receipts at once would overflow the sender's socket, so they are spread to about four in a millisecond.
 #[test]
+#[ignore = "slow"]
 fn the_receipts_of_a_thousand_members_are_spread_over_time() {
     const N: usize = 1_000;
     let (mut world, nodes) = formed(5, N, &Config::new());

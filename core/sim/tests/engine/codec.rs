@@ -327,6 +327,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn frames_are_read_as_they_were_written(parts in parts()) {
         let frame = parts.frame();
         prop_assert_eq!(kind(&frame), parts.kind);
@@ -336,6 +337,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_packet_holds_its_frames_in_order(many in prop::collection::vec(parts(), 0..12)) {
         let frames: Vec<Frame<'_>> = many.iter().map(Parts::frame).collect();
         let packet: Vec<u8> = frames.iter().flat_map(encoded).collect();
@@ -344,6 +346,7 @@ proptest! {
 
     /// An older version ignores what a newer one adds to the end of a body.
     #[test]
+    #[ignore = "slow"]
     fn more_at_the_end_of_a_body_is_ignored(parts in parts(), more in prop::collection::vec(any::<u8>(), 1..40)) {
         let frame = parts.frame();
         // A last field of 0 is left out if nothing follows it.
@@ -357,6 +360,7 @@ proptest! {
     /// A body of an older version has fewer fields: they get defaults, or the frame is refused. The next frame is read
     /// in either case.
     #[test]
+    #[ignore = "slow"]
     fn less_at_the_end_of_a_body_is_a_default_or_refused(parts in parts(), keep in 0.0..1.0f64) {
         let (bytes, next) = (encoded(&parts.frame()), Frame::Nack { seq: 77 });
         let whole = body(&bytes);
@@ -372,6 +376,7 @@ proptest! {
 
     /// If a packet is cut short, its last frame is refused and never read as a shorter one.
     #[test]
+    #[ignore = "slow"]
     fn a_packet_cut_short_is_refused(parts in parts(), keep in 0.0..1.0f64) {
         let bytes = encoded(&parts.frame());
         let cut = ((bytes.len() as f64 * keep) as usize).max(1);
@@ -380,6 +385,7 @@ proptest! {
 
     /// Whatever the body of a frame contains, reading it never goes into the next frame.
     #[test]
+    #[ignore = "slow"]
     fn a_flipped_bit_in_a_body_leaves_the_next_frame_alone(parts in parts(), at in any::<prop::sample::Index>(), bit in 0..8u8) {
         let (bytes, next) = (encoded(&parts.frame()), Frame::Nack { seq: 77 });
         let mut bent = body(&bytes).to_vec();
@@ -449,6 +455,7 @@ fn parse_random(seed: u64, count: u32) -> (u32, u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_million_random_datagrams_are_read_without_a_panic() {
     let (good, bad) = parse_random(1, 1_000_000);
     assert!(good > 100_000 && bad > 100_000, "a test that exercises both: {good} well formed, {bad} not");

@@ -46,6 +46,7 @@ fn eventful(seed: u64, config: &Config) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equal_seeds_give_equal_runs_down_to_the_last_counter() {
     let mut robin = Config::new();
     robin.probe_order = ProbeOrder::Robin;
@@ -74,12 +75,14 @@ fn form(n: usize) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_hundred_nodes_that_start_at_once_find_each_other() {
     let took = form(300);
     assert!(took <= secs(2), "{took:?}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_nodes_that_start_at_once_find_each_other() {
     let took = form(1_000);
     assert!(took <= secs(10), "{took:?}");

@@ -74,6 +74,7 @@ fn gossip_never_takes_more_than_its_budget() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_reaches_all_soon_and_is_reported_once_to_each_application() {
     for (n, limit) in [(10, 110), (100, 500)] {
         let mut world = World::new(n as u64);

@@ -67,6 +67,7 @@ fn in_a_quiet_cluster_each_member_is_pinged_once_a_period_at_regular_times() {
 /// Each member is pinged one period after its last ping. So a crashed member gets the first ping after half a period on
 /// average, and after one period at most.
 #[test]
+#[ignore = "slow"]
 fn a_crashed_member_is_probed_within_a_period() {
     let mut waits = Vec::new();
     for seed in 0..12 {
@@ -113,6 +114,7 @@ fn with_probe_order_robin_each_member_pings_all_others_within_2n_minus_1_periods
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_quiet_cluster_sends_two_packets_per_member_and_period() {
     for n in [10, 100] {
         let (mut world, _) = formed(3, n, &Config::new());

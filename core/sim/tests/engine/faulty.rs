@@ -145,11 +145,13 @@ fn is_back_after_each_lie(n: usize, config: &Config, within: Duration) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_live_member_is_alive_again_within_seconds_after_any_lie() {
     is_back_after_each_lie(7, &Config::new(), secs(6));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_same_holds_in_a_large_cluster_and_with_phi() {
     let mut config = Config::new();
     is_back_after_each_lie(40, &config, secs(12));

@@ -28,6 +28,7 @@ fn links(world: &World) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_broadcast_reaches_fifty_members_in_three_hops_without_a_link_or_a_copy() {
     for seed in 0..20 {
         let mut world = quiet_cluster(seed, 50);
@@ -42,6 +43,7 @@ fn the_first_broadcast_reaches_fifty_members_in_three_hops_without_a_link_or_a_c
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_broadcast_waits_while_the_links_are_being_opened() {
     for seed in 0..10 {
         let mut world = quiet_cluster(seed, 50);
@@ -54,6 +56,7 @@ fn no_broadcast_waits_while_the_links_are_being_opened() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_behind_a_dead_one_get_the_first_broadcast_from_their_new_neighbours() {
     for seed in 0..20 {
         let mut world = quiet_cluster(seed, 50);
@@ -65,6 +68,7 @@ fn members_behind_a_dead_one_get_the_first_broadcast_from_their_new_neighbours()
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_datagrams_cost_no_broadcast() {
     for seed in 0..10 {
         let mut world = quiet_cluster(seed, 50);

@@ -57,6 +57,7 @@ fn lose(world: &mut World, i: usize, way: Way, loss: Option<Loss>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_loses_four_of_five_packets_is_removed_once_and_returns_when_its_link_is_good() {
     for (seed, way) in [(1, Way::In), (2, Way::Out), (3, Way::Both)] {
         let (mut world, nodes) = calm(seed);
@@ -103,6 +104,7 @@ fn a_member_that_receives_nothing_half_of_the_time_returns_at_most_once() {
 
 /// If all links are equally bad, no member is removed for it.
 #[test]
+#[ignore = "slow"]
 fn a_network_that_loses_a_third_of_everything_keeps_its_members() {
     for seed in 20..22 {
         let (mut world, nodes) = calm(seed);

@@ -69,6 +69,7 @@ fn only_dead_members_and_those_that_left_can_be_forgotten() {
 /// Rumors can be lost, and members that were away can bring old entries back. Over many seeds, with packet loss, a part
 /// of the cluster is cut off or paused before the member dies, while it is forgotten, or both.
 #[test]
+#[ignore = "slow"]
 fn no_member_that_was_away_brings_a_forgotten_one_back() {
     for seed in 0..60 {
         let (mut world, mut nodes) = formed(seed, 12);
@@ -104,6 +105,7 @@ fn no_member_that_was_away_brings_a_forgotten_one_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_run_of_a_forgotten_name_is_a_member_like_any_other() {
     for seed in 0..20 {
         let (mut world, nodes) = with_a_dead_one(seed, 8, 4);

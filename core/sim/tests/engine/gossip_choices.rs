@@ -39,6 +39,7 @@ fn without_anti_entropy_a_list_is_repaired_only_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_round_of_gossip_can_go_to_fifty_members() {
     let mut world = World::new(8);
     // Nothing is sent often enough within the first round.
@@ -75,6 +76,7 @@ fn packets_to_each(seed: u64, order: &str, loss: f64) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gossip_goes_to_members_in_the_wanted_order() {
     let spread = |counts: &[u64]| counts.iter().max().unwrap() - counts.iter().min().unwrap();
     let random = packets_to_each(9, "any", 0.0);
@@ -102,6 +104,7 @@ fn the_fan_out_can_grow_with_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lazily_pushed_broadcasts_take_longer_and_reach_every_member() {
     let times = ["0", "0.5", "1"].map(|probability| {
         let mut world = World::new(10);

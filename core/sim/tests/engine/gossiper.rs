@@ -10,7 +10,7 @@
 //! less, and with heavy loss it takes longer for those few. With `retransmit_mult = 12` a node sends it 24 times, like
 //! the other simulator.
 //!
-//!     cargo test --release -p bruit-sim --test engine gossiper:: -- --nocapture
+//!     cargo test --release -p bruit-sim --test simulated gossiper:: -- --include-ignored --nocapture
 
 use bruit_proto::wire::frame::kind_name;
 use bruit_sim::report::Spread;
@@ -105,6 +105,7 @@ fn messages(report: &Report) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rumor_always_arrives_and_takes_no_more_rounds_than_in_gossiper() {
     println!(
         "| nodes | | gossiper: mean, p95 | messages | a packet a round: mean, p50, p95, all | messages | lan: ms, p95, all |"
@@ -153,6 +154,7 @@ fn a_rumor_always_arrives_and_takes_no_more_rounds_than_in_gossiper() {
 
 /// In the other simulator, none of 50 trials with 12 or 20 nodes in a line reaches the end.
 #[test]
+#[ignore = "slow"]
 fn in_a_line_the_rumor_reaches_the_far_end() {
     for nodes in [10, 12, 20, 50] {
         let text = format!(
@@ -166,6 +168,7 @@ fn in_a_line_the_rumor_reaches_the_far_end() {
 
 /// In the other simulator, the rumor is gone after a partition of ten rounds, even on the side where it was made.
 #[test]
+#[ignore = "slow"]
 fn after_a_partition_of_ten_rounds_the_rumor_reaches_all() {
     for seconds in [1, 60] {
         let text = format!(

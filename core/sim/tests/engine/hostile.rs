@@ -115,6 +115,7 @@ fn on_threads(seeds: u64, each: fn(u64)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_million_random_packets_never_panic_an_engine_nor_fill_its_memory() {
     on_threads(100, |seed| bombard(seed, 10_000));
 }
@@ -164,6 +165,7 @@ fn bombard_envelope(seed: u64, datagrams: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_million_random_datagrams_never_panic_an_envelope() {
     on_threads(20, |seed| bombard_envelope(seed, 50_000));
 }

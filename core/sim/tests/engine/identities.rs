@@ -109,6 +109,7 @@ fn nobody_else_makes_a_member_leave_or_move_or_changes_its_metadata() {
 
 /// Nobody can sign a death. It counts as a suspicion, which the member refutes.
 #[test]
+#[ignore = "slow"]
 fn a_member_that_is_declared_dead_again_and_again_stays() {
     for pause in [1, 30, 700] {
         let (mut world, _) = formed(pause);
@@ -147,6 +148,7 @@ fn an_old_record_does_not_bring_an_old_address_back() {
 
 /// Members without an identity check nothing, and pass the signatures on.
 #[test]
+#[ignore = "slow"]
 fn what_a_member_says_itself_reaches_all_also_through_members_without_identities() {
     for seed in 0..5 {
         let mut world = World::new(seed);

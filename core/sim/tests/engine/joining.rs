@@ -36,6 +36,7 @@ fn settled(world: &World, i: usize) -> Option<Result<(), Code>> {
 
 /// This is also true if parts of the table are lost on their way.
 #[test]
+#[ignore = "slow"]
 fn a_join_ends_when_the_whole_table_has_arrived() {
     for (n, loss, seeds) in [(7, 0.0, 20), (7, 0.2, 40), (60, 0.0, 2), (60, 0.1, 10)] {
         for seed in 0..seeds {
@@ -101,6 +102,7 @@ fn a_join_without_the_whole_table_in_time_counts_the_members_that_accepted_the_n
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_settled_when_its_first_view_is_complete() {
     for seed in 0..20 {
         let mut world = World::new(seed);
@@ -155,6 +157,7 @@ fn a_node_that_was_refused_is_settled_once_it_is_accepted_and_has_the_table() {
 // ---- seeds that do not answer
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_another_label_or_key_is_warned_once_and_then_rarely() {
     let other: [fn(&mut Config); 2] = [|config| config.cluster = "shop".into(), |config| config.keys = vec![[7; 32]]];
     for change in other {
@@ -211,6 +214,7 @@ fn the_first_member_of_a_cluster_gets_no_warning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fifty_that_start_at_once_mostly_list_each_other_within_half_a_gossip_interval() {
     let is_quick = |&seed: &u64| {
         let mut world = World::new(seed);
@@ -223,6 +227,7 @@ fn fifty_that_start_at_once_mostly_list_each_other_within_half_a_gossip_interval
 
 /// Rumors alone leave one of them waiting for the next interval in every eighth cluster.
 #[test]
+#[ignore = "slow"]
 fn fifty_that_join_through_one_member_list_each_other_within_20_ms() {
     for seed in 0..40 {
         let mut world = World::new(seed);

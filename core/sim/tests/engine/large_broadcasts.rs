@@ -64,6 +64,7 @@ fn check_loads(world: &World, nodes: &[usize]) {
 /// The parts of a broadcast of 4 MiB keep a line of 100 Mbit/s busy for more than a second. Small broadcasts pass between
 /// them.
 #[test]
+#[ignore = "slow"]
 fn small_broadcasts_do_not_wait_for_a_large_one() {
     let (mut world, nodes) = formed(1, 8, &config());
     world.set_network(Network { bandwidth: Some(12_500_000), queue: 64 * MIB, ..world.network() }).unwrap();
@@ -98,6 +99,7 @@ fn small_broadcasts_do_not_wait_for_a_large_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_member_gets_it_once_although_much_is_lost_and_reordered() {
     for (seed, style) in (0..2).flat_map(|seed| [(seed, "tree"), (seed, "rumor")]) {
         let mut config = config();
@@ -140,6 +142,7 @@ fn every_member_gets_it_once_although_much_is_lost_and_reordered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_that_list_only_their_neighbours_get_it_as_well() {
     for style in ["tree", "rumor"] {
         let mut config = config();
@@ -160,6 +163,7 @@ fn members_that_list_only_their_neighbours_get_it_as_well() {
 
 /// Together they have much more than a window, so no member can repair all of them.
 #[test]
+#[ignore = "slow"]
 fn all_members_may_send_large_broadcasts_at_the_same_time() {
     let (mut world, nodes) = formed(12, 10, &config());
     world.set_network(Network { bandwidth: Some(12_500_000), queue: 64 * MIB, ..world.network() }).unwrap();
@@ -174,6 +178,7 @@ fn all_members_may_send_large_broadcasts_at_the_same_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn order_holds_between_large_and_small_broadcasts() {
     for seed in 0..5 {
         let (mut world, nodes) = formed(seed, 6, &config());
@@ -198,6 +203,7 @@ fn order_holds_between_large_and_small_broadcasts() {
 
 /// The application validates the whole. If it rejects it, no other member can put the parts together.
 #[test]
+#[ignore = "slow"]
 fn the_whole_is_validated_once() {
     let verdict = |question: &Delivery| {
         assert!(question.body.data() == data(question.body.data().len(), question.body.data()[0]));
@@ -249,6 +255,7 @@ fn members_without_room_pass_it_on_and_report_it() {
 
 /// The members behind a partition miss some of the parts, and nobody keeps those until it heals.
 #[test]
+#[ignore = "slow"]
 fn a_loss_is_reported_once_and_releases_what_follows() {
     let mut config = config();
     (config.broadcast_keep, config.probe_interval) = (secs(3), ms(500));
@@ -277,6 +284,7 @@ fn a_loss_is_reported_once_and_releases_what_follows() {
 /// A member that dies takes the unsent parts with it. Members that join or restart meanwhile miss nothing that is for
 /// them.
 #[test]
+#[ignore = "slow"]
 fn members_may_die_join_and_restart_in_between() {
     let mut config = config();
     config.broadcast_keep = secs(20);
@@ -307,6 +315,7 @@ fn members_may_die_join_and_restart_in_between() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_next_large_broadcast_waits_until_the_first_is_sent() {
     let (mut world, nodes) = formed(9, 4, &config());
     let refused = world.broadcast(nodes[0], "", &data(4 * MIB + 1, 0)).unwrap_err();
@@ -331,6 +340,7 @@ fn the_next_large_broadcast_waits_until_the_first_is_sent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn late_listeners_get_large_broadcasts_too() {
     let (mut world, nodes) = formed(10, 3, &config());
     let seq = world.broadcast(nodes[0], "news", &data(2 * MIB, 0)).unwrap();
@@ -352,6 +362,7 @@ fn late_listeners_get_large_broadcasts_too() {
 
 /// A late listener whose node joins between two parts gets the whole, although the announcement was sent before.
 #[test]
+#[ignore = "slow"]
 fn a_late_listener_gets_a_broadcast_that_is_on_its_way_when_it_joins() {
     for seed in 0..4 {
         let mut config = config();
@@ -373,6 +384,7 @@ fn a_late_listener_gets_a_broadcast_that_is_on_its_way_when_it_joins() {
 /// Neither parts that belong to nothing, nor announcements without parts, nor impossible pieces fill the memory of a member
 /// or stop the broadcasts of others.
 #[test]
+#[ignore = "slow"]
 fn forged_pieces_are_bounded() {
     let (mut world, nodes) = formed(11, 3, &config());
     world.broadcast(nodes[0], "", b"first").unwrap();

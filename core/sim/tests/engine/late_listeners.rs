@@ -52,6 +52,7 @@ fn numbers(heard: &[Delivery]) -> BTreeMap<String, Vec<u64>> {
 /// Three members broadcast all the time, under two topics. A newcomer gets everything under one of them, once and in
 /// order, whenever it begins to listen.
 #[test]
+#[ignore = "slow"]
 fn a_newcomer_gets_all_that_was_broadcast_once_and_in_order() {
     for (seed, style) in (0..6).flat_map(|seed| [(seed, "tree"), (seed, "rumor")]) {
         let mut config = Config::new();

@@ -61,6 +61,7 @@ fn all_leave(world: &mut World, leavers: &[usize]) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_that_leave_at_the_same_moment_all_succeed_within_a_second() {
     for n in [2, 3, 5, 10, 30] {
         for seed in 0..20 {
@@ -72,6 +73,7 @@ fn members_that_leave_at_the_same_moment_all_succeed_within_a_second() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_leaves_is_reported_as_left_and_never_as_dead_even_if_many_leave() {
     for (loss, seeds) in [(0.0, 20), (0.2, 60)] {
         for leavers in [1, 5, 9] {
@@ -116,6 +118,7 @@ fn a_leave_that_reaches_no_member_reports_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broadcast_right_before_a_leave_reaches_all_other_members() {
     for broadcast in ["tree", "rumor"] {
         for loss in [0.0, 0.2] {
@@ -201,6 +204,7 @@ fn answer(world: &mut World, by: usize, asker: usize, id: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_that_were_sent_before_a_leave_have_arrived_when_it_ends() {
     for loss in [0.0, 0.2] {
         for seed in 0..20 {

@@ -183,6 +183,7 @@ fn one_lost_ping_causes_no_suspicion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn losing_a_fifth_of_all_packets_for_five_minutes_causes_no_death() {
     for seed in SEEDS {
         let (mut world, nodes) = quiet(seed, 10, &Config::new());

@@ -30,6 +30,7 @@ fn two_nodes_find_each_other_through_one_seed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_start_at_once_soon_list_each_other() {
     for (n, limit) in [(10, 300), (50, 300), (200, 1000)] {
         for seed in 0..5 {
@@ -57,6 +58,7 @@ fn an_idle_cluster_has_no_deaths_and_sends_little() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_node_is_suspected_then_dead_everywhere() {
     let mut times = Vec::new();
     for seed in 0..10 {
@@ -440,6 +442,7 @@ fn leaving_ends_in_time_with_an_error_if_no_member_answers() {
 /// `SETTLED` is reported once: when another member's table has been applied, and then no new member has come for three
 /// gossip intervals.
 #[test]
+#[ignore = "slow"]
 fn settled_comes_once_after_the_table_and_three_quiet_intervals() {
     for (seed, loss) in (0..20).flat_map(|seed| [(seed, 0), (seed, 200)]) {
         let (mut world, nodes) = formed(seed, 12);

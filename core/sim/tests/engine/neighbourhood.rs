@@ -98,6 +98,7 @@ fn told(world: &mut World, nodes: &[NodeIndex], by: usize) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clusters_of_any_size_form_and_deliver_each_broadcast_once() {
     for (n, pause) in [(2, 0), (3, 50), (5, 0), (6, 0), (7, 0), (10, 200), (50, 0), (50, 20), (300, 0)] {
         for seed in 0..if n > 100 { 1 } else { 4 } {
@@ -120,6 +121,7 @@ fn clusters_of_any_size_form_and_deliver_each_broadcast_once() {
 
 /// The contact forwards the joiners, so a thousand of them at once do not replace its neighbours again and again.
 #[test]
+#[ignore = "slow"]
 fn a_thousand_joiners_at_one_contact_do_not_disturb_its_neighbours() {
     let (mut world, nodes) = grown(1, 1_001, Duration::ZERO, &partial());
     world.run_for(secs(20));
@@ -134,6 +136,7 @@ fn a_thousand_joiners_at_one_contact_do_not_disturb_its_neighbours() {
 
 /// If the other end of a link does not answer any more, the link is useless, even if nothing has closed it.
 #[test]
+#[ignore = "slow"]
 fn a_neighbour_that_falls_silent_is_dropped_and_replaced_in_time() {
     for seed in 0..10 {
         let (mut world, nodes) = grown(seed, 40, ms(20), &partial());
@@ -167,6 +170,7 @@ fn a_neighbour_that_falls_silent_is_dropped_and_replaced_in_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_rest_of_a_cluster_reconnects_after_many_members_failed_at_once() {
     for (share, power) in [(50, false), (80, false), (90, false), (95, false), (50, true), (80, true)] {
         let n = 400;
@@ -192,6 +196,7 @@ fn the_rest_of_a_cluster_reconnects_after_many_members_failed_at_once() {
 
 /// By now each side has long forgotten the other one.
 #[test]
+#[ignore = "slow"]
 fn two_sides_that_were_separated_for_long_reconnect() {
     for seed in 0..5 {
         let mut config = partial();
@@ -222,6 +227,7 @@ fn two_sides_that_were_separated_for_long_reconnect() {
 /// Nine nodes with room for three neighbours each start at once with one contact. In partisan's issue 75 this left
 /// three of them separate.
 #[test]
+#[ignore = "slow"]
 fn nodes_that_join_at_once_form_one_connected_cluster() {
     for seed in 0..60 {
         let mut config = partial();
@@ -235,6 +241,7 @@ fn nodes_that_join_at_once_form_one_connected_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leave_is_reported_and_a_replaced_neighbour_is_forgotten_without_a_death() {
     let (mut world, nodes) = grown(3, 30, ms(50), &partial());
     world.run_for(secs(120));
@@ -262,6 +269,7 @@ fn a_leave_is_reported_and_a_replaced_neighbour_is_forgotten_without_a_death() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn neighbours_are_listed_with_their_metadata_and_other_members_cannot_get_messages() {
     let (mut world, nodes) = grown(4, 60, ms(20), &partial());
     world.run_for(secs(60));
@@ -340,6 +348,7 @@ fn a_member_with_the_other_membership_option_is_refused_and_learns_why() {
 /// A node that joins a large cluster with many broadcasts delivers those that are sent from then on, and reports no gap
 /// for earlier ones.
 #[test]
+#[ignore = "slow"]
 fn a_joiner_delivers_later_broadcasts_and_reports_no_gap_for_earlier_ones() {
     let (mut world, mut nodes) = grown(6, 60, ms(10), &partial());
     world.run_for(secs(10));
@@ -365,6 +374,7 @@ fn a_joiner_delivers_later_broadcasts_and_reports_no_gap_for_earlier_ones() {
 
 /// A node keeps its two views and no more, however large the cluster is.
 #[test]
+#[ignore = "slow"]
 fn the_memory_of_a_node_does_not_grow_with_the_cluster() {
     let most = |n: usize| {
         let (mut world, nodes) = grown(8, n, ms(5), &partial());

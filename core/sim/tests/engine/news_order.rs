@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::pair::{Pair, name, run};
+use super::pair::{Pair, name, run};
 use bruit_proto::config::Config;
 use bruit_proto::id::Incarnation;
 use bruit_proto::rng::Rng;

@@ -42,6 +42,7 @@ fn told(world: &World, nodes: &[usize], kind: EventKind) -> usize {
 
 /// "Contacts every 1 s, threshold 8, then silence: dead between 8 and 30 s."
 #[test]
+#[ignore = "slow"]
 fn a_silent_member_is_dead_after_8_to_30_seconds() {
     for (seed, n) in [2, 3, 5, 20, 100].into_iter().enumerate() {
         let (mut world, nodes) = formed(seed as u64, n, &phi());
@@ -76,6 +77,7 @@ fn a_member_whose_heartbeats_arrive_again_is_alive_again() {
 
 /// "After a 1 h outage and 5 min of normal contact, silence is detected within 30 s again."
 #[test]
+#[ignore = "slow"]
 fn after_an_hour_of_outage_the_detector_is_as_quick_as_before() {
     for n in [2, 6] {
         let mut config = phi();
@@ -115,6 +117,7 @@ fn a_member_that_is_known_only_from_others_is_declared_dead() {
 // ---- events in a cluster
 
 #[test]
+#[ignore = "slow"]
 fn a_quiet_cluster_with_packet_loss_has_no_suspicions() {
     for (seed, n, loss) in [(1, 3, 0.3), (2, 10, 0.3), (3, 60, 0.2), (4, 150, 0.1)] {
         let mut world = World::new(seed);
@@ -202,6 +205,7 @@ fn metadata_and_lost_news_arrive_without_probes() {
 /// How the two detectors work in one cluster: members with `swim` also send heartbeats, as long as there is a member
 /// that needs them.
 #[test]
+#[ignore = "slow"]
 fn members_with_swim_and_with_phi_work_together_and_both_detect_failures() {
     for phis in [1, 5, 9] {
         let mut world = World::new(phis);

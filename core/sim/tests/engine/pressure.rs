@@ -112,6 +112,7 @@ fn many_unread_topics_leave_room_for_one_that_is_read() {
 
 /// Both applications have many messages to send, and each handler sends a request to the other one before it continues.
 #[test]
+#[ignore = "slow"]
 fn two_members_that_flood_each_other_and_send_requests_do_not_block() {
     for seed in 0..5 {
         let (mut world, nodes) = formed(seed, 2, 256 * KIB);

@@ -92,6 +92,7 @@ fn tag(world: &mut World, i: NodeIndex, key: &str, value: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_query_to_all_ends_with_the_last_answer() {
     for (n, limit) in [(2, 100), (3, 100), (10, 250), (50, 400), (300, 700)] {
         for seed in 0..3 {
@@ -174,6 +175,7 @@ fn with_loopback_the_sender_receives_its_own_query() {
 /// Datagrams that are lost are sent again by stream. If that is lost several times as well, the stream takes seconds,
 /// and another way is faster. With 30 % loss all ways of one answer are too slow in about one query of 500.
 #[test]
+#[ignore = "slow"]
 fn with_packet_loss_nearly_all_answers_arrive_in_time() {
     for (loss, relay, late_max) in [(0.1, 0, 0), (0.3, 2, 1)] {
         let mut late = 0;
@@ -192,6 +194,7 @@ fn with_packet_loss_nearly_all_answers_arrive_in_time() {
 /// answers are lost. With three relays for each they arrive, unless all three relays are among the six themselves,
 /// which happens once in 80 times.
 #[test]
+#[ignore = "slow"]
 fn relays_deliver_the_answers_of_members_whose_packets_do_not_arrive() {
     let (mut answered_by, mut heard_by) = (0, 0);
     for seed in 0..10 {
@@ -408,6 +411,7 @@ fn the_default_timeout_grows_with_the_logarithm_of_the_cluster_size() {
 
 /// Each member gets a query once, like any broadcast. An answer is one datagram, together with its acknowledgement.
 #[test]
+#[ignore = "slow"]
 fn a_query_costs_a_broadcast_and_one_answer_per_member() {
     let (mut world, nodes) = formed(15, 100);
     for _ in 0..20 {

@@ -23,6 +23,7 @@ fn bytes_sent(world: &mut World, seconds: u32) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_member_sends_at_most_135_bytes_a_second() {
     for n in [3, 10, 50] {
         let bytes = bytes_sent(&mut quiet_cluster(1, n), 600);

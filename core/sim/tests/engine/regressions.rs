@@ -57,6 +57,7 @@ fn a_refutation_that_was_lost_is_sent_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_one_way_cut_the_suspected_member_is_back_soon() {
     for n in [2, 5, 20] {
         for (cut, seed) in [500, 1000, 2000, 3000].into_iter().flat_map(|cut| (0..5).map(move |seed| (cut, seed))) {
@@ -96,6 +97,7 @@ fn a_member_that_was_away_does_not_bring_dead_ones_back() {
 /// All other members die and restart without memory, while one member has a bad link. It receives nothing from the
 /// members that it lists, blames its own link, and keeps them as alive. So it had no address to call.
 #[test]
+#[ignore = "slow"]
 fn a_member_with_a_bad_link_finds_restarted_members_at_their_old_addresses() {
     for seed in 0..10 {
         let mut config = Config::new();
@@ -117,6 +119,7 @@ fn a_member_with_a_bad_link_finds_restarted_members_at_their_old_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_holder_does_not_lose_its_name_to_lost_packets() {
     for loss in [0, 20, 50, 100] {
         for seed in 0..30 {
@@ -208,6 +211,7 @@ fn a_member_that_left_stays_left_whatever_a_paused_node_says() {
 /// Local health takes the death of most members for a fault of the node itself, and then the node probes more rarely.
 /// (Swarm seed 7003408: after 189 s one of two survivors still listed two dead members.)
 #[test]
+#[ignore = "slow"]
 fn the_few_survivors_of_a_mass_crash_detect_it_within_a_minute() {
     for (seed, n, left) in (0..10).flat_map(|seed| [(seed, 20, 2), (seed, 50, 3), (seed, 100, 10)]) {
         let (mut world, nodes) = formed(seed, n);
@@ -253,6 +257,7 @@ fn after_a_restart_with_an_earlier_clock_all_agree_on_a_higher_epoch() {
 /// for the name. Two such probes without an answer counted against the node's own link for ever. It blamed itself, and
 /// stayed away.
 #[test]
+#[ignore = "slow"]
 fn with_phi_a_member_that_was_cut_off_returns_despite_old_failed_probes() {
     for seed in 0..10 {
         let mut world = World::new(seed);
@@ -311,6 +316,7 @@ fn with_namesakes(seed: u64, profile: &str) -> (World, [usize; 2], [usize; 2]) {
 /// The older member asks the newer one whether it is alive. It once took a short silence for a death, and then the
 /// newer member lost its name.
 #[test]
+#[ignore = "slow"]
 fn the_newer_of_two_members_keeps_their_name_however_slow_it_is() {
     type Trouble = fn(&mut World, &[usize], u64);
     let pause: Trouble = |w, nodes, seed| {

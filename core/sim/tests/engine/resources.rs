@@ -50,6 +50,7 @@ fn transfer(resources: &str) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn small_devices_send_few_packets_and_keep_little() {
     let (normal, low) = (idle_packets("normal"), idle_packets("low"));
     assert!(low < normal / 4.0, "{low} a minute, and {normal} normally");

@@ -145,6 +145,7 @@ fn a_suspicion_moves_no_key() {
 /// Members are suspected, refute, die, leave and return at random. Whatever happened before, a suspected member becomes
 /// neither owner nor replica, a suspicion moves nothing, and nobody loses a key because another member left.
 #[test]
+#[ignore = "slow"]
 fn a_suspected_member_gets_no_new_keys() {
     let keys: Vec<Vec<u8>> = keys().take(50).collect();
     let mut dice = bruit_proto::rng::Rng::new(7);

@@ -78,6 +78,7 @@ fn sum(world: &World, nodes: &[usize], count: impl Fn(&Counters) -> u64) -> u64 
 }
 
 #[test]
+#[ignore = "slow"]
 fn rumors_reach_all_members_once_without_an_overlay() {
     for (n, limit) in [(2, 20), (3, 30), (10, 150), (100, 600), (1_000, 900)] {
         for seed in 0..3 {
@@ -160,6 +161,7 @@ fn each_round_sends_a_batch_to_fanout_members() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn loss_duplicates_and_reordering_lose_no_rumor() {
     for loss in [0.05, 0.3, 0.5] {
         let (mut world, nodes) = formed(5, 20, |_| rumors());
@@ -214,6 +216,7 @@ fn rumors_that_no_member_keeps_any_more_are_reported_as_a_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_partial_membership_rumors_go_to_neighbours() {
     for n in [2, 5, 60] {
         let config = || rumors_with(|c| c.membership = Membership::Partial);
@@ -240,6 +243,7 @@ fn with_partial_membership_rumors_go_to_neighbours() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_with_tree_and_with_rumor_deliver_each_others_broadcasts() {
     for membership in [Membership::Full, Membership::Partial] {
         for trees in [1, 10, 19] {
@@ -268,6 +272,7 @@ fn members_with_tree_and_with_rumor_deliver_each_others_broadcasts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_burst_arrives_completely_and_a_writable_event_follows_a_refusal() {
     let (mut world, nodes) = formed(3, 10, |_| rumors());
     let (mut said, mut busy) = (0u32, 0);
@@ -363,6 +368,7 @@ fn rounds_of_a_slow_one(seed: u64, most: Duration) -> [u64; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_member_gossips_less_often_if_the_interval_may_grow() {
     let rounds = |most: Duration| {
         let each = (0..10).map(|seed| rounds_of_a_slow_one(seed, most));

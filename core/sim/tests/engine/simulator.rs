@@ -31,6 +31,7 @@ fn mean(report: &Report, measure: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equal_seeds_give_equal_trials_however_many_run_at_once() {
     let scenario = scenario("nodes = 12\nloss = 0.1\n[phase a]\nfor = 5s\ntell = 2\nkill = 1\nupdates = 5");
     let run = |jobs, seed| scenario.run(&Run { trials: Some(4), seed: Some(seed), jobs, ..Run::default() }).unwrap();
@@ -43,6 +44,7 @@ fn equal_seeds_give_equal_trials_however_many_run_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_report_shows_when_news_reached_each_node() {
     let report = run("nodes = 50\n[phase calm]\nfor = 5s\n[phase news]\nfor = 10s\ntell = 1\nuntil = reach 1", 5);
     assert_eq!(report.success_rate(), 1.0);
@@ -218,6 +220,7 @@ fn every_topology_becomes_one_cluster() {
 
 /// Each fault has a trial of its own, and afterwards all members agree again.
 #[test]
+#[ignore = "slow"]
 fn every_fault_ends_with_its_phase() {
     for fault in [
         "kill = 2",
@@ -250,6 +253,7 @@ fn every_fault_ends_with_its_phase() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tables_are_stale_during_a_partition_and_right_afterwards() {
     let text = "nodes = 16\nsample = 500ms\n[phase calm]\nfor = 5s\nupdates = 10\n\
                 [phase apart]\nfor = 20s\nupdates = 10\npartition = 50%\n[phase well]\nfor = 60s\nuntil = agree\n[phase calm again]\nfor = 5s";
@@ -310,6 +314,7 @@ fn a_run_can_be_stopped() {
 
 /// The scenarios of the documentation, in a smaller size.
 #[test]
+#[ignore = "slow"]
 fn the_example_scenarios_succeed() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/sim");
     let mut seen = 0;

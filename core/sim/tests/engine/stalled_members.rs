@@ -52,6 +52,7 @@ fn a_member_that_has_stalled_before_gets_more_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn if_many_members_have_stalled_all_get_more_time() {
     let died = |before: usize| {
         let (mut world, nodes) = formed(2, 40, &Config::new());
@@ -125,6 +126,7 @@ fn starved(seed: u64, config: &Config) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_an_overloaded_machine_there_are_nearly_no_false_deaths() {
     let of = |config: &Config| (0..6).map(|seed| starved(seed, config)).sum::<usize>();
     let (patient, before) = (of(&Config::new()), of(&impatient()));

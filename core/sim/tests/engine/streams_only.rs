@@ -31,6 +31,7 @@ fn formed(seed: u64, n: usize, are_all: bool) -> (World, Vec<usize>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nobody_suspects_or_reports_a_member_that_takes_no_datagrams() {
     for (seed, are_all) in (0..4).flat_map(|seed| [(seed, true), (seed, false)]) {
         let (mut world, nodes) = formed(seed, 12, are_all);

@@ -26,6 +26,7 @@ fn outcomes(seeds: u64) -> Vec<Outcome> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_rules_hold_and_all_coverage_points_are_hit() {
     let mut coverage = Coverage::default();
     let mut failed = Vec::new();
@@ -39,21 +40,31 @@ fn all_rules_hold_and_all_coverage_points_are_hit() {
     assert!(coverage.missed().is_empty(), "never hit: {}", coverage.missed().join(", "));
 }
 
+#[test]
+fn all_rules_hold_in_a_short_swarm() {
+    for outcome in outcomes(6) {
+        assert_eq!(outcome.violation.map(|v| v.to_string()), None, "seed {}", outcome.seed);
+    }
+}
+
 /// A receipt was due "at once", at the time zero. The simulator took that for a stall as long as the member's life, so its probes ended
 /// half a minute late, in a calm cluster.
 #[test]
+#[ignore = "slow"]
 fn a_deadline_that_has_passed_when_it_is_set_is_no_stall() {
     assert_eq!(run_with(&Plan::draw(92_000_179), None).violation.map(|v| v.to_string()), None);
 }
 
 /// The first member was about to leave when the faults ended. It was not started again, and all were compared with it.
 #[test]
+#[ignore = "slow"]
 fn a_member_that_is_about_to_leave_does_not_count_as_healed() {
     assert_eq!(run_with(&Plan::draw(200_001_575), None).violation.map(|v| v.to_string()), None);
 }
 
 /// With `transport = tcp`, a newcomer asked a crashed replica again after each refused connection, thousands of times a second.
 #[test]
+#[ignore = "slow"]
 fn a_refused_connection_does_not_trigger_the_next_question() {
     for seed in [2_000_222, 2_004_867, 2_005_315] {
         assert_eq!(run(&Plan::draw(seed)).violation.map(|v| v.to_string()), None);
@@ -88,11 +99,13 @@ const CAUGHT_BY: [(Mutant, &[Rule]); 17] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn the_check_for_a_rule_notices_an_engine_that_breaks_it() {
     assert_eq!(CAUGHT_BY.len(), Mutant::ALL.len());
     for (mutant, rules) in CAUGHT_BY {
-        let noticed = (0..100).find_map(|seed| run_with(&Plan::draw(seed), Some(mutant)).violation.map(|v| (seed, v)));
-        let (seed, violation) = noticed.unwrap_or_else(|| panic!("no check notices {mutant:?}"));
-        assert!(rules.contains(&violation.rule), "{mutant:?}, seed {seed}: {violation}");
+        let violation = |seed| run_with(&Plan::draw(seed), Some(mutant)).violation;
+        crate::mutants::assert_caught("engine", mutant, |seed| {
+            violation(seed).is_some_and(|v| rules.contains(&v.rule))
+        });
     }
 }

@@ -1,6 +1,6 @@
 //! Simulated runs as text, in tests/transcripts. A change of the protocol shows there as a readable difference.
 //!
-//! `BRUIT_UPDATE=1 cargo test -p bruit-sim --test engine transcripts::` rewrites them.
+//! `BRUIT_UPDATE=1 cargo test --test simulated transcripts::` rewrites them.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,6 +1,6 @@
 //! The bytes of every frame, as other versions of bruit read them. They never change after the first release.
 //!
-//! `BRUIT_UPDATE=1 cargo test -p bruit-sim --test engine vectors::` rewrites them. Before the release this changes the version
+//! `BRUIT_UPDATE=1 cargo test --test simulated vectors::` rewrites them. Before the release this changes the version
 //! of the protocol, and afterwards it must not happen.
 
 use crate::samples::{KINDS, Stock, encoded, kind};

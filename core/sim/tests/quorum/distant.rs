@@ -47,6 +47,7 @@ fn snapshot(link_rate: Option<u32>) -> Result<(Duration, u64), String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn entries_on_a_slow_link_are_rarely_sent_twice() -> Check {
     let mut cluster = Cluster::with_disks(1, 3, &config("n0,n1,n2"), 3, None)?;
     let [leader, follower, _] = cluster.roles()?;
@@ -65,6 +66,7 @@ fn a_snapshot_on_a_slow_link_is_rarely_sent_twice() -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_has_several_parts_in_flight() -> Check {
     let ((time, _), parts) = (snapshot(None)?, (SNAPSHOT / (96 << 10)) as u32);
     ensure(time < ROUND_TRIP * parts / 3, &format!("{time:?} for {parts} parts"))

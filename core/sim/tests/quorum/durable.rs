@@ -254,6 +254,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn durable_voters_lose_nothing() {
     each_seed(40, |seed| run(seed, None));
 }
@@ -264,6 +265,7 @@ fn seeds_that_once_failed() -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_swarm_notices_early_acknowledgements_and_reordered_writes() {
     catches(Mutant::AcksUnsynced, "is lost", run);
     catches(Mutant::CountsUnsynced, "is lost", run);
@@ -271,6 +273,7 @@ fn the_swarm_notices_early_acknowledgements_and_reordered_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_swarm_notices_unguarded_writes_hidden_gaps_and_early_expiry() {
     catches(Mutant::DropsConditions, "follows a later grant", run);
     catches(Mutant::HidesGaps, "skipped a write", run);

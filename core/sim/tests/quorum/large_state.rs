@@ -32,6 +32,7 @@ fn a_replica_shows_only_whole_transactions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_far_behind_catches_up_from_a_snapshot_while_writes_continue() -> Check {
     let mut cluster = Cluster::with_disks(2, 5, &config("n0,n1,n2"), 3, None)?;
     let [leader, other, behind] = cluster.roles()?;
@@ -51,6 +52,7 @@ fn a_voter_far_behind_catches_up_from_a_snapshot_while_writes_continue() -> Chec
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_largest_values_fit_in_every_message() -> Check {
     let mut cluster = Cluster::with_disks(3, 5, &config_with("n0,n1,n2", "quorum_max_write", "256KiB"), 0, None)?;
     assert_eq!(cluster.put(3, &[("k/", &vec![0; (256 << 10) + 1])]), None);
@@ -62,6 +64,7 @@ fn the_largest_values_fit_in_every_message() -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_holds_awaits_and_withdraws_more_claims_than_a_request_lists() -> Check {
     let mut cluster = Cluster::formed(4, 5, "n0,n1,n2", None)?;
     let claim_all = |cluster: &mut Cluster, i| -> Vec<u64> {

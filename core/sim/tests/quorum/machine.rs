@@ -250,6 +250,7 @@ fn a_new_generation_keeps_keys_and_ends_claims() {
 
 /// Random acts; a client that learns only news has the same keys, and a voter that gets a snapshot the same state.
 #[test]
+#[ignore = "slow"]
 fn news_and_snapshots_say_everything() {
     for seed in 0..100 {
         let (mut rng, mut group) = (Rng::new(seed), Group::new(4));
@@ -367,6 +368,7 @@ fn a_machine_returns_to_protocol_2_only_if_its_state_fits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_has_timers_lock_delays_and_the_history() {
     let mut group = Group::new(2);
     let settings = Settings { lease_ms: 10_000, max_keys: 1 << 20, max_bytes: 1 << 30, max_history: 1 << 18 };

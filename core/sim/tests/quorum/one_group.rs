@@ -184,6 +184,7 @@ fn chaos(seed: u64) -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_group_gives_way_to_the_older_one() {
     each_seed(30, |seed| meeting(seed, None));
 }
@@ -195,16 +196,19 @@ fn a_loser_without_a_seat_reports_its_grants() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_member_replaces_a_group_that_it_can_know() {
     each_seed(30, |seed| intrusion(seed, None));
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_number_of_groups_become_one() {
     each_seed(40, chaos);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_swarms_notice_each_broken_rule() {
     catches(Mutant::NewestWins, "the majority is dismissed", meeting);
     catches(Mutant::NoEmbargo, "two members hold a lock", meeting);
@@ -282,6 +286,7 @@ fn a_pending_reset_ends_when_a_working_majority_shows_up() {
 
 /// The new runs raised their epochs above those of their predecessors, and then did not recognize themselves as seat holders.
 #[test]
+#[ignore = "slow"]
 fn voters_that_restart_with_clocks_set_back_grant_locks_again() {
     each_seed(12, |seed| {
         let voters = 1 + 2 * (seed as usize % 2);

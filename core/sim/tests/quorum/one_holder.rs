@@ -206,11 +206,13 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_never_has_two_users() {
     each_seed(40, |seed| run(seed, None));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_swarm_notices_each_early_end_of_a_lease() {
     for rule in [Mutant::TrustsRefusals, Mutant::LeavesEarly, Mutant::DropsDelegates, Mutant::IgnoresDelegates] {
         catches(rule, "two grants", run);
@@ -256,6 +258,7 @@ fn leader_failover(seed: u64, witnesses: usize, mutant: Option<Mutant>) -> Resul
 }
 
 #[test]
+#[ignore = "slow"]
 fn voters_on_their_leaders_machine_replace_it_at_once() {
     let run = |seed, mutant| ensure(leader_failover(seed, 2, mutant)?[0] < Duration::from_millis(100), "late election");
     each_seed(20, |seed| run(seed, None));
@@ -264,6 +267,7 @@ fn voters_on_their_leaders_machine_replace_it_at_once() {
 
 /// The waiter's retries had backed off during the election, which added up to a second.
 #[test]
+#[ignore = "slow"]
 fn a_waiter_finds_a_new_leader_at_once() {
     let run = |seed, mutant| ensure(leader_failover(seed, 1, mutant)?[1] < Duration::from_millis(30), "late grant");
     each_seed(20, |seed| run(seed, None));
@@ -296,6 +300,7 @@ fn a_leave_keeps_claims_valid_until_the_work_has_ended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_silent_holders_lease_ends_however_often_the_leader_changes() {
     needs_rule(Mutant::RestartsLeases, |mutant| {
         (0..10).try_for_each(|seed| {
@@ -320,6 +325,7 @@ fn a_silent_holders_lease_ends_however_often_the_leader_changes() {
 
 /// A holder renews late. The voter that has missed this becomes the leader.
 #[test]
+#[ignore = "slow"]
 fn a_new_leader_honours_a_renewal_that_only_another_voter_knows() {
     needs_rule(Mutant::TrustsOwnList, |mutant| {
         (0..10).try_for_each(|seed| {

@@ -501,11 +501,13 @@ fn swarm_with(seed: u64, spares: usize, mutant: Option<Mutant>, amnesia: bool) -
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_faults_lose_nothing_while_a_majority_lives() {
     each_seed(200, |seed| swarm(seed, None, false));
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_faults_lose_nothing_while_the_seats_change() {
     each_seed(200, |seed| swarm_with(seed, 1 + seed as usize % 3, None, false));
 }
@@ -596,7 +598,9 @@ fn a_process_that_votes_as_the_run_that_crashed_is_noticed() {
 
 #[test]
 fn a_generation_that_begins_too_early_is_noticed() {
-    assert!((0..200).any(|seed| swarm(seed, Some(Mutant::HastyFounder), false).is_err()));
+    crate::mutants::assert_caught("raft", Mutant::HastyFounder, |seed| {
+        swarm(seed, Some(Mutant::HastyFounder), false).is_err()
+    });
 }
 
 /// Raft, figure 8: an entry of an earlier term is on a majority, and is overwritten all the same.

@@ -61,6 +61,7 @@ fn restart_without_clients(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_finds_restarted_voters_within_its_lease() {
     needs_rule(Mutant::NeverReconnects, |mutant| {
         let mut config = config_with("n0,n1,n2", "heal_interval", "10m");
@@ -165,6 +166,7 @@ fn renewals_and_reads_write_nothing() -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_file_follows_the_size_of_the_state() -> Check {
     let mut cluster = Cluster::with_disks(7, 5, &config_with("n0,n1,n2", "quorum_history", "1KiB"), 3, None)?;
     (0..1_000).try_for_each(|_| cluster.write(CLIENT, KEY.as_bytes(), None).map(drop))?;

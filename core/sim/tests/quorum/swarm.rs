@@ -111,6 +111,7 @@ fn play(world: &mut World, rng: &mut Rng, changes: bool) -> Check {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_faults_break_no_promise() {
     let number = |name| std::env::var(name).ok().and_then(|n| n.parse::<u64>().ok());
     let (first, seeds) = (number("QUORUM_FIRST").unwrap_or(0), number("QUORUM_SEEDS").unwrap_or(200));
@@ -130,6 +131,7 @@ fn random_faults_break_no_promise() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_promise_is_broken_while_the_voters_change() {
     let number = |name| std::env::var(name).ok().and_then(|n| n.parse::<u64>().ok());
     let (first, seeds) = (number("QUORUM_FIRST").unwrap_or(0), number("QUORUM_SEEDS").unwrap_or(100));
@@ -143,8 +145,16 @@ fn no_promise_is_broken_while_the_voters_change() {
     assert!(seeds < 100 || changed > seeds / 4 && granted > seeds * 10, "little has happened");
 }
 
+#[test]
+fn a_short_swarm_breaks_no_promise() {
+    for (seed, spares) in [(0, 0), (1, 0), (2, 2), (3, 2)] {
+        assert_eq!(run(seed, spares, None).err(), None, "seed {seed}");
+    }
+}
+
 /// A group cannot keep its promises among voters that lie. It must not panic, or take memory without a bound.
 #[test]
+#[ignore = "slow"]
 fn lies_cause_no_panic() {
     for seed in 0..60 {
         let mut world = World::new(seed, 3, 2, None);

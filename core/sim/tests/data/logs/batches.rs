@@ -13,7 +13,7 @@ use bruit_store::segments::Segments;
 
 use super::messages::settings;
 use super::*;
-use crate::by_hand::{ID, START};
+use crate::data::by_hand::{ID, START};
 
 /// The sizes of the events in one call. Some calls take several appends and several segments.
 fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
@@ -137,6 +137,7 @@ fn a_batch_is_durable_whole_or_absent(seed: u64, rules: Rules) -> Verdict {
 }
 
 #[test]
+#[ignore = "slow"]
 fn batches_survive_power_loss_and_disk_errors_whole_or_not_at_all() {
     let mutants = [Mutant::KeepsTornBatch, Mutant::KeepsFailedBatch, Mutant::ServesUncommitted];
     holds_and_catches(a_batch_is_durable_whole_or_absent, 24, &mutants);

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::messages::settings;
 use super::*;
-use crate::by_hand::{ID, START, after, member};
+use crate::data::by_hand::{ID, START, after, member};
 
 struct Replica {
     log: Log,
@@ -293,6 +293,7 @@ fn opens_intact(disk: &Disk, work: &Workload) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reader_that_races_with_a_repair_misses_nothing() {
     holds_and_catches(a_repair_is_invisible_to_readers, 300, &[Mutant::LeavesHoles, Mutant::NeverRestores]);
 }

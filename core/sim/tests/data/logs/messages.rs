@@ -12,7 +12,7 @@ use bruit_proto::time::Now;
 use bruit_proto::wire::cursor::Writer as Bytes;
 
 use super::*;
-use crate::by_hand::{ID, MS, Output, Party, START, after, converse, hand, member, settle};
+use crate::data::by_hand::{ID, MS, Output, Party, START, after, converse, hand, member, settle};
 
 pub fn settings(id: u64) -> Settings {
     Settings {

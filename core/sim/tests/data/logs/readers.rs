@@ -174,6 +174,7 @@ fn a_reader_gets_every_event_or_a_counted_gap(seed: u64, rules: Rules) -> Verdic
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_never_skip_silently() {
     let mutants = [Mutant::EndsAtDamage, Mutant::SkipsHoles, Mutant::ForgetsSkipped];
     holds_and_catches(a_reader_gets_every_event_or_a_counted_gap, 60, &mutants);
@@ -313,6 +314,7 @@ fn a_loss_is_not_taken_for_compaction(seed: u64, rules: Rules) -> Verdict {
 }
 
 #[test]
+#[ignore = "slow"]
 fn losses_in_compacted_logs_and_in_those_of_earlier_releases_are_gaps() {
     holds_and_catches(a_loss_is_not_taken_for_compaction, 48, &[Mutant::TakesNoCensus, Mutant::IgnoresDoubt]);
 }
@@ -369,6 +371,7 @@ fn a_resumed_reader_in_total_order_counts_compacted_events(seed: u64, rules: Rul
 }
 
 #[test]
+#[ignore = "slow"]
 fn resumed_readers_in_total_order_never_skip_silently() {
     holds_and_catches(a_resumed_reader_in_total_order_counts_compacted_events, 60, &[Mutant::SkipsNumbers]);
 }

@@ -3,8 +3,6 @@
 mod agent;
 mod agreed;
 mod snapshot;
-#[path = "../support/mod.rs"]
-mod support;
 mod voters;
 
 #[track_caller]

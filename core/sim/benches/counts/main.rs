@@ -1,16 +1,16 @@
 //! Instructions of the hot paths, counted by callgrind: the same figures on a busy machine as on a quiet one.
 //!
-//!     cargo bench --package bruit-core --bench counts
+//!     cargo bench --package bruit-sim --bench counts
 //!
 //! This program runs itself under valgrind once for each path, so that none depends on the others; what happens in
-//! [`counted`] is counted. A path that takes a tenth more than docs/design/performance.md has is a failure; `BRUIT_UPDATE=1` puts this
+//! [`counted`] is counted. A path that takes a tenth more than [`PAGE`] has is a failure; `BRUIT_UPDATE=1` puts this
 //! run's figures there.
 //!
 //! Exit code 1: a path takes more. 2: there is no answer, for want of valgrind, or because the kept figures were made by
 //! another compiler or another C library; with `--if-comparable` that is no failure.
 
 mod paths;
-#[path = "../report/mod.rs"]
+#[path = "../../../benches/report/mod.rs"]
 mod report;
 mod table;
 
@@ -29,6 +29,10 @@ const COUNTED: &str = "--counted";
 /// There may be no answer.
 const IF_COMPARABLE: &str = "--if-comparable";
 
+/// The page with the recorded counts. `make check` counts a build with assertions, which has a table of its own.
+const PAGE: &str =
+    if cfg!(debug_assertions) { "core/sim/benches/counts/checked.md" } else { "docs/design/performance.md" };
+
 const NO_ANSWER: u8 = 2;
 
 fn main() -> ExitCode {
@@ -40,20 +44,23 @@ fn main() -> ExitCode {
     let answer = count(&folder).map_or_else(|why_not| why_not, |table| judge(&table, &folder));
     match answer {
         Answer::Holds => ExitCode::SUCCESS,
-        Answer::None if args.iter().any(|arg| arg == IF_COMPARABLE) => ExitCode::SUCCESS,
+        Answer::None if args.iter().any(|arg| arg == IF_COMPARABLE) => {
+            println!("skipped: instruction counts: they need valgrind, and the compiler named in {PAGE}");
+            ExitCode::SUCCESS
+        }
         Answer::None => ExitCode::from(NO_ANSWER),
         Answer::Fails => ExitCode::FAILURE,
     }
 }
 
 fn judge(table: &Table, folder: &Path) -> Answer {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/performance.md");
-    let page = fs::read_to_string(&path).expect("docs/design/performance.md is there");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
+    let page = fs::read_to_string(&path).expect("the page is there");
     let (text, answer) = table.beside(&Table::read(&page));
     println!("{text}Where they are spent: callgrind_annotate {}/…", folder.display());
     if env::var("BRUIT_UPDATE").is_ok_and(|v| v == "1") {
-        fs::write(path, table.put_into(&page)).expect("docs/design/performance.md can be written");
-        println!("docs/design/performance.md has these counts now");
+        fs::write(path, table.put_into(&page)).expect("the page can be written");
+        println!("{PAGE} has these counts now");
         return Answer::Holds;
     }
     answer

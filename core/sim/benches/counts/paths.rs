@@ -2,22 +2,22 @@
 //! is what we say it is.
 
 // The same stage as in the tests of one engine.
-#[path = "../../tests/stage/mod.rs"]
+#[path = "../../../tests/stage/mod.rs"]
 mod stage;
 
 use std::hint::black_box;
 use std::time::Duration;
 
-use bruit_core::config::Config;
-use bruit_core::engine::Sending::Reliable;
-use bruit_core::engine::{Engine, Inbound, Input};
-use bruit_core::id::Incarnation;
-use bruit_core::message::{Body, Chunk, Delivery, Manner, Read};
-use bruit_core::outbox::{Completion, Outbox, Streamed, Via};
-use bruit_core::sim::World;
-use bruit_core::time::{Instant, Now};
-use bruit_core::wire::envelope::{Envelope, HEADER, Limits, OVERHEAD, TAG};
-use bruit_core::wire::frame::{Frame, Frames, Gossip, Way};
+use bruit_proto::config::Config;
+use bruit_proto::engine::Sending::Reliable;
+use bruit_proto::engine::{Engine, Inbound, Input};
+use bruit_proto::id::Incarnation;
+use bruit_proto::message::{Body, Chunk, Delivery, Manner, Read};
+use bruit_proto::outbox::{Completion, Outbox, Streamed, Via};
+use bruit_proto::time::{Instant, Now};
+use bruit_proto::wire::envelope::{Envelope, HEADER, Limits, OVERHEAD, TAG};
+use bruit_proto::wire::frame::{Frame, Frames, Gossip, Way};
+use bruit_sim::World;
 use stage::{Stage, addr, ms, name, record, run};
 
 use super::counted;

@@ -1,10 +1,5 @@
 //! Tests with real nodes on real loopback sockets.
 
-#[path = "../stage/mod.rs"]
-mod stage;
-#[path = "../support/mod.rs"]
-mod support;
-
 mod agreed;
 mod agreement_of_processes;
 mod applications;

@@ -80,7 +80,7 @@ impl Table {
         let answer = if failures == 0 { Answer::Holds } else { Answer::Fails };
         let verdict = match answer {
             Answer::Fails => format!("{failures} failed; BRUIT_UPDATE=1 accepts these counts"),
-            _ => format!("none takes more than {GIVE} % more than docs/design/performance.md has"),
+            _ => format!("none takes more than {GIVE} % more than its recorded count"),
         };
         writeln!(text, "\n{verdict}").expect("writing into a string");
         (text, answer)

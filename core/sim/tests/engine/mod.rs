@@ -1,11 +1,6 @@
 //! Tests without sockets: decoders and engines by themselves, and whole clusters in the simulator. They run with a clock of their
 //! own, so a busy machine changes nothing.
 
-#[path = "../../../tests/samples/mod.rs"]
-mod samples;
-#[path = "../../../tests/stage/mod.rs"]
-mod stage;
-
 mod about;
 mod admission;
 mod advertised_address;

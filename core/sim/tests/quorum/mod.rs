@@ -39,8 +39,8 @@ fn each_seed(usual: u64, run: impl Fn(u64) -> Check) {
     assert_eq!(failed.collect::<Vec<_>>(), [0; 0], "these seeds fail");
 }
 
-/// One of the first seeds of a swarm fails with that finding if the rule is broken.
+/// A swarm fails with that finding if the rule is broken.
 fn catches(rule: Mutant, finding: &str, run: impl Fn(u64, Option<Mutant>) -> Check) {
     let is_caught = |seed| run(seed, Some(rule)).is_err_and(|what| what.contains(finding));
-    assert!((0..200).any(is_caught), "{rule:?} goes unnoticed");
+    crate::mutants::assert_caught("consensus", rule, is_caught);
 }

@@ -1,0 +1,45 @@
+# Formatting and static checks: the stages of `make lint`. Included by the Makefile.
+
+.PHONY: fmt lint-rust lint-workspaces lint-python lint-crates
+
+fmt: tools $(VENV)/tested-with
+	@$(CARGO) fmt --all
+	@$(CARGO) fmt $(LINEARIZABLE)
+	@$(BIN)/ruff check --fix --quiet demo bench fuzz packaging tests python examples
+
+lint-rust: tools
+	$(CARGO) fmt --all --check
+	$(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
+	$(CARGO) check --quiet --package bruit-core --no-default-features
+	@# In the workspace, other packages enable its optional features.
+	$(CARGO) check --quiet --package bruit
+
+lint-workspaces: tools
+	$(CARGO) fmt $(LINEARIZABLE) --check
+	$(CARGO) clippy $(LINEARIZABLE) --target-dir target/faults --quiet -- -D warnings
+	$(CARGO) fmt --manifest-path bench/servers/Cargo.toml --check
+	@if command -v protoc >/dev/null; then \
+	  $(CARGO) clippy --manifest-path bench/servers/Cargo.toml --target-dir target/servers --quiet -- -D warnings; \
+	else echo 'skipped: protoc is missing, so bench/servers/src is not linted'; fi
+
+lint-python: test-tools build-wheel
+	$(BIN)/ruff check demo bench fuzz packaging tests python examples
+	cd python && ../$(BIN)/mypy src && ../$(BIN)/mypy --platform win32 --cache-dir ../build/mypy-windows src
+	$(BIN)/mypy --strict --cache-dir build/mypy bench/churn.py bench/failover.py bench/recycling.py bench/signing.py fuzz/guided.py tests/docs.py tests/mixed_cluster.py tests/sanitizers.py tests/faults tests/stages
+	MYPYPATH=tests:bench/side_by_side $(BIN)/mypy --strict --cache-dir build/mypy bench/feature_soak
+	cd bench/side_by_side && ../../$(BIN)/mypy --strict . ../peers/python/work.py
+	cd bench/figures && MYPYPATH=../side_by_side ../../$(BIN)/mypy --strict .
+	cd bench/servers && MYPYPATH=../side_by_side:../figures ../../$(BIN)/mypy --strict .
+	MYPYPATH=$(NETWORK_PATH) $(BIN)/mypy --strict --cache-dir build/mypy --package network
+
+# Licences, sources and unwanted crates: deny.toml. The database of known vulnerabilities is at GitHub, and is used if it was fetched.
+# The linearizability checker is checked for this machine only: a dependency of its dependencies names tokio for WebAssembly.
+DENY = $(BIN)/cargo-deny
+lint-crates: test-tools
+	@if [ ! -x $(BIN)/cargo-deny ]; then \
+	  echo 'skipped: there is no cargo-deny for this machine: licences and sources of crates are not checked'; exit 0; fi; \
+	echo '$(DENY) check bans licenses sources'; $(DENY) check --hide-inclusion-graph bans licenses sources || exit 1; \
+	$(DENY) $(LINEARIZABLE) --target "$$($(CARGO) -vV | sed -n 's/^host: //p')" \
+	  check --hide-inclusion-graph --allow license-exception-not-encountered bans licenses sources || exit 1; \
+	if [ -d "$${CARGO_HOME:-$$HOME/.cargo}/advisory-dbs" ]; then $(DENY) --offline check advisories; \
+	else echo 'skipped: `$(BIN)/cargo-deny fetch` was never run: crates are not compared with the known vulnerabilities'; fi
