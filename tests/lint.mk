@@ -12,7 +12,7 @@ lint-rust: tools
 	$(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
 	$(CARGO) check --quiet --package bruit-core --no-default-features
 	@# In the workspace, other packages enable its optional features.
-	$(CARGO) check --quiet --package bruit
+	$(CARGO) check --quiet --package bruit --features bruit-core/like-tests
 
 lint-workspaces: tools
 	$(CARGO) fmt $(LINEARIZABLE) --check
