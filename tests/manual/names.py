@@ -12,6 +12,7 @@ import importlib
 import inspect
 import pathlib
 import re
+import threading
 
 import bruit
 import bruit.aio
@@ -26,6 +27,9 @@ NOT_DECLARED = re.compile(r"bruit(::|\.)stats$|bruit::v\d+_\d+_\d+\b")
 # `bruit.h` and `node.py` are files, not attributes.
 FILE_SUFFIXES = {"h", "hpp", "cdef", "pc", "map", "key", "yaml", "service", "conf", "c", "py", "rs", "sock"}
 
+# `functools.cache` does not lock, so without this every thread would index the source itself.
+INDEXING = threading.Lock()
+
 
 def check_names(page: pathlib.Path) -> None:
     text = prose(page)
@@ -33,9 +37,10 @@ def check_names(page: pathlib.Path) -> None:
     paths = re.findall(r"(?<![\w:])[A-Za-z_]\w*(?:::[A-Za-z_]\w*)+(?![\w:])", code)
     dotted = re.findall(r"(?<![\w./-])(?:bruit|node|[A-Z][a-z]\w*)(?:\.[A-Za-z_]\w*)+", code)
     prefixed = re.findall(r"\b(?:bruit|BRUIT)_\w+(?!\w|::)", text)
-    unknown = [path for path in paths if not is_rust_path(path.split("::")) and not is_cpp_path(path.split("::"))]
-    unknown += [name for name in dotted if not is_dotted_name(name.split("."))]
-    unknown += [name for name in prefixed if not is_prefixed_name(name)]
+    with INDEXING:
+        unknown = [path for path in paths if not is_rust_path(path.split("::")) and not is_cpp_path(path.split("::"))]
+        unknown += [name for name in dotted if not is_dotted_name(name.split("."))]
+        unknown += [name for name in prefixed if not is_prefixed_name(name)]
     fail_if_any("not in the public API", [name for name in unknown if not NOT_DECLARED.match(name)])
 
 
