@@ -139,6 +139,8 @@ pub mod runtime;
 mod stats;
 #[cfg(feature = "std")]
 mod types;
+#[cfg(all(test, feature = "std"))]
+mod until;
 
 pub use bruit_proto::*;
 #[cfg(feature = "sim")]

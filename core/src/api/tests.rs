@@ -11,6 +11,7 @@ use crate::node::turn::Origin;
 use crate::node::{Live, Node, Shared};
 use crate::pending::Pending;
 use crate::types::{NodeState, Wait};
+use crate::until::until;
 use bruit_proto::config::Config;
 use bruit_proto::engine::{Question, Sending};
 use bruit_proto::error::{Code, Error, Result};
@@ -62,9 +63,11 @@ impl Way {
 fn small(name: &str) -> Config {
     let mut config = Config::new();
     let life = [("name", name), ("bind", "127.0.0.1:0"), ("dispatch", "manual"), ("profile", "local")];
-    // An unanswered join must not end by itself during the test.
-    let limits = [("join_timeout", "60s"), ("inbox_bytes", "64KiB"), ("lane_window", "64KiB"), ("send_queue", "64KiB")];
-    for (key, value) in life.into_iter().chain(limits) {
+    // An unanswered join or leave must not end by itself during the test.
+    let timers =
+        [("join_timeout", "60s"), ("probe_interval", "60s"), ("probe_timeout", "30s"), ("probe_timeout_min", "30s")];
+    let limits = [("inbox_bytes", "64KiB"), ("lane_window", "64KiB"), ("send_queue", "64KiB")];
+    for (key, value) in life.into_iter().chain(timers).chain(limits) {
         config.set(key, value).unwrap();
     }
     config.keys = vec![[7; 32]];
@@ -97,12 +100,6 @@ fn silent() -> (String, (TcpListener, UdpSocket)) {
         if let Ok(socket) = UdpSocket::bind(addr) {
             return (addr.to_string(), (listener, socket));
         }
-    }
-}
-
-fn until(mut fact: impl FnMut() -> bool) {
-    while !fact() {
-        thread::yield_now();
     }
 }
 

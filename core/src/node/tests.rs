@@ -10,6 +10,7 @@ use crate::discovery::resolver::tests::hold;
 use crate::net::driven::Driven;
 use crate::net::threads::Command;
 use crate::types::{Adopt, NodeState, Wait};
+use crate::until::until;
 use bruit_os::clock;
 use bruit_proto::config::Config;
 use bruit_proto::error::Code;
@@ -20,7 +21,8 @@ use bruit_proto::wire::envelope::Replies;
 
 fn settings(name: &str) -> Config {
     let mut config = Config::new();
-    for (key, value) in [("name", name), ("bind", "127.0.0.1:0"), ("dispatch", "manual")] {
+    // An unanswered join must not end by itself during the test.
+    for (key, value) in [("name", name), ("bind", "127.0.0.1:0"), ("dispatch", "manual"), ("join_timeout", "60s")] {
         config.set(key, value).unwrap();
     }
     config.keys = vec![[7; 32]];
@@ -78,9 +80,7 @@ fn a_driver_that_panics_fails_all_its_nodes_and_ends_all_waits() {
     let addresses = nodes.each_ref().map(|node| node.address().unwrap());
     let waiting = std::thread::scope(|scope| {
         let waiting = scope.spawn(|| nodes[0].join(&[&dead_end().to_string()], Wait::Forever));
-        while nodes[0].shared().peek(|live| live.pending.membership.count() == 0).unwrap() {
-            std::thread::yield_now();
-        }
+        until(|| nodes[0].shared().peek(|live| live.pending.membership.count() > 0).unwrap());
         nodes[0].shared().command(Command::Panic);
         waiting.join().unwrap()
     });
@@ -110,9 +110,7 @@ fn a_panic_on_the_driver_fails_its_node_and_no_other() {
     let [bad, good] = ["bad", "good"].map(|name| node(name, &runtime));
     let waiting = std::thread::scope(|scope| {
         let waiting = scope.spawn(|| bad.join(&[&dead_end().to_string()], Wait::Forever));
-        while bad.shared().peek(|live| live.pending.membership.count() == 0).unwrap() {
-            std::thread::yield_now();
-        }
+        until(|| bad.shared().peek(|live| live.pending.membership.count() > 0).unwrap());
         let mut out = Outbox::new(1400);
         let panic = |_: &mut _, _: &mut _| std::panic::resume_unwind(Box::new(7));
         assert!(bad.shared().turn(&mut out, clock::now(), &[], &mut Replies::default(), panic).is_none());
@@ -138,9 +136,7 @@ fn a_deadline_that_is_past_when_it_is_set_is_not_our_delay() {
     // A deadline at the very beginning of time.
     node.shared().peek(|live| live.engine.reconfigure(Instant::ZERO, node.shared().config.lock().clone())).unwrap();
     node.shared().poke_driver();
-    while node.shared().io.poked.load(Acquire) {
-        std::thread::yield_now();
-    }
+    until(|| !node.shared().io.poked.load(Acquire));
     // The node obeys a stop after that tick.
     assert_eq!(node.stop(Wait::Forever), Ok(()));
     assert_eq!(node.stat("late_ticks"), Ok(0));
@@ -155,9 +151,7 @@ fn a_contact_is_called_while_the_name_of_another_one_is_looked_up() {
     let contacts = [format!("silent-contact.test:{}", address.port()), address.to_string()];
     let joiner = b.clone();
     let join = std::thread::spawn(move || joiner.join(&[&contacts[0], &contacts[1]], Wait::Forever));
-    while b.members().unwrap().members.len() < 2 {
-        std::thread::yield_now();
-    }
+    until(|| b.members().unwrap().members.len() >= 2);
     assert!(!join.is_finished(), "the name may still answer");
     drop(silence);
     assert_eq!(join.join().unwrap(), Ok(2));
@@ -172,9 +166,7 @@ fn a_join_whose_names_resolve_too_late_goes_on_by_itself() {
     let early = b.join(&[&contact], Wait::For(Duration::from_millis(20)));
     assert_eq!(early.unwrap_err().code, Code::Timeout);
     drop(silence);
-    while b.members().unwrap().members.len() < 2 {
-        std::thread::yield_now();
-    }
+    until(|| b.members().unwrap().members.len() >= 2);
 }
 
 #[test]
@@ -188,9 +180,7 @@ fn a_seed_whose_name_resolves_slowly_is_asked_for_once() {
     }
     assert_eq!(Arc::weak_count(node.shared()), 1, "one question");
     drop(silence);
-    while Arc::weak_count(node.shared()) > 0 {
-        std::thread::yield_now();
-    }
+    until(|| Arc::weak_count(node.shared()) == 0);
     assert!(node.shared().services.seeds.is_idle(), "it may be asked again");
 }
 

@@ -43,6 +43,7 @@ const PROTO: Layers = &[
 ];
 
 const RUNTIME: Layers = &[
+    "until",
     "types",
     "stats",
     "delivery",

@@ -87,9 +87,7 @@ impl Side {
 
     /// Waits until a counter has this value.
     pub fn wait_for(&self, count: u64, counter: impl Fn(&Tally) -> u64) {
-        while counter(&self.node.tally) < count {
-            thread::yield_now();
-        }
+        crate::until::until(|| counter(&self.node.tally) >= count);
         assert_eq!(counter(&self.node.tally), count);
     }
 }
