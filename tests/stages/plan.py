@@ -27,6 +27,9 @@ class Lane(enum.Enum):
 WIDTH = {Lane.FROZEN: 1, Lane.NODES: 2, Lane.CARGO: 1, Lane.COMPUTE: 2, Lane.BACKGROUND: 1, Lane.IDLE: 1}
 NICENESS = {Lane.FROZEN: 0, Lane.NODES: 4, Lane.CARGO: 9, Lane.COMPUTE: 9, Lane.BACKGROUND: 19, Lane.IDLE: 0}
 
+# After so many seconds without output, a stage counts as hung and is killed. The other lanes may wait longer for a core.
+SILENCE = {Lane.FROZEN: 600.0, Lane.NODES: 600.0, Lane.IDLE: 600.0}
+
 
 @dataclass(frozen=True)
 class Stage:

@@ -16,6 +16,11 @@ COUNTED_SKIP = re.compile(r"^SKIPPED \[\d+\] (.*)|^(\S.*\D) skipped(?::|\n   )( 
 # Other skips: "skipped: WHAT: WHY". Rust counts such a test as passed.
 SKIP = re.compile(r"^skipped: (.*)|^note: (.*\bskipped\b.*)", re.MULTILINE)
 
+# A line that names a failed test, or a Rust test that has never finished.
+FAILURE = re.compile(
+    r"^(?:FAILED|ERROR)\b.*|^.* (?:FAILED|failed)$|^test (\S+) has been running (?![\s\S]*^test \1 \.\.\. ).*", re.MULTILINE
+)
+
 
 @dataclass
 class Tally:
@@ -23,6 +28,7 @@ class Tally:
     failed: int = 0
     skipped: int = 0
     skips: list[str] = field(default_factory=list)
+    failures: list[str] = field(default_factory=list)
 
     @staticmethod
     def of(output: str, is_ok: bool) -> Tally:
@@ -37,6 +43,7 @@ class Tally:
             failed=max(counts["failed"] + counts["error"], int(not is_ok)),
             skipped=counts["skipped"] + len(names),
             skips=skips + [":".join(filter(None, groups)) for groups in COUNTED_SKIP.findall(output)],
+            failures=[match[0] for match in FAILURE.finditer(output)],
         )
 
 
@@ -63,6 +70,7 @@ def summary(targets: Sequence[str], results: Mapping[str, Result], wall: float) 
     yield ""
     for target in (target for target, result in results.items() if not result.is_ok):
         yield f"FAILED: {target}. Its output is in build/logs/{target}.log, and `make {target}` repeats it."
+        yield from (f"    {failure}" for failure in results[target].tally.failures[:10])
     tallies = [result.tally for result in results.values()]
     yield ", ".join(f"{sum(getattr(tally, word) for tally in tallies)} {word}" for word in ("passed", "failed", "skipped"))
 

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 import os
 import queue
 import re
+import signal
 import subprocess
 import threading
 import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from .plan import NICENESS, WIDTH, Lane, Stage
+from .plan import NICENESS, SILENCE, WIDTH, Lane, Stage
 from .report import Result, Tally, minutes
 
 # The longest silence, in seconds.
@@ -25,7 +28,7 @@ class Schedule:
     def __init__(self, stages: Sequence[Stage], make: str, logs: Path) -> None:
         self._make, self._logs = make, logs
         self._waiting = list(stages)
-        self._running: list[Stage] = []
+        self._running: dict[Stage, int] = {}
         self._results: dict[str, Result] = {}
         self._finished: queue.Queue[tuple[Stage, Result]] = queue.Queue()
         self._least_nice = min(NICENESS[stage.lane] for stage in stages)
@@ -44,6 +47,7 @@ class Schedule:
                 self._finish(*self._finished.get(timeout=HEARTBEAT))
             except queue.Empty:
                 self._say("running " + ", ".join(stage.target + progress(self._output(stage)) for stage in self._running))
+                self._kill_hung_stages()
 
     def _may_start(self, stage: Stage) -> bool:
         rivals = [other for other in self._running if stage.lane in (other.lane, Lane.IDLE)]
@@ -52,12 +56,12 @@ class Schedule:
 
     def _start(self, stage: Stage) -> None:
         self._waiting.remove(stage)
-        self._running.append(stage)
         self._say(f"started {stage.target}")
         command = ["nice", "-n", str(NICENESS[stage.lane] - self._least_nice), self._make, "--no-print-directory", "--jobs=1"]
         command += [*(f"--assume-old={done}" for done in ("tools", *stage.needs)), stage.target, *stage.variables]
         with self._log(stage).open("wb") as log:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self._running[stage] = process.pid
         threading.Thread(target=self._wait, args=(stage, process, time.monotonic()), daemon=True).start()
 
     def _wait(self, stage: Stage, process: subprocess.Popen[bytes], began: float) -> None:
@@ -65,8 +69,15 @@ class Schedule:
         process.returncode = os.waitstatus_to_exitcode(status)
         self._finished.put((stage, Result(status == 0, time.monotonic() - began, usage.ru_utime + usage.ru_stime)))
 
+    def _kill_hung_stages(self) -> None:
+        for stage, pid in self._running.items():
+            silence = time.time() - self._log(stage).stat().st_mtime
+            if silence > SILENCE.get(stage.lane, math.inf):
+                with self._log(stage).open("a") as log:
+                    print(f"\nFAILED: no output for {minutes(silence)}. Killed:", *kill_tree(pid), sep="\n", file=log)
+
     def _finish(self, stage: Stage, result: Result) -> None:
-        self._running.remove(stage)
+        del self._running[stage]
         self._results[stage.target] = result
         output = self._output(stage)
         result.tally = Tally.of(output, result.is_ok)
@@ -82,6 +93,17 @@ class Schedule:
 
     def _say(self, text: str) -> None:
         print(f"[{minutes(time.monotonic() - self._began):>5}] {text}", flush=True)
+
+
+def kill_tree(root: int) -> list[str]:
+    """Kills a process and, where `ps` exists, its descendants. Returns their lines of `ps`."""
+    processes = re.findall(r"^ *((\d+) +(\d+) .*)", subprocess.getoutput("ps -A -ww -o pid,ppid,stat,args"), re.MULTILINE)
+    tree = [root]
+    for pid in tree:
+        tree.extend(int(child) for _, child, parent in processes if int(parent) == pid)
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+    return [line[:200] for line, pid, _ in processes if int(pid) in tree]
 
 
 def excerpt(output: str) -> list[str]:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from . import schedule
 from .plan import STAGES, Lane, Stage, select
 from .report import Tally, summary
 from .schedule import Schedule, excerpt
@@ -49,6 +52,21 @@ def test_a_failure_stops_only_the_stages_that_need_it(tmp_path: Path, monkeypatc
     lines = list(summary([stage.target for stage in stages], results, 1))
     assert ["blocked", "not", "run"] in map(str.split, lines)
     assert lines[-2].startswith("FAILED: broken") and lines[-1] == "3 passed, 1 failed, 0 skipped"
+
+
+@pytest.mark.skipif(not shutil.which("ps"), reason="ps is missing")
+def test_a_hung_stage_is_killed_and_the_summary_names_its_test(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = ["test slow has been running for long", "test slow ... ok", "test stuck has been running for long"]
+    (tmp_path / "output").write_text("\n".join(lines))
+    # Backdating the log stands in for the silence.
+    (tmp_path / "Makefile").write_text("hung: ; @exec 3>alive; cat output; sleep 1000 & touch -t 200001010000 hung.log; wait")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(schedule, "HEARTBEAT", 0.05)
+    os.mkfifo("alive")
+    with subprocess.Popen(["cat", "alive"]) as reader:
+        results = Schedule([Stage("hung", "test", Lane.NODES)], "make", tmp_path).run()
+        assert reader.wait(60) == 0
+    assert [line.strip() for line in summary(["hung"], results, 1) if " running " in line] == lines[2:]
 
 
 def test_the_totals_of_all_test_runners_add_up_and_skips_are_named() -> None:
