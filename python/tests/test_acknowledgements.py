@@ -207,6 +207,19 @@ def test_the_last_replica_leaves_without_an_error_and_says_what_it_takes_along(w
 
 
 @both_kinds
+def test_a_seed_whose_only_peer_has_died_warns_of_its_unconfirmed_writes(replica, write, caplog):
+    with alone(**OPTIONS) as node:
+        write(node)
+        service = replica("service", node.address)
+        write(node).wait(1, timeout=20)
+        service.kill()
+        until(lambda: any(str(member.state) == "dead" for member in node.members()), 30)
+        write(node)
+        node.leave(20)
+    assert any(r.levelno >= logging.WARNING and "may be lost" in r.getMessage() for r in caplog.records)
+
+
+@both_kinds
 @pytest.mark.parametrize("has_joined", [False, True], ids=["failed-join", "declared-dead"])
 @pytest.mark.slow
 def test_leave_waits_for_a_replica_that_is_only_paused(replica, write, has_joined):

@@ -9,6 +9,7 @@ use crate::id::NodeName;
 use crate::replication::catch_up::Shortfall;
 use crate::replication::hand_over::Verdict;
 use crate::replication::parking::Parking;
+use crate::view::MemberState;
 
 /// A hand-over that has not placed this node's data, or a catch-up that has not brought all of it.
 #[derive(Clone, Debug)]
@@ -21,7 +22,7 @@ pub struct Report {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// A node that has never met another member. Without seeds this is how every such program ends.
+    /// All other members have left, if there were any. Every program with a single node ends this way.
     Alone,
     Warning,
     Error,
@@ -118,7 +119,9 @@ impl<R: Replicated + ?Sized> Session<R> {
                 return Some(Report { text, severity: Severity::Warning, is_loss: false });
             }
         };
-        let is_alone = self.acks().replicas.census().is_some_and(|census| census.witnesses.is_empty());
+        let is_alone = self.acks().replicas.census().is_some_and(|census| {
+            census.witnesses.is_empty() && census.members.iter().all(|member| member.state != MemberState::Dead)
+        });
         let severity = match verdict {
             Verdict::LastReplica if is_alone => Severity::Alone,
             _ if is_stored || verdict == Verdict::LastReplica => Severity::Warning,
