@@ -33,13 +33,11 @@ lint-python: test-tools build-wheel
 	MYPYPATH=$(NETWORK_PATH) $(BIN)/mypy --strict --cache-dir build/mypy --package network
 
 # Licences, sources and unwanted crates: deny.toml. The database of known vulnerabilities is at GitHub, and is used if it was fetched.
-# The linearizability checker is checked for this machine only: a dependency of its dependencies names tokio for WebAssembly.
 DENY = $(BIN)/cargo-deny
 lint-crates: test-tools
 	@if [ ! -x $(BIN)/cargo-deny ]; then \
 	  echo 'skipped: there is no cargo-deny for this machine: licences and sources of crates are not checked'; exit 0; fi; \
 	echo '$(DENY) check bans licenses sources'; $(DENY) check --hide-inclusion-graph bans licenses sources || exit 1; \
-	$(DENY) $(LINEARIZABLE) --target "$$($(CARGO) -vV | sed -n 's/^host: //p')" \
-	  check --hide-inclusion-graph --allow license-exception-not-encountered bans licenses sources || exit 1; \
+	$(DENY) $(LINEARIZABLE) check --hide-inclusion-graph --allow license-exception-not-encountered bans licenses sources || exit 1; \
 	if [ -d "$${CARGO_HOME:-$$HOME/.cargo}/advisory-dbs" ]; then $(DENY) --offline check advisories; \
 	else echo 'skipped: `$(BIN)/cargo-deny fetch` was never run: crates are not compared with the known vulnerabilities'; fi

@@ -23,6 +23,11 @@ lint test check: stages
 stages: tools
 	@$(STAGES) --make '$(SUBMAKE)' $(filter lint test check,$(MAKECMDGOALS))
 
+# With huge pages from its allocator, rustc needs about a tenth less CPU time.
+ifneq ($(wildcard /sys/kernel/mm/transparent_hugepage),)
+stages demo: export MALLOC_CONF ?= thp:always,metadata_thp:always
+endif
+
 ## What the tests need.
 
 build-library: $(LIB) build/demo/node
@@ -69,7 +74,7 @@ test-core: build-rust
 	$(RUN_DEV) --without c simulated bruit_proto --threads 4 --skip $(FROZEN)
 
 test-simulated: build-rust
-	$(RUN_DEV) --programs bruit_proto simulated
+	$(HUGE_PAGES) $(RUN_DEV) --programs bruit_proto simulated
 
 test-c: build-rust
 	$(RUN_DEV) --programs c --threads 4 --skip $(FROZEN)
@@ -86,7 +91,7 @@ test-harness: build-wheel test-tools
 ## The stages of `make check`.
 
 test-simulated-slow: build-check
-	$(RUN_CHECK) --programs simulated corpus --slow
+	$(HUGE_PAGES) $(RUN_CHECK) --programs simulated corpus --slow
 
 test-rust-slow: build-check
 	$(RUN_CHECK) --without simulated corpus counts papers --slow --threads 3 --skip valgrind

@@ -2,7 +2,7 @@
 //! `broadcast = rumor`. Its members push a rumor for eight rounds, to three each; ours tell it `rumor_mult` · ⌈log10(n + 1)⌉ times.
 
 use bruit_proto::config::{Broadcast, Config};
-use bruit_sim::{Delay, Network, World};
+use bruit_sim::{Delay, Duration, Network, World};
 
 use super::lab::{Size, cluster, each, mean, ms, secs, world};
 use super::model;
@@ -18,7 +18,8 @@ struct Trial {
     copies: f64,
 }
 
-fn trial(seed: u64, n: usize, config: &Config, network: &Network) -> Trial {
+/// Copies are counted until `tail` after the last member has heard it.
+fn trial(seed: u64, n: usize, config: &Config, network: &Network, tail: Duration) -> Trial {
     let mut world = world(seed);
     let nodes = cluster(&mut world, n, config);
     world.set_network(*network).expect("it makes sense");
@@ -27,7 +28,7 @@ fn trial(seed: u64, n: usize, config: &Config, network: &Network) -> Trial {
     let all = |world: &mut World| nodes[1..].iter().all(|&i| world.engine(i).counters().broadcasts_in == 1);
     world.run_until(secs(30), all).expect("all hear it");
     let took = world.now().mono.since(began).as_secs_f64();
-    world.run_for(secs(5));
+    world.run_for(tail);
     let copies = nodes.iter().map(|&i| world.engine(i).counters().broadcast_pushes).sum::<u64>() as f64;
     Trial { took, copies }
 }
@@ -47,8 +48,8 @@ pub fn rounds(size: Size) -> Table {
     as_often.rumor_mult = 12;
     for (n, theirs, messages, trials) in CASES {
         let trials = size.pick(trials, 4 * trials);
-        let run = |config: &Config, network: &Network| -> (f64, f64) {
-            let all = each(trials, |seed| trial(seed as u64, n, config, network));
+        let run = |config: &Config, network: &Network, tail: Duration| -> (f64, f64) {
+            let all = each(trials, |seed| trial(seed as u64, n, config, network, tail));
             let of = |figure: fn(&Trial) -> f64| mean(&all.iter().map(figure).collect::<Vec<_>>());
             (of(|trial| trial.took), of(|trial| trial.copies))
         };
@@ -66,10 +67,10 @@ pub fn rounds(size: Size) -> Table {
             ..Row::ours(
                 format!("{n} members, pushed for eight rounds: time to reach all"),
                 "rounds",
-                rounds(run(&as_often, &network).0),
+                rounds(run(&as_often, &network, secs(0)).0),
             )
         });
-        let (took, copies) = run(&config, &network);
+        let (took, copies) = run(&config, &network, secs(5));
         rows.push(Row {
             slack: Slack::By(0.2),
             ..Row::ours(format!("{n} members: time to reach all"), "rounds", rounds(took))
@@ -78,7 +79,7 @@ pub fn rounds(size: Size) -> Table {
             note: format!("gossiper sends {messages} until all have it"),
             ..Row::ours(format!("{n} members: total copies"), "copies", copies)
         });
-        let (took, _) = run(&lan, &Network::default());
+        let (took, _) = run(&lan, &Network::default(), secs(0));
         rows.push(Row::ours(format!("{n} members, lan: time to reach all"), "ms", 1e3 * took));
     }
     let about = "deeborania/gossiper 0.1.0: one rumor, full membership, fan-out 3, no loss. A packet takes one round \

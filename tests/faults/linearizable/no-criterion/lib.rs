@@ -1,0 +1,1 @@
+//! An empty crate in place of criterion: see `../Cargo.toml`.
