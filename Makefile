@@ -94,7 +94,7 @@ DEV := $(or $(CARGO_TARGET_DIR),target)/debug
 LIB := build/debug/$(LINKNAME)
 
 $(LIB): $(RUST_FILES) | tools
-	$(SAY) 'building libbruit (the first time, about three minutes on two 2 GHz cores)'
+	$(SAY) 'building libbruit (the first time, one to three minutes on two cores)'
 	@$(CARGO) build --package bruit-c --features bruit-core/dev
 	@mkdir -p $(@D)
 	@# macOS kills a program whose signed library was overwritten in place.
@@ -123,7 +123,7 @@ $(VENV)/maturin: $(VENV)/made
 	@touch $@
 
 $(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
-	$(SAY) 'building the wheel (about a minute more)'
+	$(SAY) 'building the wheel (less than a minute more)'
 	@rm -rf build/wheels
 	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --features bruit-core/dev --interpreter $(BIN)/python --out build/wheels
 	@$(BIN)/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps build/wheels/*.whl

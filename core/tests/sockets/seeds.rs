@@ -322,6 +322,8 @@ fn a_port_that_another_program_keeps_for_itself_is_the_reported_cause() {
 
 #[test]
 fn members_on_one_link_find_each_other_by_a_name() {
+    // A skip is reported under its thread's name.
+    let Some(()) = in_own_network(|| ()) else { return };
     let (to_first, from_second): (Sender<PathBuf>, Receiver<PathBuf>) = channel();
     let (to_second, from_first) = channel::<()>();
     let namespace = || {
