@@ -64,6 +64,8 @@ pub struct Acks {
     ask_at: Option<Instant>,
     /// Up to which own write all have been asked.
     asked_upto: u64,
+    /// Up to which own write a replica has confirmed a copy, even if it has gone since.
+    confirmed_upto: u64,
     /// A wait has begun since the last write that carried a question.
     is_awaited: bool,
     /// The delta that is being sent carries a question.
@@ -147,6 +149,7 @@ impl Acks {
             audiences: SortedMap::new(),
             ask_at: None,
             asked_upto: 0,
+            confirmed_upto: 0,
             is_awaited: false,
             is_asking_ahead: false,
             asked: SortedMap::new(),
@@ -523,9 +526,8 @@ impl Acks {
     }
 
     fn on_have(&mut self, now: Now, from: RunId, dot: Dot, mut answer: Option<Answer>, outgoing: &mut Vec<Outgoing>) {
-        let Some(writer) = self.replicas.peers().iter().find(|peer| peer.run == from).map(|peer| peer.writer) else {
-            return;
-        };
+        let Some(peer) = self.replicas.peers().iter().find(|peer| peer.run == from) else { return };
+        let writer = peer.writer;
         let upto = match self.origin {
             Some(origin) if origin.writer == dot.writer => dot.seq.saturating_sub(origin.seq),
             _ if dot.writer == self.writer => 0,
@@ -533,6 +535,10 @@ impl Acks {
         };
         if answer.as_ref().is_some_and(|answer| answer.writer != writer.get()) {
             return;
+        }
+        let stays = answer.as_ref().is_none_or(|answer| !answer.is_leaving);
+        if upto > self.confirmed_upto && stays && self.own_audiences(upto).all(|audience| audience.has(&peer.name)) {
+            self.confirmed_upto = upto;
         }
         let mut errands = Vec::new();
         if let Some((set, digest)) = answer.as_mut().and_then(|answer| Some((answer.set.take()?, answer.digest))) {
@@ -556,7 +562,7 @@ impl Acks {
             is_leaving: false,
             has_all: false,
         });
-        holder.is_leaving |= answer.as_ref().is_some_and(|answer| answer.is_leaving);
+        holder.is_leaving |= !stays;
         // An earlier release cannot be asked about a vector.
         let covers = |vector: &Frontier| {
             answer.as_ref().is_none_or(|answer| answer.covers.is_some_and(|digest| digest == vector.digest()))

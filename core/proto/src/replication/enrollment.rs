@@ -21,6 +21,7 @@ use crate::mutation::mutants;
 use crate::replication::peers::ReplicaPeer;
 use crate::sorted::{SortedSet, sort_by_key};
 use crate::time::{Duration, Instant, earliest};
+use crate::view::MemberState;
 use crate::wire::cursor::{Malformed, Read};
 
 /// A newcomer asks this many replicas at first, and [`ASKED_BEFORE_FOUNDING`] if those are newcomers too. Both chosen.
@@ -52,6 +53,12 @@ mutants! {
     AcksBeforeStoring,
     /// A hand-over succeeds when no other replica is in sight.
     LeavesUnheard,
+    /// The same, but only if the replica has not written.
+    ReaderLeavesSilently,
+    /// A hand-over waits for members that refuse connections.
+    IgnoresRefusals,
+    /// A crashed replica is taken for one that has left, once its seat is vacated.
+    ForgetsCrash,
     /// The last replica parks nothing.
     NeverParks,
     /// A durable wait counts copies in memory.
@@ -83,6 +90,8 @@ pub struct Enrollment {
     set: ReplicaSet,
     /// The members of the set that are not live peers.
     missing: Vec<NodeName>,
+    /// A peer that has died. It is remembered beyond its seat and its entry in the member table, while no other peer is live.
+    crashed: Option<NodeName>,
     stage: Stage,
     /// The live peers that have answered since the stage or the poll began.
     answered: Vec<RunId>,
@@ -146,6 +155,7 @@ impl Enrollment {
             is_view_new: false,
             set: ReplicaSet::default(),
             missing: Vec::new(),
+            crashed: None,
             stage: Stage::Newcomer(Founding::default()),
             answered: Vec::new(),
             ask_at: None,
@@ -185,6 +195,11 @@ impl Enrollment {
     /// Whether it has ever had any.
     pub fn has_met_others(&self) -> bool {
         self.set.version() > 0
+    }
+
+    /// Whether another replica has crashed, even if it is no longer in the set.
+    pub fn has_seen_crash(&self) -> bool {
+        self.crashed.is_some() && !self.rules.lack(Mutant::ForgetsCrash)
     }
 
     /// Whether no replica is known or suspected to exist beyond the live ones.
@@ -403,6 +418,11 @@ impl Enrollment {
         let was_alone = self.live().next().is_none();
         let has_changed = self.peers.as_ref() != Some(&peers);
         self.answered.retain(|run| peers.iter().any(|peer| peer.is_live && peer.run == *run));
+        // Proof of an exit can overtake the member's farewell.
+        let has_left =
+            |name| self.census().and_then(|census| census.get(name)).is_some_and(|one| one.state == MemberState::Left);
+        let earlier = self.crashed.as_ref().filter(|&name| peers.is_empty() && !has_left(name));
+        self.crashed = peers.iter().find(|peer| !peer.is_live).map(|peer| &peer.name).or(earlier).cloned();
         self.peers = Some(peers);
         self.refresh(now);
         // A refused question causes a census too. Asking again at once would never end.

@@ -48,7 +48,7 @@ pub enum Verdict {
     SeedsSilent,
     /// No replica confirmed this node's own writes in time.
     TimedOut,
-    /// No write of this opening is at stake, but no replica has confirmed those of other members and earlier openings.
+    /// No write of this opening is at stake, but no live replica has confirmed those of other members and earlier openings.
     Partial,
 }
 

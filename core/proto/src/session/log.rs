@@ -367,6 +367,10 @@ impl Replicated for Log {
         self.groups.is_flushing()
     }
 
+    fn has_data(&self) -> bool {
+        self.events() > 0
+    }
+
     fn next_broadcast(&mut self, _: Now) -> Option<Broadcast> {
         let bytes = self.next_message()?;
         let addressed = self.addressed(&bytes);

@@ -103,9 +103,7 @@ pub trait Replicated {
         false
     }
     /// Whether its data would be missed.
-    fn has_data(&self) -> bool {
-        true
-    }
+    fn has_data(&self) -> bool;
     fn next_broadcast(&mut self, now: Now) -> Option<Broadcast>;
     /// Returns how many writes count towards a burst.
     fn end_broadcast(&mut self, broadcast: Broadcast, is_sent: bool) -> u64;

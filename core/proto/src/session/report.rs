@@ -22,7 +22,7 @@ pub struct Report {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// All other members have left, if there were any. Every program with a single node ends this way.
+    /// The data never had another replica, and no other member is live or dead. Every program with a single node ends this way.
     Alone,
     Warning,
     Error,
@@ -88,19 +88,18 @@ impl<R: Replicated + ?Sized> Session<R> {
             let is_lost = !self.acks().has_had_heir() && self.replica.has_data();
             return is_lost.then_some(Report { text, severity: Severity::Warning, is_loss: false });
         }
+        let (has_data, is_unconfirmed) = (self.replica.has_data(), self.acks().has_unconfirmed_writes());
+        let (parking, replicas) = (self.acks().parking.as_ref(), &self.acks().replicas);
         let (cause, is_loss) = match verdict {
             Verdict::Done => return None,
             Verdict::LastReplica if is_stored => return None,
             // An empty collection that was not worth parking.
-            Verdict::LastReplica
-                if self.descriptor.is_some() && self.acks().parking.is_none() && !self.replica.has_data() =>
-            {
-                return None;
-            }
-            Verdict::LastReplica if self.acks().parking.as_ref().is_some_and(Parking::was_declined) => (
+            Verdict::LastReplica if self.descriptor.is_some() && parking.is_none() && !has_data => return None,
+            Verdict::LastReplica if parking.is_some_and(Parking::was_declined) => (
                 "no member that stays has it open or has parked it; allow a longer timeout, or raise park_bytes",
                 false,
             ),
+            Verdict::LastReplica if !has_data && !is_unconfirmed => return None,
             Verdict::LastReplica => ("no member that stays has it open; keep it open on one, or set data_dir", false),
             Verdict::OthersDown => ("the other replicas or the seeds are down; start one first", false),
             Verdict::SeedsSilent => ("no seed has answered; check the option seeds and the network", !is_stored),
@@ -119,16 +118,22 @@ impl<R: Replicated + ?Sized> Session<R> {
                 return Some(Report { text, severity: Severity::Warning, is_loss: false });
             }
         };
-        let is_alone = self.acks().replicas.census().is_some_and(|census| {
+        let is_alone = replicas.census().is_some_and(|census| {
             census.witnesses.is_empty() && census.members.iter().all(|member| member.state != MemberState::Dead)
         });
         let severity = match verdict {
-            Verdict::LastReplica if is_alone => Severity::Alone,
-            _ if is_stored || verdict == Verdict::LastReplica => Severity::Warning,
+            _ if is_stored || !has_data && !is_unconfirmed => Severity::Warning,
+            Verdict::LastReplica if has_data && replicas.has_seen_crash() => Severity::Error,
+            Verdict::LastReplica if is_alone && is_unconfirmed && !replicas.has_met_others() => Severity::Alone,
+            Verdict::LastReplica => Severity::Warning,
             _ => Severity::Error,
         };
-        let fate = if is_stored { "they remain in this node's store" } else { "they may be lost" };
-        let text = format!("{label}: no other member has confirmed this node's last writes, and {fate}: {cause}");
+        let stake = match is_unconfirmed {
+            true => "no other member has confirmed this node's last writes, and they",
+            false => "this node has the last reachable copy, and its contents",
+        };
+        let fate = if is_stored { "remain in this node's store" } else { "may be lost" };
+        let text = format!("{label}: {stake} {fate}: {cause}");
         Some(Report { text, severity, is_loss })
     }
 }

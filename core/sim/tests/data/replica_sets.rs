@@ -597,7 +597,7 @@ fn a_replica_without_writes_of_its_own_reports_dead_ones_without_waiting() {
     cluster.world.power_off(1);
     cluster.world.run_for(A_WHILE);
     cluster.begin_leave_within(0, A_WHILE);
-    assert_eq!(cluster.map(0).acks().verdict(), Some(Verdict::Partial));
+    assert_eq!(cluster.map(0).acks().verdict(), Some(Verdict::OthersDown));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
-use bruit_sim::swarm::data::{Fault, Mutant, Plan, Retention, check_damage_in_outage, check_restarted_writer, run};
+use bruit_sim::swarm::data::{
+    Fault, Mutant, Plan, Retention, check_damage_in_outage, check_last_copy, check_restarted_writer, run,
+};
 
 fn assert_passes(plan: &Plan) {
     let outcome = run(plan);
@@ -23,6 +25,11 @@ fn signed_data_survives_all_faults_and_a_forger() {
 #[ignore = "slow"]
 fn a_restarted_writer_delays_no_write_and_adds_little_metadata() {
     assert_check_passes(check_restarted_writer, crate::seeds(16));
+}
+
+#[test]
+fn the_last_replica_leaves_and_reports_what_it_drops() {
+    assert_check_passes(check_last_copy, crate::seeds(4));
 }
 
 /// Compaction removed the event on which a damaged one built, and the repair put that before its predecessors.

@@ -73,6 +73,12 @@ impl Acks {
         self.hand_over.as_ref().is_some_and(|hand_over| hand_over.is_confirmed)
     }
 
+    /// Whether the hand-over includes own writes that no other replica has ever confirmed.
+    pub fn has_unconfirmed_writes(&self) -> bool {
+        let own = self.hand_over.as_ref().map_or(0, |hand_over| hand_over.own);
+        self.extended(own).is_none_or(|own| own > self.confirmed_upto)
+    }
+
     /// The verdict, once.
     pub fn take_verdict(&mut self) -> Option<Verdict> {
         let hand_over = self.hand_over.as_mut()?;
@@ -97,6 +103,7 @@ impl Acks {
     /// A hand-over does not wait for a member that has refused a connection since it began, although that member is not dead yet.
     fn may_answer(&self, listed: &Listed) -> bool {
         self.hand_over.as_ref().is_none_or(|hand_over| !listed.has_refused_since(hand_over.began))
+            || self.replicas.rules.lack(Mutant::IgnoresRefusals)
     }
 
     fn awaits_metadata(&self) -> bool {
@@ -208,11 +215,11 @@ impl Acks {
             }
             // What it has came from others or from its store. Their writers may have relied on this copy.
             (false, false) if own == 0 && self.replicas.peers().iter().any(fell_silent) => return,
-            (false, _) if own == 0 && self.replicas.missing().iter().any(|name| !is_leaving(name)) => Verdict::Partial,
-            (false, _) if own == 0 && self.parking.as_ref().is_some_and(|parking| parking.was_declined()) => {
-                Verdict::LastReplica
+            (false, _) if own == 0 && self.replicas.rules.lack(Mutant::ReaderLeavesSilently) => Verdict::Done,
+            (false, _) if own == 0 && self.replicas.names().any(|name| !is_leaving(name) && self.is_needed(name)) => {
+                Verdict::OthersDown
             }
-            (false, _) if own == 0 => Verdict::Done,
+            (false, _) if own == 0 => Verdict::LastReplica,
             (false, false) if is_searching => return,
             (false, false) if is_unconfirmed() && self.replicas.may_find_replica(is_leaving) => return,
             (false, true) if is_searching && !is_unjoined => Verdict::TimedOut,
@@ -244,6 +251,6 @@ mod tests {
         acks.hand_over(now, now.mono + Duration::from_secs(1), 0, &known);
         assert_eq!(acks.verdict(), None);
         acks.set_peers(now, Vec::new());
-        assert_eq!(acks.verdict(), Some(Verdict::Done));
+        assert_eq!(acks.verdict(), Some(Verdict::LastReplica));
     }
 }

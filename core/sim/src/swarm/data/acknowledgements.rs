@@ -148,17 +148,6 @@ impl Trial<'_> {
         self.observe(i)
     }
 
-    /// A replica that has written nothing reports nothing if all others that it knows of are leaving too. The writers report.
-    fn is_last_reader(&self, i: NodeIndex, object: Object) -> bool {
-        let has_written = match self.world.event_log(i, self.ids[object]) {
-            Some(log) => log.known().get(log.writer()) > 0,
-            None => self.world.replica(i, self.ids[object]).is_some_and(|replica| replica.last_write() > 0),
-        };
-        let set = self.replica_set(i, object);
-        let mut stayers = (0..self.machines.len()).filter(|&j| self.machines[j].leave.is_none());
-        !has_written && stayers.all(|j| !set.contains(self.world.name(j)))
-    }
-
     /// A hand-over is done only when a member that stays has had everything that the leaver had.
     pub(super) fn check_hand_overs(&mut self, i: NodeIndex) -> Checked {
         let Some((began, pending)) = self.machines[i].leave.clone() else { return Ok(()) };
@@ -166,7 +155,6 @@ impl Trial<'_> {
             let verdict = self.world.session(i, self.ids[*object]).and_then(|session| session.acks().verdict());
             let stayers = self.machines.iter().filter(|other| other.leave.as_ref().is_none_or(|&(at, _)| at > began));
             if verdict == Some(Verdict::Done)
-                && !self.is_last_reader(i, *object)
                 && !stayers.into_iter().any(|other| other.has_had[*object].covers_all(had))
             {
                 return Err(format!("n{i} has handed object {object} over, and no member that stays has its writes"));

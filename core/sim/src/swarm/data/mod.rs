@@ -10,6 +10,7 @@
 //! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
 //! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
 //! | `authorship` | checks that no member accepts forged data |
+//! | `last_copy` | checks what the last in-memory replica reports when it leaves |
 //! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer costs |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
@@ -27,6 +28,7 @@ mod collections;
 mod consumers;
 mod events;
 mod faults;
+mod last_copy;
 mod ledger;
 mod machines;
 mod order;
@@ -44,6 +46,7 @@ use alloc::vec::Vec;
 pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
 use self::faults::Round;
+pub use self::last_copy::check_last_copy;
 use self::machines::{Machine, State};
 pub use self::plan::{Fault, Mutant, Plan, Retention};
 use super::claims::Claims;
@@ -170,6 +173,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::ShortLives) && self.plan.has(Fault::PowerCut) {
             check_restarted_writer(self.plan)?;
             self.count("restarted writer");
+        }
+        if self.plan.has(Fault::Kill) {
+            check_last_copy(self.plan)?;
+            self.count("last copy");
         }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;

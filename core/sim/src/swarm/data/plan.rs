@@ -183,6 +183,9 @@ impl Mutant {
             Mutant::Enrollment(Set::CountsWhileLeaving | Set::LeavesUnheard | Set::NeverParks) => {
                 has(Fault::ShortLives)
             }
+            Mutant::Enrollment(Set::ReaderLeavesSilently | Set::IgnoresRefusals | Set::ForgetsCrash) => {
+                plan.has(Fault::Kill)
+            }
             Mutant::Enrollment(Set::IgnoresClosedStores) => {
                 plan.has_root && has(Fault::IdleRestart) && has(Fault::Joiner)
             }
