@@ -207,46 +207,6 @@ def test_the_last_replica_leaves_without_an_error_and_says_what_it_takes_along(w
 
 
 @both_kinds
-@pytest.mark.parametrize("own_write", ["none", "confirmed", "unconfirmed"])
-@pytest.mark.parametrize("fate", ["left", "killed", "dead", "forgotten"])
-def test_a_seed_reports_that_it_drops_the_last_copy(script, write, own_write, fate, caplog):
-    program = """
-        import signal, sys, time, bruit
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-        options = {"bind": "127.0.0.1:0", "profile": "local", "cluster": "acknowledgements", "leave_timeout": 30}
-        with bruit.Node("peer", seeds=sys.argv[2:], **options) as node:
-            written = node.map("data").put("key", "") if sys.argv[1] == "write_to_map" else node.log("data").append(b"")
-            written.wait(1, timeout=20)
-            print("written")
-            while True:
-                time.sleep(0.01)
-    """
-    with alone(**OPTIONS) as node:
-        handle(node, write)
-        peer = script(program, write.__name__, node.address)
-        peer.expect("written")
-        if own_write == "confirmed":
-            write(node).wait(1, timeout=20)
-        if fate == "left":
-            peer.process.terminate()
-            peer.succeed(60)
-        else:
-            peer.kill()
-        if fate in ("dead", "forgotten"):
-            until(lambda: any(str(member.state) == "dead" for member in node.members()), 30)
-        if fate == "forgotten":
-            node.forget("peer")
-        if own_write == "unconfirmed":
-            write(node)
-        node.leave(20)
-        assert node.stats()["hand_overs_failed"] == 1
-    until(lambda: "may be lost" in caplog.text)
-    [report] = [record for record in caplog.records if "may be lost" in record.getMessage()]
-    assert report.levelno == (logging.WARNING if fate == "left" else logging.ERROR)
-    assert ("last writes" if own_write == "unconfirmed" else "last reachable copy") in report.getMessage()
-
-
-@both_kinds
 @pytest.mark.parametrize("has_joined", [False, True], ids=["failed-join", "declared-dead"])
 @pytest.mark.slow
 def test_leave_waits_for_a_replica_that_is_only_paused(replica, write, has_joined):

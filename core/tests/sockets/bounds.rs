@@ -1,11 +1,13 @@
 //! Limits of a node's runtime that are reached on purpose, names that do not resolve, peers that do not answer, and the
 //! errors that follow. Most tests use real loopback sockets; some need a simulated stage.
 
+use std::cell::RefCell;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::stage::{Stage, ms};
+use crate::support::relay::Relay;
 use crate::support::{LIMIT, Witness, all_list, cluster, config, eventually, free_address, set, until_all};
 use bruit_core::config::Config;
 use bruit_core::error::Code;
@@ -252,17 +254,24 @@ fn a_seed_that_does_not_resolve_is_tried_again_and_again() {
 // ---- time
 
 #[test]
-fn a_node_whose_only_peer_has_stopped_leaves_without_an_error() {
-    let mut nodes = cluster(2, |config| set(config, "probe_interval", "10m"));
-    // The node does not know that its peer is dead, because it has not probed it.
-    nodes.pop().unwrap().crash();
-    assert_eq!(nodes[0].node.leave(FOR), Ok(()));
+fn a_node_whose_peers_have_stopped_leaves_without_an_error() {
+    for size in [2, 3] {
+        let mut nodes = cluster(size, |config| set(config, "probe_interval", "10m"));
+        // The node does not know that its peers are dead, because it has not probed them.
+        nodes.drain(1..).for_each(Witness::crash);
+        assert_eq!(nodes[0].node.leave(FOR), Ok(()));
+    }
 }
 
 #[test]
 fn leaving_ends_in_time_if_no_member_answers() {
-    let mut nodes = cluster(3, |config| set(config, "probe_interval", "10m"));
-    // The node does not know that its peers are dead, because it has not probed them.
+    let relay = RefCell::new(Relay::new());
+    let mut nodes = cluster(3, |config| {
+        set(config, "probe_interval", "10m");
+        relay.borrow_mut().add(config);
+    });
+    // The node has not probed its peers, and the relay keeps their ports open. So nothing tells it that they are dead.
+    relay.borrow().swallow_streams();
     nodes.drain(1..).for_each(Witness::crash);
     let error = nodes[0].node.leave(Wait::For(Duration::from_millis(300))).expect_err("nobody is there");
     assert_eq!(error.code, Code::Timeout, "{error}");

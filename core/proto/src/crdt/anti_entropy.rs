@@ -287,7 +287,11 @@ impl Replica {
     /// Acts on what the acknowledgements have concluded. `from`: the replica whose message they took, if any.
     pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
         out.confirmed.extend(heard.confirmed);
-        if let Some(from) = from.filter(|_| heard.should_fetch && !matches!(self.repair.stage, Stage::Pulling(_))) {
+        let current = match &self.repair.stage {
+            Stage::Pulling(pulling) => Some((pulling.from, pulling.tries > 0)),
+            _ => None,
+        };
+        if let Some(from) = from.filter(|&from| heard.should_fetch && self.peers.accept_urgent(from, current)) {
             self.start_pull(now, from, None, out);
         }
         if !self.has_unsent() {

@@ -38,6 +38,8 @@ pub struct HandOvers {
     is_awaited: AtomicBool,
     /// `leave` fails. The loss may stem from an earlier `close`.
     has_lost_writes: AtomicBool,
+    /// A closed session's data is moving into a parked one, which is not listed yet.
+    is_replacing: AtomicBool,
 }
 
 impl HandOvers {
@@ -62,10 +64,29 @@ impl HandOvers {
         self.poll(host);
     }
 
+    /// Runs `replace` unless the member is leaving. If it succeeds, a concurrent leave waits for [`HandOvers::end_replacing`].
+    pub(super) fn begin_replacing<T>(&self, host: &impl Host, replace: impl FnOnce() -> Option<T>) -> Option<T> {
+        self.is_replacing.store(true, SeqCst);
+        let replacement = (host.peek(|engine| engine.is_staying()) == Some(true)).then(replace).flatten();
+        if replacement.is_none() {
+            self.end_replacing(host);
+        }
+        replacement
+    }
+
+    /// Adds the replacement, which is listed now, to a leave that has begun meanwhile.
+    pub(super) fn end_replacing(&self, host: &impl Host) {
+        if self.is_replacing.load(SeqCst) {
+            self.begin(host);
+            self.is_replacing.store(false, SeqCst);
+            self.poll(host);
+        }
+    }
+
     /// Runs after sessions have worked: wakes the callers that close them, and resumes a leave once all have a verdict.
     pub(super) fn poll(&self, host: &impl Host) {
         host.wake(Wake::Waiters);
-        if !self.is_awaited.load(SeqCst) {
+        if !self.is_awaited.load(SeqCst) || self.is_replacing.load(SeqCst) {
             return;
         }
         let all = all(host);
@@ -166,7 +187,20 @@ pub fn make_way<H: Host>(host: &H, id: CollectionId, listed: &[OpenAt<H>]) {
         Some(same) if !is_lingering(same) || same.session(|session| session.parked.is_some()) => {}
         // The new opening loads the same data.
         Some(same) if same.session(|session| session.home() != Home::Memory) && is_pending(same) => remove(host, same),
-        Some(same) => finish(host, same, if has_written(same) || may_be_last(same) { OWN_WRITES } else { BRIEFLY }),
+        Some(same) => {
+            let patience = if has_written(same) || may_be_last(same) { OWN_WRITES } else { BRIEFLY };
+            // A keeper that has just closed the collection may be blocked here too, so the new opening takes the data over.
+            let is_taken_over =
+                || same.session(|session| session.acks().awaits_closing_keeper()) && parking::is_replaceable::<H>(same);
+            let mut is_kept = false;
+            host.wait(patience, || {
+                is_kept = is_taken_over();
+                is_kept || !host.is_in_cluster() || !is_pending(same)
+            });
+            if !is_kept {
+                finish(host, same, Duration::ZERO);
+            }
+        }
         None if all(host).len() < COLLECTIONS_MAX => {}
         None => {
             listed.iter().filter(|&open| is_lingering(open)).take(1).for_each(|open| finish(host, open, OWN_WRITES))
@@ -242,9 +276,10 @@ fn report(host: &impl Host, open: &impl SessionLock) {
 
 /// Keeps calling seeds and lost members while a hand-over has no live replica.
 fn seek_replicas(host: &impl Host, all: &[impl SessionLock]) {
-    if all.iter().any(|open| open.session(|session| session.acks().is_stranded())) {
+    let redial = all.iter().filter_map(|open| open.session(|session| session.acks().wanted_redial())).max();
+    if redial.is_some() || all.iter().any(|open| open.session(|session| session.acks().is_stranded())) {
         // An error says that the node has stopped.
-        let _ = host.call(|engine, now, _| engine.seek_replicas(now));
+        let _ = host.call(|engine, now, out| engine.seek_replicas(now, redial, out));
     }
 }
 

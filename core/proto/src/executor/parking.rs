@@ -16,7 +16,7 @@ use crate::replication::ack_messages;
 use crate::replication::enrollment::Mutant;
 use crate::replication::parking::Parking;
 use crate::session::parked::{Descriptor, Parked};
-use crate::session::{Home, Session};
+use crate::session::{Home, Phase, Replicated, Session};
 use crate::time::{Duration, Instant};
 
 /// How long an expired collection looks for another replica. Chosen.
@@ -41,7 +41,7 @@ pub fn is_request(delivery: &Delivery) -> bool {
 /// Opens the collection that a PARK names, if there is room. The caller serializes this with other openings, lists the session
 /// and calls [`announce`].
 /// The name in `opening` is ignored.
-pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Option<Session<Replica>> {
+pub fn accept<H: Host>(host: &H, delivery: &Delivery, opening: Opening<'_>) -> Option<Session<Replica>> {
     let (Request { collection: Descriptor { kind, window, name }, size, left }, backlog) =
         ack_messages::split(delivery.body.data().get(9..)?).ok()??;
     let kind = [Kind::Map, Kind::Set, Kind::Counter, Kind::Text].into_iter().find(|&known| known as u32 == kind)?;
@@ -49,20 +49,35 @@ pub fn accept(host: &impl Host, delivery: &Delivery, opening: Opening<'_>) -> Op
     let (id, space) = (opening::collection_id(kind, &name, window), host.peek(|engine| engine.parking_space())?);
     messages::collection(delivery.body.data()).filter(|&named| named == id)?;
     let listed = all(host);
-    if size.max(1) > space as u64 || listed.len() >= COLLECTIONS_MAX || listed.iter().any(|open| open.id() == id) {
+    let closed = listed.iter().find(|open| open.id() == id);
+    if size.max(1) > space as u64
+        || listed.len() >= COLLECTIONS_MAX
+        || closed.is_some_and(|same| !is_replaceable::<H>(same))
+    {
         return None;
     }
     let term = opening.config.park_time;
-    let (mut session, _) =
-        opening::load_collection(host, (kind, window), &Opening { name: &name, ..opening }, None).ok()?;
+    let load = || opening::load_collection(host, (kind, window), &Opening { name: &name, ..opening }, None).ok();
+    let (mut session, _) = if closed.is_some() { host.hand_overs().begin_replacing(host, load) } else { load() }?;
     if host.peek(|engine| engine.is_stored(session.acks().store_key))? {
         let me = session.replica.settings().name.clone();
         session.replica.acks_mut().replicas.on_closed_store(me);
     }
     session.replica.peers.catch_up.inherit(backlog);
+    session.replica.peers.first_source = Some(delivery.run);
     session.park(Parked::new(host.now().mono, left.unwrap_or(term), term, size as usize));
     host.peek(|engine| engine.resize_parked(0, size as usize));
     Some(session)
+}
+
+/// Whether it is a closed collection that seeks a keeper, and whose data a new opening on this member can take over.
+pub(super) fn is_replaceable<H: Host>(open: &OpenAt<H>) -> bool {
+    let Open::Collection(collection) = open else { return false };
+    collection.lock(|session| {
+        let (acks, replica) = (session.acks(), &session.replica);
+        let is_closed = session.phase() == Phase::Lingering && session.parked.is_none() && acks.parking.is_some();
+        is_closed && !replica.has_unsent() && !replica.is_flushing() && !acks.is_suspended()
+    })
 }
 
 /// Tells the other members of the accepted collections. Every replica looks at each announcement, so one should cover many.
@@ -72,12 +87,14 @@ pub fn announce(host: &impl Host) {
         // After an error the last replica asks another member.
         let _ = opening::announce_collections(host, None);
     }
+    host.hand_overs().end_replacing(host);
 }
 
 /// Lets the hand-over that follows park the collection. A stored one that is merely closed stays on its member anyway.
 pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
     let Open::Collection(collection) = open else { return };
     collection.lock(|session| {
+        session.replica.acks_mut().parking.iter_mut().for_each(|parking| parking.is_member_staying &= !is_leaving);
         let is_wanted = (is_leaving || session.home() == Home::Memory) && !session.acks().is_leaving();
         if let Some(collection) = session.descriptor.clone().filter(|_| is_wanted && is_worth_keeping(&session.replica))
         {
@@ -91,7 +108,7 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
             }
             let is_sole_keeper = left.is_some() && peers.live().next().is_none();
             let lacking = if is_sole_keeper { peers.catch_up.lacking(known) } else { Default::default() };
-            session.replica.acks_mut().parking = Some(Parking::new(request, size, lacking));
+            session.replica.acks_mut().parking = Some(Parking::new(request, size, lacking, !is_leaving));
         }
     });
 }
@@ -117,7 +134,7 @@ pub(super) fn review<H: Host>(host: &H, collection: &H::Collection, now: Instant
     }
 }
 
-/// Moves the parked data of the same collection into a new replica, and ends the parked session.
+/// Moves the data of a parked or [replaceable](is_replaceable) session into a new replica, and ends that session.
 pub(super) fn unpark<H: Host>(host: &H, parked: &H::Collection, replica: &mut Replica) {
     let mut old = parked.lock(|session| {
         // The copy is made outside the lock, which the network thread may want.

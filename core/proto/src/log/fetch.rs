@@ -247,7 +247,11 @@ impl Log {
     /// Acts on what the acknowledgements have concluded. `from`: the member whose message they took, if any.
     pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
         out.confirmed.extend(heard.confirmed);
-        if let Some(from) = from.filter(|_| heard.should_fetch && !matches!(self.repair.stage, Stage::Fetching(_))) {
+        let current = match &self.repair.stage {
+            Stage::Fetching(fetching) => Some((fetching.from, fetching.tries > 0 && !fetching.is_paused)),
+            _ => None,
+        };
+        if let Some(from) = from.filter(|&from| heard.should_fetch && self.peers.accept_urgent(from, current)) {
             self.start_fetch(now, from, Vec::new(), false, out);
         }
         for to in heard.to_compare {

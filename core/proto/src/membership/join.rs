@@ -62,7 +62,7 @@ pub struct Contacts {
     seeds: Vec<Seed>,
     /// Unresolved seeds, each with the driver's explanation for the warning.
     causes: Vec<(String, String)>,
-    /// Seeds added by a reconfiguration, and when. The next tick calls them.
+    /// Seeds added by a reconfiguration or a redial, and when. The next tick calls them.
     added: Option<(Instant, Vec<usize>)>,
     /// The addresses of dead members that were forgotten, oldest first.
     remembered: VecDeque<SocketAddr>,

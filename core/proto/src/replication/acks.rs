@@ -540,6 +540,7 @@ impl Acks {
         if upto > self.confirmed_upto && stays && self.own_audiences(upto).all(|audience| audience.has(&peer.name)) {
             self.confirmed_upto = upto;
         }
+        self.hand_over.iter_mut().for_each(|hand_over| hand_over.is_answered |= stays);
         let mut errands = Vec::new();
         if let Some((set, digest)) = answer.as_mut().and_then(|answer| Some((answer.set.take()?, answer.digest))) {
             self.replicas.merge(now.mono, set);

@@ -20,6 +20,8 @@ pub struct Census {
     pub forgotten: Vec<RunId>,
     pub exits: Vec<Exit>,
     pub seeds: Seeds,
+    /// When the last [redial](crate::engine::Engine::seek_replicas) began. `None` until its calls have ended.
+    pub redialed_at: Option<Instant>,
     /// The live members that a newcomer asks which replicas they list.
     pub witnesses: Vec<Witness>,
     pub forget_dead: Duration,

@@ -59,6 +59,12 @@ mutants! {
     IgnoresRefusals,
     /// A crashed replica is taken for one that has left, once its seat is vacated.
     ForgetsCrash,
+    /// A leaving replica cannot interrupt a fetch from a crashed one.
+    AwaitsStalledSource,
+    /// The last replica does not look for restarted members.
+    NeverRedials,
+    /// A member whose own replica is closing is not asked to park.
+    SkipsClosingPeers,
     /// The last replica parks nothing.
     NeverParks,
     /// A durable wait counts copies in memory.

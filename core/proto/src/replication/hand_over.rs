@@ -27,6 +27,10 @@ pub struct HandOver {
     pub canvassed: SortedSet<RunId>,
     /// When the first of them was asked.
     pub canvassed_at: Option<Instant>,
+    /// Since when no replica has been left to ask.
+    pub heirless_since: Option<Instant>,
+    /// A replica that stays has answered, even if it lacks something.
+    pub is_answered: bool,
     ask_at: Instant,
     rounds: u32,
     pub verdict: Option<Verdict>,
@@ -42,7 +46,7 @@ pub enum Verdict {
     Done,
     /// This is the last replica: the others, if any, are leaving too.
     LastReplica,
-    /// Other replicas were dead from the start or refuse connections, or no process listens at the seeds.
+    /// Other replicas are dead, silent or refuse connections, or no process listens at the seeds.
     OthersDown,
     /// This node never joined, and a seed does not answer.
     SeedsSilent,
@@ -64,6 +68,8 @@ impl HandOver {
             asked: Vec::new(),
             canvassed: SortedSet::new(),
             canvassed_at: None,
+            heirless_since: None,
+            is_answered: false,
             ask_at: now,
             rounds: 0,
             verdict,

@@ -26,12 +26,25 @@ pub struct Parking {
     /// The members whose latest answer has offered enough space.
     willing: SortedSet<RunId>,
     asked: SortedMap<RunId, Instant>,
+    /// When the last request was sent.
+    sent_at: Instant,
     has_met_member: bool,
+    /// The collection was closed, and this member stays. So a replica that leaves at the same time may park it here.
+    pub is_member_staying: bool,
 }
 
 impl Parking {
-    pub fn new(request: Vec<u8>, size: u64, lacking: VersionVector) -> Parking {
-        Parking { request, size, lacking, willing: SortedSet::new(), asked: SortedMap::new(), has_met_member: false }
+    pub fn new(request: Vec<u8>, size: u64, lacking: VersionVector, is_member_staying: bool) -> Parking {
+        Parking {
+            request,
+            size,
+            lacking,
+            willing: SortedSet::new(),
+            asked: SortedMap::new(),
+            sent_at: Instant::ZERO,
+            has_met_member: false,
+            is_member_staying,
+        }
     }
 
     /// A member has said how many bytes it would keep. One that has begun to leave says 0.
@@ -60,13 +73,15 @@ impl Parking {
     }
 
     /// Asks the next member, unless one was asked just now. The youngest comes first, because a reload replaces the old ones.
+    /// Once all have been asked, the request is repeated: a member ignores it while its own copy is still being closed.
     pub fn ask(&mut self, now: Instant, patience: Duration, census: &Census) -> Option<Outgoing> {
-        if self.awaited(census).any(|run| now < self.asked[&run] + patience * OPENING_TIME) {
+        if self.awaited(census).next().is_some() && now < self.sent_at + patience * OPENING_TIME {
             return None;
         }
-        let unasked = self.willing(census).filter(|listed| !self.has_asked(listed.run));
-        let (_, to) = unasked.map(|listed| (listed.epoch, listed.run)).max()?;
-        self.asked.insert(to, now);
+        let (.., to) =
+            self.willing(census).map(|listed| (!self.has_asked(listed.run), listed.epoch, listed.run)).max()?;
+        self.asked.entry(to).or_insert(now);
+        self.sent_at = now;
         Some(Outgoing { to, bytes: self.request.clone(), may_be_lost: false })
     }
 

@@ -66,6 +66,10 @@ pub struct Peers {
     patience: Duration,
     partners: Partners,
     exchanges: Exchanges,
+    /// The last source that has asked to be fetched from.
+    urgent_source: Option<RunId>,
+    /// The replica to fetch from first. A parked copy starts with the one that has asked, because the others may have crashed.
+    pub first_source: Option<RunId>,
     pub catch_up: CatchUp,
     pub follow_ups: FollowUps,
 }
@@ -79,6 +83,8 @@ impl Peers {
             patience,
             partners: Partners::default(),
             exchanges: Exchanges::default(),
+            urgent_source: None,
+            first_source: None,
             catch_up: CatchUp::default(),
             follow_ups: FollowUps::default(),
         }
@@ -143,7 +149,23 @@ impl Peers {
     /// One that can be asked, and that is none of `others`.
     pub fn draw(&mut self, rng: &mut Rng, others: &[RunId]) -> Option<RunId> {
         let free = self.acks.replicas.live().filter(|peer| !others.contains(&peer.run));
-        self.partners.choose(rng, free)
+        let first = self.first_source.take_if(|run| free.clone().any(|peer| peer.run == *run));
+        first.or_else(|| self.partners.choose(rng, free))
+    }
+
+    /// Whether to start fetching from a replica that cannot wait. `current`: the source of the running fetch, and whether its page
+    /// is overdue. Two such replicas do not displace each other, or on a slow link neither would finish.
+    pub fn accept_urgent(&mut self, asker: RunId, current: Option<(RunId, bool)>) -> bool {
+        let replicas = &self.acks.replicas;
+        let starts = current.is_none_or(|(source, is_overdue)| {
+            let is_dead = replicas.peers().iter().any(|peer| peer.run == source && !peer.is_live);
+            let is_stalled = is_dead || is_overdue && self.urgent_source != Some(source);
+            source != asker && is_stalled && !replicas.rules.lack(Mutant::AwaitsStalledSource)
+        });
+        if starts || current.is_some_and(|(source, _)| source == asker) {
+            self.urgent_source = Some(asker);
+        }
+        starts
     }
 
     /// The partner of a comparison that is due, and the pause before the next. `is_blocked`: writes wait for their dependencies.

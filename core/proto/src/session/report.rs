@@ -100,8 +100,12 @@ impl<R: Replicated + ?Sized> Session<R> {
                 false,
             ),
             Verdict::LastReplica if !has_data && !is_unconfirmed => return None,
+            Verdict::LastReplica if replicas.has_seen_crash() => (
+                "another replica has crashed, and no member that stays has it open; start one first, or set data_dir",
+                false,
+            ),
             Verdict::LastReplica => ("no member that stays has it open; keep it open on one, or set data_dir", false),
-            Verdict::OthersDown => ("the other replicas or the seeds are down; start one first", false),
+            Verdict::OthersDown => ("the other replicas or the seeds are down or unreachable; start one first", false),
             Verdict::SeedsSilent => ("no seed has answered; check the option seeds and the network", !is_stored),
             Verdict::TimedOut if is_closed && self.home == Home::Application => {
                 ("no replica answered before it was closed; wait for the events first", false)
@@ -111,10 +115,13 @@ impl<R: Replicated + ?Sized> Session<R> {
             }
             Verdict::TimedOut => ("no replica answered in time; allow a longer timeout", true),
             Verdict::Partial => {
-                let text = format!(
-                    "{label}: no replica has confirmed that it has everything in this node's copy; keep this node's data until \
-                     another replica is back"
-                );
+                let remedy = if is_stored {
+                    "keep this node's data_dir until another replica has caught up"
+                } else {
+                    "allow a longer timeout"
+                };
+                let text =
+                    format!("{label}: no replica has confirmed that it has everything in this node's copy; {remedy}");
                 return Some(Report { text, severity: Severity::Warning, is_loss: false });
             }
         };

@@ -591,12 +591,13 @@ fn a_hand_over_outlasts_a_replica_that_is_declared_dead_and_a_failed_join() {
 }
 
 #[test]
-fn a_replica_without_writes_of_its_own_reports_dead_ones_without_waiting() {
+fn a_replica_without_writes_of_its_own_reports_dead_ones_after_one_call() {
     let mut cluster = Cluster::of(2);
     assert!(cluster.confirms(1, Copies::All));
     cluster.world.power_off(1);
     cluster.world.run_for(A_WHILE);
     cluster.begin_leave_within(0, A_WHILE);
+    cluster.world.run_for(SECOND);
     assert_eq!(cluster.map(0).acks().verdict(), Some(Verdict::OthersDown));
 }
 

@@ -366,19 +366,23 @@ impl Engine {
     /// Whether the silent members are gone, most likely. If a member that stays has answered, our link works, and that
     /// member tells the others. If none has, the silent members must be no more than are known to be gone, or a single
     /// one. If many are silent and few are gone, our own link is broken, and the farewell goes on until its time is
-    /// over.
-    fn is_rest_gone(&self, now: Now) -> bool {
+    /// over. A member that has exited or refuses connections counts as gone.
+    fn is_rest_gone(&self, now: Now, is_over: bool) -> bool {
+        let is_late = self.farewell_time(now) >= self.config.probe_timeout_min * FAREWELL_ROUNDS;
+        if !is_late && !is_over {
+            return false;
+        }
         let (told, others) = self.farewell_count();
         let gone = self.members.gone().filter(|&(peer, _)| peer != self.members.me()).count();
-        self.farewell_time(now) >= self.config.probe_timeout_min * FAREWELL_ROUNDS
-            && (told > 0 || others <= gone.max(1))
+        let down = self.members.live().filter(|(_, e)| self.is_down_since(e.run, self.members.local().since)).count();
+        down == others || is_late && (told > 0 || others - down <= (gone + down).max(1))
     }
 
     pub(in crate::engine) fn end_farewell_if_over(&mut self, now: Now, out: &mut Outbox) {
         let Life::Leaving { until, .. } = self.life else { return };
         // A late tick must not find more than a punctual one would have.
         let then = Now { mono: now.mono.min(until), ..now };
-        if self.is_farewell_known() || self.is_rest_gone(then) {
+        if self.is_farewell_known() || self.is_rest_gone(then, until <= now.mono) {
             self.leave_done(true, out);
         } else if until <= now.mono {
             self.leave_done(false, out);

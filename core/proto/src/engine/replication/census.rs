@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use crate::crdt::messages;
-use crate::engine::Engine;
+use crate::cx::Cx;
+use crate::engine::{Engine, cx};
 use crate::id::RunId;
 use crate::membership::table::Entry;
 use crate::message::{Body, DATA_TOPIC, Delivery};
@@ -18,7 +19,7 @@ use crate::replication::census::{Census, Listed, Seeds, Standing, Witness};
 use crate::replication::replica_set::{Record, SEATS_MAX};
 use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
-use crate::time::{Duration, Instant, Now};
+use crate::time::{Duration, Instant, Now, nanos};
 use crate::view::MemberState;
 use crate::wire::cache;
 use crate::wire::certificate::Role;
@@ -30,6 +31,9 @@ const WITNESSES: usize = 3;
 /// The longest pause between calls to seeds and lost members while writes wait for a replica. Chosen.
 const SEEK_EVERY: Duration = Duration::from_secs(1);
 
+/// How many dead replicas a redial calls. Chosen.
+const REDIALED_MAX: usize = 16;
+
 #[derive(Debug, Default)]
 pub(super) struct CensusState {
     /// The stored collections and logs whose replicas the member table may not list.
@@ -37,6 +41,7 @@ pub(super) struct CensusState {
     /// When the address of a replica last refused a connection.
     refusals: SortedMap<RunId, Instant>,
     refusals_seen: u64,
+    redial_began: Option<Instant>,
     hold: Hold,
 }
 
@@ -86,7 +91,8 @@ impl Engine {
                 + self.open.exits.count
                 + u64::from(self.has_first_view());
             let forget_dead = self.config.forget_dead.as_secs();
-            mix(changes ^ mix(self.joining.contacts.seeds_fingerprint() ^ forget_dead)) >> 1
+            let redial = self.redialed_at().map_or(0, |at| mix(nanos(at.since(Instant::ZERO))));
+            mix(changes ^ mix(self.joining.contacts.seeds_fingerprint() ^ forget_dead ^ redial)) >> 1
         })
     }
 
@@ -117,6 +123,7 @@ impl Engine {
             forgotten: self.departed.forgotten.runs(now.mono).collect(),
             exits: self.open.exits.proven.iter().copied().collect(),
             seeds: self.seeds_reached(),
+            redialed_at: self.redialed_at(),
             witnesses: oldest.iter().chain(seeds).map(witness).collect(),
             forget_dead: self.config.forget_dead,
         })
@@ -181,13 +188,13 @@ impl Engine {
         self.try_send_item(now, to, lane_item, out);
     }
 
-    /// The address refuses connections, so a hand-over does not wait for a replica there. It stays in the replica set.
+    /// The address refuses connections, so neither a hand-over nor a farewell waits for a member there. It stays in the replica set.
     ///
     /// Any member counts: it may have crashed before its metadata showed what it had opened.
     pub(in crate::engine) fn note_refusing_replica(&mut self, now: Now, addr: SocketAddr) {
-        let has_open = self.has_anything_open();
+        let needs_all = self.has_anything_open() || !self.is_staying();
         let is_there =
-            |entry: &Entry| !entry.has_left() && entry.is_at(addr) && (has_open || entry.metadata.is_replica());
+            |entry: &Entry| !entry.has_left() && entry.is_at(addr) && (needs_all || entry.metadata.is_replica());
         for (_, entry) in self.members.iter().filter(|(_, entry)| is_there(entry)) {
             self.open.census.refusals.retain(|&run, _| self.members.find(run).is_some());
             self.open.census.refusals.insert(entry.run, now.mono);
@@ -203,8 +210,31 @@ impl Engine {
     }
 
     /// Call it repeatedly while a hand-over waits for a replica, so that a long backoff does not outlast the hand-over.
-    pub fn seek_replicas(&mut self, now: Now) {
+    ///
+    /// With `redial`, it calls the seeds and the dead replicas at once, unless it has done so since that time. A member without
+    /// seeds that has just restarted does not know this node.
+    pub fn seek_replicas(&mut self, now: Now, redial: Option<Instant>, out: &mut Outbox) {
         self.joining.contacts.call_again_by(now.mono + SEEK_EVERY);
+        if redial <= self.open.census.redial_began || self.must_be_there().is_err() {
+            return;
+        }
+        self.open.census.redial_began = redial.max(Some(now.mono));
+        let replicas = self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.metadata.is_replica());
+        let dead = replicas.filter(|entry| self.listed(entry).state == MemberState::Dead).take(REDIALED_MAX);
+        for (addr, run) in Vec::from_iter(dead.map(|entry| (entry.addr(), entry.run))) {
+            self.joining.contacts.reconnect(cx!(self, now, out), &self.members, addr, run);
+        }
+        self.joining.contacts.redial_seeds(now.mono);
+        self.finish(now, out);
+    }
+
+    fn redialed_at(&self) -> Option<Instant> {
+        self.open.census.redial_began.filter(|_| self.joining.contacts.is_idle())
+    }
+
+    /// Whether that run has exited, or its address has refused a connection since then.
+    pub(in crate::engine) fn is_down_since(&self, run: RunId, since: Instant) -> bool {
+        self.open.exits.has(run) || self.open.census.refusals.get(&run).is_some_and(|&at| at >= since)
     }
 
     pub fn has_anything_open(&self) -> bool {

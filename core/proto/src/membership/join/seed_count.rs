@@ -109,6 +109,19 @@ impl Contacts {
         self.heal = self.heal.min(at);
     }
 
+    /// The next tick calls all seeds, except those that are live members, and retries the calls in progress.
+    pub fn redial_seeds(&mut self, now: Instant) {
+        if !self.is_paused {
+            self.calls.iter_mut().for_each(|call| call.again = now);
+            self.added = Some((now, (0..self.seeds.len()).collect()));
+        }
+    }
+
+    /// Whether no call or name resolution is in progress.
+    pub fn is_idle(&self) -> bool {
+        self.calls.is_empty() && self.added.is_none() && self.seeds.iter().all(|seed| seed.resolving.is_none())
+    }
+
     pub fn is_seed(&self, addr: SocketAddr) -> bool {
         self.seeds.iter().any(|seed| seed.addr == Some(addr) || seed.reach.listed_at == Some(addr))
     }

@@ -13,7 +13,7 @@ use super::Acks;
 use crate::id::{NodeName, RunId};
 use crate::replication::peers::{Outgoing, ReplicaPeer};
 use crate::sorted::sort_by_key;
-use crate::time::{Instant, Now};
+use crate::time::{Duration, Instant, Now};
 
 /// How many replicas one round of a hand-over asks. Chosen.
 const HEIRS: usize = 3;
@@ -27,6 +27,9 @@ const CANVASSED_MAX: usize = 32;
 /// How long they may take to answer, in units of `patience`: usually, and while nobody else offers to park the data. Both chosen.
 const CANVASS_TIME: u32 = 2;
 const CANVASS_TIME_MAX: u32 = 10;
+
+/// Replicas that answer nothing for this long are reported as down, whatever the failure detector says. Chosen.
+const SILENCE_MIN: Duration = Duration::from_millis(800);
 
 impl Acks {
     /// From now on this replica counts as no copy, and looks for one that has `known` and the own writes up to `own`.
@@ -89,6 +92,34 @@ impl Acks {
         self.hand_over.is_some() && !self.replicas.rules.lack(Mutant::CountsWhileLeaving)
     }
 
+    fn is_peer_leaving(&self, peer: &ReplicaPeer) -> bool {
+        self.holder(peer).is_some_and(|holder| holder.is_leaving)
+    }
+
+    /// Whether a member that was asked to park the collection is still closing its own replica.
+    pub fn awaits_closing_keeper(&self) -> bool {
+        let is_asked = |peer: &ReplicaPeer| self.parking.as_ref().is_some_and(|parking| parking.has_asked(peer.run));
+        self.replicas.live().any(|peer| is_asked(peer) && self.is_peer_leaving(peer))
+    }
+
+    /// `Some` while a hand-over waits for a [redial](crate::engine::Engine::seek_replicas) that began at that time or later.
+    pub fn wanted_redial(&self) -> Option<Instant> {
+        let since = self.hand_over.as_ref().filter(|hand_over| hand_over.verdict.is_none())?.heirless_since?;
+        let census = self.replicas.census().filter(|census| census.seeds.standing != Standing::Unjoined)?;
+        let has_lost_peer = self.replicas.has_seen_crash() || census.seeds.has_any && census.witnesses.is_empty();
+        (has_lost_peer && census.redialed_at < Some(since) && !self.replicas.rules.lack(Mutant::NeverRedials))
+            .then_some(since)
+    }
+
+    /// Whether a restarted member may answer within moments, or a leaving one may park the collection here.
+    fn expects_keeper(&self, now: Instant) -> bool {
+        let since = self.hand_over.as_ref().and_then(|hand_over| hand_over.heirless_since);
+        let may_keep = self.parking.as_ref().is_some_and(|parking| parking.is_member_staying)
+            && self.replicas.live().any(|peer| self.is_peer_leaving(peer));
+        since.is_some_and(|since| now < since + self.patience * CANVASS_TIME)
+            && (may_keep || self.wanted_redial().is_some())
+    }
+
     /// Whether a replica that stays has confirmed the hand-over: any, or one of an audience.
     pub(super) fn is_handed_over(&self, audience: Option<&Audience>) -> bool {
         let has_all = |peer: &&ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.has_all);
@@ -112,10 +143,15 @@ impl Acks {
 
     /// The live members that are not listed as replicas, and have not yet told this hand-over whether they are one. An opening
     /// takes a moment to reach the member table, and a replacement often opens just before its predecessor leaves.
+    /// A member whose replica is closing counts too, because it can park the collection.
     fn bystanders(&self, now: Instant) -> Vec<RunId> {
         let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
-        let is_peer =
-            |listed: &Listed| self.replicas.peers().binary_search_by(|peer| peer.name.cmp(&listed.name)).is_ok();
+        let (peers, asks_closing) =
+            (self.replicas.peers(), self.parking.is_some() && !self.replicas.rules.lack(Mutant::SkipsClosingPeers));
+        let is_peer = |listed: &Listed| {
+            let found = peers.binary_search_by(|peer| peer.name.cmp(&listed.name));
+            found.is_ok_and(|at| !(asks_closing && self.is_peer_leaving(&peers[at])))
+        };
         let is_stuck = self.parking.is_some() && !self.may_park(now);
         let time = if is_stuck { CANVASS_TIME_MAX } else { CANVASS_TIME };
         let is_early = hand_over.canvassed_at.is_none_or(|at| now < at + self.patience * time);
@@ -132,11 +168,10 @@ impl Acks {
             let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
             listed.is_some_and(|listed| listed.has_refused_since(since))
         };
-        let leaves = move |peer: &ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.is_leaving);
         self.replicas
             .by_seniority()
             .into_iter()
-            .filter(move |peer| !leaves(peer) && !refuses(peer) && self.is_needed(&peer.name))
+            .filter(move |peer| !self.is_peer_leaving(peer) && !refuses(peer) && self.is_needed(&peer.name))
     }
 
     /// Returns the replicas that should get a COMPARE too.
@@ -185,15 +220,20 @@ impl Acks {
 
     /// Ends the hand-over if nobody is left to wait for, or if its time is over.
     pub(super) fn judge(&mut self, now: Instant) {
-        let Some(&HandOver { own, began, until, ref asked, verdict: None, .. }) = self.hand_over.as_ref() else {
+        let Some(&HandOver { own, began, until, heirless_since, is_answered, verdict: None, .. }) =
+            self.hand_over.as_ref()
+        else {
             return;
         };
         let (has_heirs, is_over) = (self.heirs(began).next().is_some(), until <= now);
+        let heirless_since = (!has_heirs).then(|| heirless_since.unwrap_or(now));
+        self.hand_over.iter_mut().for_each(|hand_over| hand_over.heirless_since = heirless_since);
+        let asked = self.hand_over.as_ref().map_or(&[][..], |hand_over| &hand_over.asked);
         let is_searching = self.replicas.is_searching(&|listed| self.may_answer(listed));
         let is_unjoined = self.replicas.census().is_none_or(|census| census.seeds.standing == Standing::Unjoined);
         // A failure to park is no worse than not having tried.
         let is_parking = |peer: &ReplicaPeer| self.parking.as_ref().is_some_and(|parking| parking.has_asked(peer.run));
-        let stays = |peer: &ReplicaPeer| self.holder(peer).is_none_or(|holder| !holder.is_leaving) && !is_parking(peer);
+        let stays = |peer: &ReplicaPeer| !self.is_peer_leaving(peer) && !is_parking(peer);
         // It was asked, and was declared dead without an answer or a refusal.
         let fell_silent = |peer: &ReplicaPeer| {
             let may_be_running = |census: &Census| census.get(&peer.name).is_some_and(|one| census.may_be_running(one));
@@ -205,7 +245,9 @@ impl Acks {
         let verdict = match (has_heirs, is_over) {
             (true, false) => return,
             (true, true) if self.heirs(began).all(is_parking) => Verdict::LastReplica,
-            (true, true) if own == 0 || self.heirs(began).any(|peer| self.has(peer, own)) => Verdict::Partial,
+            (true, true) if own == 0 || self.heirs(began).any(|peer| self.has(peer, own)) => {
+                if is_answered || now < began + SILENCE_MIN { Verdict::Partial } else { Verdict::OthersDown }
+            }
             (true, true) => Verdict::TimedOut,
             (false, _) if self.replicas.rules.lack(Mutant::LeavesUnheard) => Verdict::Done,
             // It was opened a moment ago, and its driver has not listed the other replicas yet.
@@ -213,6 +255,7 @@ impl Acks {
             (false, false) if !self.bystanders(now).is_empty() || self.awaits_metadata() || self.may_park(now) => {
                 return;
             }
+            (false, false) if self.expects_keeper(now) => return,
             // What it has came from others or from its store. Their writers may have relied on this copy.
             (false, false) if own == 0 && self.replicas.peers().iter().any(fell_silent) => return,
             (false, _) if own == 0 && self.replicas.rules.lack(Mutant::ReaderLeavesSilently) => Verdict::Done,
@@ -240,7 +283,7 @@ impl Acks {
 mod tests {
     use super::*;
     use crate::replication::version_vector::{Dot, Writer};
-    use crate::time::{Duration, Wall};
+    use crate::time::Wall;
 
     #[test]
     fn a_replica_that_leaves_right_after_opening_waits_to_learn_its_peers() {

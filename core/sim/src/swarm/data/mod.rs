@@ -10,7 +10,7 @@
 //! | `acknowledgements` | checks majorities, stored replica sets and hand-overs |
 //! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
 //! | `authorship` | checks that no member accepts forged data |
-//! | `last_copy` | checks what the last in-memory replica reports when it leaves |
+//! | `last_copy` | checks that the last in-memory replica finds a keeper, or reports the loss |
 //! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer costs |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |

@@ -183,9 +183,14 @@ impl Mutant {
             Mutant::Enrollment(Set::CountsWhileLeaving | Set::LeavesUnheard | Set::NeverParks) => {
                 has(Fault::ShortLives)
             }
-            Mutant::Enrollment(Set::ReaderLeavesSilently | Set::IgnoresRefusals | Set::ForgetsCrash) => {
-                plan.has(Fault::Kill)
-            }
+            Mutant::Enrollment(
+                Set::ReaderLeavesSilently
+                | Set::IgnoresRefusals
+                | Set::ForgetsCrash
+                | Set::AwaitsStalledSource
+                | Set::NeverRedials
+                | Set::SkipsClosingPeers,
+            ) => plan.has(Fault::Kill),
             Mutant::Enrollment(Set::IgnoresClosedStores) => {
                 plan.has_root && has(Fault::IdleRestart) && has(Fault::Joiner)
             }

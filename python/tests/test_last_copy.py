@@ -1,0 +1,150 @@
+"""The last in-memory replica finds a member that keeps its data, or reports the loss."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import bruit
+import pytest
+from conftest import alone, until
+
+OPTIONS = {"cluster": "last-copy"}
+
+# Writes once and prints its length whenever that changes. SIGTERM makes it leave.
+PEER = """
+    import signal, sys, time, bruit
+    name, kind, bind, *seeds = sys.argv[1:]
+    signals, last = set(), None
+    signal.signal(signal.SIGTERM, lambda number, _: signals.add(number))
+    with bruit.Node(name, bind=bind, seeds=seeds, profile="local", cluster="last-copy", leave_timeout=30) as node:
+        data = getattr(node, kind)("data")
+        written = data.put(str(time.time()), "") if kind == "map" else data.append(b"")
+        written.wait(len(seeds), timeout=20)
+        print("address", node.address)
+        while not signals:
+            if last != (last := len(data)):
+                print("has", last)
+            time.sleep(0.01)
+"""
+
+both_kinds = pytest.mark.parametrize("kind", ["map", "log"])
+
+
+@pytest.fixture
+def peer(script):
+    def start(kind, *seeds, name="peer", bind="127.0.0.1:0"):
+        process = script(PEER, name, kind, bind, *seeds)
+        process.address = process.expect("address")
+        return process
+
+    return start
+
+
+def write(node, kind):
+    return node.map("data").put("key", "") if kind == "map" else node.log("data").append(b"")
+
+
+def loss_report(caplog, node):
+    def reports():
+        return [one for one in caplog.records if "may be lost" in one.getMessage() and one.bruit_node == node.name]
+
+    until(reports)
+    [report] = reports()
+    return report
+
+
+@both_kinds
+@pytest.mark.parametrize("own_write", ["none", "confirmed", "unconfirmed"])
+@pytest.mark.parametrize("fate", ["left", "killed", "dead", "forgotten"])
+def test_a_seed_reports_that_it_drops_the_last_copy(peer, kind, own_write, fate, caplog):
+    with alone(**OPTIONS) as node:
+        getattr(node, kind)("data")
+        other = peer(kind, node.address)
+        if own_write == "confirmed":
+            write(node, kind).wait(1, timeout=20)
+        if fate == "left":
+            other.process.terminate()
+            other.succeed(60)
+        else:
+            other.kill()
+        if fate in ("dead", "forgotten"):
+            until(lambda: any(str(member.state) == "dead" for member in node.members()), 30)
+        if fate == "forgotten":
+            node.forget("peer")
+        if own_write == "unconfirmed":
+            write(node, kind)
+        node.leave(20)
+        assert node.stats()["hand_overs_failed"] == 1
+    report = loss_report(caplog, node)
+    assert report.levelno == (logging.WARNING if fate == "left" else logging.ERROR)
+    assert ("last writes" if own_write == "unconfirmed" else "last reachable copy") in report.getMessage()
+
+
+@pytest.mark.parametrize("closes", [False, True], ids=["open", "closed"])
+def test_a_reader_logs_an_error_if_its_peer_is_silent_but_not_yet_dead(peer, closes, caplog):
+    seed = peer("map")
+    with alone(seeds=[seed.address], profile="wan", **OPTIONS) as node:
+        until(lambda: len(node.map("data")) == 1, 20)
+        seed.pause()
+        if closes:
+            node.map("data").close()
+        with contextlib.suppress(bruit.TimeoutError):
+            node.leave(2)
+    assert loss_report(caplog, node).levelno == logging.ERROR
+
+
+def test_leave_succeeds_when_all_other_members_have_just_crashed(peer):
+    with alone(profile="lan", **OPTIONS) as node:
+        node.map("data")
+        for other in [peer("map", node.address, name=name) for name in "abc"]:
+            other.kill()
+        node.leave(20)
+        assert node.stats()["hand_overs_failed"] == 1
+
+
+def test_a_bystander_parks_the_data_without_waiting_for_crashed_replicas(peer):
+    with alone(profile="lan", **OPTIONS) as node, alone(seeds=[node.address], profile="wan", **OPTIONS) as bystander:
+        node.map("data")
+        others = [peer("map", node.address, name=name) for name in "abc"]
+        bystander.wait_for(5, timeout=20)
+        until(lambda: len(node.map("data")) == 3, 20)
+        for other in others:
+            other.kill()
+        node.leave(20)
+        assert node.stats()["hand_overs_failed"] == 0 and len(bystander.map("data")) == 3
+
+
+@both_kinds
+def test_leave_finds_a_seed_that_has_just_restarted(peer, kind):
+    seed = peer(kind)
+    with alone(seeds=[seed.address], profile="wan", **OPTIONS) as node:
+        write(node, kind).wait(1, timeout=20)
+        until(lambda: len(getattr(node, kind)("data")) == 2, 20)
+        seed.kill()
+        seed = peer(kind, bind=seed.address)
+        node.leave(60)
+        assert node.stats()["hand_overs_failed"] == 0
+    seed.expect("has 3")
+
+
+@pytest.mark.parametrize("reopens_at_once", [False, True])
+def test_replicas_that_close_together_keep_the_data(reopens_at_once):
+    def close_and_reopen(node, name):
+        together.wait(20)
+        node.map(name).close()
+        if not reopens_at_once:
+            until(lambda: any(member.stats()["collections_parked"] for member in (a, b)), 20)
+            together.wait(20)
+        until(lambda: len(node.map(name)) == 1, 20)
+
+    together = threading.Barrier(2)
+    with alone(profile="lan", **OPTIONS) as a, alone(seeds=[a.address], profile="lan", **OPTIONS) as b:
+        for name in "abcdef":
+            b.map(name)
+            a.map(name).put("key", "").wait(1, timeout=20)
+            with ThreadPoolExecutor(2) as pool:
+                list(pool.map(close_and_reopen, (a, b), (name, name)))
+        assert [node.stats()["hand_overs_failed"] for node in (a, b)] == [0, 0]
