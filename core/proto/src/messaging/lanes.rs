@@ -175,7 +175,7 @@ impl Lanes {
         self.messages().filter(|message| is_meant(message)).count()
     }
 
-    pub fn has(&self, is_meant: fn(&LaneItem) -> bool) -> bool {
+    pub fn has(&self, is_meant: impl Fn(&LaneItem) -> bool) -> bool {
         self.messages().any(is_meant)
     }
 

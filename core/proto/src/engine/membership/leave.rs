@@ -28,7 +28,7 @@ use crate::membership::table::{DRAW_FEW, Entry};
 use crate::message::{Body, DATA_TOPIC};
 use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Completion, Destination, Outbox, Via};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Duration, Instant, Now};
 use crate::view::{Event, EventKind, MemberState};
 use crate::wire::frame::{Frame, ItemKind};
@@ -54,6 +54,8 @@ pub(in crate::engine) struct Leave {
     /// Requests that the application has received and not answered, by the member that sent them and its number. Of a
     /// query: until when answers count.
     unanswered: SortedMap<(RunId, u64), Option<Instant>>,
+    /// The numbers of those that it has failed since the leave began. The farewell must not overtake these errors.
+    failed: SortedSet<u64>,
     /// How many handlers and jobs of the application rely on this node's claims.
     work: usize,
     /// Members have not acknowledged all messages in time.
@@ -215,7 +217,7 @@ impl Engine {
         let waits = is_working
             || self.leave.unanswered() > 0
             || !self.messaging.receipts.is_empty()
-            || self.messaging.lanes.has(|item| is_owed(item) || is_deposit(item));
+            || self.messaging.lanes.has(|item| is_owed(item) || is_deposit(item) || self.leave.has_failed(item));
         let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send() || !self.caches.is_empty();
         if now.mono < until && (waits || self.is_handing_over() || self.has_unheard_broadcasts(now, out)) {
             return;
@@ -421,8 +423,15 @@ impl Leave {
     pub(in crate::engine) fn note_answer(&mut self, run: RunId, id: u64, is_error: bool, given: &Result<()>) {
         let comes_again = |e: &Error| matches!(e.code, Code::Busy | Code::TooBig);
         if is_error || !given.as_ref().is_err_and(comes_again) {
-            self.unanswered.remove(&(run, id));
+            let was_tracked = self.unanswered.remove(&(run, id)).is_some();
+            if was_tracked && is_error && self.closing.is_some() {
+                self.failed.insert(id);
+            }
         }
+    }
+
+    fn has_failed(&self, item: &LaneItem) -> bool {
+        item.kind == ItemKind::REPLY && self.failed.contains(&item.id)
     }
 
     /// Stops tracking the requests of a run that is gone.
@@ -450,7 +459,7 @@ impl Leave {
     }
 }
 
-/// Whether a leave waits until this message is acknowledged. Requests of this node end with the leave. Refusals of
+/// Whether a leave waits until this message is acknowledged. Requests of this node end with the leave. Refusals of new
 /// requests hold up no leave, because more may follow at any time; nor does a message that only reports how far a
 /// reader has read. Messages between replicas are covered by their hand-over.
 fn is_owed(lane_item: &LaneItem) -> bool {
