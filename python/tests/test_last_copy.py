@@ -118,16 +118,17 @@ def test_a_bystander_parks_the_data_without_waiting_for_crashed_replicas(peer):
 
 
 @both_kinds
-def test_leave_finds_a_seed_that_has_just_restarted(peer, kind):
-    seed = peer(kind)
+@pytest.mark.parametrize("kind_before", ["map", "log"])
+def test_leave_finds_a_seed_that_has_just_restarted(peer, kind, kind_before):
+    seed, was_replica = peer(kind_before), int(kind == kind_before)
     with alone(seeds=[seed.address], profile="wan", **OPTIONS) as node:
-        write(node, kind).wait(1, timeout=20)
-        until(lambda: len(getattr(node, kind)("data")) == 2, 20)
+        write(node, kind).wait("all", timeout=20)
+        until(lambda: len(getattr(node, kind)("data")) == 1 + was_replica, 20)
         seed.kill()
         seed = peer(kind, bind=seed.address)
         node.leave(60)
         assert node.stats()["hand_overs_failed"] == 0
-    seed.expect("has 3")
+    seed.expect(f"has {2 + was_replica}")
 
 
 @pytest.mark.parametrize("reopens_at_once", [False, True])
@@ -148,3 +149,22 @@ def test_replicas_that_close_together_keep_the_data(reopens_at_once):
             with ThreadPoolExecutor(2) as pool:
                 list(pool.map(close_and_reopen, (a, b), (name, name)))
         assert [node.stats()["hand_overs_failed"] for node in (a, b)] == [0, 0]
+
+
+@pytest.mark.parametrize("end", ["reopens", "leaves", "expires"])
+def test_the_only_remaining_member_parks_what_it_closes(peer, end):
+    with alone(park_time="1s" if end == "expires" else "10m", **OPTIONS) as node:
+        data = node.map("data")
+        other = peer("map", node.address)
+        other.process.terminate()
+        other.succeed(60)
+        data.close()
+        if end == "expires":
+            until(lambda: node.stats()["hand_overs_failed"] == 1 and node.stats()["collections_parked"] == 0, 30)
+            return
+        until(lambda: node.stats()["collections_parked"] == 1, 20)
+        if end == "reopens":
+            write(node, "map").wait("all", timeout=20)
+            assert len(node.map("data")) == 2
+        assert node.stats()["hand_overs_failed"] == 0
+    assert node.stats()["hand_overs_failed"] == 1

@@ -189,9 +189,9 @@ pub fn make_way<H: Host>(host: &H, id: CollectionId, listed: &[OpenAt<H>]) {
         Some(same) if same.session(|session| session.home() != Home::Memory) && is_pending(same) => remove(host, same),
         Some(same) => {
             let patience = if has_written(same) || may_be_last(same) { OWN_WRITES } else { BRIEFLY };
-            // A keeper that has just closed the collection may be blocked here too, so the new opening takes the data over.
+            // Nothing is parked here during this wait, and the peer may be reopening too. So the new opening takes the data over.
             let is_taken_over =
-                || same.session(|session| session.acks().awaits_closing_keeper()) && parking::is_replaceable::<H>(same);
+                || same.session(|session| session.acks().is_deserted()) && parking::is_replaceable::<H>(same);
             let mut is_kept = false;
             host.wait(patience, || {
                 is_kept = is_taken_over();
@@ -218,7 +218,7 @@ pub fn finished<H: Host>(host: &H) -> Option<Vec<OpenAt<H>>> {
 
 /// Removes a session from [`finished`], unless that has happened meanwhile.
 pub fn reap<H: Host>(host: &H, closed: &OpenAt<H>) {
-    if is_lingering(closed) {
+    if is_lingering(closed) && !is_parked(closed) {
         finish(host, closed, Duration::ZERO);
     }
 }
@@ -232,8 +232,10 @@ fn finish<H: Host>(host: &H, closed: &OpenAt<H>, patience: Duration) {
     if !host.wait(patience, || !host.is_in_cluster() || !is_pending(closed)) {
         hand_over(host, closed, host.now().mono);
     }
-    report(host, closed);
-    remove(host, closed);
+    if !parking::keep_here(host, closed) {
+        report(host, closed);
+        remove(host, closed);
+    }
     host.hand_overs().poll(host);
 }
 

@@ -49,6 +49,8 @@ pub trait Host {
     fn collections(&self) -> Vec<Self::Collection>;
     fn logs(&self) -> Vec<Self::Log>;
     fn unlist(&self, open: &OpenAt<Self>);
+    /// A closed collection stays listed as a parked one. For the application its hand-over has ended.
+    fn on_parked(&self, _closed: &Self::Collection) {}
     fn hand_overs(&self) -> &HandOvers;
 
     fn now(&self) -> Now;

@@ -14,6 +14,7 @@ use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::message::Delivery;
 use crate::replication::ack_messages;
 use crate::replication::enrollment::Mutant;
+use crate::replication::hand_over::Verdict;
 use crate::replication::parking::Parking;
 use crate::session::parked::{Descriptor, Parked};
 use crate::session::{Home, Phase, Replicated, Session};
@@ -111,6 +112,36 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
             session.replica.acks_mut().parking = Some(Parking::new(request, size, lacking, !is_leaving));
         }
     });
+}
+
+/// Parks a closed collection on its own member, if the other replicas have left and nobody else has taken it. They have relied on
+/// this copy. Returns whether it is parked.
+pub(super) fn keep_here<H: Host>(host: &H, closed: &OpenAt<H>) -> bool {
+    let Open::Collection(collection) = closed else { return false };
+    let is_wanted = is_replaceable::<H>(closed)
+        && collection.lock(|session| {
+            let replicas = &session.acks().replicas;
+            let have_others_left = replicas.has_met_others() && !replicas.has_seen_crash();
+            session.acks().verdict() == Some(Verdict::LastReplica)
+                && have_others_left
+                && !replicas.rules.lack(Mutant::ParksOnlyElsewhere)
+        });
+    let park = || {
+        let (space, term) = host.peek(|engine| (engine.parking_space(), engine.park_time()))?;
+        let size = Some(collection.lock(|session| session.replica.bytes().max(1))).filter(|&size| size <= space)?;
+        host.peek(|engine| engine.resize_parked(0, size));
+        closed.step(host, |session, now, _| {
+            session.replica.peers_mut().acks.cancel_hand_over();
+            session.park(Parked::new(now.mono, term, term, size));
+        });
+        Some(())
+    };
+    if !is_wanted || host.hand_overs().begin_replacing(host, park).is_none() {
+        return false;
+    }
+    host.on_parked(collection);
+    host.hand_overs().end_replacing(host);
+    true
 }
 
 /// Even an empty replica knows of deletions, which a member that returns with a stored copy must learn.

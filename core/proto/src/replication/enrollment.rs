@@ -65,6 +65,8 @@ mutants! {
     NeverRedials,
     /// A member whose own replica is closing is not asked to park.
     SkipsClosingPeers,
+    /// A member that closes the last replica never parks it itself.
+    ParksOnlyElsewhere,
     /// The last replica parks nothing.
     NeverParks,
     /// A durable wait counts copies in memory.
@@ -410,6 +412,11 @@ impl Enrollment {
     pub fn stop_saving(&mut self) {
         self.storage = Storage::Final { is_unsaved: self.take_unsaved().is_some(), record: self.record() };
         (self.stored_growth, self.is_durable) = (u64::MAX, false);
+    }
+
+    /// Undoes [`Enrollment::stop_saving`] for a replica in memory.
+    pub(super) fn resume_saving(&mut self) {
+        self.storage = Storage::Current(u64::MAX, false);
     }
 
     // --- input ---

@@ -92,6 +92,11 @@ impl HandOver {
         Some(self.rounds - 1)
     }
 
+    /// Whether the canvass has been repeated, and that member has not answered.
+    pub fn has_ignored_canvass(&self, run: RunId) -> bool {
+        self.canvassed_at.is_some() && self.rounds > 2 && !self.canvassed.contains(&run)
+    }
+
     /// The first replica has appeared: starts over with short pauses.
     pub fn restart(&mut self, now: Instant) {
         (self.ask_at, self.rounds) = (now, 0);

@@ -251,6 +251,23 @@ fn a_leave_counts_and_reports_the_messages_that_it_gives_up() {
 }
 
 #[test]
+fn the_farewell_does_not_overtake_the_refusal_of_an_unread_request() {
+    for seed in 0..20 {
+        let (mut world, nodes) = formed(seed, 3);
+        world.set_network(lossy(0.2)).unwrap();
+        world.keeps_requests = true;
+        let (leaver, asker) = (nodes[0], nodes[1]);
+        let (asked, run) = (ask(&mut world, asker, leaver), world.run_id(asker));
+        world.run_until(PATIENCE, |w| w.messages(leaver).len() == 1).expect("it arrives");
+        world.call(leaver, |e, now, out| e.leave(now, PATIENCE, out)).unwrap();
+        world.call(leaver, |e, now, out| e.reply(now, run, asked, Err((Code::Unreachable, "unread")), out)).unwrap();
+        world.run_until(PATIENCE, |w| reply(w, asker, asked).is_some()).expect("it fails");
+        let (_, text) = reply(&world, asker, asked).unwrap().unwrap_err();
+        assert!(text.contains("unread"), "seed {seed}: {text}");
+    }
+}
+
+#[test]
 fn during_a_leave_open_requests_get_their_replies_and_new_ones_are_refused() {
     for loss in [0.0, 0.2] {
         for seed in 0..20 {

@@ -232,11 +232,16 @@ impl Host for Turn<'_> {
 
     fn unlist(&self, open: &OpenReplica) {
         self.replicas.listed.lock().remove(&open.id());
+        let is_parked = open.session(|session| session.parked.is_some());
         self.pending().notifications.on_closed(match open {
-            Open::Collection(collection) if collection.replica == ReplicaId::PARKED => return,
+            _ if is_parked => return,
             Open::Collection(collection) => collection.replica,
             Open::Log(log) => log.replica,
         });
+    }
+
+    fn on_parked(&self, closed: &Self::Collection) {
+        self.pending().notifications.on_closed(closed.replica);
     }
 
     fn hand_overs(&self) -> &HandOvers {

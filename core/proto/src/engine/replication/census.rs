@@ -31,7 +31,7 @@ const WITNESSES: usize = 3;
 /// The longest pause between calls to seeds and lost members while writes wait for a replica. Chosen.
 const SEEK_EVERY: Duration = Duration::from_secs(1);
 
-/// How many dead replicas a redial calls. Chosen.
+/// How many listed members a redial calls. Chosen.
 const REDIALED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -219,9 +219,12 @@ impl Engine {
             return;
         }
         self.open.census.redial_began = redial.max(Some(now.mono));
-        let replicas = self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.metadata.is_replica());
-        let dead = replicas.filter(|entry| self.listed(entry).state == MemberState::Dead).take(REDIALED_MAX);
-        for (addr, run) in Vec::from_iter(dead.map(|entry| (entry.addr(), entry.run))) {
+        let may_have_restarted = |entry: &&Entry| {
+            entry.metadata.is_replica() && self.listed(entry).state == MemberState::Dead
+                || entry.is_live() && self.joining.contacts.is_seed(entry.addr())
+        };
+        let called = self.members.iter().map(|(_, entry)| entry).filter(may_have_restarted).take(REDIALED_MAX);
+        for (addr, run) in Vec::from_iter(called.map(|entry| (entry.addr(), entry.run))) {
             self.joining.contacts.reconnect(cx!(self, now, out), &self.members, addr, run);
         }
         self.joining.contacts.redial_seeds(now.mono);

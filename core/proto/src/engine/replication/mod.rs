@@ -27,7 +27,7 @@ use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Destination, Outbox, Via};
 use crate::replication::version_vector::Writer;
 use crate::sorted::sort_by;
-use crate::time::{Instant, Now, Wall};
+use crate::time::{Duration, Instant, Now, Wall};
 use crate::wire::announcement::Process;
 use crate::wire::certificate::Role;
 use crate::wire::frame::{Frame, ItemKind};
@@ -90,6 +90,10 @@ impl Engine {
         } else {
             0
         }
+    }
+
+    pub fn park_time(&self) -> Duration {
+        self.config.park_time
     }
 
     pub fn is_staying(&self) -> bool {

@@ -5,7 +5,7 @@ use core::cmp::Reverse;
 
 use super::super::ack_messages::Question;
 use super::super::audience::Audience;
-use super::super::census::{Census, Listed, Standing};
+use super::super::census::{Census, Listed, Standing, Witness};
 use super::super::enrollment::{Errand, Mutant};
 use super::super::hand_over::{HandOver, Verdict};
 use super::super::version_vector::VersionVector;
@@ -96,17 +96,32 @@ impl Acks {
         self.holder(peer).is_some_and(|holder| holder.is_leaving)
     }
 
-    /// Whether a member that was asked to park the collection is still closing its own replica.
-    pub fn awaits_closing_keeper(&self) -> bool {
-        let is_asked = |peer: &ReplicaPeer| self.parking.as_ref().is_some_and(|parking| parking.has_asked(peer.run));
-        self.replicas.live().any(|peer| is_asked(peer) && self.is_peer_leaving(peer))
+    /// Whether the other replicas have gone for good, or are closing too, so that only parking can save the data.
+    pub fn is_deserted(&self) -> bool {
+        let is_heirless = self.hand_over.as_ref().is_some_and(|hand_over| hand_over.heirless_since.is_some());
+        let is_last = self.replicas.has_met_others() && self.replicas.names().next().is_none();
+        is_heirless && (is_last || self.replicas.live().any(|peer| self.is_peer_leaving(peer)))
+    }
+
+    /// This replica stays after all, as a parked copy.
+    pub fn cancel_hand_over(&mut self) {
+        (self.hand_over, self.parking) = (None, None);
+        self.replicas.resume_saving();
     }
 
     /// `Some` while a hand-over waits for a [redial](crate::engine::Engine::seek_replicas) that began at that time or later.
     pub fn wanted_redial(&self) -> Option<Instant> {
-        let since = self.hand_over.as_ref().filter(|hand_over| hand_over.verdict.is_none())?.heirless_since?;
+        let hand_over = self.hand_over.as_ref().filter(|hand_over| hand_over.verdict.is_none())?;
+        let since = hand_over.heirless_since?;
         let census = self.replicas.census().filter(|census| census.seeds.standing != Standing::Unjoined)?;
-        let has_lost_peer = self.replicas.has_seen_crash() || census.seeds.has_any && census.witnesses.is_empty();
+        // A seed that was replaced just now is still listed as alive.
+        let is_there = |witness: &Witness| {
+            witness.is_seed
+                && census.exits.iter().all(|exit| exit.run != witness.run)
+                && !hand_over.has_ignored_canvass(witness.run)
+        };
+        let has_lost_peer =
+            self.replicas.has_seen_crash() || census.seeds.has_any && !census.witnesses.iter().any(is_there);
         (has_lost_peer && census.redialed_at < Some(since) && !self.replicas.rules.lack(Mutant::NeverRedials))
             .then_some(since)
     }

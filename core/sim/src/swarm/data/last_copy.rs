@@ -89,6 +89,10 @@ fn crash_beside_bystander(run: &mut Run<'_>, rng: &mut Rng) -> Result<NodeIndex>
 }
 
 fn restart_seed(run: &mut Run<'_>, rng: &mut Rng) -> Result<NodeIndex> {
+    if rng.chance(1, 2) {
+        run.world.close(0, run.id())?;
+        run.world.run_for(SETTLING);
+    }
     run.end(0, FATES[rng.index(3)], 1)?;
     run.world.run_for(Duration::from_millis(1 << rng.below(18)));
     run.world.restart(0, None);
@@ -102,15 +106,16 @@ fn restart_seed(run: &mut Run<'_>, rng: &mut Rng) -> Result<NodeIndex> {
 }
 
 fn close_together(run: &mut Run<'_>, rng: &mut Rng) -> Result<NodeIndex> {
-    let (first, id) = (rng.index(2), run.id());
-    run.world.close(first, id)?;
-    run.world.run_for(Duration::from_micros(1 << rng.below(12)));
-    let ended = if rng.chance(1, 2) {
-        run.world.close(1 - first, id)
-    } else {
-        run.world.leave_with_data(1 - first, LEAVE_TIMEOUT)
-    };
-    ended.map(|()| first)
+    let (first, leaver, id) = (rng.index(2), rng.index(3), run.id());
+    for i in [first, 1 - first] {
+        if i == leaver {
+            run.world.leave_with_data(i, LEAVE_TIMEOUT)?
+        } else {
+            run.world.close(i, id)?
+        }
+        run.world.run_for(Duration::from_micros(1 << rng.below(20)));
+    }
+    Ok(usize::from(leaver == 0))
 }
 
 impl Case {

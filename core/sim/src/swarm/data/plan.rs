@@ -187,6 +187,7 @@ impl Mutant {
                 Set::ReaderLeavesSilently
                 | Set::IgnoresRefusals
                 | Set::ForgetsCrash
+                | Set::ParksOnlyElsewhere
                 | Set::AwaitsStalledSource
                 | Set::NeverRedials
                 | Set::SkipsClosingPeers,
