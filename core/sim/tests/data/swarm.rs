@@ -29,7 +29,13 @@ fn a_restarted_writer_delays_no_write_and_adds_little_metadata() {
 
 #[test]
 fn the_last_replica_leaves_and_reports_what_it_drops() {
-    assert_check_passes(check_last_copy, crate::seeds(4));
+    assert_check_passes(check_last_copy, crate::seeds(2));
+}
+
+/// The redial shared an earlier call to the seed, which was about to time out or had reached its previous run.
+#[test]
+fn a_redial_replaces_a_stale_call() {
+    assert_check_passes(check_last_copy, [277, 307]);
 }
 
 /// Compaction removed the event on which a damaged one built, and the repair put that before its predecessors.

@@ -227,7 +227,7 @@ impl Engine {
         for (addr, run) in Vec::from_iter(called.map(|entry| (entry.addr(), entry.run))) {
             self.joining.contacts.reconnect(cx!(self, now, out), &self.members, addr, run);
         }
-        self.joining.contacts.redial_seeds(now.mono);
+        self.joining.contacts.redial_seeds(now.mono, &self.config);
         self.finish(now, out);
     }
 

@@ -5,7 +5,7 @@ use alloc::collections::VecDeque;
 use alloc::string::String;
 use core::net::SocketAddr;
 
-use super::{Contacts, Seed, Silence};
+use super::{Contacts, Seed, Silence, Stage};
 use crate::config::{self, Config, REMEMBERED};
 use crate::membership::table::Members;
 use crate::time::Instant;
@@ -109,10 +109,15 @@ impl Contacts {
         self.heal = self.heal.min(at);
     }
 
-    /// The next tick calls all seeds, except those that are live members, and retries the calls in progress.
-    pub fn redial_seeds(&mut self, now: Instant) {
+    /// The next tick calls all seeds, except those that are live members. Automatic handshakes in progress start over,
+    /// because they may be about to time out, or have reached a run that has exited since.
+    pub fn redial_seeds(&mut self, now: Instant, config: &Config) {
         if !self.is_paused {
-            self.calls.iter_mut().for_each(|call| call.again = now);
+            for call in
+                self.calls.iter_mut().filter(|call| call.joins.is_empty() && !matches!(call.stage, Stage::Pull { .. }))
+            {
+                (call.stage, call.tries, call.again, call.until) = (Stage::Hello, 0, now, now + config.join_timeout);
+            }
             self.added = Some((now, (0..self.seeds.len()).collect()));
         }
     }
