@@ -175,7 +175,7 @@ impl Health {
                 self.add(Check::NeverJoined, Readiness::Joined, format!("the node has never joined: {seeds}"), remedy);
             }
             _ if engine.live() == 1 && dead > 0 => {
-                let remedy = "check its network and keys, and start the others or `bruit forget` them";
+                let remedy = "check its network and keys, and start the others; `bruit forget` only those that are gone for good";
                 self.add(Check::Isolated, None, "the node has lost contact with all other members", remedy);
             }
             _ => {}
@@ -204,13 +204,19 @@ impl Health {
                 REPAIR_DISK,
             );
         }
+        if let Some((cause, remedy)) = engine.voter_obstacle().filter(|_| is_voter) {
+            return self.add(Check::VoterBehind, Readiness::Quorum, cause, remedy);
+        }
         if 2 * down.len() >= voters.len() || lacks_leader {
             let (cause, remedy) = match (down.is_empty(), engine.roster().group.exists()) {
                 (true, _) => (
                     "all voters are up but have no Raft leader",
                     "if this lasts, check their network and logs; if most have lost their state, run `bruit voters reset`",
                 ),
-                (false, true) => (&*absence, "start them; if a majority is lost for good, run `bruit voters reset`"),
+                (false, true) => (
+                    &*absence,
+                    "start them; if a majority is lost for good, keep it off, and run `bruit voters reset` with all survivors",
+                ),
                 (false, false) => {
                     (&*absence, "start them, or correct the option quorum: the first start needs every voter")
                 }

@@ -71,7 +71,7 @@ impl DataDir {
             Ok(_) => Ok(None),
             Err(cause @ LockError::HeldByOtherProcess) => Err(error(data_dir, cause)),
             Err(cause) => Ok(Some(format!(
-                "{}; until then, no collection or log opens, and this run stores no Raft state",
+                "{}; until then, no collection or log opens, and this run does not vote",
                 error(data_dir, cause).text
             ))),
         }

@@ -1,4 +1,4 @@
-//! Saves the keys of a Raft group that lost a merge, so that an operator can restore them.
+//! Saves the keys of a Raft group that lost a merge or was replaced by a reset, so that an operator can restore them.
 //!
 //! The file is `agreed-keys-GENERATION.jsonl` in `data_dir`, with one JSON object per key. bruit never reads it.
 

@@ -76,6 +76,8 @@ impl Shared {
             if !config.data_dir.is_empty() && storage_warning.is_none() {
                 let owner = self.services.data_dir.share()?;
                 storage_warning = self.services.voter.open(&owner, &config.data_dir, &name, &mut opened.engine)?;
+            } else if storage_warning.is_some() {
+                opened.engine.lack_voter_store();
             }
             websockets = self.services.dialer.websockets.bind(self, &config)?;
             Ok((name, opened))

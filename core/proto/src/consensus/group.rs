@@ -28,7 +28,7 @@ use super::upgrade::{self, Upgrade};
 use crate::id::{NodeName, RunId};
 use crate::sorted::SortedSet;
 use crate::time::Instant;
-use crate::wire::agreement::{Act, Command, LARGE_STORE, Reply, Request, Settings};
+use crate::wire::agreement::{self, Act, Command, LARGE_STORE, Reply, Request, Settings};
 use crate::wire::announcement::{Grants, Role};
 use crate::wire::quorum::{Ballot, Call, Entry, Generation, Memory, Message, Payload, Roster, Voter};
 use crate::wire::voter_trailer::{StoreMark, Trailer};
@@ -62,6 +62,8 @@ pub struct Group {
     incidents: Vec<Incident>,
     /// The generation of the log at the end of the last turn.
     generation: Generation,
+    /// The last generation that another has replaced without its log, and its keys until the engine takes them.
+    replaced: Option<(Generation, Vec<agreement::Entry>)>,
     rules: Rules,
 }
 
@@ -127,6 +129,7 @@ impl Group {
             refused: 0,
             incidents: Vec::new(),
             generation: Generation::default(),
+            replaced: None,
             rules,
         }
     }
@@ -142,7 +145,8 @@ impl Group {
         if fault == Some(Fault::Damaged) {
             self.raft.on_lost_log();
         }
-        let Some(state) = state else { return };
+        let is_ignored = matches!(fault, Some(Fault::Foreign(_))) && self.rules.lack(Mutant::IgnoresRenamedStore);
+        let Some(state) = state.filter(|_| !is_ignored) else { return };
         let Recovered { saved, writes, witness, log, applied, machine, .. } = *state;
         // A voter of protocol 2 knows servers only by their runs.
         let is_known = log.configuration().1.voters.iter().all(|voter| voter.version >= LARGE_STORE);
@@ -152,7 +156,9 @@ impl Group {
         self.flusher = Some(Flusher::new(writes));
         self.on_new_state();
         // The store does not say which keys were ever claimed.
-        self.grants = Grants { keys: !0, top: self.machine.generation(), ..self.grants };
+        if self.machine.is_used() {
+            self.grants = Grants { keys: !0, top: self.machine.generation(), ..self.grants };
+        }
     }
 
     /// Takes the store back from another voter of this member.
@@ -314,6 +320,35 @@ impl Group {
     /// Merges the roster that other members publish.
     pub fn on_roster(&mut self, roster: &Roster) {
         self.raft.on_roster(roster);
+        if self.generation.exists() && roster.group > self.raft.group() {
+            self.set_aside();
+        }
+    }
+
+    /// Another generation takes over. Unless it began with this voter's log, only this voter may have some acknowledged writes.
+    fn set_aside(&mut self) {
+        let group = self.raft.group();
+        let is_saved =
+            self.replaced.as_ref().is_some_and(|(saved, _)| *saved == group) || self.raft.has_passed_log_on();
+        if let Some(flusher) =
+            self.flusher.as_mut().filter(|_| !is_saved && !self.rules.lack(Mutant::DropsReplacedKeys))
+        {
+            flusher.replaced = Some(group);
+            self.replaced = Some((group, self.all_keys()));
+        }
+    }
+
+    /// The written keys after the whole log, committed or not.
+    pub fn all_keys(&self) -> Vec<agreement::Entry> {
+        let mut machine = self.machine.clone();
+        machine.apply_tail(self.raft.unapplied());
+        machine.written().collect()
+    }
+
+    /// The number and the keys of a replaced generation, once.
+    pub fn take_replaced(&mut self) -> Option<(u32, Vec<agreement::Entry>)> {
+        let (group, keys) = self.replaced.as_mut().filter(|(_, keys)| !keys.is_empty())?;
+        Some((group.number, core::mem::take(keys)))
     }
 
     /// See [`Raft::allow_founding`].
@@ -333,9 +368,7 @@ impl Group {
     fn conclude(&mut self, cx: &mut Cx<'_>, conclusion: Option<Conclusion>) {
         match conclusion {
             Some(Conclusion::Founded { lease, unapplied }) => {
-                for command in unapplied.iter().filter_map(command_of) {
-                    self.machine.apply(&command, &mut Effects::default());
-                }
+                self.machine.apply_tail(unapplied.iter());
                 self.machine.begin(self.raft.group().number, lease);
                 self.on_new_state();
             }
@@ -345,6 +378,9 @@ impl Group {
                 let Some(snapshot) = completes else { return };
                 match self.incoming.take().map(Decoder::finish) {
                     Some(Ok(machine)) => {
+                        if snapshot.group != self.raft.group() {
+                            self.set_aside();
+                        }
                         self.machine = machine;
                         self.on_new_state();
                         raft!(self, cx, |raft, inner| raft.install(inner, snapshot));
@@ -416,6 +452,7 @@ impl Group {
         };
         raft!(self, cx, |raft, inner| raft.flush(inner, state));
         self.peers.tick(cx, &self.raft);
+        self.raft.assert_invariants();
         self.send(cx);
     }
 

@@ -39,6 +39,7 @@ use crate::wire::agreement::{
     ANY_FENCE, Act, Answer, Bytes, Command, DELEGATION_KEY, FIRST_COMMANDS, Refusal, Session, Settings, Standing, Write,
 };
 use crate::wire::cursor::{Reader, Writer};
+use crate::wire::quorum;
 use crate::wire::quorum::{read_seats, write_seats};
 
 /// The maximum number of concurrent sessions. Not derived.
@@ -118,6 +119,20 @@ impl Machine {
         self.settings = self.settings.map(|settings| Settings { lease_ms: lease.as_millis() as u32, ..settings });
         // The new voters may speak protocol 2.
         self.configure(None);
+    }
+
+    /// Whether a key was ever claimed or written. A released or deleted one leaves a tombstone, and then moves the horizon.
+    pub fn is_used(&self) -> bool {
+        self.keys.horizon as u32 != 0 || self.keys.iter_from(&[]).next().is_some()
+    }
+
+    /// Applies entries that are not known to be committed, but that a lost leader may have acknowledged.
+    pub fn apply_tail<'a>(&mut self, entries: impl Iterator<Item = &'a quorum::Entry>) {
+        for entry in entries {
+            if let quorum::Payload::Command(bytes) = &entry.payload {
+                self.apply(&Command::read(bytes).expect("checked when it came"), &mut Effects::default());
+            }
+        }
     }
 
     pub fn apply(&mut self, command: &Command, effects: &mut Effects) {

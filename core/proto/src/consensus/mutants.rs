@@ -18,6 +18,8 @@ mutants! {
     NoJointChange,
     /// A server stops campaigning as soon as its log has the entry that removes it.
     RetiresEarly,
+    /// A change of the voters begins although most of the new ones are down.
+    ChangesWithoutMajority,
     /// A voter whose seat was removed keeps acting as a voter.
     Clings,
     /// A generation begins although a majority of the last one lives.
@@ -39,6 +41,15 @@ mutants! {
     TrustsDamage,
     /// Peers accept a store that has gone back.
     TrustsBackups,
+    /// A failed write makes the store start over, which needs room for a second copy.
+    RewritesAfterFailure,
+    /// A voter whose `data_dir` is unusable runs as a volatile one.
+    VotesWithoutStore,
+    /// A store under another member's name is ignored.
+    IgnoresRenamedStore,
+    /// The keys of a replaced generation are not saved.
+    DropsReplacedKeys,
+
     // Sessions and claims.
     /// Every new leader gives all sessions a whole lease.
     RestartsLeases,
@@ -100,6 +111,8 @@ mutants! {
     LeavesEarly,
     /// Of two unrelated groups the later one wins.
     NewestWins,
+    /// A stored group without a majority yields to any working one.
+    YieldsStoredGroup,
     /// A member founds a group without regard to what other members publish.
     FoundsBlindly,
     /// `reset_voters` does not ask the voters first.

@@ -97,6 +97,8 @@ pub struct Raft {
     unordered: u32,
     /// The founder whose generation this run has agreed to, and its term.
     promised: Option<(RunId, Term)>,
+    /// The end of its log at that time. The founder had at least as much.
+    passed_on: Option<(Generation, Position)>,
     /// The number of the latest generation that this run has founded by order, or 0.
     reset: u32,
     /// The run that holds each seat now, as far as the member table knows.
@@ -173,6 +175,7 @@ impl Raft {
             needs_order: false,
             unordered: 0,
             promised: None,
+            passed_on: None,
             reset: 0,
             memory,
             group: Generation::default(),
@@ -397,6 +400,17 @@ impl Raft {
     /// The last entry, committed or not.
     pub fn last(&self) -> Position {
         self.log.last()
+    }
+
+    /// Fails the node rather than let a bug reach the store or the other voters. No message can break these.
+    pub fn assert_invariants(&self) {
+        assert!(self.log.base().index <= self.applied, "an unapplied entry was compacted");
+        assert!(self.applied <= self.commit, "an uncommitted entry was applied");
+        assert!(self.commit <= self.log.last().index, "a committed entry was truncated");
+        assert!(self.durable() <= self.log.last().index, "a truncated entry counts as durable");
+        assert!(self.log.configuration().0 <= self.log.last().index, "a truncated configuration is in force");
+        assert!(!self.leads() || self.voted_for == Some(self.me.run), "the leader has voted for another server");
+        assert!(!self.leads() || self.log.last().term == self.term, "the leader has no entry of its term");
     }
 
     /// Raft §5.1: becomes a follower in that term, of `leader` if it is known.

@@ -6,8 +6,11 @@
 //! | the other group is | then |
 //! |---|---|
 //! | of the same [lineage](Generation::is_related) | the later roster counts: a group beats its ancestors |
-//! | unrelated | the one with a working majority wins; then the latest explicit reset; then one that has granted or stored something; then the older, by monotonic clocks if they tell the two apart, or else by the founders' wall clocks; then the greater identity |
+//! | unrelated | one that has granted or stored something wins; then the one with a working majority; then the latest explicit reset; then the older, by monotonic clocks if they tell the two apart, or else by the founders' wall clocks; then the greater identity |
 //! | unrelated, and a seat of either is held by release 0.1.1 | the later generation wins, because that voter will follow no other |
+//!
+//! A durable voter does not abandon a used group merely because it lacks a majority: the other voters may still be booting. It
+//! serves nothing until they return or an operator acts.
 //!
 //! Gossip is stale, and an election looks like a lost quorum. A group that still has voters is therefore abandoned
 //! immediately only for a working group that outranks it regardless. Otherwise the rival must stay ahead for the whole
@@ -53,6 +56,8 @@ pub struct Evidence<'a> {
     pub patience: Duration,
     /// This member's role in the group that it follows.
     pub role: Role,
+    /// Its voter has a store.
+    pub is_durable: bool,
     pub others: &'a [Sighting],
     pub seat: &'a dyn Fn(&NodeName) -> Seat,
     pub rules: Rules,
@@ -68,6 +73,8 @@ pub struct Verdict {
     pub new_rivals: u64,
     /// Another member is a voter in a group with a working majority.
     pub is_any_working: bool,
+    /// This member keeps to its stored group, although an unrelated one works.
+    pub is_holding_out: bool,
 }
 
 #[derive(Debug, Default)]
@@ -97,10 +104,18 @@ struct Standing<'a> {
     has_live_voter: bool,
     /// The same, or that member is only unreachable.
     has_voter: bool,
+    /// The same, and that voter has a store.
+    has_durable_voter: bool,
     has_status: bool,
     reset: u32,
     is_used: bool,
     seniority: u8,
+}
+
+impl Evidence<'_> {
+    fn is_durable_voter(&self) -> bool {
+        self.is_durable && self.role >= Role::Voter
+    }
 }
 
 impl Sighting {
@@ -129,6 +144,7 @@ impl<'a> Standing<'a> {
             is_followed: members().any(Sighting::is_live),
             has_live_voter: members().any(|sighting| sighting.is_live() && sighting.role() >= Role::Voter),
             has_voter: members().any(|sighting| sighting.role() >= Role::Voter),
+            has_durable_voter: statuses().any(|status| status.role >= Role::Voter && status.store.is_some()),
             has_status: statuses().next().is_some(),
             reset: statuses().map(|status| status.reset).max().unwrap_or(0),
             is_used: statuses().any(|status| status.grants.top > 0),
@@ -138,7 +154,7 @@ impl<'a> Standing<'a> {
 
     /// Orders two working groups.
     fn rank(&self) -> impl Ord + use<> {
-        (self.reset, self.is_used, self.seniority, Reverse(self.roster.group.number), self.roster.group.founder)
+        (self.is_used, self.reset, self.seniority, Reverse(self.roster.group.number), self.roster.group.founder)
     }
 
     fn score(&self, evidence: &Evidence<'_>) -> impl Ord + use<> {
@@ -165,6 +181,16 @@ impl<'a> Standing<'a> {
         }
         if own.is_followed && (own.is_legacy(evidence) || self.is_legacy(evidence)) {
             return (self.roster > own.roster).then_some(delay);
+        }
+        if !evidence.rules.lack(Mutant::YieldsStoredGroup) {
+            if self.is_used && self.has_live_voter && !own.is_used {
+                return Some(Duration::ZERO);
+            }
+            let is_outranked = self.is_working && self.rank() > own.rank();
+            let would_lose_keys = !self.is_used && (own.has_live_voter || own.has_durable_voter);
+            if own.is_used && (would_lose_keys || evidence.is_durable_voter() && !is_outranked) {
+                return None;
+            }
         }
         // The missing voters may be working on the other side of a partition.
         let is_stuck = !own.has_voter || own.is_complete(evidence);
@@ -212,6 +238,13 @@ impl Arbiter {
         }
     }
 
+    /// Continues with a stored group. Only the wall clock knows its age; `clock` counts like the numbers of generations.
+    pub fn resume(&mut self, now: Instant, clock: u32, roster: Roster) {
+        let age = Duration::from_secs(clock.saturating_sub(roster.group.number).into());
+        self.on_own_roster(roster);
+        self.age = Some((age, now));
+    }
+
     /// Merges the local voter's knowledge of a generation.
     pub fn on_own_history(&mut self, group: Generation, reset: u32, grants: Grants) {
         if group == self.roster.group {
@@ -236,6 +269,12 @@ impl Arbiter {
             }
         }
         self.find_rivals(evidence, &mut verdict);
+        let is_working_rival =
+            |other: &Sighting| other.is_working() && !other.roster.group.is_related(self.roster.group);
+        verdict.is_holding_out = evidence.is_durable
+            && evidence.role == Role::Voter
+            && verdict.abandoned.is_none()
+            && others.iter().any(is_working_rival);
         verdict
     }
 

@@ -64,3 +64,11 @@ pub trait File: Send + Sync {
     /// False if this name in the file's directory is gone, or refers to another file.
     fn has_name(&self, name: &str) -> bool;
 }
+
+/// `name`, or the first of `name.2`, `name.3` and so on that does not exist.
+pub fn unused_name(files: &dyn Files, name: &str) -> Stored<String> {
+    let taken = files.names()?;
+    let mut names =
+        core::iter::once(name.into()).chain((2..=usize::MAX).map(|number| alloc::format!("{name}.{number}")));
+    Ok(names.find(|name| !taken.contains(name)).expect("there are more numbers than files"))
+}

@@ -16,7 +16,9 @@ use alloc::vec::Vec;
 use super::super::machine::Machine;
 use super::super::machine::snapshot::{Decoder, Encoder};
 use super::super::raft::Saved;
+use super::super::raft::log::Log;
 use super::record::Batch;
+use super::recovery::Recovered;
 use super::store::{Flush, Image};
 use super::witness::Witness;
 use crate::wire::quorum::{Configuration, Index, PART_MAX, Position, Term};
@@ -92,10 +94,7 @@ pub fn scan<E>(
 
 /// The write that turns an empty store into a restored one.
 pub fn restore(mut machine: Machine) -> Flush {
-    let last = Position { term: Term(0), index: Index(machine.last()) };
-    // Until the founding, the voter would otherwise report the snapshot's locks as held.
-    machine.begin(machine.generation(), machine.lease());
-    let saved = Saved::restored(last.index, machine.generation());
+    let (last, saved) = detach(&mut machine);
     Flush {
         batch: Batch {
             saved,
@@ -108,6 +107,22 @@ pub fn restore(mut machine: Machine) -> Flush {
         state_size: machine.usage().weight as u64,
         image: Some(Image { base: (last, Configuration::default()), machine }),
         starts_over: true,
+        is_retry: false,
+        replaced: None,
         is_idle: false,
     }
+}
+
+/// Treats the store of a renamed sole voter as restored. It has every acknowledged write, and no other voter can continue its group.
+pub(super) fn adopt(state: &mut Recovered) {
+    state.machine.apply_tail(state.log.after(state.applied));
+    let (last, saved) = detach(&mut state.machine);
+    (state.log, state.applied, state.saved) = (Log::new(last, Configuration::default()), last.index, saved);
+}
+
+fn detach(machine: &mut Machine) -> (Position, Saved) {
+    let last = Position { term: Term(0), index: Index(machine.last()) };
+    // Until the founding, the voter would otherwise report the snapshot's locks as held.
+    machine.begin(machine.generation(), machine.lease());
+    (last, Saved::restored(last.index, machine.generation()))
 }

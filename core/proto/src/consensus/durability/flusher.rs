@@ -47,6 +47,10 @@ pub struct Flusher {
     /// What the last flush had of the state that no message waits for, or `None` if the file is not sealed.
     lazy: Option<(Progress, Witness)>,
     wants_image: bool,
+    /// The last flush has failed. The next one has an image, in case the file is beyond repair.
+    is_retry: bool,
+    /// The file of this generation is kept when another replaces it.
+    pub replaced: Option<Generation>,
     is_failing: bool,
     /// Since when the next flush has been awaited.
     awaited: Option<Instant>,
@@ -141,7 +145,7 @@ impl Flusher {
             _ => self.writes,
         };
         let (is_idle, starts_over) = (!self.is_urgent(raft), raft.needs_snapshot());
-        let has_image = core::mem::take(&mut self.wants_image) || starts_over;
+        let has_image = core::mem::take(&mut self.wants_image) || starts_over || self.is_retry;
         let image = has_image.then(|| Image { base: raft.snapshot_base(), machine: machine.clone() });
         let (saved, after, entries) = raft.submit(has_image);
         // An idle write promises nothing. If it counted, voters would keep storing each other's counts.
@@ -149,13 +153,21 @@ impl Flusher {
         self.stage = Stage::Writing { hard: saved.hard, writes };
         self.lazy = is_idle.then(|| (progress(raft), witness.clone()));
         let batch = Batch { saved, writes, witness: witness.clone(), option, after, entries };
-        Some(Flush { batch, image, starts_over, is_idle, state_size: machine.weight() as u64 })
+        Some(Flush {
+            batch,
+            image,
+            starts_over,
+            is_retry: self.is_retry,
+            replaced: self.replaced,
+            is_idle,
+            state_size: machine.weight() as u64,
+        })
     }
 
     /// Handles the end of a flush, which has failed if there is no `result`. Released messages go to `cx.out`.
     pub fn on_flushed(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, result: Option<Flushed>) {
         let Stage::Writing { hard, writes } = self.stage else { return };
-        (self.is_failing, self.awaited) = (result.is_none(), None);
+        (self.is_failing, self.is_retry, self.awaited) = (result.is_none(), result.is_none(), None);
         let Some(Flushed { wants_image }) = result else {
             self.stage = Stage::Failed { until: cx.now + RETRY };
             return raft.on_store_failed();

@@ -25,7 +25,10 @@ pub const FILE: &str = "raft";
 /// Its successor, while that is being written.
 pub const NEW_FILE: &str = "raft.new";
 
-/// The last file that was replaced because it was damaged, or of another member or group.
+/// A complete successor, while the file is moved aside.
+pub const NEXT_FILE: &str = "raft.next";
+
+/// The first file that was replaced because it was damaged, or of another member or group. Later ones are numbered.
 pub const OLD_FILE: &str = "raft.old";
 
 #[derive(Clone, Copy, Debug)]

@@ -38,7 +38,7 @@ pub struct Recovered {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     Damaged,
-    /// It belongs to the member with this name.
+    /// The member with this name has written it. Its keys count, but not its vote.
     Foreign(NodeName),
 }
 
@@ -106,20 +106,25 @@ impl Replay {
     }
 
     pub fn finish(self, me: &NodeName) -> Recovery {
-        if let Some(seat) = self.seat.filter(|seat| seat != me) {
-            return Recovery { state: None, fault: Some(Fault::Foreign(seat)) };
-        }
         let Replay { log, applied, .. } = self;
         let is_readable = log
             .after(applied)
             .all(|entry| !matches!(&entry.payload, Payload::Command(bytes) if Command::read(bytes).is_err()));
-        let state = self.machine.zip(self.last).filter(|_| is_readable).map(
+        let mut state = self.machine.zip(self.last).filter(|_| is_readable).map(
             |(machine, Batch { saved, writes, witness, option, .. })| {
                 Box::new(Recovered { saved, writes, witness, option, log, applied, machine })
             },
         );
         let is_damaged =
             self.is_damaged || state.is_none() || self.header.is_none_or(|header| self.records < header.synced);
+        if let Some(seat) = self.seat.filter(|seat| seat != me && !is_damaged) {
+            let is_sole = |log: &Log| {
+                let (_, configuration) = log.configuration();
+                configuration.voters.iter().chain(&configuration.old).all(|voter| voter.seat == seat)
+            };
+            state.iter_mut().filter(|state| is_sole(&state.log)).for_each(|state| super::backup::adopt(state));
+            return Recovery { state, fault: Some(Fault::Foreign(seat)) };
+        }
         Recovery { state, fault: is_damaged.then_some(Fault::Damaged) }
     }
 }

@@ -10,10 +10,10 @@ use alloc::{format, vec};
 
 use super::super::machine::Machine;
 use super::super::machine::snapshot::Encoder;
-use super::record::{Batch, FILE, FORMAT, Header, NEW_FILE, OLD_FILE, Record};
+use super::record::{Batch, FILE, FORMAT, Header, NEW_FILE, NEXT_FILE, OLD_FILE, Record};
 use super::recovery::{Recovery, Replay};
 use crate::id::NodeName;
-use crate::storage::files::Files;
+use crate::storage::files::{Files, unused_name};
 use crate::storage::record_file::{self, RecordFile};
 use crate::storage::{StoreError, Stored};
 use crate::wire::quorum::{Configuration, Generation, Position};
@@ -31,6 +31,10 @@ pub struct Flush {
     pub(super) image: Option<Image>,
     /// The batch continues only the image, not the file.
     pub(super) starts_over: bool,
+    /// It follows a failed flush, and continues both.
+    pub(super) is_retry: bool,
+    /// The file of this generation must be kept.
+    pub(super) replaced: Option<Generation>,
     /// No message waits for it.
     pub(super) is_idle: bool,
     pub(super) state_size: u64,
@@ -56,7 +60,7 @@ pub struct VoterStore {
     /// `None` if the next flush must start over.
     current: Option<Appender>,
     successor: Option<Successor>,
-    /// The generation in the file, or `None` if there is no file or a restored one. It does not exist if the file is damaged or foreign.
+    /// The generation in the file, or `None` if there is no file or a restored one. It does not exist if the file must be kept.
     on_disk: Option<Generation>,
     /// No compaction begins below this file size.
     compact_from: u64,
@@ -82,12 +86,15 @@ struct Appender {
 }
 
 impl VoterStore {
-    /// Reads the store of the member `seat` without changing it. Fails if the file cannot be opened, or has a later format.
+    /// Reads the store of the member `seat`. Fails if the file cannot be opened, or has a later format.
     pub fn open(files: Arc<dyn Files>, seat: NodeName, slack: u64) -> Stored<(VoterStore, Recovery)> {
         let mut store =
             VoterStore { files, seat, slack, current: None, successor: None, on_disk: None, compact_from: 0 };
         if store.files.open(FILE)?.is_none() {
-            return Ok((store, Recovery::default()));
+            if store.files.open(NEXT_FILE)?.is_none() {
+                return Ok((store, Recovery::default()));
+            }
+            store.files.rename(NEXT_FILE, FILE)?;
         }
         let mut replay = Replay::default();
         let file = RecordFile::open(&*store.files, FILE, |record| replay.on_record(record));
@@ -109,12 +116,21 @@ impl VoterStore {
         Ok((store, recovery))
     }
 
-    /// Makes a flush durable. After an error, the next one must start over: a failed fsync leaves the file's state unknown.
-    pub fn write(&mut self, flush: Flush) -> Stored<Flushed> {
+    /// Makes a flush durable. A retry appends if it can, because a full disk has no room for a second file.
+    pub fn write(&mut self, mut flush: Flush) -> Stored<Flushed> {
         let limit = flush.state_size * 3 / 2 + self.slack;
-        let written = if flush.starts_over { self.start_over(flush) } else { self.append(flush) };
+        if self.on_disk.is_some_and(|old| flush.replaced == Some(old) && old != flush.batch.saved.hard.group) {
+            self.on_disk = Some(Generation::default());
+        }
+        let written = match flush.image.take() {
+            Some(image) if flush.starts_over => self.start_over(image, &flush.batch),
+            Some(image) if flush.is_retry => {
+                self.append(&flush, None).or_else(|_| self.start_over(image, &flush.batch))
+            }
+            image => self.append(&flush, image),
+        };
         if written.is_err() {
-            self.current = None;
+            self.current.iter_mut().for_each(|current| current.allocated = 0);
             self.abandon_successor();
         }
         let wants_image = self.successor.is_none() && self.size() > limit.max(self.compact_from);
@@ -136,30 +152,35 @@ impl VoterStore {
         written.map_or(Ok(()), |current| current.seal().and_then(|()| current.file.sync()))
     }
 
-    fn start_over(&mut self, flush: Flush) -> Stored<()> {
-        self.begin_successor(flush.image.expect("a flush that starts over has an image"), &flush.batch)?;
+    fn start_over(&mut self, image: Image, batch: &Batch) -> Stored<()> {
+        self.begin_successor(image, batch)?;
         while self.step()? {}
         Ok(())
     }
 
-    fn append(&mut self, flush: Flush) -> Stored<()> {
+    fn append(&mut self, flush: &Flush, image: Option<Image>) -> Stored<()> {
+        assert!(!flush.starts_over, "a flush that starts over has an image");
         let seals = |current: &Appender| flush.is_idle || current.records.is_multiple_of(SEAL_EVERY);
         // After a stat, Linux gives the next write a fresh timestamp, and the fsync can then cost another block.
-        let current = self.current.as_mut().filter(|current| !seals(current) || current.file.has_name(FILE));
-        let current =
-            current.ok_or_else(|| StoreError(format!("{}/{FILE} was removed or replaced", self.files.location())))?;
+        self.current.take_if(|current| seals(current) && !current.file.has_name(FILE));
+        let current = self
+            .current
+            .as_mut()
+            .ok_or_else(|| StoreError(format!("{}/{FILE} was removed or replaced", self.files.location())))?;
         if current.allocated == 0 {
             current.file.cut()?;
             // A crash may have interrupted a compaction.
             self.files.remove(NEW_FILE)?;
+            self.files.remove(NEXT_FILE)?;
         } else if seals(current) {
             current.seal()?;
         }
         let record = Record::Batch(Cow::Borrowed(&flush.batch));
         current.push(&record)?;
         current.allocate(self.slack / 16);
-        current.file.sync()?;
-        match (&mut self.successor, flush.image) {
+        // A failed fsync leaves the file's state unknown.
+        current.file.sync().inspect_err(|_| self.current = None)?;
+        match (&mut self.successor, image) {
             (Some(successor), _) => {
                 successor.error = successor.error.take().or_else(|| successor.appender.push(&record).err())
             }
@@ -211,11 +232,14 @@ impl VoterStore {
         appender.seal()?;
         appender.file.sync()?;
         self.current = None;
-        if self.on_disk.is_some_and(|old| !old.is_related(group)) && self.files.open(FILE)?.is_some() {
-            self.files.rename(FILE, OLD_FILE)?;
+        let keeps_old = self.on_disk.is_some_and(|old| !old.is_related(group)) && self.files.open(FILE)?.is_some();
+        if keeps_old {
+            // After a crash between the renames, the voter must not seem to have no store.
+            self.files.rename(NEW_FILE, NEXT_FILE)?;
+            self.files.rename(FILE, &unused_name(&*self.files, OLD_FILE)?)?;
         }
         self.on_disk = Some(group);
-        self.files.rename(NEW_FILE, FILE)?;
+        self.files.rename(if keeps_old { NEXT_FILE } else { NEW_FILE }, FILE)?;
         self.compact_from = appender.file.size() + self.slack / 4;
         self.current = Some(appender);
         Ok(())
@@ -234,8 +258,7 @@ impl VoterStore {
 
 impl Appender {
     fn push(&mut self, record: &Record<'_>) -> Stored<()> {
-        self.records += 1;
-        self.file.append(&[record.write(self.salt, self.records)])
+        self.file.append(&[record.write(self.salt, self.records + 1)]).map(|()| self.records += 1)
     }
 
     /// Writes zeros ahead, because an fsync is much faster if the file has not grown. A full disk merely loses that.

@@ -63,7 +63,9 @@ impl Machine {
     /// state that was lost with a quorum.
     pub fn knows(&self, watch: &Watch) -> bool {
         let Watch { version, gone, .. } = watch;
-        *version > 0 && *version.max(gone) >= self.keys.horizon && *version <= self.last
+        // A revision that the counter has jumped over comes from a state that a restore has replaced.
+        let latest = *version.max(gone);
+        (1..=self.last).contains(version) && latest >= self.keys.horizon && !self.history.has_jumped_over(latest)
     }
 
     /// The next page of changes under a prefix. It ends once it has used up `budget`, in bytes.

@@ -132,6 +132,11 @@ impl Raft {
         self.promised == Some((from, term))
     }
 
+    /// Whether this run has agreed to a founder that has its whole log.
+    pub fn has_passed_log_on(&self) -> bool {
+        self.passed_on == Some((self.group, self.log.last()))
+    }
+
     /// The number of the latest generation that this run has founded by order, or 0.
     pub fn last_reset(&self) -> u32 {
         self.reset
@@ -243,6 +248,7 @@ impl Raft {
         if granted && !is_trial {
             self.follow(cx, term, None);
             (self.voted_for, self.promised) = (Some(from), Some((from, term)));
+            self.passed_on = (group.exists() && group == self.group).then(|| (group, self.log.last()));
             let older = |holder: &Voter| !voters.iter().any(|v| v.seat == holder.seat && v.epoch >= holder.epoch);
             self.holders.retain(older);
             let newer: Vec<Voter> =

@@ -48,7 +48,12 @@ impl Raft {
                 if let Some(wanted) = self.wanted.as_ref().filter(|wanted| wanted.change > change) {
                     let present = |seat: &NodeName| voters.iter().find(|voter| voter.seat == *seat);
                     let voter = |seat| present(seat).or_else(|| self.holder(seat).filter(is_ready)).cloned();
-                    if let Some(all) = wanted.seats.iter().map(voter).collect() {
+                    // A joint configuration cannot be cancelled without a majority of the new voters.
+                    let has_majority = |all: &Vec<Voter>| {
+                        2 * all.iter().filter(is_ready).count() > all.len()
+                            || self.rules.lack(Mutant::ChangesWithoutMajority)
+                    };
+                    if let Some(all) = wanted.seats.iter().map(voter).collect::<Option<_>>().filter(has_majority) {
                         (voters, change) = (all, wanted.change);
                     }
                 }

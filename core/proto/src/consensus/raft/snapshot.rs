@@ -53,7 +53,7 @@ pub struct Incoming {
 /// The last entry that a snapshot contains, and its sender.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    pub(super) group: Generation,
+    pub group: Generation,
     pub(super) last: Position,
     pub(super) configuration: Configuration,
     pub(super) from: RunId,

@@ -45,6 +45,13 @@ pub struct Saved {
     reset: u32,
 }
 
+impl Stable {
+    /// The write in flight may fail, and is then repeated.
+    fn needed_from(self) -> Index {
+        if self.durable > Index(0) { self.durable } else { self.submitted }
+    }
+}
+
 impl Saved {
     /// The state of a store that is [restored](super::super::durability::backup) from a snapshot of that generation.
     pub fn restored(commit: Index, highest_generation: u32) -> Saved {
@@ -147,6 +154,7 @@ impl Raft {
             (false, true) => stable.submitted.min(self.applied),
             (false, false) => stable.submitted,
         };
+        assert!(after >= self.log.base().index, "an unstored entry was compacted");
         let entries = self.log.batch(Index(after.0 + 1), WRITE_MAX);
         stable.submitted = Index(after.0 + entries.len() as u64);
         let (commit, roster) = (self.applied.min(stable.submitted), self.roster.clone());
@@ -168,9 +176,10 @@ impl Raft {
         }
     }
 
-    /// The last write has failed, so the store must start over from a snapshot.
+    /// The last write has failed, so the next one repeats its entries.
     pub fn on_store_failed(&mut self) {
-        self.stable.iter_mut().for_each(|stable| stable.submitted = Index(0));
+        let kept = if self.rules.lack(Mutant::RewritesAfterFailure) { Index(0) } else { self.durable() };
+        self.stable.iter_mut().for_each(|stable| stable.submitted = kept);
     }
 
     /// The stored entries after `index` are no longer those of the log.
@@ -182,7 +191,7 @@ impl Raft {
 
     /// The log keeps entries for a slow disk and for followers that are catching up, up to its limit.
     pub(super) fn compactable(&self, applied: Index) -> Index {
-        let stored = self.stable.filter(|_| !self.needs_snapshot()).map(|stable| stable.submitted);
+        let stored = self.stable.filter(|_| !self.needs_snapshot()).map(Stable::needed_from);
         let needed = stored.into_iter().chain(self.slowest_follower());
         needed.filter(|_| self.log.weight() < KEPT_MAX).fold(applied, Index::min)
     }

@@ -51,6 +51,10 @@ pub(in crate::engine) enum Warning {
     VoterStore,
     /// Its store has gone back.
     RolledBack,
+    /// It withholds its vote to protect its store.
+    Abstention,
+    /// A join handler has not seen all metadata.
+    Admission,
     /// They wait for `reset_voters`.
     NeedsReset,
 }

@@ -11,6 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::option::names;
+use super::store::Abstention;
 use super::{Agreement, timing};
 use crate::config::Recovery;
 use crate::consensus::group::Group;
@@ -51,6 +52,7 @@ pub(super) struct Groups {
     /// At the last review: this member's role, and whether another member belonged to a working group.
     role: Role,
     pub is_any_working: bool,
+    pub is_holding_out: bool,
     /// What this member has published.
     published: Option<(Option<(Generation, u64)>, Status)>,
 }
@@ -78,8 +80,15 @@ impl Engine {
             _ => Seat::Vacant,
         };
         let (patience, rules) = (timing(&self.config).election * PATIENCE, self.agreement.rules);
-        let evidence =
-            Evidence { now: now.mono, patience, role: self.agreement.role(), others: &others, seat: &seat, rules };
+        let evidence = Evidence {
+            now: now.mono,
+            patience,
+            role: self.agreement.role(),
+            is_durable: self.agreement.is_durable,
+            others: &others,
+            seat: &seat,
+            rules,
+        };
         let verdict = self.agreement.arbiter.review(&evidence);
         let roster = self.roster().clone();
         let is_unrelated = !roster.group.is_related(before.group);
@@ -103,6 +112,10 @@ impl Engine {
         self.counters.quorum_conflicts += verdict.new_rivals;
         if verdict.new_rivals > 0 {
             self.views.warn(now, Warning::Rival, || rival_warning(verdict.abandoned.as_ref(), &roster), out);
+        }
+        self.agreement.groups.is_holding_out = verdict.is_holding_out;
+        if let Some((cause, remedy)) = self.voter_obstacle().filter(|_| self.agreement.has_seat()) {
+            self.views.warn(now, Warning::Abstention, || format!("{cause}; {remedy}"), out);
         }
         self.review_option(now, &before, out);
     }
@@ -219,11 +232,19 @@ impl Agreement {
         let resumed = self.groups.suspended.iter().position(|group| !is_foreign(group));
         let mut resumed = resumed.map(|at| Box::new(self.groups.suspended.remove(at)));
         resumed.iter_mut().for_each(|group| group.reclaim_store());
+        // An operator has set the voters since, or the stored group has won after all.
+        let defeated = Abstention::Defeated(roster.group, roster.change);
+        self.abstention.take_if(|cause| matches!(cause, Abstention::Defeated(..)) && *cause != defeated);
         if let Some(loser) = self.group.take_if(|group| is_foreign(group)) {
-            events.push(Agreed::SetAside {
-                generation: lineage(&loser).number,
-                entries: loser.machine().written().collect(),
-            });
+            if self.is_durable
+                && self.has_seat()
+                && resumed.is_none()
+                && loser.raft().is_voter()
+                && loser.machine().is_used()
+            {
+                self.abstention = Some(defeated);
+            }
+            events.push(Agreed::SetAside { generation: lineage(&loser).number, entries: loser.all_keys() });
             if self.groups.suspended.len() == SUSPENDED_MAX {
                 let oldest = self.groups.suspended.remove(0);
                 self.groups.forsake(lineage(&oldest));
@@ -244,7 +265,9 @@ impl Agreement {
         let is_first = !message.group.exists() || !own.exists() && !followed.exists();
         let from = message.trailer.store.map_or(from, |mark| mark.id);
         let is_forsaken = self.groups.forsaken.iter().any(|lineage| lineage.is_related(message.group));
-        (is_known || is_first || raft.is_some_and(|raft| raft.has_promised(from, message.term))) && !is_forsaken
+        (is_known || is_first || raft.is_some_and(|raft| raft.has_promised(from, message.term)))
+            && !is_forsaken
+            && self.abstention.is_none()
     }
 }
 

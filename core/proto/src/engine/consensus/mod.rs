@@ -36,6 +36,7 @@ use self::groups::Groups;
 use self::option::QuorumOption;
 use self::reconnect::Outage;
 use self::sequencers::Sequencers;
+use self::store::Abstention;
 use self::voters::Reset;
 use super::application::view::Warning;
 use super::frames::Sender;
@@ -102,6 +103,8 @@ pub(super) struct Agreement {
     settings: Settings,
     /// The driver has a store for the voter.
     is_durable: bool,
+    /// While it is set, this member has no voter.
+    abstention: Option<Abstention>,
     /// What the engine itself has to keep.
     pub rules: Rules,
 }
@@ -142,6 +145,7 @@ impl Agreement {
             witnessed_versions: (0, 0),
             is_retired: false,
             is_durable: false,
+            abstention: None,
             leads: false,
             leader: (None, now.mono),
             me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: crate::wire::PROTOCOL_MAX },
@@ -162,6 +166,7 @@ impl Agreement {
 
     /// Takes part in the group, if it does not yet. It votes when the others have agreed on that.
     pub fn join(&mut self, cx: &mut GroupCx<'_>) -> &mut Group {
+        assert!(self.abstention.is_none(), "a member that abstains has no voter");
         self.group.get_or_insert_with(|| {
             let roster = self.arbiter.roster();
             let mut group = Box::new(Group::new(cx, self.me.clone(), roster.seats.clone(), self.settings, self.rules));
@@ -172,6 +177,10 @@ impl Agreement {
             group.on_holders(cx.now, self.holders.iter().map(|(voter, _)| voter.clone()));
             group
         })
+    }
+
+    fn has_seat(&self) -> bool {
+        self.arbiter.roster().seats.contains(&self.me.seat)
     }
 
     /// Another member is a voter in a group with a working majority.
@@ -437,7 +446,7 @@ impl Engine {
     ) -> T {
         let (mut said, mut events) = (Vec::new(), Vec::new());
         self.find_voters(now, &mut events, out);
-        let may_found = self.may_found();
+        let (may_found, reset_obstacle) = (self.may_found(), self.reset_obstacle());
         let (agreement, me) = (&mut self.agreement, self.members.local().run);
         agreement.group.iter_mut().for_each(|group| group.allow_founding(may_found));
         let mut cx = GroupCx {
@@ -447,11 +456,11 @@ impl Engine {
             timing: timing(&self.config),
             out: &mut said,
         };
-        if agreement.group.is_none() && agreement.arbiter.roster().seats.contains(&agreement.me.seat) {
+        if agreement.group.is_none() && agreement.has_seat() && agreement.abstention.is_none() {
             agreement.join(&mut cx).allow_founding(may_found);
         }
         let result = act(agreement, &mut cx, &mut events);
-        let is_reset_refused = agreement.continue_reset(&mut cx, &mut events);
+        let reset_refusal = agreement.continue_reset(&mut cx, reset_obstacle, &mut events);
         agreement.client.flush(&mut cx, &mut events);
         // Messages of this node to itself are handled at once.
         let (mut to_us, mut to_others) = (VecDeque::new(), Vec::new());
@@ -470,13 +479,11 @@ impl Engine {
         if self.agreement.group.as_mut().is_some_and(|group| group.announce_flush()) {
             events.push(Agreed::Flush);
         }
-        if is_reset_refused {
-            self.views.warn(
-                now,
-                Warning::Reset,
-                || format!("reset_voters was refused: {}", voters::MAJORITY_LIVES),
-                out,
-            );
+        if let Some((generation, entries)) = self.agreement.group.as_mut().and_then(|group| group.take_replaced()) {
+            events.push(Agreed::SetAside { generation, entries });
+        }
+        if let Some(cause) = reset_refusal {
+            self.views.warn(now, Warning::Reset, || format!("reset_voters was refused: {cause}"), out);
         }
         if events.contains(&Agreed::EphemeralsLost) {
             self.counters.ephemerals_lost += 1;

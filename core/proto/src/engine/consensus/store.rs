@@ -14,13 +14,49 @@ use crate::consensus::durability::recovery::{Fault, Recovery};
 use crate::consensus::durability::store::{Flush, Flushed};
 use crate::consensus::group::Cx;
 use crate::consensus::machine::Machine;
+use crate::consensus::mutants::Mutant;
 use crate::engine::application::view::Warning;
 use crate::engine::{Engine, Life};
 use crate::outbox::Outbox;
 use crate::storage::Stored;
 use crate::time::Now;
+use crate::wire::quorum::Generation;
+
+/// Why a member neither votes nor founds a group: an empty voter in its place could displace what it has stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Abstention {
+    UnusableStore,
+    /// Its stored group has lost to one in which it has a seat too, as of this generation and change of the voters.
+    Defeated(Generation, u64),
+}
 
 impl Engine {
+    /// Call it instead of [`Engine::attach_voter_store`] if the configured store cannot be used.
+    pub fn lack_voter_store(&mut self) {
+        if !self.agreement.rules.lack(Mutant::VotesWithoutStore) {
+            (self.agreement.abstention, self.agreement.group) = (Some(Abstention::UnusableStore), None);
+        }
+    }
+
+    /// The cause and the remedy, if this member withholds its vote or its service to protect a stored group.
+    pub fn voter_obstacle(&self) -> Option<(&'static str, &'static str)> {
+        Some(match self.agreement.abstention {
+            Some(Abstention::UnusableStore) => (
+                "this member does not vote, because its data_dir was unusable at the start",
+                "make it a writable directory, and restart the node. Do not reset the voters",
+            ),
+            Some(Abstention::Defeated(..)) => (
+                "this member does not vote, because its Raft store has the keys of another quorum group",
+                "to return to that group, restart all its voters with their stores. To set the store aside, run `bruit voters set`",
+            ),
+            None if self.agreement.groups.is_holding_out => (
+                "this voter's stored quorum group has no majority, and an unrelated group is running",
+                "start its other voters. To join the other group instead, move the file raft out of data_dir, and restart",
+            ),
+            None => return None,
+        })
+    }
+
     /// Makes this member a durable voter whenever it has a seat. Call it before the engine has had any input. Returns the text of a
     /// WARNING if the store cannot be trusted, or was restored from a snapshot.
     pub fn attach_voter_store(&mut self, now: Now, recovery: Recovery) -> Option<String> {
@@ -40,7 +76,9 @@ impl Engine {
             group.resume(cx, recovery);
             let roster = group.raft().known_roster().clone();
             if roster.group.exists() {
-                agreement.arbiter.on_own_roster(roster);
+                let (own, reset, grants) = (group.raft().group(), group.raft().last_reset(), group.grants());
+                agreement.arbiter.resume(now.mono, clock(now), roster);
+                agreement.arbiter.on_own_history(own, reset, grants);
                 agreement.option.is_unchecked = true;
             }
         }
@@ -53,8 +91,12 @@ impl Engine {
         }
         let cause = match fault? {
             Fault::Damaged => "is damaged, so this member rejoins the voters as a learner. Check the disk".into(),
+            Fault::Foreign(name) if is_restored => format!(
+                "was written by the sole voter {name}. Once all voters are up, they start from its keys, unless one has a Raft log"
+            ),
             Fault::Foreign(name) => format!(
-                "belongs to the voter {name}, and is ignored. Give each voter a fixed name and its own data_dir"
+                "was written by the voter {name}, so this member has no vote and starts no empty group. Restore that name, or \
+                 make this member a voter with `bruit voters set`, or with `bruit voters reset` if most voters were renamed"
             ),
         };
         self.counters.quorum_stores_rejected += 1;

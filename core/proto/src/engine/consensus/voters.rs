@@ -16,6 +16,8 @@ use crate::error::{Code, Error, Result};
 use crate::id::{NodeName, RunId};
 use crate::outbox::{Agreed, Outbox};
 use crate::time::{Instant, Now};
+use crate::view::MemberState;
+use crate::wire::announcement;
 use crate::wire::certificate::Role;
 use crate::wire::quorum::{Generation, Roster, Voter};
 
@@ -26,7 +28,9 @@ const ASKING: u32 = 4;
 /// by then dead voters are suspected.
 const ASKING_MAX: u32 = 30;
 
-pub(super) const MAJORITY_LIVES: &str = "the voters still have a quorum; use set_voters instead; nothing changed";
+const MAJORITY_LIVES: &str = "the voters still have a quorum; use set_voters instead; nothing changed";
+const OMITS_SURVIVOR: &str =
+    "none of the new voters has the agreed keys, but a running voter does; include it; nothing changed";
 
 /// The application's last call of [`Engine::reset_voters`].
 #[derive(Debug, Default)]
@@ -45,14 +49,14 @@ pub(super) enum Reset {
         seats: Vec<NodeName>,
         replaced: Generation,
     },
-    Refused,
+    Refused(&'static str),
 }
 
 impl Reset {
     pub fn deadline(&self) -> Option<Instant> {
         match self {
             Reset::Asking { next, .. } => Some(*next),
-            Reset::Idle | Reset::Founding { .. } | Reset::Refused => None,
+            Reset::Idle | Reset::Founding { .. } | Reset::Refused(_) => None,
         }
     }
 }
@@ -61,10 +65,20 @@ impl Engine {
     /// Replaces the voters with these members. An [`Agreed::Done`] with the returned number follows when the voters know it.
     /// The change is done when all newcomers are up to date, and [`Engine::roster`] has that number or a higher one.
     ///
-    /// `E_INVALID` unless there are 1 to 9 different names; `E_NOT_FOUND` if a newcomer is no live member; and the errors of
+    /// `E_INVALID` unless there are 1 to 9 different names; `E_NOT_FOUND` if a newcomer or half of them are no live members; and the errors of
     /// [`Engine::claim`]. Nothing changed then.
     pub fn set_voters(&mut self, now: Now, names: &[&str], out: &mut Outbox) -> Result<u64> {
         let seats = self.seats(names)?;
+        let down = Vec::from_iter(
+            seats.iter().filter(|seat| self.state(seat).is_none_or(|state| state > MemberState::Suspect)).cloned(),
+        );
+        if 2 * down.len() >= seats.len() && !self.roster().has_seats(&seats) {
+            let (down, all) = (super::option::names(&down), names.join(","));
+            let text = format!(
+                "the voters {all} would have no majority (down: {down}); start those, or name live members; nothing changed"
+            );
+            return Err(Error::new(Code::NotFound, text));
+        }
         let write = write_voters(&seats);
         self.write_agreed(now, [write].into(), out)
     }
@@ -82,6 +96,9 @@ impl Engine {
             let text = "the new voters must include this node, which contacts the others; nothing changed";
             return Err(Error::new(Code::Invalid, text));
         }
+        if let Some((cause, remedy)) = self.voter_obstacle() {
+            return Err(Error::new(Code::State, format!("{cause}; {remedy}; nothing changed")));
+        }
         let hears = self.agreement.group.as_ref().is_some_and(|group| group.raft().leader().is_some());
         if hears || self.reaches_quorum(now.mono) {
             return Err(Error::new(Code::State, MAJORITY_LIVES));
@@ -98,14 +115,34 @@ impl Engine {
 
     /// The caller of [`Engine::reset_voters`] waits no longer. If gossip reports a working majority, the reset is refused now.
     pub fn end_reset_wait(&mut self) {
-        if matches!(self.agreement.reset, Reset::Asking { .. }) && self.agreement.is_any_working() {
-            self.agreement.reset = Reset::Refused;
+        if let Some(cause) = self.reset_obstacle() {
+            self.agreement.reset = Reset::Refused(cause);
         }
     }
 
     /// `E_STATE` if a majority of the voters has answered since the last [`Engine::reset_voters`], which therefore changed nothing.
     pub fn reset_refusal(&self) -> Option<Error> {
-        matches!(self.agreement.reset, Reset::Refused).then(|| Error::new(Code::State, MAJORITY_LIVES))
+        let Reset::Refused(cause) = self.agreement.reset else { return None };
+        Some(Error::new(Code::State, cause))
+    }
+
+    /// What gossip says against a reset that is asking the voters. It may be stale, so the reset waits before it gives up.
+    pub(super) fn reset_obstacle(&self) -> Option<&'static str> {
+        let Reset::Asking { seats, .. } = &self.agreement.reset else { return None };
+        let has_log = |seat: &NodeName| {
+            let entry = self.members.find_name(seat).and_then(|peer| self.members.get(peer));
+            let status = entry
+                .filter(|entry| entry.status == MemberState::Alive)
+                .and_then(|entry| self.published_status(entry.run));
+            status.is_some_and(|status| status.role >= announcement::Role::Voter && status.grants.top > 0)
+        };
+        let omits_survivor = self.roster().seats.iter().any(has_log) && !seats.iter().any(has_log);
+        let cause = if self.agreement.is_any_working() {
+            Some(MAJORITY_LIVES)
+        } else {
+            omits_survivor.then_some(OMITS_SURVIVOR)
+        };
+        cause.filter(|_| !self.agreement.rules.lack(Mutant::ResetsUnasked))
     }
 
     /// The voters, as far as this node knows.
@@ -196,8 +233,13 @@ impl Engine {
 }
 
 impl Agreement {
-    /// Begins the new generation once the old voters have been silent for long enough. True: the reset was refused just now.
-    pub fn continue_reset(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) -> bool {
+    /// Begins the new generation once the old voters have been silent for long enough. Returns the cause of a new refusal.
+    pub fn continue_reset(
+        &mut self,
+        cx: &mut Cx<'_>,
+        obstacle: Option<&'static str>,
+        events: &mut Vec<Agreed>,
+    ) -> Option<&'static str> {
         let is_any_working = self.is_any_working() && !self.rules.lack(Mutant::ResetsUnasked);
         if is_any_working {
             // An order must not wait for the working group's next failure.
@@ -205,10 +247,11 @@ impl Agreement {
         }
         let roster = self.arbiter.roster();
         let is_refused = match &mut self.reset {
-            Reset::Idle | Reset::Refused => false,
+            Reset::Idle | Reset::Refused(_) => false,
+            _ if self.abstention.is_some() => true,
             Reset::Asking { since, .. } if self.client.heard() >= Some(*since) => true,
             Reset::Asking { next, .. } if cx.now < *next => false,
-            Reset::Asking { since, next, .. } if is_any_working => {
+            Reset::Asking { since, next, .. } if obstacle.is_some() => {
                 *next = cx.now + cx.timing.election;
                 *since + cx.timing.election * ASKING_MAX <= cx.now
             }
@@ -224,11 +267,10 @@ impl Agreement {
             }
             Reset::Founding { .. } => is_any_working,
         };
-        if is_refused {
-            self.reset = Reset::Refused;
-            events.push(Agreed::Voters);
-        }
-        is_refused
+        let cause = is_refused.then(|| obstacle.unwrap_or(MAJORITY_LIVES))?;
+        self.reset = Reset::Refused(cause);
+        events.push(Agreed::Voters);
+        Some(cause)
     }
 
     /// All seats whose holders matter to this node.
