@@ -3,6 +3,7 @@
 //! A *finding* is a problem that exists now. A node is *live* unless only a restart helps, and *ready* unless a finding blocks the
 //! required level of readiness. The checks read local state, and send nothing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -53,6 +54,7 @@ checks! {
     Disk = "disk",
     OrderStalled = "order_stalled",
     CatchUpStalled = "catch_up_stalled",
+    HolderDown = "holder_down",
     ReplicationLag = "replication_lag",
     HandlersBlocked = "handlers_blocked",
 }
@@ -250,6 +252,7 @@ impl Health {
 
     fn check_replicas(&mut self, node: &Arc<Shared>, config: &Config) {
         let mut lags = Vec::new();
+        let mut holders = BTreeSet::from_iter(node.peek(|live| live.engine.sole_holders()).into_iter().flatten());
         for collection in Member(node).collections() {
             let name = || format!("collection {:?}", collection.name);
             collection.lock(|session| {
@@ -262,6 +265,7 @@ impl Health {
                 if let Some((cause, remedy)) = session.catch_up_stall() {
                     self.add(Check::CatchUpStalled, None, cause, remedy);
                 }
+                holders.extend(session.acks().replicas.holders_down().cloned());
                 lags.extend(Some(session.replica.behind()).filter(|&lag| lag > 0).map(|lag| (name(), lag)));
             });
         }
@@ -296,8 +300,19 @@ impl Health {
                 if let Some((cause, remedy)) = open.session.catch_up_stall() {
                     self.add(Check::CatchUpStalled, None, cause, remedy);
                 }
+                holders.extend(open.session.acks().replicas.holders_down().cloned());
                 lags.extend(Some((name, open.log().behind())).filter(|&(_, lag)| lag > 0));
             });
+        }
+        for name in holders {
+            let cause =
+                format!("{:?} is down, and its data_dir may have data that no other member stores", name.as_str());
+            self.add(
+                Check::HolderDown,
+                None,
+                cause,
+                "start it again, or `bruit forget` it if that data is gone for good",
+            );
         }
         self.check_lags(node, config, lags, clock::mono());
     }

@@ -8,6 +8,10 @@
 //! collection or a log tries again and returns the error.
 
 use std::fs;
+use std::io::{
+    self,
+    ErrorKind::{NotADirectory, NotFound},
+};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
@@ -160,10 +164,14 @@ impl Drop for Ownership {
     }
 }
 
-/// The collections and logs in a `data_dir`. One that cannot be listed has none: the start reports that.
-pub(crate) fn list_stores(data_dir: &str) -> impl Iterator<Item = StoreKey> + use<> {
-    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
-    entries.filter_map(|entry| store_names::key_of_entry(entry.file_name().to_str()?))
+/// The collections and logs in a `data_dir`. `None` if it exists, but cannot be listed.
+pub(crate) fn list_stores(data_dir: &str) -> Option<Vec<StoreKey>> {
+    match fs::read_dir(data_dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+        Ok(entries) => {
+            Some(entries.iter().filter_map(|entry| store_names::key_of_entry(entry.file_name().to_str()?)).collect())
+        }
+        Err(e) => (data_dir.is_empty() || matches!(e.kind(), NotFound | NotADirectory)).then(Vec::new),
+    }
 }
 
 /// A node that was dropped or released flushes in the background. Its successor in the same process waits for that.

@@ -128,7 +128,7 @@ pub(super) fn open(
     };
     let mut engine = Box::new(Engine::new(config.clone(), me, now, random()?));
     engine.offer_replica_lists();
-    list_stores(&config.data_dir).for_each(|key| engine.set_stored(key, true));
+    engine.resume_stores(now, list_stores(&config.data_dir));
     if !config.quorum.is_empty()
         && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
     {

@@ -109,9 +109,10 @@ impl Endpoint {
     ) -> Result<Endpoint> {
         let (mut endpoint, random) = Endpoint::unstarted(config, address, now, seed)?;
         endpoint.engine.offer_replica_lists();
-        for name in files.as_ref().map_or(Ok(Vec::new()), |files| files.names()).map_err(io)? {
-            store_names::key_of_entry(&name).into_iter().for_each(|key| endpoint.engine.set_stored(key, true));
-        }
+        let names = files.as_ref().map_or(Ok(Vec::new()), |files| files.names()).map_err(io)?;
+        endpoint
+            .engine
+            .resume_stores(now, Some(names.iter().filter_map(|name| store_names::key_of_entry(name)).collect()));
         let state = State {
             config: endpoint.config.clone(),
             files,

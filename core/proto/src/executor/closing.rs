@@ -240,7 +240,8 @@ fn finish<H: Host>(host: &H, closed: &OpenAt<H>, patience: Duration) {
 }
 
 fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
-    let (key, is_witness) = closed.session(|session| (session.acks().store_key, session.stores_unlisted_replicas()));
+    let (key, is_witness) =
+        closed.session(|session| (session.acks().replicas.store_key, session.stores_unlisted_replicas()));
     if closed.session(|session| session.parked.is_none()) {
         host.peek(|engine| engine.set_stored(key, is_witness));
     }

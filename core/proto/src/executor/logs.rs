@@ -35,6 +35,9 @@ pub(super) const PLACES: &str = "reader/";
 /// The value that lists their names, one per line.
 const READERS: &str = "reader/\u{1}names";
 
+/// The value with the [holes](crate::replication::holes). Under this prefix it outlasts damage to other values.
+pub(super) const HOLES: &str = "reader/\u{1}holes";
+
 /// How many transitions a sequencer makes before the worker serves the other logs: about two cuts.
 const SEQUENCER_STEPS: usize = 12;
 
@@ -106,7 +109,7 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
     step_groups(host, log);
     if log.lock(|log| log.take_tidy_turn(now)) {
         tidy(host, log);
-        if let Some(text) = log.lock(LogSession::take_stall_warning) {
+        if let Some(text) = log.lock(|log| log.take_warning(now)) {
             host.warn(format!("log {:?}: {text}", log.storage().name));
         }
     }
@@ -245,11 +248,20 @@ pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> S
     let removed = files.as_ref().filter(|files| !files.exists());
     let result = match removed {
         Some(files) => Err(StoreError(format!("the directory {} was removed", files.location()))),
-        None => batch.write(&**store),
+        None => store_holes(log).and_then(|()| batch.write(&**store)),
     };
     let intact_end = (result.is_err() && removed.is_none() && store.is_intact()).then(|| store.range().end);
     step(host, log, |log, actions| log.end_write(host.now(), batch, &result, intact_end, actions));
     result
+}
+
+/// It precedes the batch with the gap. Otherwise a restarted replica could acknowledge events that it never had.
+fn store_holes(log: &(impl LogLock + ?Sized)) -> Stored<()> {
+    let Some(value) = log.lock(|log| log.session.replica.peers.acks.holes.take_unsaved()) else { return Ok(()) };
+    log.storage()
+        .store
+        .set(HOLES, &value)
+        .inspect_err(|_| log.lock(|log| log.session.replica.peers.acks.holes.is_unsaved = true))
 }
 
 pub(super) fn write_queued(host: &impl Host, log: &(impl LogLock + ?Sized)) {

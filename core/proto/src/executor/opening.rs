@@ -12,7 +12,7 @@ use core::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::collections::CollectionLock;
-use super::logs::{LogLock, PLACES, REPLICA_SET, Storage};
+use super::logs::{HOLES, LogLock, PLACES, REPLICA_SET, Storage};
 use super::{Counter, Host, SessionLock, parking};
 use crate::config::Config;
 use crate::crdt::journal::{self, JournalFile};
@@ -26,6 +26,7 @@ use crate::log::replica::Log;
 use crate::log::retention::{Keep, MEMORY_BYTES};
 use crate::log::store::{Found, Store, StoreError, Stored};
 use crate::replication::enrollment::{self, Enrollment};
+use crate::replication::holes::Holes;
 use crate::replication::store_names;
 use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
@@ -205,7 +206,7 @@ pub fn open_collection(
 ) -> Result<(Session<Replica>, Option<JournalFile>)> {
     let (session, journal) = load_collection(host, what, opening, data_dir)?;
     announce_collections(host, Some((session.replica.settings().id, opening.writer())))?;
-    host.peek(|engine| engine.set_stored(session.acks().store_key, false));
+    host.peek(|engine| engine.set_stored(session.acks().replicas.store_key, false));
     Ok((session, journal))
 }
 
@@ -228,7 +229,7 @@ pub(super) fn load_collection(
         host.count(Counter::DamagedJournals, 1);
         host.warn(damage);
     }
-    replica.acks_mut().store_key = store_names::key(&store_names::journal_stem(kind.name(), &name));
+    replica.acks_mut().replicas.store_key = store_names::key(&store_names::journal_stem(kind.name(), &name));
     let parked = host.collections().into_iter().find(|listed| listed.id() == id);
     if let Some(parked) = parked.as_ref().filter(|_| replica.attachment().is_empty()) {
         replica.set_attachment(parked.lock(|session| session.replica.attachment().to_vec()));
@@ -243,7 +244,7 @@ pub(super) fn load_collection(
     if journal.is_some() {
         replica.acks_mut().replicas.store_in_background();
         replica.acks_mut().expect_syncs();
-        host.peek(|engine| engine.note_store());
+        host.peek(|engine| engine.note_store(replica.acks().replicas.store_key));
     }
     if host.peek(|engine| engine.is_read_only()) == Some(true) {
         replica.acks_mut().is_read_only = true;
@@ -336,12 +337,16 @@ pub fn open_log(
     }
     // Far above the numbers of a total order, and with room for the jumps of later openings.
     let first = at >> 2 | 1 << 62;
+    let retention = settings.keep.published(home != Home::Memory);
     let mut log = Log::open_under(tuning.log_rules, settings, &*storage.store, first, seed).map_err(unreadable)?;
     log.restore_times(host.now().wall, &*storage.store);
     warn_of_recovery(host, &label, &log);
     log.peers.acks.replicas.rules = tuning.enrollment_rules;
-    log.peers.acks.store_key = store_names::key(&store_names::log_directory(name));
-    let stored = storage.store.get(REPLICA_SET).map_err(unreadable)?.or_else(|| read_backup(storage.files.as_deref()?));
+    log.peers.acks.replicas.store_key = store_names::key(&store_names::log_directory(name));
+    let stored = match (storage.store.get(REPLICA_SET).map_err(unreadable)?, &storage.files) {
+        (None, Some(files)) => read_backup(&**files).map_err(unreadable)?,
+        (stored, _) => stored,
+    };
     if !log.resume_replica_set(&stored.unwrap_or_default()) {
         warn_of_unreadable_set(host, &label);
     }
@@ -351,11 +356,15 @@ pub fn open_log(
     }
     if home != Home::Memory {
         log.peers.acks.replicas.store_before_sending();
-        host.peek(|engine| engine.note_store());
+        host.peek(|engine| engine.note_store(log.peers.acks.replicas.store_key));
     }
     log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
     log.peers.notary = host.peek(|engine| engine.notary()).flatten();
     log.limit_access(access);
+    log.peers.acks.replicas.retention = Some(retention);
+    log.peers.acks.holes =
+        Holes::load(&storage.store.get(HOLES).map_err(unreadable)?.unwrap_or_default(), log.floor().clone());
+    host.peek(|engine| engine.note_retention(log.writer(), retention));
     announce_logs(host, Some((log.id(), log.writer())))?;
     Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))
 }
@@ -391,10 +400,10 @@ fn warn_of_recovery(host: &impl Host, label: &str, log: &Log) {
     }
 }
 
-fn read_backup(files: &dyn Files) -> Option<Vec<u8>> {
-    let file = files.open(REPLICA_SET).ok()??;
-    let mut record = vec![0; usize::try_from(file.size().ok()?).ok()?];
-    file.read_at(0, &mut record).ok().map(|_| record)
+fn read_backup(files: &dyn Files) -> Stored<Option<Vec<u8>>> {
+    let Some(file) = files.open(REPLICA_SET)? else { return Ok(None) };
+    let mut record = vec![0; file.size()? as usize];
+    file.read_at(0, &mut record).map(|_| Some(record))
 }
 
 /// The writers of a log's first and last events.

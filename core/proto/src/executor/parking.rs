@@ -60,7 +60,7 @@ pub fn accept<H: Host>(host: &H, delivery: &Delivery, opening: Opening<'_>) -> O
     let term = opening.config.park_time;
     let load = || opening::load_collection(host, (kind, window), &Opening { name: &name, ..opening }, None).ok();
     let (mut session, _) = if closed.is_some() { host.hand_overs().begin_replacing(host, load) } else { load() }?;
-    if host.peek(|engine| engine.is_stored(session.acks().store_key))? {
+    if host.peek(|engine| engine.is_stored(session.acks().replicas.store_key))? {
         let me = session.replica.settings().name.clone();
         session.replica.acks_mut().replicas.on_closed_store(me);
     }

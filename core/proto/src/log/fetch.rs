@@ -8,6 +8,8 @@
 //! Members may keep events for different times. One that no longer has what is asked for says so, and the next one is asked. If
 //! nobody has it, the member that keeps most sends the rest, and readers are told of the gap.
 
+mod sources;
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -70,6 +72,7 @@ pub struct Repair {
     rounds: u32,
     /// Missing events that the members asked so far have cut off.
     cut_off: VersionVector,
+    gaps: sources::Gaps,
     /// Events up to these that the current fetch leaves out may be lost rather than compacted.
     doubted: VersionVector,
     /// A page has come that may have left out compacted events.
@@ -195,6 +198,7 @@ impl Log {
             let is_due = !self.repair.is_complete && self.peers.is_surely_alone();
             self.repair.is_complete |= is_due && self.peers.may_complete(&self.taken);
             self.repair.alone_until = (is_due && !self.repair.is_complete).then_some(now.mono + self.settings.patience);
+            self.review_holders(now, out);
         }
         match &mut self.repair.stage {
             Stage::Behind { until, .. } if *until <= now.mono => {
@@ -233,6 +237,7 @@ impl Log {
             return;
         }
         self.repair.compare_at = None;
+        self.review_holders(now, out);
         let (every, is_blocked) = (self.settings.compare_every, self.is_blocked());
         let Some((to, pause)) = self.peers.plan_comparison(&mut self.rng, every, is_blocked) else { return };
         self.repair.expect_news(now.mono + pause);
@@ -437,11 +442,15 @@ impl Log {
         let missing: Vec<(Dot, u64)> = lacking(&self.taken, &page.floor).collect();
         let takes_gap = fetching.takes_gap;
         let is_strange = page.is_dense || self.access.as_ref().is_some_and(|access| access.fingerprint() != page.rules);
-        if !missing.is_empty() && !takes_gap {
-            let lost = missing.iter().fold(0u64, |sum, (first, last)| sum.saturating_add(last - first.seq + 1));
+        let lost = missing.iter().fold(0u64, |sum, (first, last)| sum.saturating_add(last - first.seq + 1));
+        let omissions = || (lost > 0).then(|| (lost, page.floor.clone())).or_else(|| self.omissions(name, page));
+        if !takes_gap
+            && let Some((count, omitted)) = omissions()
+            && let Stage::Fetching(fetching) = &mut self.repair.stage
+        {
             let mut short = core::mem::take(&mut fetching.short);
-            short.push((from, lost));
-            self.repair.cut_off.join(&page.floor);
+            short.push((from, count));
+            self.repair.cut_off.join(&omitted);
             return self.ask_next(now, short, out);
         }
         if !missing.is_empty() {
@@ -454,6 +463,7 @@ impl Log {
                 // Nothing was missed: the log begins with the first event that is still kept.
                 self.start_after(&missing, out);
             } else {
+                self.count_lost(name, &missing);
                 self.take_gap(missing);
             }
         }
@@ -525,6 +535,7 @@ impl Log {
             return self.ask_next(now, short, out);
         }
         (self.repair.stage, self.repair.sought, self.repair.rounds) = (Stage::Idle, None, 0);
+        self.repair.gaps.awaited.clear();
         let asks_all = page.is_of_newcomer || self.peers.catch_up.seeks_lost(&self.taken);
         let mut next = match asks_all && !self.repair.is_complete {
             true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
@@ -542,6 +553,9 @@ impl Log {
             (self.repair.fetched, self.repair.newcomers) = (self.taken_whole(), Newcomers::default());
         }
         self.take_all_waiting(now);
+        if !page.is_of_newcomer || self.peers.live().count() == 1 {
+            self.replace_holders(now);
+        }
         self.repair.expect_news(now.mono + self.settings.compare_soon);
         if self.peers.has_fetched(now, from, fetched, &page.known, &mut out.exchanged) {
             self.send_compare(from, Outline::whole(&self.stored), Wants::Nothing, out);
@@ -713,24 +727,9 @@ impl Log {
         let floor = &mut VersionVector::default();
         missing.iter().for_each(|&(first, seq)| floor.raise(Dot { seq, ..first }));
         out.jobs.push(Job::KeepIndex(self.index.start_at(floor)));
+        missing.iter().for_each(|&(first, last)| self.peers.acks.holes.add_gap(first, last));
         self.taken.join(floor);
         self.stored.join(floor);
-    }
-
-    /// A member does not keep all that is missing: asks the next one, or at last the one that keeps most.
-    fn ask_next(&mut self, now: Now, short: Vec<(RunId, u64)>, out: &mut Outcome) {
-        let asked: Vec<RunId> = short.iter().map(|&(run, _)| run).collect();
-        match self.peers.draw(&mut self.rng, &asked) {
-            Some(next) => self.start_fetch(now, next, short, false, out),
-            None => {
-                let live = short.iter().filter(|(run, _)| self.peers.is_live(*run));
-                let best = live.min_by_key(|(_, lost)| *lost).map(|&(run, _)| run);
-                match best {
-                    Some(best) => self.start_fetch(now, best, Vec::new(), true, out),
-                    None => self.repair.stage = Stage::Idle,
-                }
-            }
-        }
     }
 
     // --- serving ---

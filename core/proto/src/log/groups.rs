@@ -317,6 +317,7 @@ impl Log {
 
     fn follow_purges(&mut self) {
         if self.groups.follow_purges() {
+            self.peers.acks.settle(self.groups.purged.get(self.writer()));
             self.index.close();
         }
     }

@@ -73,4 +73,8 @@ mutants! {
     DropsDeadLetters,
     /// An opening does not load the progress of its groups.
     ForgetsGroups,
+    /// A replica accepts a gap while a member that keeps more is down.
+    AwaitsNoStore,
+    /// It copies a compacted log although another replica has all events.
+    CopiesCompacted,
 }

@@ -565,6 +565,7 @@ impl Log {
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
         }
+        self.review_holders(now, out);
     }
 
     pub fn deadline(&self) -> Option<Instant> {

@@ -12,6 +12,7 @@ use super::positions::Positions;
 use super::record::Record;
 use super::store::{Found, Store, Stored};
 use super::total_order::CUT_TOPIC;
+use crate::replication::holdings::Retention;
 use crate::time::Duration;
 
 /// How much a log in memory keeps by default.
@@ -43,6 +44,10 @@ impl Keep {
 
     pub fn millis(&self) -> u64 {
         self.time.as_millis().try_into().unwrap_or(u64::MAX)
+    }
+
+    pub fn published(&self, is_durable: bool) -> Retention {
+        Retention::new(is_durable, [self.events, self.bytes, self.millis(), self.of_topic, self.of_member])
     }
 
     /// Whether a catch-up can bring noticeably more than the limits allow.

@@ -184,6 +184,10 @@ impl Log {
         paused.any(|repair| !self.scrub.lost.covers(&repair.damage.positions))
     }
 
+    pub(super) fn is_repairing(&self) -> bool {
+        self.scrub.repairs.values().any(|repair| !self.scrub.lost.covers(&repair.damage.positions))
+    }
+
     /// A record is damaged or absent. If nobody has it, returns the position from which to go on.
     pub fn on_damage(&mut self, position: u64, out: &mut Outcome) -> Option<u64> {
         if position < self.positions.start() {
@@ -281,7 +285,7 @@ impl Log {
         let knows_retained = !self.scrub.has_unknown_events && self.settings.keep.removes_single();
         repair.is_vouched |= knows_retained && repair.has_retained(&self.last_ones);
         let has_all = repair.has_all();
-        let have_all_answered = self.peers.are_all(&repair.answered);
+        let have_all_answered = self.peers.are_all(&repair.answered) && self.peers.acks.replicas.holders().is_empty();
         let have_live_answered = self.peers.live().all(|peer| repair.answered.contains(&peer.run));
         self.scrub.rounds = if has_all { 0 } else { self.scrub.rounds + u32::from(have_all_answered) };
         if have_all_answered {

@@ -17,6 +17,7 @@ use crate::config::check_meta_key;
 use crate::crdt::messages::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::id::Version;
+use crate::replication::holdings::Holdings;
 use crate::replication::version_vector::Writer;
 use crate::sorted::{SortedMap, sort};
 use crate::time::Instant;
@@ -239,19 +240,26 @@ impl Metadata {
         &mut self,
         now: Instant,
         open: &[(CollectionId, Writer)],
+        holdings: &[u8],
         process: Option<(Process, bool)>,
     ) -> Result<bool> {
         let mut value: Vec<u8> =
             open.iter().flat_map(|(id, writer)| [id.0, writer.get()]).flat_map(u64::to_le_bytes).collect();
+        let others = self.size() - self.get(COLLECTIONS_KEY).map_or(0, |old| old.len());
+        // The application's metadata and its collections come first.
+        if others + value.len() + holdings.len() + COLLECTIONS_KEY.len() + 16 <= METADATA_MAX {
+            value.extend_from_slice(holdings);
+        }
+        let is_empty = value.is_empty();
         // Shorter than an entry of the list, so an earlier release ignores it.
         if let Some(process) = process {
             value = postcard::to_extend(&process, value).expect("a vector grows");
         }
-        if open.len() > COLLECTIONS_MAX || self.size() + value.len() > METADATA_MAX {
+        if open.len() > COLLECTIONS_MAX || !open.is_empty() && others + value.len() > METADATA_MAX {
             let text = alloc::format!("{} collections are open, which is the limit; nothing changed", open.len() - 1);
             return Err(Error::new(Code::Limit, text));
         }
-        self.set(now, &[(COLLECTIONS_KEY, (!open.is_empty()).then_some(&value[..]))], METADATA_MAX)
+        self.set(now, &[(COLLECTIONS_KEY, (!is_empty).then_some(&value[..]))], METADATA_MAX)
     }
 
     /// The collections that the member has open.
@@ -260,6 +268,10 @@ impl Metadata {
         let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
         open.chunks_exact(16)
             .filter_map(move |one| Some((CollectionId(number(&one[..8])), Writer::new(number(&one[8..]))?)))
+    }
+
+    pub fn holdings(&self) -> Holdings {
+        Holdings(self.get(COLLECTIONS_KEY).cloned())
     }
 
     /// Where the member's process is, and whether it stores its data. `None` unless it has something open.

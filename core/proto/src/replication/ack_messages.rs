@@ -67,7 +67,7 @@ impl Frontier {
     }
 }
 
-/// Follows a HAVE.
+/// Follows a HAVE. A log's [`Missing`](super::holes::Missing) events may follow it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Answer {
     /// The opening that has the writes.
@@ -96,7 +96,7 @@ pub struct Inquiry {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoreKey(pub u32);
 
-/// The body of LISTED: the replicas in a member's table, dead ones included.
+/// The body of LISTED: the replicas in a member's table, dead ones included. The names of holders may follow it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Testimony {
     pub standing: Standing,
@@ -121,6 +121,12 @@ pub fn append(mut bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
 
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<T>> {
     Ok(split(bytes)?.map(|(part, _)| part))
+}
+
+/// A part, and the one that a later release may have appended.
+pub fn read_both<T: DeserializeOwned, U: DeserializeOwned>(bytes: &[u8]) -> Read<(Option<T>, Option<U>)> {
+    let Some((first, rest)) = split(bytes)? else { return Ok((None, None)) };
+    Ok((Some(first), read(rest)?))
 }
 
 /// Also returns what follows the part.

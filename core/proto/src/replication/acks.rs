@@ -9,17 +9,20 @@
 
 mod answering;
 mod leaving;
+mod retention;
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use self::answering::{Asker, Disk};
-use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, StoreKey, Testimony};
+use self::retention::Settled;
+use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, Testimony};
 use super::audience::Audience;
 use super::census::Standing;
 use super::enrollment::{Enrollment, Errand};
 use super::hand_over::{HandOver, Verdict};
+use super::holes::{Holes, Missing};
 use super::messages::{self, AckMessage, CollectionId};
 use super::parking::Parking;
 use super::peers::{Copies, Demand};
@@ -51,8 +54,12 @@ pub struct Acks {
     /// When a question is repeated.
     patience: Duration,
     pub replicas: Enrollment,
-    /// Under which a witness would have stored this collection.
-    pub store_key: StoreKey,
+    pub holes: Holes,
+    /// The own events that each replica of a log has passed without a copy.
+    missing: SortedMap<RunId, Missing>,
+    settled: Settled,
+    /// What another replica has last asked for in vain, for example before it left.
+    pub unmet: Frontier,
     waits: SortedMap<u64, Goal>,
     /// What the store had at the opening. The writes of this node's earlier openings are part of it.
     inherited: Frontier,
@@ -86,16 +93,27 @@ pub struct Goal {
     pub is_total: bool,
     pub copies: Copies,
     pub is_durable: bool,
+    /// A replica that has only passed the events of a log does not count.
+    needs_events: bool,
+    /// The caller has named no single write.
+    is_for_all: bool,
 }
 
 impl Goal {
     /// For the write with that number, where 0 stands for everything that this node has written. `last`: this opening's last write.
     pub fn new(write: u64, last: u64, Demand { copies, is_durable }: Demand) -> Goal {
-        Goal { seq: if write == 0 { last } else { write }, is_total: write == 0, copies, is_durable }
+        Goal {
+            seq: if write == 0 { last } else { write },
+            is_total: write == 0,
+            copies,
+            is_durable,
+            needs_events: copies != Copies::Others(0),
+            is_for_all: write == 0,
+        }
     }
 
     fn of_write(seq: u64, copies: Copies) -> Goal {
-        Goal { seq, is_total: false, copies, is_durable: false }
+        Goal { seq, is_total: false, copies, is_durable: false, needs_events: false, is_for_all: false }
     }
 }
 
@@ -141,7 +159,10 @@ impl Acks {
             parking: None,
             patience,
             replicas: Enrollment::new(writer, patience),
-            store_key: StoreKey::default(),
+            holes: Holes::default(),
+            missing: SortedMap::new(),
+            settled: Settled::default(),
+            unmet: Frontier::default(),
             waits: SortedMap::new(),
             inherited: Frontier::default(),
             last: 0,
@@ -210,6 +231,7 @@ impl Acks {
         }
         self.is_awaited |= !goal.is_durable;
         if self.is_confirmed(goal) {
+            self.on_confirmed(goal);
             return None;
         }
         self.last += 1;
@@ -266,6 +288,15 @@ impl Acks {
 
     /// Why a goal is not reached, and what to do about it.
     pub fn shortfall(&self, goal: Goal) -> String {
+        if self.is_short_of_events(goal) {
+            let absent = list(&Vec::from_iter(self.replicas.absent()));
+            let hope = if absent.is_empty() {
+                absent
+            } else {
+                format!("; bring back {absent}, or forget those that are gone for good")
+            };
+            return format!("retention has removed it or earlier events at the replicas that answer{hope}");
+        }
         let is_of_set = !matches!(goal.copies, Copies::Others(_));
         let mut causes = Vec::new();
         let founding = self.replicas.founding().filter(|_| is_of_set);
@@ -279,6 +310,10 @@ impl Acks {
                 "the replica set is unknown, and it is stored in the data_dir of {}: open it there, join a member that has it open, or forget those that are gone for good",
                 list(&founding.keepers.iter().collect::<Vec<_>>())
             ));
+        } else if founding.is_some() && self.replicas.awaits_holder() {
+            causes.push(format!(
+"the replica set is unknown, and it is stored in the data_dir of {}: open it there again, or forget those that are gone for good",
+list(&Vec::from_iter(self.replicas.holders()))));
         } else if let Some(seed) = founding.and_then(|founding| founding.silent_seed()) {
             causes.push(format!(
                 "the replica set is unknown, because {seed} has not answered: bring it back, or forget it if it is gone for good"
@@ -340,7 +375,7 @@ impl Acks {
     }
 
     fn meets(&self, peer: &ReplicaPeer, goal: Goal) -> bool {
-        let holder = self.holder(peer).filter(|holder| !holder.is_leaving);
+        let holder = self.holder(peer).filter(|holder| !holder.is_leaving && self.has_event(peer, goal));
         holder
             .is_some_and(|holder| self.suffices(if goal.is_durable { holder.on_disk } else { holder.in_memory }, goal))
     }
@@ -361,7 +396,17 @@ impl Acks {
 
     fn is_confirmed(&self, goal: Goal) -> bool {
         let has_copies = |audience| self.has_copies(goal, audience);
-        !self.is_unsynced(goal) && has_copies(None) && self.own_audiences(goal.seq).map(Some).all(has_copies)
+        !self.is_unsynced(goal)
+            && has_copies(None)
+            && self.own_audiences(goal.seq).map(Some).all(has_copies)
+            && self.has_earlier(goal)
+    }
+
+    fn on_confirmed(&mut self, goal: Goal) {
+        // A majority can consist of this replica alone.
+        if goal.needs_events && self.replicas.live().any(|peer| self.meets(peer, goal)) {
+            self.settle(goal.seq);
+        }
     }
 
     /// The audiences of the own writes up to `seq`.
@@ -427,7 +472,9 @@ impl Acks {
     fn over(&mut self) -> Vec<u64> {
         let over = self.waits.iter().filter(|(_, goal)| self.is_confirmed(**goal));
         let over: Vec<u64> = over.map(|(&id, _)| id).collect();
-        over.iter().for_each(|id| _ = self.waits.remove(id));
+        for id in &over {
+            self.waits.remove(id).into_iter().for_each(|goal| self.on_confirmed(goal));
+        }
         over
     }
 
@@ -437,6 +484,7 @@ impl Acks {
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
         let openings: SortedMap<RunId, Writer> = peers.iter().map(|peer| (peer.run, peer.writer)).collect();
         self.holders.retain(|run, holder| openings.get(run) == Some(&holder.writer));
+        self.missing.retain(|run, _| self.holders.contains_key(run));
         let before = self.replicas.live().count();
         self.replicas.set_peers(now.mono, peers);
         if self.replicas.live().count() > before {
@@ -482,7 +530,8 @@ impl Acks {
                 Outgoing { to, bytes: self.question(0, question), may_be_lost: false }
             }
             Errand::AskWitness(to) => {
-                let bytes = ack_messages::append(messages::list_replicas(self.id), &Inquiry { store: self.store_key });
+                let bytes =
+                    ack_messages::append(messages::list_replicas(self.id), &Inquiry { store: self.replicas.store_key });
                 Outgoing { to, bytes, may_be_lost: true }
             }
         }));
@@ -504,10 +553,10 @@ impl Acks {
             Some(AckMessage::Ask(dot, rest)) => {
                 should_fetch = self.on_ask(now, from, dot, ack_messages::read(rest)?, known, outgoing);
             }
-            Some(AckMessage::Have(dot, rest)) => self.on_have(now, from, dot, ack_messages::read(rest)?, outgoing),
+            Some(AckMessage::Have(dot, rest)) => self.on_have(now, from, dot, ack_messages::read_both(rest)?, outgoing),
             Some(AckMessage::Listed(rest)) => {
-                if let Some(testimony) = ack_messages::read(rest)? {
-                    self.on_testimony(now.mono, from, testimony);
+                if let (Some(testimony), holders) = ack_messages::read_both(rest)? {
+                    self.on_testimony(now.mono, from, testimony, holders.unwrap_or_default());
                 }
             }
             None => {}
@@ -516,16 +565,23 @@ impl Acks {
         Ok(Heard { confirmed: self.over(), should_fetch, to_compare: Vec::new() })
     }
 
-    fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
+    fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony, holders: Vec<String>) {
         if let Some(hand_over) = self.hand_over.as_mut().filter(|hand_over| hand_over.verdict.is_none()) {
             hand_over.canvassed.insert(from);
             self.parking.iter_mut().for_each(|parking| parking.on_offer(from, testimony.parking_space));
             self.replicas.merge(now, testimony.set.clone());
         }
-        self.replicas.on_testimony(now, from, testimony);
+        self.replicas.on_testimony(now, from, testimony, &holders);
     }
 
-    fn on_have(&mut self, now: Now, from: RunId, dot: Dot, mut answer: Option<Answer>, outgoing: &mut Vec<Outgoing>) {
+    fn on_have(
+        &mut self,
+        now: Now,
+        from: RunId,
+        dot: Dot,
+        (mut answer, missing): (Option<Answer>, Option<Missing>),
+        outgoing: &mut Vec<Outgoing>,
+    ) {
         let Some(peer) = self.replicas.peers().iter().find(|peer| peer.run == from) else { return };
         let writer = peer.writer;
         let upto = match self.origin {
@@ -536,6 +592,7 @@ impl Acks {
         if answer.as_ref().is_some_and(|answer| answer.writer != writer.get()) {
             return;
         }
+        missing.into_iter().for_each(|missing| self.missing.entry(from).or_default().merge(missing));
         let stays = answer.as_ref().is_none_or(|answer| !answer.is_leaving);
         if upto > self.confirmed_upto && stays && self.own_audiences(upto).all(|audience| audience.has(&peer.name)) {
             self.confirmed_upto = upto;

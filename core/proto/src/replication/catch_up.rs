@@ -6,7 +6,7 @@
 //! | when nobody has more to offer, and | the replica |
 //! |---|---|
 //! | it has the whole backlog | is complete |
-//! | a source is down but still in the replica set, and no complete replica has answered | waits |
+//! | a source is down but still in the replica set or a holder, and no complete replica has answered | waits |
 //! | otherwise | reports a [`Shortfall`], and is complete afterwards |
 //!
 //! A log whose disk has lost its last events also has a backlog. It does not know who has them, so every replica is a source.
@@ -161,7 +161,7 @@ impl CatchUp {
         let is_open = (self.has_lost || !self.has_met_complete)
             && !self.has_given_up
             && !replicas.rules.lack(Mutant::AwaitsNoSource);
-        replicas.missing().iter().filter(move |&name| is_open && self.sources().any(|source| source == name))
+        replicas.absent().filter(move |&name| is_open && self.sources().any(|source| source == name))
     }
 
     /// Call it when nobody has more to offer, and again after a pause if it returns false. A shortfall costs such a pause, so that
@@ -176,7 +176,7 @@ impl CatchUp {
             return false;
         }
         if self.seeks_lost(known) {
-            self.sources = replicas.missing().iter().take(SOURCES_MAX).cloned().collect();
+            self.sources = replicas.absent().take(SOURCES_MAX).cloned().collect();
         }
         if self.is_unmeasured || !known.covers_all(&self.expected) {
             if self.awaited(replicas).next().is_some() {
@@ -193,9 +193,9 @@ impl CatchUp {
             || self.has_met_complete
             || self.was_whole
             || self.has_lost
-            || replicas.missing().is_empty())
+            || replicas.absent().next().is_none())
         {
-            self.shortfall = Some(Shortfall::Unreached(replicas.missing().to_vec()));
+            self.shortfall = Some(Shortfall::Unreached(replicas.absent().cloned().collect()));
         }
         self.shortfall.take_if(|_| replicas.rules.lack(Mutant::HidesShortfall));
         self.has_reported |= self.shortfall.is_some();

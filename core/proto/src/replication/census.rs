@@ -2,10 +2,13 @@
 //!
 //! The engine takes one [`Census`] after each change of membership, and all open collections and logs share it.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::ack_messages::StoreKey;
+use super::holdings::Holdings;
 use crate::id::{Epoch, NodeName, RunId, Version};
 use crate::time::{Duration, Instant};
 use crate::view::MemberState;
@@ -19,6 +22,8 @@ pub struct Census {
     /// Runs that an operator has forgotten.
     pub forgotten: Vec<RunId>,
     pub exits: Vec<Exit>,
+    /// The members that have left or died with the only stored copy of something.
+    pub departed: Vec<(NodeName, Arc<[StoreKey]>)>,
     pub seeds: Seeds,
     /// When the last [redial](crate::engine::Engine::seek_replicas) began. `None` until its calls have ended.
     pub redialed_at: Option<Instant>,
@@ -48,6 +53,9 @@ pub struct Listed {
     pub refused_at: Option<Instant>,
     /// It answers LIST. Members of earlier releases do not.
     pub lists_replicas: bool,
+    /// It had stored copies when it started.
+    pub is_resumed: bool,
+    pub holdings: Holdings,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +95,14 @@ pub enum Standing {
 impl Census {
     pub fn get(&self, name: &NodeName) -> Option<&Listed> {
         self.members.binary_search_by(|listed| listed.name.cmp(name)).ok().map(|at| &self.members[at])
+    }
+
+    /// The members that have a stored copy from an earlier run, or have taken one with them.
+    pub fn holders_of(&self, key: StoreKey) -> impl Iterator<Item = &NodeName> {
+        let has_copy =
+            move |one: &&Listed| one.is_live() && one.is_resumed && one.holdings.stores().any(|it| it == key);
+        let departed = self.departed.iter().filter(move |(_, keys)| keys.contains(&key)).map(|(name, _)| name);
+        departed.chain(self.members.iter().filter(has_copy).map(|listed| &listed.name))
     }
 
     /// Whether the member's process may still exist: it has refused no connection, and no kernel has reported its exit.

@@ -8,12 +8,16 @@
 //! change and while seats are absent, and polls all peers before it lets a seat expire: the failure detector alone would report a
 //! majority for a while on the small side of a partition.
 
+mod holders;
+
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::ack_messages::{self, Remembered, Testimony};
+use super::ack_messages::{self, Remembered, StoreKey, Testimony};
 use super::census::{Census, Listed, Standing};
 use super::founding::Founding;
+use super::holdings::Retention;
 use super::replica_set::{Record, ReplicaSet};
 use super::version_vector::Writer;
 use crate::id::{NodeName, RunId};
@@ -83,6 +87,10 @@ mutants! {
     ParksWithoutBacklog,
     /// Writes that a broadcast and one comparison have missed wait for the next `sync_interval`.
     NeverFollowsUp,
+    /// A member that has left with a stored copy is forgotten.
+    ForgetsHolders,
+    /// A replica acknowledges events of which it has only a gap.
+    AcksGaps,
 }
 
 #[derive(Debug)]
@@ -98,6 +106,11 @@ pub struct Enrollment {
     set: ReplicaSet,
     /// The members of the set that are not live peers.
     missing: Vec<NodeName>,
+    holders: Vec<NodeName>,
+    /// Under which a member would have stored this collection or log.
+    pub store_key: StoreKey,
+    /// `None` for a collection.
+    pub retention: Option<Retention>,
     /// A peer that has died. It is remembered beyond its seat and its entry in the member table, while no other peer is live.
     crashed: Option<NodeName>,
     stage: Stage,
@@ -163,6 +176,9 @@ impl Enrollment {
             is_view_new: false,
             set: ReplicaSet::default(),
             missing: Vec::new(),
+            holders: Vec::new(),
+            store_key: StoreKey::default(),
+            retention: None,
             crashed: None,
             stage: Stage::Newcomer(Founding::default()),
             answered: Vec::new(),
@@ -500,12 +516,12 @@ impl Enrollment {
         may
     }
 
-    pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony) {
+    pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony, holders: &[String]) {
         let Testimony { standing, has_closed_store, set, .. } = testimony;
         // A replica that has stored the set knows as much as that witness. Stored writes alone say nothing about the set.
         let is_keeper = has_closed_store && !self.has_learned_before && !self.rules.lack(Mutant::IgnoresClosedStores);
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
-            founding.on_answer(census, from, standing, is_keeper);
+            founding.on_answer(census, from, standing, is_keeper, holders);
             self.merge(now, set);
         }
     }
@@ -513,10 +529,10 @@ impl Enrollment {
     /// An operator has forgotten a member that the member table does not list. Returns whether it was in the set.
     pub fn forget(&mut self, now: Instant, name: &NodeName, errands: &mut Vec<Errand>) -> bool {
         let was_in_the_way = match &mut self.stage {
-            Stage::Newcomer(founding) => founding.forget(name),
+            Stage::Newcomer(founding) => founding.forget(name, self.holders.contains(name)),
             _ => false,
         };
-        let was_in_set = self.set.vacate(now, name) || was_in_the_way;
+        let was_in_set = self.set.vacate(now, name) | self.set.release(now, name) || was_in_the_way;
         if was_in_set {
             self.announce(now, errands);
         }
@@ -577,7 +593,7 @@ impl Enrollment {
     fn compare(&mut self, now: Instant, errands: &mut Vec<Errand>) {
         let Some(at) = self.turn().checked_rem(self.live().count() as u64) else { return };
         errands.extend(self.live().nth(at as usize).map(|peer| Errand::Ask(peer.run)));
-        if !self.missing.is_empty() {
+        if self.absent().next().is_some() {
             self.ask_by(now + self.patience * WHILE_ABSENT);
         }
     }
@@ -594,13 +610,14 @@ impl Enrollment {
     fn refresh(&mut self, now: Instant) {
         let peers = self.peers.as_deref().unwrap_or_default();
         if let Some(census) = &self.census {
-            self.set.observe(now, peers, census);
+            self.set.observe(now, peers, census, self.retention.is_some());
             if let Stage::Newcomer(founding) = &mut self.stage {
                 founding.observe(census);
             }
         }
         self.missing = self.set.missing(peers);
-        if !self.missing.is_empty() {
+        self.holders = self.find_holders();
+        if self.absent().next().is_some() {
             self.ask_by(now + self.patience * WHILE_ABSENT);
         }
         self.found_if_allowed(now);
@@ -622,6 +639,7 @@ impl Enrollment {
         if let (Stage::Newcomer(founding), Some(census)) = (&self.stage, &self.census)
             && self.have_peers_answered()
             && founding.may_found(census)
+&& !self.awaits_holder()
             // A replica that has only just opened its store may know a larger set.
             && !self.awaits_metadata(&|_| true)
         {

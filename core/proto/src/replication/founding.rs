@@ -5,9 +5,13 @@
 //! So it asks a few *witnesses* which replicas they list (LIST, LISTED), and adds those to its set. It relies on the answers only
 //! if they do not come from an island of other newcomers; see [`Standing`]. If a seed has been live since the opening, one must answer.
 //!
-//! Two things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, and writes of
-//! other members in this replica's own store. Either rules out founding, until a replica answers or an operator forgets them.
+//! Three things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, a holder, and
+//! writes of other members in this replica's own store. Each rules out founding, until a replica answers or an operator forgets them.
 
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::ack_messages::StoreKey;
 use super::census::{Census, Listed, Standing, Witness};
 use crate::id::{NodeName, RunId};
 use crate::sorted::{SortedMap, SortedSet};
@@ -15,6 +19,9 @@ use crate::view::MemberState;
 
 /// After this many rounds of questions the witnesses that have answered are enough. Chosen.
 const ROUNDS_FOR_ALL: u32 = 3;
+
+/// How many holders a witness names. Chosen.
+pub const HOLDERS_NAMED: usize = 16;
 
 #[derive(Debug, Default)]
 pub struct Founding {
@@ -28,6 +35,9 @@ pub struct Founding {
     pub keepers: SortedSet<NodeName>,
     /// The other members whose writes this replica has loaded without a replica set.
     pub co_writers: SortedSet<NodeName>,
+    /// The holders that each witness has named last, and those that an operator has forgotten here.
+    named: SortedMap<RunId, Vec<NodeName>>,
+    forgotten: SortedSet<NodeName>,
 }
 
 #[derive(Debug)]
@@ -64,13 +74,18 @@ impl Founding {
     pub fn next_round<'a>(&'a mut self, census: &'a Census) -> impl Iterator<Item = RunId> + 'a {
         self.rounds = self.rounds.saturating_add(1);
         self.answers.retain(|run, _| census.witnesses.iter().any(|witness| witness.run == *run));
-        let unasked = census.witnesses.iter().filter(|witness| self.standing_of(witness) != Some(Standing::Rooted));
+        let unasked = census.witnesses.iter().filter(|witness| {
+            self.standing_of(witness) != Some(Standing::Rooted) || self.named.contains_key(&witness.run)
+        });
         unasked.map(|witness| witness.run)
     }
 
-    pub fn on_answer(&mut self, census: &Census, from: RunId, standing: Standing, is_keeper: bool) {
+    pub fn on_answer(&mut self, census: &Census, from: RunId, standing: Standing, is_keeper: bool, holders: &[String]) {
         let is_witness = census.witnesses.iter().any(|witness| witness.run == from);
         let Some(listed) = census.members.iter().find(|listed| is_witness && listed.run == from) else { return };
+        let named = Vec::from_iter(holders.iter().take(HOLDERS_NAMED).filter_map(|name| NodeName::new(name).ok()));
+        self.named.retain(|&run, earlier| run != from && *earlier != named);
+        self.named.extend((!named.is_empty()).then_some((from, named)));
         if is_keeper {
             self.keepers.insert(listed.name.clone());
         } else {
@@ -80,10 +95,17 @@ impl Founding {
         self.answers.insert(from, if is_keeper { Standing::Unjoined } else { standing });
     }
 
+    /// The holders that this member or a witness knows of.
+    pub fn holders<'a>(&'a self, census: &'a Census, key: StoreKey) -> impl Iterator<Item = &'a NodeName> {
+        let all = census.holders_of(key).chain(self.named.values().flatten());
+        all.filter(|&name| *name != census.me.name && !self.forgotten.contains(name))
+    }
+
     /// Returns whether the member had stood in the way of founding.
-    pub fn forget(&mut self, name: &NodeName) -> bool {
+    pub fn forget(&mut self, name: &NodeName, is_holder: bool) -> bool {
+        self.forgotten.extend(is_holder.then(|| name.clone()));
         let is_seed = self.seed.take_if(|seed| seed.name == *name).is_some();
-        is_seed | self.keepers.remove(name) | self.co_writers.remove(name)
+        is_holder | is_seed | self.keepers.remove(name) | self.co_writers.remove(name)
     }
 
     /// Whether enough witnesses have answered, whatever their answers are worth.
@@ -110,8 +132,10 @@ impl Founding {
             // A node that is alone now has only its own experience.
             None => best.unwrap_or(seeds.standing),
         };
+        // A chain of single seeds can end at a member that has not reached its own.
+        let weakest = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).fold(anchor, Ord::min);
         let is_rooted = [Some(seeds.standing), Some(anchor), best].contains(&Some(Standing::Rooted))
-            || seeds.standing.min(anchor) == Standing::Anchored;
+            || seeds.standing.min(weakest) == Standing::Anchored;
         let is_refuted = !self.keepers.is_empty() || !self.co_writers.is_empty();
         is_rooted && !is_refuted && !seeds.is_calling && self.has_heard_enough(census)
     }

@@ -8,6 +8,7 @@
 //! | [`partners`], [`newcomers`], [`follow_ups`] | which peer is asked next |
 //! | [`catch_up`] | what an interrupted first catch-up still lacks |
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
+//! | [`holdings`], [`holes`] | what each member stores and retains, and which events a replica lacks |
 //! | [`audience`] | the members that may have a restricted write |
 //! | [`notary`] | signing and verifying data |
 //! | [`baseline`] | the data that is accepted without a signature |
@@ -27,6 +28,8 @@ pub mod exchange;
 pub mod follow_ups;
 pub mod founding;
 pub mod hand_over;
+pub mod holdings;
+pub mod holes;
 pub mod messages;
 pub mod newcomers;
 pub mod notary;

@@ -12,6 +12,9 @@
 //! | its process has provably exited, and had no store | its address refuses connections |
 //! | it has been absent for `forget_dead`, and a majority of the set answers | |
 //!
+//! The vacated seat of a durable log remains as a *holder*: it counts towards no majority, but its member may have events that the
+//! others lack. Only an operator, or a durable replica that retains as much, releases it.
+//!
 //! A live member that has the collection open always takes its seat again. Any other doubt leaves a seat taken, which can delay
 //! an acknowledgement but cannot make it false.
 
@@ -21,6 +24,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::census::{Census, Listed};
+use super::holdings::Retention;
 use super::version_vector::Writer;
 use crate::id::{NodeName, RunId};
 use crate::replication::peers::ReplicaPeer;
@@ -47,7 +51,7 @@ pub struct Record {
     version: u64,
     /// The causal length.
     turn: u32,
-    /// For how many seconds a vacated seat had been taken.
+    /// The [`Retention`] of a log's replica or holder. For any other vacated seat, how many seconds it had been taken.
     tenure: u64,
 }
 
@@ -78,8 +82,9 @@ struct Seat {
 impl Record {
     /// A listed member that has the collection open as `writer`.
     pub fn new(listed: &Listed, writer: Writer) -> Record {
+        let tenure = listed.holdings.retention(writer).map_or(0, Retention::bits);
         let (name, run, writer) = (listed.name.as_str().into(), listed.run.get(), writer.get());
-        Record { name, run, writer, epoch: listed.epoch.0, version: listed.version.0, turn: 0, tenure: 0 }
+        Record { name, run, writer, epoch: listed.epoch.0, version: listed.version.0, turn: 0, tenure }
     }
 
     pub fn name(&self) -> &str {
@@ -90,9 +95,23 @@ impl Record {
         self.turn.is_multiple_of(2)
     }
 
+    fn retention(&self) -> Option<Retention> {
+        Retention::from_bits(self.tenure)
+    }
+
+    fn is_holder(&self) -> bool {
+        !self.is_taken() && self.retention().is_some()
+    }
+
+    /// Its part of the set's digest.
+    fn digest(&self) -> u64 {
+        if self.is_taken() { mix(self.writer) } else { u64::from(self.is_holder()) * mix(!self.writer) }
+    }
+
     fn supersedes(&self, other: &Record) -> bool {
         if self.writer == other.writer {
-            self.turn > other.turn
+            // An earlier release records no retention.
+            (self.turn, self.retention().is_some()) > (other.turn, other.retention().is_some())
         } else if self.run == other.run {
             self.version > other.version
         } else {
@@ -150,6 +169,15 @@ impl ReplicaSet {
         seated.map(|(name, _)| name).chain(unseated.map(|peer| &peer.name)).cloned().collect()
     }
 
+    pub fn holders(&self) -> impl Iterator<Item = &NodeName> {
+        self.seats.iter().filter(|(_, seat)| seat.record.is_holder()).map(|(name, _)| name)
+    }
+
+    /// `None` for a collection, and for a member of an earlier release.
+    pub fn retention(&self, name: &NodeName) -> Option<Retention> {
+        self.seats.get(name)?.record.retention()
+    }
+
     /// Whether a live run holds a seat although the member table does not show its opening yet.
     pub fn awaits_metadata(&self, census: &Census, may_answer: &dyn Fn(&Listed) -> bool) -> bool {
         let is_running = |name, seat: &Seat| {
@@ -166,11 +194,16 @@ impl ReplicaSet {
     }
 
     /// Applies what the member table shows. `peers`: the members that it lists with the collection open, sorted by name.
-    pub fn observe(&mut self, now: Instant, peers: &[ReplicaPeer], census: &Census) {
+    pub fn observe(&mut self, now: Instant, peers: &[ReplicaPeer], census: &Census, is_log: bool) {
         for peer in peers {
             let Some(listed) = census.get(&peer.name) else { continue };
             let old = self.seats.get(&peer.name).map(|seat| &seat.record);
             if old.is_some_and(|old| old.is_taken() && old.writer == peer.writer.get()) {
+                if let Some(seat) =
+                    self.seats.get_mut(&peer.name).filter(|seat| is_log && seat.record.retention().is_none())
+                {
+                    seat.record.tenure = Record::new(listed, peer.writer).tenure;
+                }
                 continue;
             }
             let seen = Record::new(listed, peer.writer);
@@ -178,7 +211,9 @@ impl ReplicaSet {
                 None => seen,
                 Some(old) if seen.supersedes(old) => seen,
                 Some(old) if old.is_taken() || !peer.is_live => continue,
-                Some(old) if old.writer == seen.writer => Record { turn: old.turn.wrapping_add(1), ..old.clone() },
+                Some(old) if old.writer == seen.writer => {
+                    Record { turn: old.turn.wrapping_add(1), tenure: seen.tenure, ..old.clone() }
+                }
                 // The member table lags behind, and the next census shows the later opening.
                 Some(old) if old.run == seen.run => continue,
                 // This run's clock is behind its predecessor's.
@@ -192,14 +227,24 @@ impl ReplicaSet {
             if peer.is_some_and(|peer| peer.is_live) {
                 seat.absent_since = None;
             } else if seat.is_given_up(listed, peer.is_some(), census) {
-                given_up.push(name.clone());
+                given_up.push((name.clone(), listed.is_none()));
             } else {
                 seat.absent_since.get_or_insert(now);
                 let successor = listed.filter(|listed| listed.epoch.0 > seat.record.epoch);
                 seat.successor = successor.map(|listed| listed.run).or(seat.successor);
             }
         }
-        given_up.iter().for_each(|name| _ = self.vacate(now, name));
+        for (name, is_forgotten) in given_up {
+            self.vacate(now, &name);
+            if is_forgotten {
+                self.release(now, &name);
+            }
+        }
+        let is_forgotten =
+            |name: &&NodeName| census.forgotten.iter().any(|run| run.get() == self.seats[*name].record.run);
+        Vec::from_iter(self.holders().filter(is_forgotten).cloned())
+            .iter()
+            .for_each(|name| _ = self.release(now, name));
     }
 
     /// Merges the records of a peer, a witness or the disk. Records with an invalid name, or with this member's, are skipped.
@@ -209,7 +254,7 @@ impl ReplicaSet {
             let is_news = match self.seats.get(&name) {
                 Some(seat) => record.supersedes(&seat.record),
                 // Otherwise two replicas would keep evicting each other's vacated seats.
-                None => record.is_taken() || self.seats.len() - self.taken < VACATED_MAX,
+                None => record.is_taken() || record.is_holder() || self.seats.len() - self.taken < VACATED_MAX,
             };
             if is_news {
                 self.put(now, name, record);
@@ -220,7 +265,16 @@ impl ReplicaSet {
     /// Returns whether the seat was taken.
     pub fn vacate(&mut self, now: Instant, name: &NodeName) -> bool {
         let Some(seat) = self.seats.get(name).filter(|seat| seat.record.is_taken()) else { return false };
-        let (turn, tenure) = (seat.record.turn + 1, now.since(seat.since).as_secs());
+        let stored = seat.record.retention().filter(|retention| retention.is_durable());
+        let (turn, tenure) = (seat.record.turn + 1, stored.map_or(now.since(seat.since).as_secs(), Retention::bits));
+        self.put(now, name.clone(), Record { turn, tenure, ..seat.record.clone() });
+        true
+    }
+
+    /// Returns whether the member was a holder.
+    pub fn release(&mut self, now: Instant, name: &NodeName) -> bool {
+        let Some(seat) = self.seats.get(name).filter(|seat| seat.record.is_holder()) else { return false };
+        let (turn, tenure) = (seat.record.turn.saturating_add(2), now.since(seat.since).as_secs());
         self.put(now, name.clone(), Record { turn, tenure, ..seat.record.clone() });
         true
     }
@@ -233,22 +287,19 @@ impl ReplicaSet {
     }
 
     fn put(&mut self, now: Instant, name: NodeName, record: Record) {
-        let old = self.seats.get(&name).filter(|old| old.record.is_taken());
-        let old = old.map(|old| (old.record.writer, old.since));
-        if let Some((writer, _)) = old {
-            (self.taken, self.digest) = (self.taken - 1, self.digest.wrapping_sub(mix(writer)));
+        let old = self.seats.get(&name);
+        let was_taken = old.is_some_and(|old| old.record.is_taken());
+        let grows = record.is_taken() && !was_taken;
+        if grows && self.taken == SEATS_MAX {
+            return;
         }
-        if record.is_taken() {
-            if self.taken == SEATS_MAX {
-                return;
-            }
-            (self.taken, self.digest) = (self.taken + 1, self.digest.wrapping_add(mix(record.writer)));
-        }
+        self.taken = self.taken + usize::from(record.is_taken()) - usize::from(was_taken);
+        self.digest = self.digest.wrapping_add(record.digest()).wrapping_sub(old.map_or(0, |old| old.record.digest()));
         self.version += 1;
-        if old.is_none() && record.is_taken() {
+        if grows {
             self.growth = self.version;
         }
-        let since = old.map_or(now, |(_, since)| since);
+        let since = old.filter(|_| !grows).map_or(now, |old| old.since);
         self.seats.insert(name, Seat { record, since, changed: self.version, absent_since: None, successor: None });
         if self.seats.len() - self.taken > VACATED_MAX {
             self.evict();

@@ -233,8 +233,9 @@ impl LogSession {
             .apply(now, actions, |log, out| collect(out, |out| sequencer.step(now, status, is_wanted, log, out)))
     }
 
-    pub fn take_stall_warning(&mut self) -> Option<String> {
-        self.sequencer.as_mut()?.take_warning()
+    /// About a stalled order, or about lost events.
+    pub fn take_warning(&mut self, now: Instant) -> Option<String> {
+        self.sequencer.as_mut().and_then(Sequencer::take_warning).or_else(|| self.session.replica.take_gap_warning(now))
     }
 
     /// Whether the worker must run after a local append.
@@ -325,6 +326,10 @@ impl Replicated for Log {
 
     fn is_repair_stalled(&self) -> bool {
         Log::is_repair_stalled(self)
+    }
+
+    fn awaited_for_gap(&self) -> &[NodeName] {
+        Log::awaited_for_gap(self)
     }
 
     fn silent_source(&self) -> Option<&NodeName> {

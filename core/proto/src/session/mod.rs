@@ -83,6 +83,10 @@ pub trait Replicated {
     fn silent_source(&self) -> Option<&NodeName> {
         None
     }
+    /// The absent members that may have events which all others have removed.
+    fn awaited_for_gap(&self) -> &[NodeName] {
+        &[]
+    }
     fn deadline(&self) -> Option<Instant>;
     fn receive(&mut self, now: Now, delivery: &Delivery, out: Output<'_>);
     fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: Output<'_>);
@@ -168,6 +172,8 @@ pub struct News {
     /// Events that are now in the store, if the log is observed.
     pub written: Option<Batch>,
     pub confirmed: Vec<u64>,
+    /// Waits that can never succeed: see [`Session::check_copies`].
+    pub failed: Vec<u64>,
     pub exchanged: Vec<Ended>,
     /// The journal must be flushed by this time.
     pub flush_at: Option<Instant>,
@@ -325,6 +331,8 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// Runs any step of the replica, and notes what follows from it.
     pub fn apply<T>(&mut self, now: Now, actions: &mut Actions, step: impl FnOnce(&mut R, Output<'_>) -> T) -> T {
         let value = step(&mut self.replica, Output { actions, news: &mut self.news });
+        let last = self.replica.last_write();
+        append(&mut self.news.failed, self.replica.peers_mut().acks.take_failed(last));
         if !self.is_complete && self.replica.is_complete() {
             (self.is_complete, self.news.is_complete) = (true, true);
             // No application has heard of a parked copy's shortfall, so it passes its backlog on.
@@ -416,11 +424,26 @@ impl<R: Replicated + ?Sized> Session<R> {
             let text = format!("{}: this node has no data_dir; set it, or wait for another member", self.label);
             return Err(Error::new(Code::State, text));
         }
+        self.check_copies(write, demand)?;
         let wait = self.replica.peers_mut().acks.wait_for(now, Goal::new(write, last, demand), &mut actions.outgoing);
         if demand.is_durable {
             self.request_flush(now.mono);
         }
         Ok(wait)
+    }
+
+    /// `E_LOST` if retention has made a wait hopeless.
+    pub fn check_copies(&mut self, write: u64, demand: Demand) -> Result<()> {
+        let (last, label) = (self.replica.last_write(), &self.label);
+        let (goal, acks) = (Goal::new(write, last, demand), &mut self.replica.peers_mut().acks);
+        if !acks.is_hopeless(goal) {
+            return Ok(());
+        }
+        acks.on_failure(goal, last);
+        let text = format!(
+            "{label}: retention has removed this event or earlier ones before enough members had stored them; append them again, and wait sooner or keep events longer"
+        );
+        Err(Error::new(Code::Lost, text))
     }
 
     pub fn complete(&mut self, confirmed: Vec<u64>) {
@@ -565,6 +588,7 @@ impl News {
         let has_lists = !(self.changed.is_empty()
             && self.edits.is_empty()
             && self.confirmed.is_empty()
+            && self.failed.is_empty()
             && self.exchanged.is_empty());
         let has_flags = self.is_complete || self.is_readable || self.has_progressed || self.is_closed;
         !has_lists && !has_flags && self.written.is_none() && self.flush_at.is_none()

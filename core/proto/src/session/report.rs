@@ -50,7 +50,7 @@ impl<R: Replicated + ?Sized> Session<R> {
             Shortfall::Unreached(down) => {
                 let down = list(down.iter()).unwrap_or_default();
                 let text = format!(
-                    "{label} may lack data: no complete replica is up; restart the replicas that are down ({down}), or forget them"
+                    "{label} may lack data: no complete replica is up; restart the replicas that are down ({down}), or forget those that are gone for good"
                 );
                 (text, Severity::Warning)
             }
@@ -61,7 +61,11 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// The cause and the remedy, if the first catch-up or a repair waits for another member.
     pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {
         let replicas = &self.acks().replicas;
-        let for_repair = list(replicas.missing().iter().filter(|_| self.replica.is_repair_stalled()));
+        let for_repair = list(
+            replicas
+                .absent()
+                .filter(|name| self.replica.is_repair_stalled() || self.replica.awaited_for_gap().contains(name)),
+        );
         let Some(sources) = for_repair.or_else(|| list(self.replica.peers().catch_up.awaited(replicas))) else {
             let source = self.replica.silent_source()?.as_str();
             let cause = format!("{} has only part of its data, and waits for {source:?} to send the rest", self.label);

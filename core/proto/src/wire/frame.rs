@@ -181,6 +181,12 @@ pub const LISTS_REPLICAS: u64 = 4;
 /// A flag in [`Traits`]: the member's identity signs its run's key and its changes of the cluster's keys. It understands REVOKED.
 pub const SIGNS_KEY: u64 = 8;
 
+/// A flag in [`Traits`]: the member had stored collections or logs when it started, or could not tell.
+pub const HAS_STORES: u64 = 16;
+
+/// A flag in [`Traits`]: while it joins, the member answers STATE_PULL with a JOIN that has all its metadata.
+pub const SHOWS_METADATA: u64 = 32;
+
 /// log2 of the maximum number of buckets in a DIGEST. That many 4-byte sums still fit in the smallest datagram.
 pub const BUCKET_BITS_MAX: u32 = 7;
 

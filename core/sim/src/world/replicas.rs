@@ -57,10 +57,8 @@ impl World {
     pub fn attach_disk(&mut self, i: NodeIndex, disk: &Disk) {
         let node = &mut self.nodes[i];
         let names = disk.directory().names().unwrap_or_default();
-        names
-            .iter()
-            .filter_map(|name| store_names::key_of_entry(name))
-            .for_each(|key| node.engine.set_stored(key, true));
+        let keys = names.iter().filter_map(|name| store_names::key_of_entry(name)).collect();
+        node.engine.resume_stores(node.clock.now(self.now), Some(keys));
         node.replicas.disk = Some((disk.clone(), disk.life()));
         self.attach_voter_store(i, disk);
     }

@@ -24,11 +24,11 @@ pub(super) fn answer(node: &Arc<Shared>, job: &mut Job) -> Result<()> {
     let mut audited = Vec::new();
     for collection in Member(node).collections() {
         audit_collection(&collection, &mut audit, job)?;
-        audited.push(collection.session(|session| session.acks().store_key));
+        audited.push(collection.session(|session| session.acks().replicas.store_key));
     }
     for log in Member(node).logs() {
         audit_log(&log, &mut audit, job)?;
-        audited.push(log.session(|session| session.acks().store_key));
+        audited.push(log.session(|session| session.acks().replicas.store_key));
     }
     for entry in std::fs::read_dir(&config.data_dir).into_iter().flatten().flatten().map(|entry| entry.file_name()) {
         if entry.to_str().and_then(key_of_entry).is_some_and(|key| !audited.contains(&key)) {

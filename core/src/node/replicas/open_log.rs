@@ -146,6 +146,7 @@ impl OpenLog {
         }
         ready.iter().for_each(|queue| queue.announce());
         self.waiters.complete(&news.confirmed, &news.exchanged);
+        self.waiters.fail(&news.failed);
         if news.is_closed {
             self.disconnect();
         }

@@ -1,7 +1,7 @@
 //! The callers that wait for an acknowledgement or an exchange, alike for collections and logs.
 //!
 //! Their callbacks must not block, and run without any lock. A callback is dropped without a call if its handle, its session or the
-//! node is closed first, or if the node has left.
+//! node is closed first, if the node has left, or if the wait can never succeed.
 
 use std::sync::Arc;
 
@@ -46,6 +46,14 @@ impl Waiters {
         for ended in exchanged {
             let waiting = ended.id.and_then(|id| self.exchanges.lock().remove(&id));
             waiting.into_iter().for_each(|(_, f)| f(ended.clone().result()));
+        }
+    }
+
+    /// Their callers ask the session for the cause.
+    pub fn fail(&self, failed: &[u64]) {
+        for id in failed {
+            let waiting = self.waits.lock().remove(id);
+            drop(waiting);
         }
     }
 
@@ -100,7 +108,10 @@ impl<'a> Caller<'a> {
         let Some(id) = self.wait_start(write, demand, Box::new(move || tx.send(())))? else { return Ok(()) };
         match rx.receive(wait.deadline()).await {
             Ok(()) => Ok(()),
-            Err(RecvTimeoutError::Disconnected) => Err(self.handle.interrupted()),
+            Err(RecvTimeoutError::Disconnected) => {
+                self.open.session(|session| session.check_copies(write, demand))?;
+                Err(self.handle.interrupted())
+            }
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 from typing import Any, Callable, Optional, TypeVar
 
@@ -22,7 +23,7 @@ from bruit._convert import Duration, seconds
 from bruit._exchange import Exchange, exchange_from_bytes
 from bruit._loop_waker import expecting, finished
 from bruit._text import TextBase
-from bruit.errors import TimeoutError
+from bruit.errors import CanceledError, StateError, TimeoutError
 
 C = TypeVar("C", bound="Waits[Any]")
 
@@ -51,6 +52,9 @@ async def confirmed(
         finally:
             stop(wait)
     if error is not None:
+        # Retention may have ended the wait.
+        with contextlib.suppress(CanceledError, StateError, TimeoutError):
+            return check()
         raise error
 
 

@@ -44,6 +44,11 @@ impl Engine {
         self.must_be_member()?;
         self.require(Role::MANAGER, "forget members")?;
         let Some(peer) = self.members.find_name(name) else {
+            if let Some((run, incarnation)) = self.open.holders.run_of(name) {
+                self.mark_forgotten(now, run, incarnation, self.config.forget_left.max(self.out_of_touch(now)));
+                self.finish(now, out);
+                return Ok(());
+            }
             return Err(Error::new(Code::NotFound, format!("no member {name:?} is listed; nothing changed")));
         };
         let entry = self.members.get(peer).expect("the index knows whom the table lists");
@@ -108,6 +113,7 @@ impl Engine {
     }
 
     pub(super) fn mark_forgotten(&mut self, now: Now, run: RunId, incarnation: Incarnation, left: Duration) {
+        self.open.holders.forget(run);
         if let NoteResult::News { number, dropped } = self.departed.forgotten.note(now.mono, run, incarnation, left) {
             self.counters.forgets += 1;
             self.counters.forgets_dropped += u64::from(dropped);
@@ -151,6 +157,9 @@ impl Engine {
         }
         self.departed.next_sweep = next.map(|n| n.max(now.mono + FORGET_EVERY));
         for peer in over {
+            let marked =
+                self.members.get(peer).filter(|e| self.departed.forgotten.covers(now.mono, e.run, e.incarnation));
+            marked.into_iter().for_each(|entry| self.open.holders.forget(entry.run));
             self.remove_member(peer, out);
         }
     }

@@ -200,6 +200,9 @@ impl Engine {
         self.detection.suspicions.clear(peer);
         self.detection.probe.forget(old);
         self.on_run_gone(old, out);
+        if before.as_ref().is_some_and(|member| member.state < MemberState::Dead) {
+            self.note_departure(peer);
+        }
         self.messaging.lanes.forget(old);
         self.messaging.queries.receipts.forget(old);
         self.detection.probe.reliability.forget(old);
@@ -448,6 +451,9 @@ impl Engine {
     }
 
     pub(in crate::engine) fn set_status(&mut self, now: Now, peer: Peer, status: MemberState, age: u64) {
+        if status >= MemberState::Dead && self.members.get(peer).is_some_and(|entry| entry.is_live()) {
+            self.note_departure(peer);
+        }
         self.change(peer, |e| {
             if e.status != status {
                 e.status = status;

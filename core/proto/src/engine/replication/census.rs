@@ -2,6 +2,7 @@
 //!
 //! Any member answers LIST, whether or not it has the collection open, because only the member table remembers dead replicas.
 
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -16,6 +17,7 @@ use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Outbox, Via};
 use crate::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
 use crate::replication::census::{Census, Listed, Seeds, Standing, Witness};
+use crate::replication::founding::HOLDERS_NAMED;
 use crate::replication::replica_set::{Record, SEATS_MAX};
 use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
@@ -23,7 +25,7 @@ use crate::time::{Duration, Instant, Now, nanos};
 use crate::view::MemberState;
 use crate::wire::cache;
 use crate::wire::certificate::Role;
-use crate::wire::frame::{ItemKind, LISTS_REPLICAS, Traits};
+use crate::wire::frame::{HAS_STORES, ItemKind, LISTS_REPLICAS, SHOWS_METADATA, Traits};
 
 /// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Chosen.
 const WITNESSES: usize = 3;
@@ -59,9 +61,13 @@ impl Engine {
     /// Tells other members that this node answers LIST. Call it before the start. Otherwise newcomers treat the node like
     /// one of an earlier release.
     pub fn offer_replica_lists(&mut self) {
+        self.add_flags(LISTS_REPLICAS | SHOWS_METADATA);
+    }
+
+    pub(super) fn add_flags(&mut self, added: u64) {
         self.change(self.members.me(), |entry| {
             let Traits { protocol_min, flags, max_message, .. } = entry.traits();
-            let flags = flags | LISTS_REPLICAS;
+            let flags = flags | added;
             entry.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof: &[] });
         });
     }
@@ -122,6 +128,7 @@ impl Engine {
             members,
             forgotten: self.departed.forgotten.runs(now.mono).collect(),
             exits: self.open.exits.proven.iter().copied().collect(),
+            departed: self.departed_holders().collect(),
             seeds: self.seeds_reached(),
             redialed_at: self.redialed_at(),
             witnesses: oldest.iter().chain(seeds).map(witness).collect(),
@@ -136,7 +143,18 @@ impl Engine {
         let state = if self.role_in(entry) == Role::ReadOnly && run != self.run() { MemberState::Left } else { state };
         let refused_at = self.open.census.refusals.get(&run).copied();
         let (version, lists_replicas) = (entry.metadata.have(), entry.traits().flags & LISTS_REPLICAS != 0);
-        Listed { name: entry.name.clone(), run, epoch, state, version, refused_at, lists_replicas }
+        let (is_resumed, holdings) = (entry.traits().flags & HAS_STORES != 0, entry.metadata.holdings());
+        Listed {
+            name: entry.name.clone(),
+            run,
+            epoch,
+            state,
+            version,
+            refused_at,
+            lists_replicas,
+            is_resumed,
+            holdings,
+        }
     }
 
     fn seeds_reached(&self) -> Seeds {
@@ -175,8 +193,10 @@ impl Engine {
         });
         // A collection may be merely parked here. Opening its store takes that off the list.
         let is_open = self.open.logs.iter().any(|(open, _)| *open == id);
-        let is_stored =
-            matches!(ack_messages::read(rest), Ok(Some(Inquiry { store })) if self.open.census.stores.contains(&store));
+        let key = ack_messages::read(rest).ok().flatten().map(|Inquiry { store }| store);
+        let is_stored = key.is_some_and(|key| self.is_stored(key) || self.open.holders.is_unlisted);
+        let holders = self.departed_holders().filter(|(_, keys)| key.is_some_and(|key| keys.contains(&key)));
+        let holders = Vec::from_iter(holders.take(HOLDERS_NAMED).map(|(name, _)| String::from(&*name)));
         let testimony = Testimony {
             standing: self.seeds_reached().standing,
             has_closed_store: is_stored && !is_open,
@@ -184,6 +204,7 @@ impl Engine {
             parking_space: self.parking_space() as u64,
         };
         let bytes = ack_messages::append(messages::listed(id), &testimony);
+        let bytes = if holders.is_empty() { bytes } else { ack_messages::append(bytes, &holders) };
         let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
         self.try_send_item(now, to, lane_item, out);
     }

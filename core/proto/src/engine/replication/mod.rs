@@ -7,6 +7,7 @@
 mod backlog;
 mod census;
 mod exits;
+mod holders;
 pub(super) mod read_only;
 pub(super) mod stall;
 
@@ -25,6 +26,7 @@ use crate::membership::rumor::Aspect;
 use crate::message::{Body, DATA_TOPIC, ToAll};
 use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Destination, Outbox, Via};
+use crate::replication::holdings::Holdings;
 use crate::replication::version_vector::Writer;
 use crate::sorted::sort_by;
 use crate::time::{Duration, Instant, Now, Wall};
@@ -44,7 +46,7 @@ pub(super) struct Open {
     census: census::CensusState,
     exits: exits::Exits,
     pub(in crate::engine) process: Option<Process>,
-    has_store: bool,
+    pub(in crate::engine) holders: holders::Holders,
     parked_bytes: usize,
 }
 
@@ -67,11 +69,6 @@ impl Engine {
         self.open.logs = open.into();
         self.resign_closed_logs(now, out);
         Ok(())
-    }
-
-    /// Call it before a stored collection or log is announced. Its seat must outlast this process.
-    pub fn note_store(&mut self) {
-        self.open.has_store = true;
     }
 
     /// When this node started, if it has neither seeds nor other members.
@@ -139,9 +136,12 @@ impl Engine {
         // Nobody may rely on its copies.
         let open = &Vec::from_iter(open.iter().copied().chain(self.caches.openings()).filter(|_| !self.is_read_only()));
         let me = self.members.me();
+        let holders::Holders { own_stores: stores, own_logs: logs, .. } = &self.open.holders;
+        let logs = open.iter().filter_map(|&(_, writer)| Some((writer, *logs.get(&writer)?)));
+        let holdings = Holdings::encode(logs, stores.iter().copied().filter(|_| !self.is_read_only()));
         let process =
-            self.open.process.map(|process| (process, self.open.has_store || !self.config.data_dir.is_empty()));
-        let changed = self.change(me, |entry| entry.metadata.set_collections(now.mono, open, process));
+            self.open.process.map(|process| (process, !stores.is_empty() || !self.config.data_dir.is_empty()));
+        let changed = self.change(me, |entry| entry.metadata.set_collections(now.mono, open, &holdings, process));
         let has_changed = changed.expect("a node is always in its own table")?;
         if has_changed {
             self.spread(now, me, Aspect::Metadata);

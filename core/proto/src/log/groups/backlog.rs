@@ -1,7 +1,7 @@
 //! Feeds a coordinator with the group's unfinished events, in the order of its replica.
 //!
 //! A jump in a writer's numbers reveals events that this replica lacks. They are sought at each live replica, because retention can
-//! differ. If none has them and none is down, they are finished, and counted as missing.
+//! differ. If none has them, and no replica or holder is down, they are finished, and counted as missing.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -121,7 +121,8 @@ impl Backlog {
         absent.runs().for_each(|(first, seq)| self.passed.raise(Dot { seq, ..first }));
         let is_compacted =
             log.settings.keep.removes_single() && log.loss.is_none() && !log.is_restoring() && !self.has_damage;
-        if is_compacted && absent.runs().all(|(first, _)| !log.floor().covers(first))
+        let replicas = &log.peers.acks.replicas;
+        if is_compacted && !replicas.compacts_more() && absent.runs().all(|(first, _)| !log.floor().covers(first))
             || log.rules.lack(Mutant::SeeksNoJobs)
         {
             self.give_up(&absent, ledger);
@@ -152,15 +153,17 @@ impl Backlog {
             return false;
         }
         let Search { wanted, has_silence, .. } = self.search.take().expect("it was found above");
-        if !has_silence && cx.log.peers.acks.replicas.missing().is_empty() {
+        let replicas = &cx.log.peers.acks.replicas;
+        let absent = replicas.absent().next();
+        if !has_silence && absent.is_none() && replicas.knows_absent() {
             self.give_up(&wanted, ledger);
         } else if !wanted.is_empty() {
             self.deferred.join(&wanted);
             self.retry_at = cx.now.mono + PATIENCE;
             let count = self.deferred.count();
-            cx.warning = Some(format!(
-                "only a replica that is down may have {count} of its events; start or forget that member"
-            ));
+            let member = absent.map_or("that member".into(), |name| format!("{:?}", name.as_str()));
+            cx.warning = replicas.knows_absent().then(|| format!(
+"only a replica that is down may have {count} of its events; start {member}, or forget it if it is gone for good"));
         }
         true
     }

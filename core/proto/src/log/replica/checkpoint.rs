@@ -7,9 +7,9 @@ use crate::log::census::{Census, RepairNotes, Uncounted};
 use crate::log::pages::Job;
 use crate::log::positions::POSITIONS;
 use crate::log::recovery::{self, Mark};
-use crate::log::retention::Keep;
+use crate::log::retention::{Keep, MEMORY_BYTES};
 use crate::log::total_order::ORDER;
-use crate::replication::version_vector::VersionVector;
+use crate::replication::version_vector::{Dot, VersionVector};
 use crate::sorted::sort;
 use crate::time::Now;
 
@@ -41,17 +41,28 @@ impl Log {
         // The sequencer needs the events to order them causally.
         let is_ordering = self.order.has_unordered() && self.order_stall.is_none();
         let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();
-        let before = self.expired_before(until.unwrap_or(u64::MAX));
+        let before = self.expired_before(until.into_iter().chain(self.first_awaited()).min().unwrap_or(u64::MAX));
         let cut = self.index.has_span_before(before).then(|| {
             self.positions.cut(before);
             self.last_ones.cut(before);
             self.loss.take_if(|loss| loss.position <= before);
             Job::Cut { before, index: self.index.cut(before) }
         });
+        if cut.is_some() {
+            self.peers.acks.holes.expired = self.floor().clone();
+        }
         // First, so that the store knows the positions of all records that it forgets.
         self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
         out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
         self.verify_next(out);
+    }
+
+    /// Where the own events begin that a wait still needs. They stay unless the log has outgrown `keep_bytes` by [`MEMORY_BYTES`].
+    fn first_awaited(&self) -> Option<u64> {
+        let has_room = self.size().1 < self.settings.keep.bytes.saturating_add(MEMORY_BYTES);
+        let (seq, mut settled) = (self.peers.acks.awaited_after().filter(|_| has_room)?, self.stored.clone());
+        settled.set(Dot { writer: self.writer(), seq });
+        self.index.first_unknown(&settled, 0)
     }
 
     /// The position before which the store may forget its records.

@@ -135,6 +135,7 @@ impl Log {
         let write =
             |w: &mut Bytes<'_>| if is_refused { event.write_withheld(w) } else { w.0.extend_from_slice(record) };
         let writer = event.dot.writer;
+        self.note_superseded(Dot { writer, seq: self.taken.get(writer) + 1 }, event.dot.seq - 1);
         let is_last = event.more == 0 || self.rules.lack(Mutant::StoresPartOfBatch);
         if is_last && !self.unfinished.has(writer) {
             self.queue(what, write);
@@ -190,12 +191,21 @@ impl Log {
     /// Records that no member has these events, and continues after them.
     pub(in crate::log) fn take_gap(&mut self, gap: Vec<(Dot, u64)>) {
         self.counts.gaps += 1;
+        gap.iter().for_each(|&(first, last)| self.peers.acks.holes.add_gap(first, last));
         self.leave_out(gap, write_gap);
     }
 
     /// The same for events that gave way to later ones. Only readers that began before are told.
     pub(in crate::log) fn take_removed(&mut self, removed: Vec<(Dot, u64)>) {
+        removed.iter().for_each(|&(first, last)| self.note_superseded(first, last));
         self.leave_out(removed, write_removed);
+    }
+
+    /// A replica that compacts would have removed these events too.
+    fn note_superseded(&mut self, first: Dot, last: u64) {
+        if first.seq <= last && !self.settings.keep.removes_single() {
+            self.peers.acks.holes.add_superseded(first, last);
+        }
     }
 
     fn leave_out(&mut self, events: Vec<(Dot, u64)>, write: impl FnOnce(&mut Bytes<'_>, &[(Dot, u64)])) {

@@ -95,6 +95,9 @@ impl Acks {
         if let Some(vector) = vector {
             let has_all = has.seq >= dot.seq && vector.is_covered_by(held);
             outgoing.extend(self.have(asker, confirmed, (has_all && may_confirm).then(|| vector.digest())));
+            if !has_all {
+                self.unmet = vector;
+            }
             return is_urgent && !has_all && !self.is_leaving();
         }
         if confirmed.seq >= dot.seq {
@@ -163,6 +166,8 @@ impl Acks {
         let may_be_lost = set.is_none();
         let (writer, is_resumed) = (self.writer.get(), self.replicas.is_resumed());
         let answer = Answer { writer, digest, set, is_settled, is_leaving, covers, is_resumed, is_durable };
-        Some(Outgoing { to, bytes: ack_messages::append(bytes, &answer), may_be_lost })
+        let missing = self.holes.of(known.writer).filter(|_| !self.replicas.rules.lack(Mutant::AcksGaps));
+        let bytes = missing.iter().fold(ack_messages::append(bytes, &answer), ack_messages::append);
+        Some(Outgoing { to, bytes, may_be_lost })
     }
 }

@@ -1,0 +1,108 @@
+//! Which members may have data that this replica lacks.
+//!
+//! A *holder* has left the replica set with a stored copy. It blocks the founding of a new set and the skipping of events, but not
+//! reads, writes or an established majority. So a graceful restart is as safe as a crash, which keeps the member in the set.
+
+use alloc::vec::Vec;
+
+use super::super::holdings::Retention;
+use super::{Enrollment, Mutant};
+use crate::id::NodeName;
+use crate::sorted::SortedSet;
+use crate::time::Instant;
+
+impl Enrollment {
+    pub fn holders(&self) -> &[NodeName] {
+        &self.holders
+    }
+
+    /// The holders that are not running, other than those that a live replica is about to replace.
+    pub fn holders_down(&self) -> impl Iterator<Item = &NodeName> {
+        let is_live = |name| self.census().and_then(|census| census.get(name)).is_some_and(|listed| listed.is_live());
+        let live = self.live().filter_map(|peer| self.set.retention(&peer.name)).filter(|it| it.is_durable());
+        let is_replaced =
+            move |name| self.set.retention(name).is_some_and(|it| live.clone().any(|other| !it.exceeds(other)));
+        self.holders.iter().filter(move |&name| !is_live(name) && !is_replaced(name))
+    }
+
+    /// The missing members of the set, and the holders.
+    pub fn absent(&self) -> impl Iterator<Item = &NodeName> {
+        self.missing.iter().chain(&self.holders)
+    }
+
+    /// Whether a holder keeps this replica from founding a set. One with a stored copy may be that holder under a new name.
+    pub fn awaits_holder(&self) -> bool {
+        !self.holders.is_empty() && !self.is_resumed
+    }
+
+    /// Whether the live replicas have said who is absent.
+    pub fn knows_absent(&self) -> bool {
+        self.others().is_some() || self.has_peers() && self.have_peers_answered()
+    }
+
+    /// Whether this replica keeps events that this member has removed.
+    pub fn outlasts(&self, name: &NodeName) -> bool {
+        exceeds(self.retention, self.set.retention(name))
+    }
+
+    /// The same for compaction alone.
+    pub fn compacts_less_than(&self, name: &NodeName) -> bool {
+        self.retention.zip(self.set.retention(name)).is_some_and(|(own, other)| own.compacts_less(other))
+    }
+
+    /// The absent members that may still have events which `source` has removed.
+    pub fn absent_beyond<'a>(&'a self, source: &'a NodeName) -> impl Iterator<Item = &'a NodeName> {
+        let may_be_running =
+            |name| self.census().is_some_and(|all| all.get(name).is_some_and(|one| all.may_be_running(one)));
+        self.absent().filter(move |&name| {
+            let kept = self.set.retention(name).filter(|retention| retention.is_durable() || may_be_running(name));
+            exceeds(kept, self.set.retention(source))
+        })
+    }
+
+    /// Whether any replica or holder keeps more than that member.
+    pub fn is_exceeded(&self, name: &NodeName) -> bool {
+        self.retentions().chain(self.retention).any(|other| exceeds(Some(other), self.set.retention(name)))
+    }
+
+    /// The same for this replica.
+    pub fn has_wider_seat(&self) -> bool {
+        self.retentions().any(|other| exceeds(Some(other), self.retention))
+    }
+
+    /// Whether events that this replica has compacted may exist elsewhere.
+    pub fn compacts_more(&self) -> bool {
+        self.retention.is_some_and(|own| self.retentions().any(|other| other.compacts_less(own)))
+    }
+
+    /// The holders whose copies this replica replaces once it is up to date.
+    pub fn replaceable(&self) -> impl Iterator<Item = &NodeName> {
+        let own = self.retention.filter(|own| own.is_durable());
+        self.holders
+            .iter()
+            .filter(move |name| own.zip(self.set.retention(name)).is_some_and(|(own, it)| !it.exceeds(own)))
+    }
+
+    pub fn release_replaceable(&mut self, now: Instant) {
+        Vec::from_iter(self.replaceable().cloned()).iter().for_each(|name| _ = self.set.release(now, name));
+        self.refresh(now);
+    }
+
+    /// A newcomer has no set yet, so it goes by what members have published.
+    pub(super) fn find_holders(&self) -> Vec<NodeName> {
+        let founding = self.founding().zip(self.census()).filter(|_| !self.is_resumed);
+        let published = founding.into_iter().flat_map(|(founding, census)| founding.holders(census, self.store_key));
+        let all = SortedSet::from_iter(self.set.holders().chain(published).cloned());
+        let is_holder =
+            |name: &NodeName| self.names().all(|other| other != name) && !self.rules.lack(Mutant::ForgetsHolders);
+        all.into_iter().filter(is_holder).collect()
+    }
+
+    fn retentions(&self) -> impl Iterator<Item = Retention> {
+        self.names().chain(&self.holders).filter_map(|name| self.set.retention(name))
+    }
+}
+
+fn exceeds(one: Option<Retention>, other: Option<Retention>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one.exceeds(other))
+}

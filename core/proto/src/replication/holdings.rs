@@ -1,0 +1,110 @@
+//! What a member publishes about the data that it keeps: its stored copies, and the retention of its logs.
+//!
+//! Both travel as extra entries in its list of open collections, where an earlier release takes them for unknown collections.
+//!
+//! | entry | in the place of the id | in the place of the writer |
+//! |---|---|---|
+//! | a log's [`Retention`] | the opening's writer | the retention |
+//! | three stored copies | [`STORES`], and the first key | the other two keys |
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::ack_messages::StoreKey;
+use super::version_vector::Writer;
+
+const STORES: u32 = u32::from_le_bytes(*b"stor");
+
+/// Further stored copies are not published. A member that is asked still reports them.
+const STORES_MAX: usize = 1024;
+
+/// A member's list of open collections, for its extra entries.
+#[derive(Clone, Debug, Default)]
+pub struct Holdings(pub Option<Arc<[u8]>>);
+
+/// Whether a replica of a log is durable, and its five `keep_…` limits, each as a 12-bit floating-point number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention(u64);
+
+impl Holdings {
+    pub fn encode(logs: impl Iterator<Item = (Writer, Retention)>, stores: impl Iterator<Item = StoreKey>) -> Vec<u8> {
+        let logs = logs.flat_map(|(writer, retention)| [writer.get(), retention.0]).flat_map(u64::to_le_bytes);
+        let keys = Vec::from_iter(stores.take(STORES_MAX).map(|key| key.0));
+        let stores = keys.chunks(3).flat_map(|keys| [STORES].into_iter().chain(keys.iter().copied().cycle().take(3)));
+        logs.chain(stores.flat_map(u32::to_le_bytes)).collect()
+    }
+
+    pub fn retention(&self, opening: Writer) -> Option<Retention> {
+        let bits = self.entries().find_map(|entry| entry.strip_prefix(&opening.get().to_le_bytes()))?;
+        Retention::from_bits(u64::from_le_bytes(*bits.first_chunk()?))
+    }
+
+    pub fn stores(&self) -> impl Iterator<Item = StoreKey> {
+        let keys = self.entries().filter_map(|entry| entry.strip_prefix(&STORES.to_le_bytes()));
+        keys.flat_map(|keys| keys.chunks_exact(4))
+            .filter_map(|key| Some(StoreKey(u32::from_le_bytes(*key.first_chunk()?))))
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.as_deref().unwrap_or_default().chunks_exact(16)
+    }
+}
+
+impl Retention {
+    const VALID: u64 = 1 << 63;
+    const DURABLE: u64 = 1 << 62;
+
+    /// `limits`: events, bytes, milliseconds, events per topic, events per member. `u64::MAX` is none.
+    pub fn new(is_durable: bool, limits: [u64; 5]) -> Retention {
+        let round = |limit: u64| {
+            let shift = limit.max(1).leading_zeros();
+            u64::from(63 - shift) << 6 | limit << shift >> 57 & 63
+        };
+        let limits = limits.into_iter().fold(0, |bits, limit| bits << 12 | round(limit));
+        Retention(Self::VALID | if is_durable { Self::DURABLE } else { 0 } | limits)
+    }
+
+    pub fn from_bits(bits: u64) -> Option<Retention> {
+        (bits & Self::VALID != 0).then_some(Retention(bits))
+    }
+
+    pub fn bits(self) -> u64 {
+        self.0
+    }
+
+    pub fn is_durable(self) -> bool {
+        self.0 & Self::DURABLE != 0
+    }
+
+    /// Whether it may keep an event that the other has removed.
+    pub fn exceeds(self, other: Retention) -> bool {
+        self.exceeds_in_last(5, other)
+    }
+
+    /// The same for compaction alone.
+    pub fn compacts_less(self, other: Retention) -> bool {
+        self.exceeds_in_last(2, other)
+    }
+
+    fn exceeds_in_last(self, limits: u32, other: Retention) -> bool {
+        (0..limits).map(|n| 0xfff << (12 * n)).any(|mask| self.0 & mask > other.0 & mask)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holdings_round_trip_and_keep_the_order_of_limits() {
+        let keeping = |events| Retention::new(true, [events, u64::MAX, u64::MAX, u64::MAX, u64::MAX]);
+        for pair in [1, 2, 3, 100, 101, 1000, 1020, 1 << 40, u64::MAX].map(keeping).windows(2) {
+            assert!(pair[1].exceeds(pair[0]) && !pair[0].exceeds(pair[1]) && !pair[1].compacts_less(pair[0]));
+        }
+        let writer = Writer::new(7).unwrap();
+        let holdings =
+            Holdings(Some(Holdings::encode([(writer, keeping(5))].into_iter(), (1..5).map(StoreKey)).into()));
+        assert_eq!(holdings.retention(writer), Some(keeping(5)));
+        assert!(holdings.stores().map(|key| key.0).eq([1, 2, 3, 4, 4, 4]));
+    }
+}

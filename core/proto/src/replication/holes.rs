@@ -1,0 +1,98 @@
+//! The events that a log's version vector covers although the replica has no copy of them. Acknowledgements name them.
+
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::ack_messages;
+use super::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
+
+/// Keeps an acknowledgement within a datagram. Beyond it the oldest ranges merge, so stored events can count as missing.
+const RANGES_MAX: usize = 16;
+
+/// Of all writers, at one replica.
+#[derive(Debug, Default)]
+pub struct Holes {
+    never_stored: SortedMap<Writer, Missing>,
+    /// Retention has removed these.
+    pub expired: VersionVector,
+    pub is_unsaved: bool,
+}
+
+/// Of one writer. This is a stored format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Missing {
+    pub gaps: Ranges,
+    /// Another member's compaction had replaced these with later events.
+    pub superseded: Ranges,
+    pub expired: u64,
+}
+
+/// Inclusive, ascending and disjoint ranges of sequence numbers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ranges(Vec<(u64, u64)>);
+
+impl Holes {
+    pub fn load(stored: &[u8], expired: VersionVector) -> Holes {
+        let all: Vec<(u64, Missing)> = ack_messages::read(stored).ok().flatten().unwrap_or_default();
+        let never_stored =
+            all.into_iter().filter_map(|(writer, missing)| Some((Writer::new(writer)?, missing))).collect();
+        Holes { never_stored, expired, is_unsaved: false }
+    }
+
+    pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+        let all = self.never_stored.iter().map(|(writer, missing)| (writer.get(), missing));
+        core::mem::take(&mut self.is_unsaved).then(|| ack_messages::append(Vec::new(), &Vec::from_iter(all)))
+    }
+
+    pub fn add_gap(&mut self, first: Dot, last: u64) {
+        self.never_stored.entry(first.writer).or_default().gaps.add((first.seq, last));
+        self.is_unsaved = true;
+    }
+
+    pub fn add_superseded(&mut self, first: Dot, last: u64) {
+        self.never_stored.entry(first.writer).or_default().superseded.add((first.seq, last));
+        self.is_unsaved = true;
+    }
+
+    pub fn of(&self, writer: Writer) -> Option<Missing> {
+        let missing = Missing {
+            expired: self.expired.get(writer),
+            ..self.never_stored.get(&writer).cloned().unwrap_or_default()
+        };
+        (missing != Missing::default()).then_some(missing)
+    }
+}
+
+impl Missing {
+    pub fn merge(&mut self, other: Missing) {
+        other.gaps.0.into_iter().for_each(|range| self.gaps.add(range));
+        other.superseded.0.into_iter().for_each(|range| self.superseded.add(range));
+        self.expired = self.expired.max(other.expired);
+    }
+}
+
+impl Ranges {
+    pub fn contains(&self, seq: u64) -> bool {
+        self.first_from(seq) == Some(seq)
+    }
+
+    pub fn first_from(&self, seq: u64) -> Option<u64> {
+        self.0.iter().find(|&&(_, last)| seq <= last).map(|&(first, _)| first.max(seq))
+    }
+
+    fn add(&mut self, (mut first, mut last): (u64, u64)) {
+        self.0.retain(|&(from, to)| {
+            let touches = from <= last.saturating_add(1) && first <= to.saturating_add(1);
+            if touches {
+                (first, last) = (first.min(from), last.max(to));
+            }
+            !touches
+        });
+        self.0.insert(self.0.partition_point(|&(from, _)| from < first), (first, last));
+        if self.0.len() > RANGES_MAX {
+            self.0[0].1 = self.0.remove(1).1;
+        }
+    }
+}
