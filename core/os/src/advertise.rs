@@ -38,6 +38,7 @@ fn best(sources: &[IpAddr], prefer_ipv6: bool) -> Option<IpAddr> {
 
 fn source_towards(ip: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    crate::descriptors::fill_standard();
     let probe = UdpSocket::bind((any, 0)).ok()?;
     prefer_lasting_source(&probe);
     probe.connect((ip, 9)).ok()?;

@@ -4,6 +4,7 @@ use std::io;
 
 use socket2::Socket;
 
+pub use crate::sys::guard::fill_standard;
 use crate::sys::net::BAD_DESCRIPTOR;
 pub use crate::sys::net::{
     BorrowedDescriptor, CDescriptor, OwnedDescriptor, RawDescriptor, borrow, from_c, own, raw, to_c, wait_readable,

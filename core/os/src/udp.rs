@@ -82,6 +82,7 @@ impl Route<'_> {
 
 impl Udp {
     pub fn bind(addr: SocketAddr) -> io::Result<Udp> {
+        crate::descriptors::fill_standard();
         let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
         if addr.is_ipv6() && addr.ip().is_unspecified() {
             socket.set_only_v6(false)?;

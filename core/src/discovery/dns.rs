@@ -166,6 +166,7 @@ fn exchange(
     has_ended: &impl Fn() -> bool,
 ) -> io::Result<Message<Vec<u8>>> {
     let here: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    bruit_os::descriptors::fill_standard();
     let socket = UdpSocket::bind((here, 0))?;
     socket.connect(server)?;
     socket.set_read_timeout(Some(MOMENT))?;
@@ -195,6 +196,7 @@ fn exchange(
 
 /// The answer is too long for a datagram. RFC 1035 §4.2.2: two bytes with the length stand before each message.
 fn by_stream(question: &Message<Vec<u8>>, server: SocketAddr) -> io::Result<Message<Vec<u8>>> {
+    bruit_os::descriptors::fill_standard();
     let mut stream = TcpStream::connect_timeout(&server, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;

@@ -310,6 +310,7 @@ fn ear_key(ear: &UdpSocket) -> usize {
 /// Other programs of this machine use the same port.
 fn shared_socket(ip: IpAddr) -> io::Result<Socket> {
     let domain = if ip.is_ipv4() { Domain::IPV4 } else { Domain::IPV6 };
+    bruit_os::descriptors::fill_standard();
     let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
     share_multicast_port(&socket, domain)?;
     Ok(socket)

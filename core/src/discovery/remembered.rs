@@ -250,7 +250,8 @@ impl MembersFile {
             Some(_) if found.len() == ADDRESSES_MAX => {}
             Some(_) => found.extend(std::str::from_utf8(record).ok().and_then(|text| text.parse::<SocketAddr>().ok())),
         };
-        let file = File::options().read(true).write(true).open(&self.path);
+        bruit_os::descriptors::fill_standard();
+        let file = File::options().read(true).write(true).open(&self.path).or_else(|_| File::open(&self.path));
         let damage = match file.and_then(|mut file| record_file::scan(|_, buf| file.read(buf), each)) {
             Ok((_, damage)) => damage,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return (Vec::new(), None),

@@ -35,6 +35,7 @@ use bruit_proto::wire::stream::{PREFIX, prefix_of};
 const AT_ONCE: usize = 32;
 
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<Listed<Socket>> {
+    bruit_os::descriptors::fill_standard();
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     socket::claim_tcp_port(&socket)?;
     if addr.is_ipv6() && addr.ip().is_unspecified() {
@@ -230,6 +231,7 @@ impl Link {
 
     /// `None` if no connection waits.
     pub(crate) fn accept(node: usize, listener: &Socket, now: Instant, until: Instant) -> io::Result<Option<Link>> {
+        bruit_os::descriptors::fill_standard();
         let (socket, peer) = match listener.accept() {
             Ok(accepted) => accepted,
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(None),
@@ -335,6 +337,7 @@ impl Link {
 
 /// Begins to connect. Returns an error if the system refuses at once.
 pub(crate) fn begin_to_connect(to: SocketAddr) -> io::Result<Socket> {
+    bruit_os::descriptors::fill_standard();
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket::prepare(&socket)?;
     match socket.connect(&to.into()) {

@@ -62,6 +62,7 @@ impl Shared {
             }
             control.phase = Phase::Starting { stop: false };
         }
+        bruit_os::descriptors::fill_standard();
         self.services.remembered.recall(&**self, &self.config);
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use bruit_os::file::{FileExt, id_at, id_of};
+use bruit_os::file::{FileExt, StoredFile, id_at, id_of};
 use bruit_os::file_lock::{FileLock, LockError};
 use bruit_os::{durable, private, spawn};
 use bruit_proto::log::store::{StoreError, Stored};
@@ -23,7 +23,7 @@ pub struct Directory {
 }
 
 struct OpenFile {
-    file: fs::File,
+    file: StoredFile,
     path: PathBuf,
     lock: Lock,
 }
@@ -36,6 +36,10 @@ struct Lock(Arc<RwLock<Option<Holder>>>);
 type Holder = Option<FileLock>;
 
 impl Lock {
+    fn release(&self) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     fn change<T>(&self, what: &str, path: &Path, change: impl FnOnce() -> io::Result<T>) -> Stored<T> {
         match &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
             Some(_) => change().map_err(|e| failed(what, path, &e)),
@@ -68,7 +72,7 @@ impl Directory {
     }
 
     fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
-        Arc::new(OpenFile { file, path, lock: self.lock.clone() })
+        Arc::new(OpenFile { file: StoredFile::new(file), path, lock: self.lock.clone() })
     }
 }
 
@@ -89,6 +93,7 @@ impl Files for Directory {
 
     fn open(&self, name: &str) -> Stored<Option<Arc<dyn File>>> {
         let path = self.path.join(name);
+        bruit_os::descriptors::fill_standard();
         match OpenOptions::new().read(true).write(true).open(&path) {
             Ok(file) => Ok(Some(self.file(file, path))),
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
@@ -136,7 +141,7 @@ impl Files for Directory {
     }
 
     fn close(&self) {
-        *self.lock.0.write().unwrap_or_else(PoisonError::into_inner) = None;
+        self.lock.release();
     }
 
     fn aside(&self, work: Box<dyn FnOnce() + Send>) {
@@ -149,29 +154,40 @@ impl Files for Directory {
     }
 }
 
+impl OpenFile {
+    /// A program that has closed this descriptor has released the directory's lock too, so no further change is safe.
+    fn file(&self) -> Stored<&fs::File> {
+        self.file.get().map_err(|e| failed("use", &self.path, &e)).inspect_err(|_| self.lock.release())
+    }
+}
+
 impl File for OpenFile {
     fn size(&self) -> Stored<u64> {
-        self.file.metadata().map(|about| about.len()).map_err(|e| failed("read", &self.path, &e))
+        self.file()?.metadata().map(|about| about.len()).map_err(|e| failed("read", &self.path, &e))
     }
 
     fn read_at(&self, at: u64, buf: &mut [u8]) -> Stored<usize> {
-        read_fully(&self.file, at, buf).map_err(|e| failed("read", &self.path, &e))
+        read_fully(self.file()?, at, buf).map_err(|e| failed("read", &self.path, &e))
     }
 
     fn write_at(&self, at: u64, bytes: &[u8]) -> Stored<()> {
-        self.lock.change("write", &self.path, || self.file.write_all_at(bytes, at))
+        let file = self.file()?;
+        self.lock.change("write", &self.path, || file.write_all_at(bytes, at))
     }
 
     fn truncate(&self, len: u64) -> Stored<()> {
-        self.lock.change("truncate", &self.path, || self.file.set_len(len))
+        let file = self.file()?;
+        self.lock.change("truncate", &self.path, || file.set_len(len))
     }
 
     fn sync(&self) -> Stored<()> {
-        self.file.sync_data().map_err(|e| failed("sync", &self.path, &e))
+        self.file()?.sync_data().map_err(|e| failed("sync", &self.path, &e))
     }
 
     fn has_name(&self, name: &str) -> bool {
-        match [id_of(&self.file), id_at(&self.path.with_file_name(name))].map(|id| id.map_err(|e| e.kind())) {
+        // The next write reports a closed descriptor.
+        let Ok(file) = self.file() else { return true };
+        match [id_of(file), id_at(&self.path.with_file_name(name))].map(|id| id.map_err(|e| e.kind())) {
             [Ok(own), Ok(there)] => own == there,
             ids => !ids.contains(&Err(ErrorKind::NotFound)),
         }

@@ -5,7 +5,7 @@ use std::ffi::CStr;
 use std::io;
 use std::os::fd::RawFd;
 use std::os::unix::net::SocketAddr;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use libc::{c_int, pid_t};
 pub use libc::{fstat, stat};
@@ -32,6 +32,38 @@ pub fn reserve_descriptors() {}
 
 pub fn event_number(_fd: RawFd) -> io::Result<Option<u64>> {
     Ok(None)
+}
+
+/// Internet sockets all have inode 0. The kernel keeps a linger time even while lingering is off, so that serves as a tag. Duplicates
+/// and accepted sockets keep the tag of their origin.
+pub fn tag_socket(fd: RawFd) {
+    static TAGGED: AtomicU32 = AtomicU32::new(0);
+    if linger(fd).is_some_and(|linger| linger.l_onoff == 0 && linger.l_linger == 0) {
+        // The kernel stores it as a short.
+        let tag = libc::linger { l_onoff: 0, l_linger: (0x4000 | TAGGED.fetch_add(1, Relaxed) & 0x3fff) as c_int };
+        // SAFETY: the value has that size, and outlives the call.
+        unsafe {
+            libc::setsockopt(
+                fd,
+                libc::SOL_SOCKET,
+                libc::SO_LINGER,
+                (&raw const tag).cast(),
+                size_of_val(&tag) as libc::socklen_t,
+            )
+        };
+    }
+}
+
+pub fn socket_tag(fd: RawFd) -> u64 {
+    linger(fd).map_or(0, |linger| linger.l_linger.unsigned_abs().into())
+}
+
+fn linger(fd: RawFd) -> Option<libc::linger> {
+    let (mut linger, mut size) =
+        (libc::linger { l_onoff: 0, l_linger: 0 }, size_of::<libc::linger>() as libc::socklen_t);
+    // SAFETY: the value has that size, and both outlive the call.
+    (unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_LINGER, (&raw mut linger).cast(), &mut size) } == 0)
+        .then_some(linger)
 }
 
 pub fn wiped_page() -> Option<*mut AtomicU32> {

@@ -85,6 +85,7 @@ impl EventLoop {
 
     fn accept(&mut self, server: &Inner) {
         for _ in 0..ACCEPTS_MAX {
+            bruit_os::descriptors::fill_standard();
             let (socket, peer) = match self.listener.accept() {
                 Ok((socket, from)) => (Listed::new(socket), from.as_socket().map(|from| from.ip())),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,

@@ -238,6 +238,7 @@ impl HttpLinks {
             if share.is_zero() {
                 return Err(io::ErrorKind::TimedOut.into());
             }
+            bruit_os::descriptors::fill_standard();
             match TcpStream::connect_timeout(addr, share) {
                 Ok(stream) => return Ok(stream),
                 Err(e) => failure = e,

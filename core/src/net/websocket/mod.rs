@@ -460,6 +460,7 @@ impl Thread {
         for _ in 0..ACCEPTS_MAX {
             let Some((listener, certificate)) = &mut self.listener else { return };
             let now = clock::mono();
+            bruit_os::descriptors::fill_standard();
             let accepted = listener.accept().and_then(|(socket, from)| {
                 socket.set_nonblocking(true)?;
                 // It works without this option, too.

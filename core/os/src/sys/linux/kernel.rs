@@ -120,3 +120,11 @@ pub fn kill_on_hangup(end: RawFd, group: pid_t) {
         libc::fcntl(end, libc::F_SETFL, libc::O_ASYNC);
     }
 }
+
+/// Makes a socket recognizable where it has no inode of its own.
+pub fn tag_socket(_fd: RawFd) {}
+
+/// 0 if the descriptor has no tag. It is async-signal-safe.
+pub fn socket_tag(_fd: RawFd) -> u64 {
+    0
+}

@@ -103,6 +103,7 @@ pub struct Listed<T: AsRawFd> {
 
 impl<T: AsRawFd> Listed<T> {
     pub fn new(socket: T) -> Listed<T> {
+        let socket = Owned::new(socket);
         let slot = entry(socket.as_raw_fd()).and_then(|mark| {
             let first = HINT.load(Relaxed);
             (0..LISTED_MAX)
@@ -112,7 +113,7 @@ impl<T: AsRawFd> Listed<T> {
         if let Some(i) = slot {
             HINT.store(i + 1, Relaxed);
         }
-        Listed { socket: Owned::new(socket), slot }
+        Listed { socket, slot }
     }
 
     /// Whether the descriptor still refers to this socket, that is, the application has not closed it.

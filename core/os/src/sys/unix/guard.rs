@@ -4,17 +4,71 @@
 //! therefore records which open file each of its descriptors refers to, and checks that before it closes or writes to
 //! one.
 //!
-//! Each socket has its own inode. All eventfds share one, and differ by their `eventfd-id` in /proc (Linux 5.2). An
+//! On Linux each socket has its own inode; elsewhere it gets a tag. All eventfds share one, and differ by their `eventfd-id` in /proc (Linux 5.2). An
 //! epoll descriptor has no such ID; see [`Poller`](crate::poll::Poller).
 //!
 //! The ID is unreadable if the process is out of descriptors or has called chroot. Then only the inode is compared: a
 //! process that is out of descriptors has not closed ours.
 
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom};
 use std::mem::{ManuallyDrop, MaybeUninit};
 use std::ops::Deref;
 use std::os::fd::{AsRawFd, RawFd};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use crate::sys::kernel::{self, event_number};
+
+/// Fills closed standard descriptors with read-only placeholders, as SQLite does. Call it before each descriptor is created, or a
+/// stray print could write to that. Moving the descriptor afterwards would be too late for another thread's print.
+pub fn fill_standard() {
+    // SAFETY: the call takes numbers only.
+    while (0..3).any(|fd| unsafe { libc::fcntl(fd, libc::F_GETFD) } < 0) {
+        // A chroot may have no /dev.
+        match File::open("/dev/null").or_else(|_| File::open("/")) {
+            Ok(file) if file.as_raw_fd() < 3 => std::mem::forget(file),
+            _ => return,
+        }
+    }
+}
+
+/// A file that stays open, and is read and written only at explicit offsets. Its unused file position identifies it: a `stat` before
+/// each write would make Linux renew the timestamp, and the fsync would cost another block.
+#[derive(Debug)]
+pub struct StoredFile {
+    file: ManuallyDrop<Owned<File>>,
+    /// `None` if the file cannot seek that far.
+    position: Option<u64>,
+}
+
+impl StoredFile {
+    pub fn new(mut file: File) -> StoredFile {
+        static OPENED: AtomicU32 = AtomicU32::new(0);
+        // Odd, and below the 2 GiB that every file system allows.
+        let tag = 0x7000_0001 | OPENED.fetch_add(2, Relaxed) & 0x07ff_ffff;
+        let position = file.seek(SeekFrom::Start(tag.into())).ok().filter(|&at| at == u64::from(tag));
+        StoredFile { file: ManuallyDrop::new(Owned::new(file)), position }
+    }
+
+    /// Fails if the program has closed the descriptor.
+    pub fn get(&self) -> io::Result<&File> {
+        let mut file: &File = &self.file;
+        let is_ours =
+            if self.position.is_some() { file.stream_position().ok() == self.position } else { self.file.seems_ours() };
+        is_ours.then_some(file).ok_or_else(|| {
+            io::Error::other("the program has closed its descriptor; close descriptors before the node starts")
+        })
+    }
+}
+
+impl Drop for StoredFile {
+    fn drop(&mut self) {
+        if self.get().is_ok() {
+            // SAFETY: it is dropped only here, and not used afterwards.
+            unsafe { ManuallyDrop::drop(&mut self.file) };
+        }
+    }
+}
 
 /// An open file's identity, according to `fstat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +87,8 @@ impl Inode {
         // SAFETY: fstat fills the struct if it succeeds, and fails for an invalid descriptor.
         let stat = unsafe { (kernel::fstat(fd, stat.as_mut_ptr()) == 0).then(|| stat.assume_init()) }?;
         let has_type = stat.st_mode & libc::S_IFMT != 0;
-        Some(Inode { device: stat.st_dev as u64, number: stat.st_ino as u64, has_type })
+        let number = if stat.st_ino == 0 { kernel::socket_tag(fd) } else { stat.st_ino as u64 };
+        Some(Inode { device: stat.st_dev as u64, number, has_type })
     }
 
     pub fn number(self) -> u64 {
@@ -52,6 +107,7 @@ pub struct Owned<T: AsRawFd> {
 
 impl<T: AsRawFd> Owned<T> {
     pub fn new(it: T) -> Owned<T> {
+        kernel::tag_socket(it.as_raw_fd());
         let inode = Inode::of(it.as_raw_fd());
         let event = inode.filter(|inode| !inode.has_type).and_then(|_| event_number(it.as_raw_fd()).ok()?);
         Owned { it: ManuallyDrop::new(it), inode, event }

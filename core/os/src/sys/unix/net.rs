@@ -53,6 +53,7 @@ pub fn from_c(descriptor: CDescriptor) -> Result<RawDescriptor, c_int> {
 }
 
 pub fn pair() -> io::Result<(Socket, Socket)> {
+    crate::descriptors::fill_standard();
     Socket::pair(Domain::UNIX, Type::STREAM, None)
 }
 

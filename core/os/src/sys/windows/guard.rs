@@ -1,6 +1,18 @@
 //! Windows programs do not close handles by the range, as Unix daemons do, so a handle needs no guard.
 
+use std::fs::File;
+use std::io;
 use std::ops::Deref;
+
+pub fn fill_standard() {}
+
+pub type StoredFile = Owned<File>;
+
+impl StoredFile {
+    pub fn get(&self) -> io::Result<&File> {
+        Ok(&self.0)
+    }
+}
 
 #[derive(Debug)]
 pub struct Owned<T>(T);
