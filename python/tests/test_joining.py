@@ -149,3 +149,19 @@ def test_a_joiner_without_a_verdict_does_not_hold_up_a_stop():
         go_on.set()
         gate.stop(timeout=20)
     assert gate.state == "stopped"
+
+
+@pytest.mark.parametrize("size", [None, 100, 300, 5_000, 60_000])
+@pytest.mark.parametrize("has_identity", [False, True])
+def test_a_join_handler_sees_all_metadata(size, has_identity, tmp_path):
+    def node(name):
+        return bruit.Node(name, bind="127.0.0.1:0", meta_max="64KiB", keys=[key], **({"identity": tmp_path / name} if has_identity else {}))
+
+    seen, key = [], bruit.generate_key()
+    with node("a") as a, node("b") as b:
+        b.meta["filler"] = "x" * (size or 1)
+        if size is None:
+            del b.meta["filler"]
+        a.on_join(lambda joiner: seen.append(dict(joiner.meta)))
+        b.join(a.address, timeout=20)
+        assert seen == [{"filler": "x" * size} if size else {}]

@@ -32,7 +32,7 @@ pub(super) const LOW: &[(&str, &str)] = &[
     ("validation_bytes", "512KiB"),
     ("max_origins", "4096"),
     ("max_remembered", "64"),
-    ("max_message", "256KiB"),
+    ("max_message", "1MiB"),
     ("send_queue", "512KiB"),
     ("lane_window", "64KiB"),
     ("inbox_bytes", "1MiB"),

@@ -213,6 +213,11 @@ impl Engine {
                     self.counters.cookies_bad += 1;
                 }
             }
+            Frame::StatePull { run, have: Version(0) }
+                if run == self.run() && self.joining.contacts.pending_join(by.run).is_some() && allowance.has(out) =>
+            {
+                self.show_metadata(now, by, out);
+            }
             Frame::Welcome { known_epoch, live, fingerprint } => {
                 let known = known_epoch.credible(self.members.local().epoch);
                 self.on_welcome(now, by, known, live, fingerprint, out);

@@ -11,7 +11,7 @@ use crate::membership::suspicion::ExpiredSuspicion;
 use crate::outbox::{Destination, Outbox};
 use crate::time::Now;
 use crate::view::{Event, EventKind};
-use crate::wire::frame::Frame;
+use crate::wire::frame::{Frame, SHOWS_METADATA};
 use crate::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 
 impl Engine {
@@ -108,6 +108,10 @@ impl Engine {
         self.joining.contacts.set_doubts(now.mono, &self.config, doubts);
         while let Some(frame) = self.joining.contacts.on_deadline(cx!(self, now, out), &self.members) {
             let seeks = self.broadcasts.seeks(&self.config, now);
+            let record = self.entry_frames.record(now.mono, &self.config, self.members.local());
+            if record.version.0 > 0 && record.state.0.is_empty() && record.traits.flags & SHOWS_METADATA == 0 {
+                self.add_flags(SHOWS_METADATA);
+            }
             let me = self.members.local();
             match frame {
                 CallFrame::Hello { addr, via } => {

@@ -81,6 +81,12 @@ impl Admission {
         decision
     }
 
+    /// Whether the next JOIN of this run would go to the application.
+    pub fn would_ask(&self, now: Instant, run: RunId) -> bool {
+        self.judges
+            && self.joiners.get(&run).is_none_or(|joiner| matches!(joiner, Joiner::Accepted(until) if *until <= now))
+    }
+
     /// Records an approval that is valid until `until`. Returns the joiner's pending JOIN, if any.
     pub fn accept(&mut self, run: RunId, until: Instant) -> Option<WaitingJoin> {
         if !self.joiners.contains_key(&run) {

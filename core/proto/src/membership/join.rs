@@ -450,6 +450,14 @@ impl Contacts {
         }
     }
 
+    /// The address and the cookie of an unanswered JOIN to that run.
+    pub fn pending_join(&self, to: RunId) -> Option<(SocketAddr, [u8; COOKIE_LEN])> {
+        self.calls.iter().find_map(|call| match call.stage {
+            Stage::Join { run, cookie } if run == to => Some((call.addr, cookie)),
+            _ => None,
+        })
+    }
+
     /// Whether an application's join is waiting for this run to answer a JOIN.
     pub fn is_awaited(&self, run: RunId) -> bool {
         self.calls.iter().any(|c| matches!(c.stage, Stage::Join { run: r, .. } if r == run) && !c.joins.is_empty())

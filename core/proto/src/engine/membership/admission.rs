@@ -1,13 +1,17 @@
 //! The application's decisions about joiners. [`admission`](crate::membership::admission) keeps the joiners that wait for
 //! one.
 
+use alloc::format;
+use alloc::vec::Vec;
+
+use crate::engine::application::view::Warning;
 use crate::engine::frames::{REFUSED_APPLICATION, Sender};
 use crate::engine::{Engine, Life};
-use crate::id::RunId;
+use crate::id::{RunId, Version};
 use crate::membership::admission::Decision;
-use crate::outbox::Outbox;
+use crate::outbox::{Destination, Outbox};
 use crate::time::Now;
-use crate::wire::frame::{COOKIE_LEN, Frame, Frames, Record};
+use crate::wire::frame::{COOKIE_LEN, Entries, Frame, Frames, Record, SHOWS_METADATA};
 
 /// The reason that a joiner is given if the application gives none.
 const NO_REASON: &str = "refused by the application";
@@ -49,6 +53,18 @@ impl Engine {
         self.finish(now, out);
     }
 
+    /// The contact's join handler needs the metadata that this node's JOIN had no room for.
+    pub(in crate::engine) fn show_metadata(&mut self, now: Now, by: &Sender, out: &mut Outbox) {
+        let Some((addr, cookie)) = self.joining.contacts.pending_join(by.run) else { return };
+        let (seeks, me, mut state) = (self.broadcasts.seeks(&self.config, now), self.members.local(), Vec::new());
+        me.metadata.delta(Version(0), &mut state);
+        let record = self.entry_frames.record(now.mono, &self.config, me);
+        // If all keys are deleted, the contact must not ask again.
+        let version = if state.is_empty() { Version(0) } else { record.version };
+        let record = Record { version, state: Entries(&state), ..record };
+        out.send(Destination { addr, ..by.back }, &Frame::Join { cookie, record, seeks });
+    }
+
     /// Whether a joiner may come in now. If not, the application is being asked about it, or it has to try again.
     pub(in crate::engine) fn admits(
         &mut self,
@@ -58,6 +74,22 @@ impl Engine {
         seeks: Option<u32>,
         out: &mut Outbox,
     ) -> bool {
+        if record.version > Version(0)
+            && record.state.0.is_empty()
+            && self.joining.admission.would_ask(now.mono, by.run)
+        {
+            if record.traits.flags & SHOWS_METADATA != 0 {
+                out.send(by.back, &Frame::StatePull { run: by.run, have: Version(0) });
+                return false;
+            }
+            let text = || {
+                format!(
+                    "the join handler decides on {} without its metadata, which its release sends only up to meta_inline; upgrade it",
+                    record.name
+                )
+            };
+            self.views.warn(now, Warning::Admission, text, out);
+        }
         let join = Frame::Join { cookie: [0; COOKIE_LEN], record: *record, seeks };
         match self.joining.admission.on_join(now.mono, by.run, by.back, join) {
             Decision::Admitted => return true,

@@ -25,7 +25,7 @@ use crate::time::{Duration, Instant, Now, nanos};
 use crate::view::MemberState;
 use crate::wire::cache;
 use crate::wire::certificate::Role;
-use crate::wire::frame::{HAS_STORES, ItemKind, LISTS_REPLICAS, SHOWS_METADATA, Traits};
+use crate::wire::frame::{HAS_STORES, ItemKind, LISTS_REPLICAS, Traits};
 
 /// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Chosen.
 const WITNESSES: usize = 3;
@@ -61,10 +61,10 @@ impl Engine {
     /// Tells other members that this node answers LIST. Call it before the start. Otherwise newcomers treat the node like
     /// one of an earlier release.
     pub fn offer_replica_lists(&mut self) {
-        self.add_flags(LISTS_REPLICAS | SHOWS_METADATA);
+        self.add_flags(LISTS_REPLICAS);
     }
 
-    pub(super) fn add_flags(&mut self, added: u64) {
+    pub(in crate::engine) fn add_flags(&mut self, added: u64) {
         self.change(self.members.me(), |entry| {
             let Traits { protocol_min, flags, max_message, .. } = entry.traits();
             let flags = flags | added;
