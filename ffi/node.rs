@@ -91,6 +91,7 @@ pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
         let handle = handle_of(node)?;
         handle.node.start()?;
         handle.started_by.here();
+        crate::exit::arm();
         handle.forget_adopted();
         Ok(0)
     })
@@ -362,11 +363,11 @@ pub unsafe extern "C" fn bruit_node_set_meta(node: *mut bruit_node, changes: *co
 }
 
 pub struct Handle {
-    node: Node,
+    pub(crate) node: Node,
     /// The thread that is in `dispatch`, or 0.
     dispatcher: AtomicUsize,
     /// The process that started the node. Core checks it as well, but only where it can return an error.
-    started_by: Born,
+    pub(crate) started_by: Born,
     is_manual: bool,
     /// Duplicates of adopted sockets. `start` duplicates them once more for the node.
     adopted: Mutex<Vec<Arc<OwnedDescriptor>>>,
@@ -464,7 +465,7 @@ fn this_thread() -> usize {
     bruit_os::spawn::current().0
 }
 
-static NODES: Slab<Handle> = Slab::new(3, "node", "bruit_node_new()");
+pub(crate) static NODES: Slab<Handle> = Slab::new(3, "node", "bruit_node_new()");
 
 /// Every call on a node begins here. A forked child is refused before it touches any lock.
 pub fn handle_of(node: *const bruit_node) -> Result<Arc<Handle>> {

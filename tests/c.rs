@@ -34,7 +34,7 @@ suite! {
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
     async_locks async_writes async_voters async_endings async_limit hopeless_try_lock
     conditions guarded_writes lifetimes revision_watches async_transactions async_cluster_calls
-    forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors
+    forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors foreign_files exit_flushes
 }
 
 #[test]
@@ -297,6 +297,8 @@ const NOT_UNDER_VALGRIND: &[&str] = &[
     "manners",
     "pid_namespaces",
     "closed_descriptors",
+    "foreign_files",
+    "exit_flushes",
     "no_descriptors",
     "core_dumps",
     "rounds",

@@ -319,6 +319,12 @@ impl Node {
         Ok(py.detach(|| node.has_volatile_writes()))
     }
 
+    /// Whether other members could miss something if the node stopped without leaving.
+    fn needs_leave(&self, py: Python<'_>) -> PyResult<bool> {
+        let node = self.node()?;
+        Ok(py.detach(|| node.needs_leave()))
+    }
+
     fn leave(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
         if wait == Wait::Now {

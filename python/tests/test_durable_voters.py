@@ -143,3 +143,70 @@ def test_unacknowledged_writes_apply_in_call_order_even_before_a_leave(tmp_path)
 def test_a_transaction_of_too_many_keys_is_refused(tmp_path):
     with voters(tmp_path, "a") as (a,), pytest.raises(bruit.TooBigError, match="1025 keys"):
         a.agreed("c").write({str(number): "" for number in range(1025)})
+
+
+def test_voters_with_unusable_directories_start_no_empty_group(tmp_path):
+    with voters(tmp_path, "abc") as nodes:
+        nodes[0].agreed("config").put("k", "v", timeout=30)
+    (tmp_path / "file").touch()
+    with voters(tmp_path / "file", "abc", quorum_heartbeat="20ms") as nodes:
+        with pytest.raises(bruit.NoQuorumError):
+            nodes[0].agreed("config").get("k", consistent=True, timeout=2)
+        with pytest.raises(bruit.StateError, match="data_dir was unusable"):
+            nodes[0].reset_voters("a")
+
+
+def test_a_renamed_sole_voter_keeps_its_keys(tmp_path):
+    for old, new in "ab", "bc":
+        with voters(tmp_path, old) as (node,):
+            node.agreed("config").put(old, "v", timeout=30)
+        (tmp_path / old).rename(tmp_path / new)
+    with voters(tmp_path, "cde") as nodes:
+        assert sorted(nodes[2].agreed("config").refresh(30)) == ["a", "b"]
+    assert sorted(file.name for file in (tmp_path / "c").glob("raft*")) == ["raft", "raft.old", "raft.old.2"]
+
+
+def test_an_unused_group_yields_to_a_stored_one_without_a_majority(tmp_path):
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+        nodes[0].agreed("config").put("k", "v", timeout=30)
+        until(lambda: b"config" in (tmp_path / "a" / "raft").read_bytes(), 30)
+    with voters(tmp_path, "x") as (x,), voters(tmp_path, "a", quorum="a,b,c") as (a,):
+        await_votes([x])
+        a.join(x.address)
+        until(lambda: sorted(x.voters) == ["a", "b", "c"], 30)
+        with pytest.raises(bruit.NotFoundError, match="would have no majority"):
+            x.set_voters("a", "c")
+
+
+def test_voters_that_a_reset_has_replaced_save_their_keys(tmp_path):
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+    with voters(tmp_path, "bc", quorum="a,b,c") as (b, _):
+        b.agreed("config").put("k", "not on a", timeout=30)
+    with voters(tmp_path, "a", quorum="a,b,c") as (a,), voters(tmp_path, "b", quorum="a,b,c") as (b,):
+        a.reset_voters("a", timeout=30)
+        b.join(a.address)
+        [saved] = until(lambda: list((tmp_path / "b").glob("agreed-keys-*.jsonl")), 30)
+        assert "not on a" in saved.read_text()
+
+
+@pytest.mark.unix("a limit on the size of files")
+def test_a_voter_continues_in_its_file_after_a_failed_write(tmp_path, script):
+    program = """
+        import os, resource, sys, bruit
+        with bruit.Node("a", bind="127.0.0.1:0", quorum="a", data_dir=sys.argv[1]) as node:
+            keys, limits = node.agreed("config"), resource.getrlimit(resource.RLIMIT_FSIZE)
+            keys.put("first", "v", timeout=30)
+            with open(sys.argv[1] + "/raft") as file:
+                resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))
+                while not node.stats()["quorum_flush_failures"]:
+                    try:
+                        keys.put("second", "v", timeout=0.1)
+                    except bruit.BruitError:
+                        pass
+                resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+                keys.put("third", "v", timeout=30)
+                print("links", os.fstat(file.fileno()).st_nlink)
+    """
+    assert script(program, str(tmp_path)).expect("links", 60) == "1"

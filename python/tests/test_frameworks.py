@@ -56,9 +56,7 @@ def test_django_workers_find_each_other_and_share_flags(tmp_path):
     (tmp_path / "settings.py").write_text(
         "SECRET_KEY = 'test'\nDEBUG_PROPAGATE_EXCEPTIONS = True\nROOT_URLCONF = 'urls'\nALLOWED_HOSTS = ['*']\n"
     )
-    (tmp_path / "urls.py").write_text(
-        "import views\nfrom django.urls import path\nurlpatterns = [path('flags', views.flags)]\n"
-    )
+    (tmp_path / "urls.py").write_text("import views\nfrom django.urls import path\nurlpatterns = [path('flags', views.flags)]\n")
     with bruit.worker(tmp_path / "workers") as watcher:
         command = ("gunicorn", "--workers", "2", "--bind", "unix:web", "wsgi:application")
         with Server(tmp_path, *command, DJANGO_SETTINGS_MODULE="settings") as web:

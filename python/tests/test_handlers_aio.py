@@ -1,5 +1,4 @@
-"""Handlers in an event loop: how many calls run at a time, what ends them, and which requests get a reply at the end.
-"""
+"""Handlers in an event loop: how many calls run at a time, what ends them, and which requests get a reply at the end."""
 
 from __future__ import annotations
 

@@ -98,6 +98,10 @@ def test_backup_and_restore(agents):
     until(lambda: any(b"before" in file.read_bytes() for file in agents["a"].path.glob("data/map-*.bruit")), LIMIT)
     follow(agents, "Back up")
     write(agents["b"], "after")
+    follow(agents, "Rotate the key")
+    keys = agents["a"].run("keys", "list").split()[0]
+    (revocations := agents["b"].path / "data/revocations").write_text("made after the backup")
     follow(agents, "Restore")
+    assert (agents["c"].run("keys", "list").split()[0], revocations.read_text()) == (keys, "made after the backup")
     works(agents["c"])
     assert "after" not in agents["c"].run("log", "list", "events")

@@ -114,8 +114,13 @@ def test_an_heir_replays_a_write_that_reached_neither_a_replica_nor_the_disk(mem
     disk, backup = tmp_path / "disk", tmp_path / "backup"
     kill(member("node.counter('hits').add().wait(0, 30, durable=True)", name="w", data_dir=str(disk)))
     shutil.copytree(disk, backup)
-    kill(member("hits = node.counter('hits').settled(30); hits.add(10)\nwhile node.stats()['broadcasts'] == 0: pass",
-                name="w", data_dir=str(disk)))
+    kill(
+        member(
+            "hits = node.counter('hits').settled(30); hits.add(10)\nwhile node.stats()['broadcasts'] == 0: pass",
+            name="w",
+            data_dir=str(disk),
+        )
+    )
     if is_restored:
         shutil.copytree(backup, disk, dirs_exist_ok=True)
     with alone("w", data_dir=str(disk)) as heir:

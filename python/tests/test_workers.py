@@ -358,3 +358,20 @@ def test_an_address_file_that_is_closed_twice_spares_the_next_descriptor(tmp_pat
     with open(tmp_path / "other", "wb", buffering=0) as other:
         entry.close()
         assert other.write(b"x") == 1
+
+
+def test_a_running_worker_recovers_the_slot_of_a_killed_one(tmp_path):
+    with bruit.worker(tmp_path) as running:
+        log = running.log("jobs")
+        # What a killed worker leaves behind: events that it had not sent, in a slot without a departure.
+        (slot := tmp_path / "elsewhere").mkdir()
+        with bruit.Node("worker-1", bind="127.0.0.1:0", data_dir=slot / "data") as killed:
+            killed.log("jobs").append(b"unsent")
+        slot.rename(tmp_path / "slots" / "1")
+        assert log.follow("reader").next(30).data == b"unsent"
+        until(lambda: not (tmp_path / "slots" / "1" / "orphan").exists(), 30)
+
+
+def test_a_directory_without_a_key_is_reported_on_standard_error(tmp_path, script):
+    _, _, errors = script("import sys, bruit; bruit.worker(sys.argv[1], keys=[])", str(tmp_path)).finish(60)
+    assert "have no key" in errors

@@ -188,6 +188,7 @@ async def asynchronous() -> None:
 
         async with await node.open_stream("b", timeout=1.5) as stream:
             await stream.write(await stream.readexactly(3))
+
         async def connect(member: Member) -> io.StringIO:
             return io.StringIO(member.name)
 

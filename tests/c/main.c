@@ -23,6 +23,8 @@
     X(pid_namespaces) \
     X(faults_in_callbacks) \
     X(closed_descriptors) \
+    X(foreign_files) \
+    X(exit_flushes) \
     X(no_descriptors)
 #else
 #define LINUX_TESTS(X)

@@ -467,4 +467,83 @@ void test_no_descriptors(void) {
     OK(bruit_node_free(from));
     OK(bruit_node_free(to));
 }
+
+static bruit_node *stored_in(const char *name, const char *directory, bruit_data **map, bruit_data **log) {
+    bruit_node *node;
+    bruit_config *config = test_config(name, "thread");
+    OK(bruit_config_set(config, "data_dir", directory));
+    OK(bruit_node_new(config, &node));
+    bruit_config_free(config);
+    OK(bruit_node_start(node));
+    OK(bruit_data_open(node, BRUIT_DATA_MAP, "map", NULL, map));
+    OK(bruit_data_open(node, BRUIT_DATA_LOG, "log", NULL, log));
+    return node;
+}
+
+static size_t keys_of(bruit_data *map) {
+    bruit_entries *all;
+    OK(bruit_data_list(map, NULL, 0, &all));
+    size_t count = bruit_entries_len(all);
+    bruit_entries_free(all);
+    return count;
+}
+
+/* Neither the program nor bruit writes to a descriptor of the other. */
+void test_foreign_files(void) {
+    char directory[TEST_PATH_MAX];
+    test_directory(directory);
+    pid_t child = fork();
+    if (child == 0) {
+        bruit_data *map, *log;
+        int own[40];
+        close(0), close(1), close(2);
+        bruit_node *node = stored_in("a", directory, &map, &log);
+        close(1), close(2);
+        OK(bruit_data_put(log, "t", 1, "v", 1));
+        OK(bruit_data_put(map, "k", 1, "v", 1));
+        OK(bruit_data_wait_durable(map, 0, 0, 20000));
+        for (int fd = 0; fd < 3; fd++)
+            CHECK(write(fd, "a stray print", 8) < 0 && errno == EBADF);
+
+        for (int fd = 3; fd < 1024; fd++)
+            close(fd);
+        for (size_t n = 0; n < sizeof own / sizeof *own; n++)
+            CHECK((own[n] = (int)syscall(SYS_memfd_create, "own", 0)) >= 0);
+        CHECK(bruit_data_put(log, "t", 1, "v", 1) < 0);
+        bruit_data_put(map, "k", 1, "w", 1);
+        bruit_node_free(node), bruit_data_close(map), bruit_data_close(log);
+        for (size_t n = 0; n < sizeof own / sizeof *own; n++)
+            EQ(lseek(own[n], 0, SEEK_END), 0);
+        _exit(0);
+    }
+    passed(child);
+}
+
+/* A write just before exit() reaches the disk and the other replica. */
+void test_exit_flushes(void) {
+    char directory[TEST_PATH_MAX], address[64] = "";
+    const char *seed = address;
+    bruit_data *map, *log;
+    int ends[2];
+    test_directory(directory);
+    EQ(pipe(ends), 0);
+    pid_t child = fork();
+    if (child == 0) {
+        CHECK(read(ends[0], address, sizeof address - 1) > 0);
+        EQ(bruit_node_join(stored_in("child", directory, &map, &log), &seed, 1, -1), 1);
+        for (int key = 0; key < 100; key++)
+            OK(bruit_data_put(map, &key, sizeof key, "v", 1));
+        exit(0);
+    }
+    for (int is_child = 0; is_child < 2; is_child++) {
+        bruit_node *node = is_child ? stored_in("child", directory, &map, &log) : stored_in("parent", "", &map, &log);
+        if (!is_child) {
+            CHECK(write(ends[1], test_address(node), strlen(test_address(node))) > 0);
+            passed(child);
+        }
+        EVENTUALLY(keys_of(map) == 100);
+        OK(bruit_node_free(node));
+        bruit_data_close(map), bruit_data_close(log);
+    }
+}
 #endif

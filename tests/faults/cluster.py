@@ -34,7 +34,8 @@ POLL = 0.1
 OPTIONS = {"quorum_lease": LEASE, "heal_interval": "1s", "seed_retry_max": "1s", "sync_interval": "3s"}
 
 # A worker runs all workloads, a script writes once and leaves, and an idle member only executes commands.
-Role = Literal["worker", "script", "idle"]
+# A diskless one cannot use its data_dir, and so opens nothing.
+Role = Literal["worker", "script", "idle", "diskless"]
 
 
 class Refused(Exception):
@@ -131,6 +132,8 @@ class Cluster:
             return
         run = f"{member.name}.{next(member.numbers)}"
         options = self.options(member, quorum)
+        if role == "diskless":
+            options["data_dir"] = f"{os.devnull}/unusable"
         settings = {"member": member.name, "run": run, "seed": self._seed, "era": self._era, "role": role}
         settings["has_transactions"] = self.has_transactions
         argument = json.dumps({**settings, "history": str(self.directory / "history"), "options": options})

@@ -32,6 +32,10 @@ class Member:
 
     def __init__(self, settings: dict[str, Any], record: Recorder) -> None:
         self._settings, self._record, self._restarts = settings, record, itertools.count(1)
+        self._ran: set[bytes] = set()
+        if settings["role"] == "diskless":
+            self._node = bruit.Node(settings["member"], **settings["options"]).start()
+            return
         self._start_node(settings["run"])
         record("opened", entries=self._workloads.opened_with)
         if settings["role"] == "script":
@@ -80,6 +84,20 @@ class Member:
 
     def append_large_batches(self) -> None:
         self._in_background(self._workloads.append_large_batches)
+
+    def add_jobs(self, name: str, count: int, keep_bytes: int) -> None:
+        self._node.log(name, keep_bytes=keep_bytes).append_all([("", os.urandom(1000)) for _ in range(count)])
+
+    def wait_for_copy(self, name: str) -> None:
+        self._node.log(name).append(b"", "marker").wait(1, timeout=CALL_TIMEOUT)
+
+    def run_jobs(self, name: str) -> int:
+        """Returns how many different ones this run has seen."""
+        with self._node.log(name).consume("group") as consumer:
+            while job := consumer.next(CALL_TIMEOUT):
+                self._ran.add(job.data)
+                job.ack()
+        return len(self._ran - {b""})
 
     def restart_node(self, times: int) -> None:
         """For an idle member: each node writes once and leaves, and the next one starts in the same process."""

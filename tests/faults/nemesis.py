@@ -21,6 +21,7 @@ from .machines import VERDICTS, Cut, Network
 from .recovery import recover
 
 STEPS = 8
+BACKLOG = 500
 RESTARTS, RESTARTS_PER_COMMAND = 2000, 20
 Step = tuple[str, ...]
 
@@ -200,6 +201,39 @@ def slow_reader(cluster: Cluster, random: Random) -> None:
     cluster.ask(reader, "let_reader_run", True)
 
 
+def unusable_directories(cluster: Cluster, random: Random) -> None:
+    """Some or all voters run once without their disks, and are repaired one by one."""
+    names = random.sample(cluster.voters, random.randint(1, len(cluster.voters)))
+    cluster.await_timers()
+    broken = [member for member in cluster.members if member.name in names and member.is_durable]
+    cluster.stop(*broken)
+    for member in broken:
+        cluster.start(member, role="diskless")
+    for member in broken:
+        cluster.sleep(duration(random))
+        if cluster.ask(member, "status")["ready"]:
+            raise Violation(Finding("empty voter", f"{member.name} votes without its store"))
+        cluster.kill(member)
+        cluster.start(member)
+
+
+def restart_only_store(cluster: Cluster, random: Random) -> None:
+    """The only store of a backlog restarts, while its worker retains a small part."""
+    store, worker = cluster.create(), cluster.create(durable=False)
+    name = f"backlog-{store.name}"
+    for member, count, keep_bytes in (store, BACKLOG, 0), (worker, 0, 64 << 10):
+        cluster.start(member, role="idle")
+        cluster.ask(member, "add_jobs", name, count, keep_bytes)
+    cluster.wait(partial(succeeds, cluster, store, "wait_for_copy", name), f"{worker.name} did not catch up")
+    cluster.stop(store) if random.random() < 0.7 else cluster.kill(store)
+    cluster.ask(worker, "run_jobs", name)
+    cluster.start(store, role="idle")
+    cluster.ask(store, "add_jobs", name, 0, 0)
+    cluster.wait(lambda: cluster.ask(worker, "run_jobs", name) == BACKLOG, f"{worker.name} did not run the whole backlog")
+    for member in worker, store:
+        cluster.retire(member, gracefully=True)
+
+
 # Membership
 
 
@@ -235,14 +269,18 @@ def join(cluster: Cluster, durable: bool = True) -> Member:
     return newcomer
 
 
-def set_voters(cluster: Cluster, caller: Member, names: list[str]) -> None:
-    def succeeds() -> bool:
-        with contextlib.suppress(Refused):
-            cluster.ask(caller, "set_voters", names)
-            return True
-        return False
+def succeeds(cluster: Cluster, member: Member, command: str, *arguments: object) -> bool:
+    with contextlib.suppress(Refused):
+        cluster.ask(member, command, *arguments)
+        return True
+    return False
 
-    cluster.wait(succeeds, f"set_voters({', '.join(names)}) did not succeed at {caller.name}")
+
+def set_voters(cluster: Cluster, caller: Member, names: list[str]) -> None:
+    cluster.wait(
+        partial(succeeds, cluster, caller, "set_voters", names),
+        f"set_voters({', '.join(names)}) did not succeed at {caller.name}",
+    )
     cluster.voters = names
 
 
@@ -300,6 +338,8 @@ FAULTS = {
     "kill-in-append": Fault(kill_in_append),
     "short-lives": Fault(short_lives),
     "slow-reader": Fault(slow_reader),
+    "unusable-dirs": Fault(unusable_directories, defeats_previous=True),
+    "only-store": Fault(restart_only_store),
     "late-joiner": Fault(late_joiner),
     "set-voters": Fault(change_voters),
     "replace-all": Fault(replace_all),

@@ -245,6 +245,9 @@ impl Health {
             let cause = format!("data_dir {} cannot be created or locked, so nothing is stored", config.data_dir);
             self.add(Check::Disk, Readiness::Joined, cause, "make it a writable directory, and restart the node");
         }
+        if let Err(error) = node.services.revocations.store(&[]) {
+            self.add(Check::Disk, None, error.text, "free space or repair the disk before the node restarts");
+        }
         if let Some(cause) = node.services.keyring.failure() {
             self.add(Check::Disk, None, cause, "make the file's directory writable before the node restarts");
         }

@@ -3,9 +3,12 @@
 use std::net::SocketAddr;
 
 use crate::node::Node;
+use crate::node::replicas::Member;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::exiting;
 use bruit_proto::id::NodeName;
+use bruit_proto::time::Duration;
 
 impl Node {
     /// Opens the sockets, starts the threads and begins joining the seeds, which it retries indefinitely.
@@ -36,6 +39,8 @@ impl Node {
         if !shared.services.admin.join_http(deadline) || !shared.services.keyring.join(deadline) {
             return Err(Error::new(Code::Timeout, "the node is still stopping; call stop again to wait for it"));
         }
+        // Its failure has been reported.
+        let _ = shared.services.revocations.store(&[]);
         shared.services.data_dir.take_report()
     }
 
@@ -91,6 +96,22 @@ impl Node {
 
     pub fn is_paused(&self) -> bool {
         self.shared().peek(|live| live.engine.is_paused()).unwrap_or(false)
+    }
+
+    /// For a process that is exiting: ends all callbacks, stores all changes, and waits at most `timeout` until another replica has
+    /// this node's writes and acknowledged jobs. Later writes are not stored. Prefer [`Node::leave`] and [`Node::stop`].
+    #[doc(hidden)]
+    pub fn flush_at_exit(&self, timeout: Duration) {
+        let shared = self.shared();
+        shared.delivery.callbacks.close();
+        exiting::flush(&Member(shared), timeout);
+    }
+
+    /// Whether other members could miss something if this node stopped without [`Node::leave`].
+    #[doc(hidden)]
+    pub fn needs_leave(&self) -> bool {
+        let shared = self.shared();
+        self.has_volatile_writes() || shared.check().is_ok() && shared.services.replicas.has_data_to_hand_over(shared)
     }
 
     /// Whether this node has written to a collection or a log that it keeps only in memory. [`Node::leave`] hands such writes

@@ -96,6 +96,15 @@ impl Replicas {
         executor::all(&Member(node)).iter().any(is_volatile) || self.logs.all().iter().any(has_progress)
     }
 
+    /// Whether it has written or consumed anything, or may have the last copy of something.
+    pub fn has_data_to_hand_over(&self, node: &Arc<Shared>) -> bool {
+        let has_data = |open: &Replicated| {
+            open.session(|it| it.has_written() || it.home() == Home::Memory && it.replica.has_data())
+        };
+        executor::all(&Member(node)).iter().any(has_data)
+            || self.logs.all().iter().any(|log| log.read(|log| log.groups.has_contributed))
+    }
+
     /// Opens what the option `open` names. Nothing closes these handles.
     pub fn open_configured(&self, node: &Arc<Shared>) -> Result<()> {
         let config = node.config.lock().clone();
@@ -301,7 +310,7 @@ impl Host for Member<'_> {
             // Every program that runs a single node ends this way, and its standard error should stay empty.
             Severity::Alone if node.config.lock().seeds.is_empty() => level::INFO,
             Severity::Alone | Severity::Warning => level::WARNING,
-            // Python shows only errors by default, and the end of `with` raises nothing.
+
             Severity::Error => level::ERROR,
         };
         node.emit(&Event::new(EventKind::Warning, node.version.load(Acquire)).text(text.as_str()));

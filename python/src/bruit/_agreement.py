@@ -202,9 +202,7 @@ class AgreedKeys(Agreed):
     def get(self, key: Key, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Optional[bytes]: ...
     @overload
     def get(self, key: Key, default: T, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Union[bytes, T]: ...
-    def get(
-        self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0
-    ) -> object:
+    def get(self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
         """Return a key's value, or `default` if it has none. The other arguments and the errors are as for `entry`."""
         return value_or(self.entry(key, consistent=consistent, timeout=timeout), default)
 

@@ -375,9 +375,7 @@ class MapBase(_native.Map, Expiring[bytes, W], MutableMapping[str, bytes]):
         """Delete all keys in the local replica, in one write."""
         self._delete_all()
 
-    def watch(
-        self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None
-    ) -> Watch[bytes]:
+    def watch(self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None) -> Watch[bytes]:
         """Watch the keys that start with `prefix`.
 
             for change in flags.watch("user/"):
@@ -468,9 +466,7 @@ class SetBase(_native.Collection, Expiring[bool, W], MutableSet[str]):
         """Remove all elements in the local replica, in one write."""
         self._delete_all()
 
-    def watch(
-        self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None
-    ) -> Watch[bool]:
+    def watch(self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None) -> Watch[bool]:
         """Watch the elements that start with `prefix`, like `Map.watch`. `Entry.value` is True, or None after removal."""
         return Watch(self._node, self, prefix, position, timeout)
 
@@ -536,9 +532,7 @@ class CounterBase(_native.Counters, Shared[int, W], Mapping[str, int]):
         """Iterate over the keys and counts from `start` up to `stop`, like `Map.range`."""
         return items_between(self, start, stop)
 
-    def watch(
-        self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None
-    ) -> Watch[int]:
+    def watch(self, prefix: Key = "", *, position: Optional[int] = None, timeout: Optional[Duration] = None) -> Watch[int]:
         """Watch the keys that start with `prefix`, like `Map.watch`. `Entry.value` is the count."""
         return Watch(self._node, self, prefix, position, timeout)
 

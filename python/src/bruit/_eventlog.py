@@ -45,7 +45,8 @@ class Appended:
         timeout: None waits forever.
 
         Raises `TimeoutError` if too few members acknowledge in time; the events stay in the log and keep replicating. Raises
-        `CanceledError` if the node is stopped or the log is closed during the wait.
+        `CanceledError` if the node is stopped or the log is closed during the wait. Raises `LostError` if retention has
+        removed events before enough members had stored them.
         """
         self._log.wait(self.number, others_number(others), seconds(timeout, "timeout"))
 

@@ -67,8 +67,17 @@ _Amount = tuple[int, int]
 def about(
     member: str,
     raw: tuple[
-        int, Optional[float], Optional[float], Optional[float], _Amount, _Amount, _Amount, Iterable[str], bool,
-        Optional[str], bool,
+        int,
+        Optional[float],
+        Optional[float],
+        Optional[float],
+        _Amount,
+        _Amount,
+        _Amount,
+        Iterable[str],
+        bool,
+        Optional[str],
+        bool,
     ],
 ) -> About:
     reliability, heard, rtt, phi, sent, received, queued, accusers, lists_differ, cipher, is_compressed = raw

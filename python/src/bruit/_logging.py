@@ -16,16 +16,23 @@ from bruit._platform import system
 logger = logging.getLogger("bruit")
 
 
-class _Errors(logging.Handler):
-    """Writes errors to stderr if the application has not configured logging. Most are exceptions from its own handlers.
+# The warnings that mean no loss and occur in healthy programs. Without a key, a node is on the loopback interface unless you opt out.
+_ROUTINE = (
+    "anybody who can reach this node",
+    "not enough peers acknowledged it",
+    "log lines dropped",
+)
 
-    The default fallback of `logging` would also print warnings, and a node on the loopback interface logs one at every start.
-    """
+
+class _Fallback(logging.Handler):
+    """Writes errors and warnings to stderr if the application has not configured logging, except for the routine ones."""
 
     def __init__(self) -> None:
-        super().__init__(logging.ERROR)
+        super().__init__(logging.WARNING)
 
     def emit(self, record: logging.LogRecord) -> None:
+        if record.levelno < logging.ERROR and any(text in record.getMessage() for text in _ROUTINE):
+            return
         at: Optional[logging.Logger] = logging.getLogger(record.name)
         while at is not None:
             if any(handler is not self for handler in at.handlers):
@@ -35,7 +42,7 @@ class _Errors(logging.Handler):
             logging.lastResort.handle(record)
 
 
-logger.addHandler(_Errors())
+logger.addHandler(_Fallback())
 
 TRACE = 5
 """The most verbose native log level, below `logging.DEBUG`."""

@@ -496,15 +496,11 @@ class Node(NodeBase):
         return Reply(self._native.request(to, data, topic, patience), to, topic)
 
     @overload
-    def on_message(
-        self, what: MessageHandler, *, topic: Optional[str] = None, history: bool = False
-    ) -> Subscription: ...
+    def on_message(self, what: MessageHandler, *, topic: Optional[str] = None, history: bool = False) -> Subscription: ...
     @overload
     def on_message(self, what: str, fn: MessageHandler, *, history: bool = False) -> Subscription: ...
     @overload
-    def on_message(
-        self, what: str, fn: None = None, *, history: bool = False
-    ) -> Callable[[MessageHandler], Subscription]: ...
+    def on_message(self, what: str, fn: None = None, *, history: bool = False) -> Callable[[MessageHandler], Subscription]: ...
     @overload
     def on_message(
         self, what: None = None, *, topic: Optional[str] = None, history: bool = False

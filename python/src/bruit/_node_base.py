@@ -586,9 +586,7 @@ class NodeBase:
     # Events.
 
     @overload
-    def events(
-        self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: None = None
-    ) -> EventStream[Event]: ...
+    def events(self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: None = None) -> EventStream[Event]: ...
     @overload
     def events(
         self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Union[type[E], Iterable[type[E]]]
@@ -607,9 +605,7 @@ class NodeBase:
         return EventStream(self, kinds, timeout, buffer)
 
     @overload
-    def aevents(
-        self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: None = None
-    ) -> EventStream[Event]: ...
+    def aevents(self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: None = None) -> EventStream[Event]: ...
     @overload
     def aevents(
         self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Union[type[E], Iterable[type[E]]]
@@ -633,9 +629,7 @@ class NodeBase:
         """The addresses of the backup peers that this node keeps to replace a lost neighbour."""
         return self._native.passive_view
 
-    def messages(
-        self, topic: str = ALL_TOPICS, *, timeout: Optional[Duration] = None, history: bool = False
-    ) -> MessageStream:
+    def messages(self, topic: str = ALL_TOPICS, *, timeout: Optional[Duration] = None, history: bool = False) -> MessageStream:
         """Return a stream of the messages that arrive on `topic` from now on. The default, ``"*"``, matches all topics.
 
         ``"room/*"`` matches a prefix. Note that `on_message` has a different default: the topic ``""`` only.
@@ -719,9 +713,7 @@ class NodeBase:
         sent = self._native.send_each(names, tag, data, topic, reliable, receipt)
         return {member: Sent(number, error) for member, number, error in sent}  # type: ignore[arg-type]
 
-    def amessages(
-        self, topic: str = ALL_TOPICS, *, timeout: Optional[Duration] = None, history: bool = False
-    ) -> MessageStream:
+    def amessages(self, topic: str = ALL_TOPICS, *, timeout: Optional[Duration] = None, history: bool = False) -> MessageStream:
         """An alias of `messages`, for ``async for``."""
         return self.messages(topic, timeout=timeout, history=history)
 
@@ -873,13 +865,13 @@ class NodeBase:
     def _at_exit(self) -> None:
         """Stop a node that is still running at interpreter exit, along with every thread that needs the interpreter.
 
-        The node leaves first only if its writes would otherwise be lost.
+        The node leaves first only if other members could otherwise miss its writes, acknowledgements or copies.
         """
         if self._pid != os.getpid():
             return
         try:
             self._declare_work()
-            if self._native.has_volatile_writes():
+            if self._native.needs_leave():
                 # The library logs what it could not hand over.
                 with contextlib.suppress(BruitError, KeyboardInterrupt):
                     self._native.leave(self._leave_timeout).wait_result()

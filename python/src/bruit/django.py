@@ -1,6 +1,6 @@
 """A cache backend for Django. See docs/guides/cache-backends.md.
 
-    CACHES = {"default": {"BACKEND": "bruit.django.Cache", "LOCATION": "/var/lib/shop"}}
+CACHES = {"default": {"BACKEND": "bruit.django.Cache", "LOCATION": "/var/lib/shop"}}
 """
 
 from __future__ import annotations

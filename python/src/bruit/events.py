@@ -31,6 +31,7 @@ else:
         """`typing.TypeVar` without `default`, which it accepts only from Python 3.13."""
         return _TypeVar(name, **given)
 
+
 __all__ = [
     "BroadcastsLost",
     "Changed",

@@ -11,7 +11,13 @@ from . import locks
 MINIMUM = 5
 REQUIRED = ("grants", "key reads", "key writes", "map acknowledgements", "log acknowledgements", "events followed")
 REQUIRED_WITH_TRANSACTIONS = (
-    "consistent reads", "transactions read", "bursts", "guarded writes", "changes watched", "ordered events read", "jobs"
+    "consistent reads",
+    "transactions read",
+    "bursts",
+    "guarded writes",
+    "changes watched",
+    "ordered events read",
+    "jobs",
 )
 
 

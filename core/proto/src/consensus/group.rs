@@ -156,7 +156,7 @@ impl Group {
         self.flusher = Some(Flusher::new(writes));
         self.on_new_state();
         // The store does not say which keys were ever claimed.
-        if self.machine.is_used() {
+        if self.with_tail().is_used() {
             self.grants = Grants { keys: !0, top: self.machine.generation(), ..self.grants };
         }
     }
@@ -340,9 +340,13 @@ impl Group {
 
     /// The written keys after the whole log, committed or not.
     pub fn all_keys(&self) -> Vec<agreement::Entry> {
+        self.with_tail().written().collect()
+    }
+
+    fn with_tail(&self) -> Machine {
         let mut machine = self.machine.clone();
         machine.apply_tail(self.raft.unapplied());
-        machine.written().collect()
+        machine
     }
 
     /// The number and the keys of a replaced generation, once.

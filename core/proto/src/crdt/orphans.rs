@@ -24,6 +24,10 @@ use crate::blob::Blob;
 use crate::replication::version_vector::Dot;
 use crate::time::Now;
 
+/// Beyond this many keys, or dots of one key, a replica copies only the tombstones of values that it has. Both chosen.
+const COPIED_KEYS_MAX: usize = 1 << 16;
+const COPIED_DOTS_MAX: usize = 64;
+
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
     are_expected: bool,
@@ -104,8 +108,13 @@ impl Replica {
         }
     }
 
-    /// The next page covers the writes that have deleted these values. Only those that are here count, which bounds the memory.
+    /// The next page covers the writes that have deleted these values. A third replica may still offer one.
     pub(super) fn on_tombstones(&mut self, now: Now, key: &[u8], dots: &[Dot], out: &mut Outcome) {
+        if self.orphans.tombstones.len() < COPIED_KEYS_MAX
+            && self.orphans.tombstones(key).len() + dots.len() <= COPIED_DOTS_MAX
+        {
+            self.bury(key, dots);
+        }
         let gone: Vec<Dot> =
             self.dots_at(key).filter(|&here| dots.iter().any(|&dot| self.implies(dot, here))).collect();
         if !gone.is_empty() {

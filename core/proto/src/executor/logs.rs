@@ -15,6 +15,7 @@ use crate::error::{Code, Error, Result};
 use crate::log::batch::Batch;
 use crate::log::groups::{GROUPS, GroupKey};
 use crate::log::idempotency;
+use crate::log::pages::Job;
 use crate::log::reader::Reader;
 use crate::log::sequencer::{Lock, Step};
 use crate::log::store::{Store, StoreError, Stored};
@@ -147,7 +148,8 @@ pub(super) fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actio
     let Storage { name, store, page, .. } = log.storage();
     let mut jobs = VecDeque::from(core::mem::take(&mut actions.jobs));
     while let Some(job) = jobs.pop_front() {
-        match job.run(log.id(), *page, &**store) {
+        let holes = if matches!(job, Job::KeepIndex(_)) { store_holes(log) } else { Ok(()) };
+        match holes.and_then(|()| job.run(log.id(), *page, &**store)) {
             Ok(done) => log.lock(|log| log.on_job_done(host.now(), done, &mut actions)),
             // The store of a closed log refuses changes.
             Err(_) if !is_open(log) => {}
@@ -255,13 +257,15 @@ pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> S
     result
 }
 
-/// It precedes the batch with the gap. Otherwise a restarted replica could acknowledge events that it never had.
+/// It precedes the batch with the gap, or the index that starts after it. Otherwise a restarted replica could acknowledge events that it never had.
 fn store_holes(log: &(impl LogLock + ?Sized)) -> Stored<()> {
-    let Some(value) = log.lock(|log| log.session.replica.peers.acks.holes.take_unsaved()) else { return Ok(()) };
-    log.storage()
-        .store
-        .set(HOLES, &value)
-        .inspect_err(|_| log.lock(|log| log.session.replica.peers.acks.holes.is_unsaved = true))
+    log.serialize(Section::ReplicaSet, || {
+        let Some(value) = log.lock(|log| log.session.replica.peers.acks.holes.take_unsaved()) else { return Ok(()) };
+        log.storage()
+            .store
+            .set(HOLES, &value)
+            .inspect_err(|_| log.lock(|log| log.session.replica.peers.acks.holes.is_unsaved = true))
+    })
 }
 
 pub(super) fn write_queued(host: &impl Host, log: &(impl LogLock + ?Sized)) {
@@ -341,7 +345,7 @@ pub fn purge(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
 }
 
 /// Stores the positions of readers and a checkpoint, and applies retention.
-fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+pub(super) fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     log.serialize(Section::Checkpoint, || {
         if log.lock(|log| log.is_final()) {
             return;

@@ -12,10 +12,12 @@
 //! | [`collections`] | the worker for collections, and their flushes |
 //! | [`logs`] | the worker for logs, their appends, readers and checkpoints |
 //! | [`closing`] | hand-overs at `close` and `leave` |
+//! | [`exiting`] | the flush when the process exits |
 //! | [`parking`] | keeps a collection whose last replica leaves |
 
 pub mod closing;
 pub mod collections;
+pub mod exiting;
 pub mod logs;
 pub mod opening;
 pub mod parking;

@@ -459,11 +459,13 @@ impl Log {
             let is_new = !self.repair.is_complete && is_empty && !self.positions.has_lost_tail();
             // This member would have kept the events, and so may one that is down.
             let may_exist = self.settings.keep == Keep::ALL && !self.peers.acks.replicas.missing().is_empty();
+            if !is_new || self.peers.acks.replicas.is_resumed() {
+                self.count_lost(name, &missing);
+            }
             if is_new && !may_exist {
                 // Nothing was missed: the log begins with the first event that is still kept.
                 self.start_after(&missing, out);
             } else {
-                self.count_lost(name, &missing);
                 self.take_gap(missing);
             }
         }

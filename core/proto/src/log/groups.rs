@@ -108,6 +108,7 @@ struct Cx<'a> {
     out: &'a mut Outcome,
     request: Option<Request>,
     warning: Option<String>,
+    skipped: u64,
     missed: u64,
 }
 
@@ -344,11 +345,21 @@ impl Log {
                 out,
                 request: None,
                 warning: None,
+                skipped: 0,
                 missed: 0,
             };
             errands.must_store |= group.step(&mut cx);
             errands.missed = errands.missed.saturating_add(cx.missed);
             errands.requests.extend(cx.request.map(|request| (key.clone(), request)));
+            let (skipped, report_at) = &mut group.unreported;
+            *skipped = skipped.saturating_add(cx.skipped);
+            if *skipped > 0 && (*report_at <= now.mono || is_leaving) {
+                let advice = "keep events longer, or consume sooner";
+                errands
+                    .warnings
+                    .push(format!("group {:?}: skipped {skipped} events that no member retains; {advice}", key.name));
+                group.unreported = (0, now.mono + WARN_EVERY);
+            }
             if let Some(text) = cx.warning.filter(|_| group.warn_at <= now.mono) {
                 group.warn_at = now.mono + WARN_EVERY;
                 errands.warnings.push(format!("group {:?}: {text}", key.name));

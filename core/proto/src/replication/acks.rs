@@ -112,7 +112,7 @@ impl Goal {
         }
     }
 
-    fn of_write(seq: u64, copies: Copies) -> Goal {
+    pub fn of_write(seq: u64, copies: Copies) -> Goal {
         Goal { seq, is_total: false, copies, is_durable: false, needs_events: false, is_for_all: false }
     }
 }
@@ -394,7 +394,7 @@ list(&Vec::from_iter(self.replicas.holders()))));
         })
     }
 
-    fn is_confirmed(&self, goal: Goal) -> bool {
+    pub fn is_confirmed(&self, goal: Goal) -> bool {
         let has_copies = |audience| self.has_copies(goal, audience);
         !self.is_unsynced(goal)
             && has_copies(None)

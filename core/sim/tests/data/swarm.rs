@@ -1,7 +1,8 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
 use bruit_sim::swarm::data::{
-    Fault, Mutant, Plan, Retention, check_damage_in_outage, check_last_copy, check_restarted_writer, run,
+    Fault, Mutant, Plan, Retention, check_damage_in_outage, check_last_copy, check_only_store, check_restarted_writer,
+    run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -30,6 +31,24 @@ fn a_restarted_writer_delays_no_write_and_adds_little_metadata() {
 #[test]
 fn the_last_replica_leaves_and_reports_what_it_drops() {
     assert_check_passes(check_last_copy, crate::seeds(2));
+}
+
+#[test]
+fn an_outage_of_the_only_store_loses_nothing() {
+    assert_check_passes(check_only_store, crate::seeds(4));
+}
+
+#[test]
+#[ignore = "slow"]
+fn several_durable_voters_go_down_together() {
+    let plans = crate::seeds(4).map(|seed| Plan {
+        is_durable: true,
+        is_ordered: true,
+        has_locks: true,
+        has_voter_outages: true,
+        ..Plan::draw(seed)
+    });
+    plans.for_each(|plan| assert_passes(&plan));
 }
 
 /// The redial shared an earlier call to the seed, which was about to time out or had reached its previous run.

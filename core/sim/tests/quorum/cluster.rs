@@ -85,6 +85,21 @@ impl Cluster {
         i
     }
 
+    /// The same with a disk.
+    pub fn add_durable(&mut self, name: &str, voters: &str, disk: &Disk) -> NodeIndex {
+        let i = self.add(name, voters);
+        self.world.attach_disk(i, disk);
+        i
+    }
+
+    /// Starts another run of that member, which cannot use its disk.
+    pub fn restart_without_store(&mut self, i: NodeIndex) {
+        let disks = std::mem::take(&mut self.disks);
+        self.restart(i);
+        self.disks = disks;
+        self.world.call(i, |engine, _, _| engine.lack_voter_store());
+    }
+
     /// Starts another run of that member, which knows nobody.
     pub fn restart(&mut self, i: NodeIndex) {
         self.world.restart(i, None);

@@ -11,6 +11,7 @@ mod one_holder;
 mod raft;
 mod restarts;
 mod rules;
+mod stored_state;
 mod swarm;
 mod transactions;
 mod workload;

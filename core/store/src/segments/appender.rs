@@ -58,7 +58,7 @@ impl Tail {
             end = format::push(&mut self.buf, salt, end.to(position), before, &mut self.sums, record);
             before += 1;
         }
-        self.file.write_at(self.at, &self.buf)?;
+        blocks::write(&*self.file, self.at, &self.buf)?;
         self.file.sync()?;
         self.at += self.buf.len() as u64;
         (self.end, self.is_marked) = (end, false);
@@ -78,7 +78,7 @@ impl Tail {
         }
         let mut mark = Vec::new();
         format::push_mark(&mut mark, self.head.salt, self.end);
-        self.file.write_at(self.at, &mark)?;
+        blocks::write(&*self.file, self.at, &mark)?;
         self.file.sync()?;
         self.at += mark.len() as u64;
         self.is_marked = true;
@@ -101,11 +101,14 @@ impl Tail {
             // on disk, so it is written again.
             let from = if survey.last_append == FILE_HEAD || head.is_none() { 0 } else { survey.last_append };
             let mut bytes = vec![0; (dirty.max(survey.at) - from) as usize];
-            blocks::read(&*file, from, &mut bytes[..(survey.at - from) as usize])?;
+            let records = &mut bytes[..(survey.at - from) as usize];
+            // The survey has just read these records, so an error now must not turn them into zeros.
+            let is_intact = head.is_some() && survey.unreadable.iter().all(|part| part.end <= from);
+            if is_intact { file.read_at(from, records) } else { blocks::read(&*file, from, records) }?;
             if from == 0 {
                 bytes[..FILE_HEAD as usize].copy_from_slice(&head_or_rebuilt.bytes());
             }
-            file.write_at(from, &bytes)?;
+            blocks::write(&*file, from, &bytes)?;
             file.sync()?;
         }
         let Survey { at, end, sums, is_marked, index, .. } = survey;

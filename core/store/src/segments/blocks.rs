@@ -39,6 +39,9 @@ pub(super) fn write(file: &dyn File, at: u64, bytes: &[u8]) -> Stored<()> {
     let Err(error) = file.write_at(at, bytes) else { return Ok(()) };
     let start = at / BLOCK * BLOCK;
     let end = (at + bytes.len() as u64).next_multiple_of(BLOCK).min(file.size()?);
+    if end < at + bytes.len() as u64 {
+        return Err(error);
+    }
     let mut blocks = vec![0; (end - start) as usize];
     let has_bad_ones = file.read_at(start, &mut blocks).is_err();
     if !has_bad_ones {

@@ -23,7 +23,7 @@ from bruit._collections import others_number
 from bruit._locks import Deadline
 from bruit._platform import system
 from bruit._workers.files import write_atomically
-from bruit.errors import BruitError, NotFoundError, TimeoutError
+from bruit.errors import BruitError, IoError, NotFoundError, TimeoutError
 
 DIGEST_KEY = "worker.catalog"
 CACHE = "cache"
@@ -47,10 +47,12 @@ class Catalog:
         directory.mkdir(mode=0o700, exist_ok=True)
         self._directory, self._scratch, self._native = directory, scratch, native
         self._lock = _threads.Lock()
-        self._closed = _threads.Latch()
+        self.closed = _threads.Latch()
         # By file name. An entry that cannot be opened has no handle.
         self._entries: dict[str, Entry] = {}
         self._handles: dict[str, Union[_native.Collection, _native.EventLog, _native.CacheHandle]] = {}
+        # The entries that an I/O error has kept closed. They are retried, and other workers must not rely on this one for them.
+        self._unreadable: set[str] = set()
         self.digest = ""
         self.scan()
         _threads.Thread(self._run, "bruit-catalog")
@@ -92,9 +94,9 @@ class Catalog:
             for file in self._entries.keys() - files:
                 del self._entries[file]
                 self._close_handle(file)
-            for file in sorted(files - self._entries.keys()):
+            for file in sorted(files - self._entries.keys() | files & self._unreadable):
                 self._open(file)
-            if (digest := _hash(sorted(files))) != self.digest:
+            if (digest := _hash(sorted(files - self._unreadable))) != self.digest:
                 self._native.set_meta([(DIGEST_KEY, digest.encode())])
                 self.digest = digest
 
@@ -117,6 +119,8 @@ class Catalog:
 
     def copy_from(self, member: str, timeout: float) -> None:
         """Fetch all that a worker has. Raises `TimeoutError`."""
+        if self._unreadable:
+            raise OSError(f"cannot copy the data of {member}: this worker cannot open its own; check its disk")
         deadline = Deadline(timeout)
         pending = [one for one in list(self._handles.values()) if not isinstance(one, _native.CacheHandle)]
 
@@ -127,29 +131,31 @@ class Catalog:
                     last = pending[-1]
                     (last.exchange if isinstance(last, _native.EventLog) else last._exchange)(member, deadline.left())
                     pending.pop()
-            return not pending
+            return not pending or self.closed.wait(0)
 
-        if not _threads.poll(has_copied, timeout):
+        if not _threads.poll(has_copied, timeout) or pending:
             raise TimeoutError(f"cannot copy the data of {member} within {timeout:g} s; start this worker again")
 
     def close(self) -> None:
         """Stop scanning. The handles stay open, so that `leave` hands their data over."""
-        self._closed.set()
+        self.closed.set()
 
     def _run(self) -> None:
         reported, now = "", time.monotonic()
-        while not self._closed.wait(_SCAN):
+        while not self.closed.wait(_SCAN):
             before, now = now, time.monotonic()
             try:
                 if now - before > _PAUSE:
                     self._after_pause()
                 self.scan()
             except (BruitError, OSError) as error:
-                if str(error) != reported and not self._closed.wait(0):
+                if str(error) != reported and not self.closed.wait(0):
                     _logging.say(logging.ERROR, "cannot follow the catalog %s: %s", self._directory, reported := str(error))
 
     def _open(self, file: str) -> None:
         self._entries[file] = {}
+        is_retry = file in self._unreadable
+        self._unreadable.discard(file)
         try:
             entry = self._entries[file] = json.loads(system.retry_in_use((self._directory / file).read_bytes))
             if entry.get("kind") == CACHE:
@@ -160,7 +166,11 @@ class Catalog:
                 options, rules = [tuple(one) for one in entry["options"]], [tuple(one) for one in entry["rules"]]
                 self._handles[file] = _native.EventLog(self._native, entry["name"], options, rules, None)
         except (BruitError, OSError, ValueError, KeyError, TypeError) as error:
-            _logging.say(logging.ERROR, "cannot open %s: %s; delete that file if it is obsolete", self._directory / file, error)
+            if isinstance(error, (IoError, OSError)):
+                self._unreadable.add(file)
+            if not is_retry:
+                text = "cannot open %s: %s; delete that file if it is obsolete"
+                _logging.say(logging.ERROR, text, self._directory / file, error)
 
     def _close_handle(self, file: str) -> None:
         handle = self._handles.pop(file, None)

@@ -11,6 +11,7 @@ import contextlib
 import functools
 import logging
 import time
+import weakref
 from collections.abc import Mapping
 from typing import Optional
 
@@ -23,9 +24,10 @@ from bruit._states import NodeState
 from bruit._workers import servers
 from bruit._workers.catalog import CACHE, DIGEST_KEY, Catalog
 from bruit._workers.files import FileLock
+from bruit._workers.recovery import Recovery
 from bruit._workers.settings import TAG, Settings
 from bruit._workers.slots import Slot
-from bruit._workers.voter import VoterHost, inherited
+from bruit._workers.voter import VoterHost
 from bruit.errors import BruitError, InvalidError, RefusedError, StateError, TimeoutError
 
 # Seconds to wait for the gate, and for each step inside it. Together they stay below gunicorn's timeouts of 30 s.
@@ -57,6 +59,9 @@ class WorkerBase(NodeBase):
         seeds = self._seeds = SameMachine(settings.directory / "addresses", *settings.seeds)
         keys = settings.shared_key(slot.scratch) if settings.needs_key else None
         self.configure(name=f"{settings.machine}-{slot.number}", data_dir=str(slot.path / "data"), seeds=seeds, keys=keys)
+        if not self._made.keys:
+            text = "the workers in %s have no key, so every local user can read and change their data; pass keys=[…]"
+            _logging.say(logging.WARNING, text, settings.directory)
         if settings.voter is not None:
             self._voter_host = VoterHost(settings.directory / "voter", seeds, self._made, **settings.voter)
 
@@ -75,11 +80,13 @@ class WorkerBase(NodeBase):
         # The first worker has the newest slot, and requests are waiting for it.
         if self._settings.seeds or not self._slot.is_only_one_in_use():
             self._catch_up(self._catalog)
+        recovery = Recovery(self._settings, self._slot, self._catalog, weakref.proxy(self))
         if self._slot.is_only_one_in_use():
-            for number in self._slot.rivals:
-                self._recover(number, self._catalog)
+            for number in self._slot.rivals():
+                recovery.copy([number])
         self._slot.mark_in_use()
         self._exit_gate()
+        recovery.watch()
         deferred, self._deferred = self._deferred, None
         for start_job in deferred or ():
             start_job()
@@ -103,18 +110,6 @@ class WorkerBase(NodeBase):
                 _logging.say(logging.WARNING, "%s", text)
             _rejoin(self._native, self._seeds)
         raise TimeoutError(text)
-
-    def _recover(self, number: int, catalog: Catalog) -> None:
-        """Copy from a slot whose worker has ended without handing over, by running a node on it."""
-        from bruit._node import Node
-
-        directory = self._settings.directory
-        with contextlib.ExitStack() as stack:
-            stack.callback((slot := Slot(directory / "slots", number)).release)
-            options = {**inherited(self._made), "name": f"{self._settings.machine}-{slot.number}", "cache_standby": True}
-            node = stack.enter_context(Node(seeds=[self.address], **{**options, "data_dir": str(slot.path / "data")}))
-            stack.callback(Catalog(directory / "catalog", slot.scratch, node._native, after_pause=lambda: None).close)
-            catalog.copy_from(node.name, _CONTACT)
 
     def _catch_up(self, catalog: Catalog) -> None:
         try:

@@ -27,13 +27,13 @@ class Slot:
                 break
             self._lock.close()
         self.scratch = self.path / "scratch"
+        self._was_in_use = [other for other, at in existing.items() if at == math.inf and other != self.number]
         if self.number not in existing:
             write_atomically(self.path / "departure", "0", scratch=self.scratch)
-        self.rivals = [number for number, at in existing.items() if at == math.inf and number != self.number]
-        """The other slots that were in use or had crashed. Each may have data that this one lacks."""
+
         # Until it has caught up, a crashed slot must not pass for a source of data.
         if existing.get(self.number) == math.inf and not self.is_only_one_in_use():
-            self._mark(self.path)
+            self._mark_orphan(self.path)
 
     def is_only_one_in_use(self) -> bool:
         self._mark_crashed()
@@ -43,6 +43,19 @@ class Slot:
         """Record that this slot has caught up."""
         self._mark_crashed()
         system.retry_in_use(lambda: (self.path / "departure").unlink(missing_ok=True))
+        self.mark_recovered()
+
+    def orphans(self) -> list[int]:
+        """Return the other slots whose workers have ended without a handover. Each may have data that no running worker has."""
+        self._mark_crashed()
+        return sorted(int(mark.parent.name) for mark in self.path.parent.glob("*/orphan") if mark.parent != self.path)
+
+    def rivals(self) -> list[int]:
+        """The same for a worker that starts alone. Those that have left during its start could not hand over to it."""
+        return sorted({*self._was_in_use, *self.orphans()})
+
+    def mark_recovered(self) -> None:
+        system.retry_in_use(lambda: (self.path / "orphan").unlink(missing_ok=True))
 
     def mark_departed(self) -> None:
         self._mark_crashed()
@@ -57,12 +70,16 @@ class Slot:
             slot = self.path.with_name(str(number))
             with contextlib.closing(FileLock(slot / "lock")) as lock:
                 if departure == math.inf and lock.try_acquire():
-                    self._mark(slot)
+                    self._mark_orphan(slot)
+
+    def _mark_orphan(self, slot: pathlib.Path) -> None:
+        (slot / "orphan").touch(0o600)
+        self._mark(slot)
 
     def _mark(self, slot: pathlib.Path) -> None:
         # Departures are numbered, because the clock can step.
         last = max(filter(math.isfinite, _departures(slot.parent).values()), default=0)
-        write_atomically(slot / "departure", str(last + 1), scratch=self.scratch)
+        write_atomically(slot / "departure", str(last + 1), scratch=self.scratch.with_suffix(".mark"))
 
 
 def _departures(slots: pathlib.Path) -> dict[int, float]:

@@ -222,9 +222,7 @@ class Node(NodeBase):
     @overload
     def on_event(self, fn: Handler, *, kinds: Kinds = None, concurrency: int = 1) -> Subscription: ...
     @overload
-    def on_event(
-        self, fn: None = None, *, kinds: Kinds = None, concurrency: int = 1
-    ) -> Callable[[Handler], Subscription]: ...
+    def on_event(self, fn: None = None, *, kinds: Kinds = None, concurrency: int = 1) -> Callable[[Handler], Subscription]: ...
     def on_event(
         self, fn: Optional[Handler] = None, *, kinds: Kinds = None, concurrency: int = 1
     ) -> Union[Subscription, Callable[[Handler], Subscription]]:
@@ -360,9 +358,7 @@ class Node(NodeBase):
         if receipt:
             patience = seconds(timeout, "timeout")
             return Reach(*await finished(self._native.broadcast_wait(data, topic, loopback, ordered, names, patience)))
-        return await when_writable(
-            self, lambda: self._native.broadcast(data, topic, loopback, ordered, names, 0.0), timeout
-        )
+        return await when_writable(self, lambda: self._native.broadcast(data, topic, loopback, ordered, names, 0.0), timeout)
 
     async def broadcast_many(
         self,
@@ -396,9 +392,7 @@ class Node(NodeBase):
         self, what: MessageHandler, *, topic: Optional[str] = None, history: bool = False, concurrency: int = 1
     ) -> Subscription: ...
     @overload
-    def on_message(
-        self, what: str, fn: MessageHandler, *, history: bool = False, concurrency: int = 1
-    ) -> Subscription: ...
+    def on_message(self, what: str, fn: MessageHandler, *, history: bool = False, concurrency: int = 1) -> Subscription: ...
     @overload
     def on_message(
         self, what: str, fn: None = None, *, history: bool = False, concurrency: int = 1

@@ -93,9 +93,7 @@ class AgreedKeys(Agreed):
     def get(
         self, key: Key, default: T, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
     ) -> Coroutine[Any, Any, Union[bytes, T]]: ...
-    def get(
-        self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0
-    ) -> object:
+    def get(self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
         """See `bruit.AgreedKeys.get`. With ``consistent=True``, await the result."""
         return self._consistent_value(key, default, timeout) if consistent else value_or(self.entry(key), default)
 

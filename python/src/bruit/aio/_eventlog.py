@@ -50,12 +50,12 @@ class Appended:
 class EventLog(EventLogBase):
     """The asyncio version of `bruit.EventLog`. `append` is a coroutine, because it may wait for the disk.
 
-        appended = await orders.append(b"17", topic="paid")
-        await appended.wait("majority", timeout=1)
+    appended = await orders.append(b"17", topic="paid")
+    await appended.wait("majority", timeout=1)
 
-        async for event in orders.follow("billing"):
-            await handle(event)
-            event.done()
+    async for event in orders.follow("billing"):
+        await handle(event)
+        event.done()
     """
 
     async def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:

@@ -173,9 +173,7 @@ def _rebased(real: ABCMeta, stand_in: type[Collection]) -> Any:
     """
     copied = [cls for cls in real.__mro__ if issubclass(cls, _native.Collection) and cls.__module__ != _native.__name__]
     inherited = [cls for cls in real.__mro__ if not issubclass(cls, _native.Collection) and cls.__module__ != "typing"]
-    methods = {
-        name: value for cls in copied[::-1] for name, value in vars(cls).items() if callable(value) or _is_wrapper(value)
-    }
+    methods = {name: value for cls in copied[::-1] for name, value in vars(cls).items() if callable(value) or _is_wrapper(value)}
     names = {"__doc__": real.__doc__, "__module__": __name__}
     return real.register(ABCMeta(real.__name__, (stand_in, *inherited), {**methods, **names}))
 

@@ -16,7 +16,7 @@ use crate::crdt::replica::Replica;
 use crate::error::{Code, Error, Result};
 use crate::replication::store_names::{JOURNAL_SUFFIX, journal_stem};
 use crate::replication::version_vector::VersionVector;
-use crate::storage::files::{File, Files};
+use crate::storage::files::{File, Files, unused_name};
 use crate::storage::record_file::{Damage, RecordFile, Salvage};
 use crate::storage::{StoreError, Stored};
 use crate::time::{Duration, Instant, Now};
@@ -278,10 +278,9 @@ impl JournalFile {
         let Loaded { journal, can_append, is_damaged } = loader.finish(replica);
         self.journal = journal;
         if is_damaged || lacks_header || skipped > 0 || salvage.bad_sectors > 0 {
-            let copy = match self.keep_copy(&file) {
-                Ok(name) => format!("A copy is in {}/{name}", self.files.location()),
-                Err(error) => format!("No copy could be kept: {error}"),
-            };
+            let refusal =
+                |error| io_error(&format!("{path} is damaged, and is replaced only once a copy can be kept"), &error);
+            let copy = format!("A copy is in {}/{}", self.files.location(), self.keep_copy(&file).map_err(refusal)?);
             let bytes = skipped + cut;
             return Ok(Some(format!(
                 "records are damaged ({bytes} bytes); their changes are fetched from other members, if they have them. {copy}"
@@ -303,7 +302,7 @@ impl JournalFile {
 
     /// Copies a damaged file for inspection, because a new file will replace it. Returns the name of the copy.
     fn keep_copy(&self, damaged: &RecordFile) -> Stored<String> {
-        let (name, damaged) = (format!("{}.damaged", self.stem), damaged.file());
+        let (name, damaged) = (unused_name(&*self.files, &format!("{}.damaged", self.stem))?, damaged.file());
         let copy = self.files.create(&name, damaged.size()?)?;
         let (mut chunk, mut at, mut salvage) = (vec![0; COPY_CHUNK], 0, Salvage::default());
         while let read @ 1.. = salvage.read(damaged, at, &mut chunk)? {

@@ -40,6 +40,8 @@ pub struct Backlog {
     deferred: DotSet,
     retry_at: Instant,
     pub missing: u64,
+    /// The same with the events that were removed before the group existed.
+    pub skipped: u64,
 }
 
 #[derive(Debug, Default)]
@@ -156,6 +158,11 @@ impl Backlog {
         let replicas = &cx.log.peers.acks.replicas;
         let absent = replicas.absent().next();
         if !has_silence && absent.is_none() && replicas.knows_absent() {
+            let unfinished = wanted.without(&ledger.all.done).without(&DotSet::up_to(cx.purged));
+            if !cx.log.settings.keep.removes_single() {
+                self.skipped =
+                    self.skipped.saturating_add(unfinished.count() - unfinished.without(&ledger.unowed).count());
+            }
             self.give_up(&wanted, ledger);
         } else if !wanted.is_empty() {
             self.deferred.join(&wanted);
@@ -174,7 +181,8 @@ impl Backlog {
     }
 
     fn count_missing(&mut self, events: &DotSet, ledger: &Ledger) {
-        self.missing = self.missing.saturating_add(events.without(&ledger.all.done).without(&ledger.unowed).count());
+        let count = events.without(&ledger.all.done).without(&ledger.unowed).count();
+        (self.missing, self.skipped) = (self.missing.saturating_add(count), self.skipped.saturating_add(count));
     }
 
     pub fn on_scanned(&mut self, scanned: Scanned) {

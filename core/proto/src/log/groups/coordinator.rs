@@ -80,9 +80,8 @@ impl Coordinator {
         if let missing @ 1.. = core::mem::take(&mut self.backlog.missing) {
             own.missing = own.missing.saturating_add(missing);
             cx.missed = missing;
-            cx.warning =
-                Some(format!("skipped {missing} events that no member retains; keep events longer, or consume sooner"));
         }
+        cx.skipped = core::mem::take(&mut self.backlog.skipped);
     }
 
     fn read(&mut self, cx: &mut Cx<'_>, links: &Links, held: &DotSet, is_eager: bool, ledger: &mut Ledger) {

@@ -37,6 +37,8 @@ pub struct Group {
     has_begun: bool,
     pub due: Option<Instant>,
     pub warn_at: Instant,
+    /// The skipped events that no warning has counted yet, and when the next one may.
+    pub unreported: (u64, Instant),
 }
 
 impl Group {

@@ -75,13 +75,7 @@ impl Trial<'_> {
             self.count("secret confirmed");
             return Ok(());
         }
-        // The documented limits: members that have lost their replica set can found one together, as one without seeds can alone.
-        let amnesiacs = &self.round.amnesiacs;
-        if amnesiacs.len() > 1 || self.plan.has_root && amnesiacs.contains(&0) || self.round.expiring.contains(&i) {
-            return Ok(());
-        }
-        // A known failure: newcomers whose only seed does not know the set can found one.
-        if self.round.newcomers_seeds.iter().any(|seed| amnesiacs.contains(seed) || !self.round.set.contains(seed)) {
+        if self.round.expiring.contains(&i) || self.may_be_new_cluster() {
             return Ok(());
         }
         let holders = (0..self.machines.len()).filter(has).count();
@@ -96,6 +90,15 @@ impl Trial<'_> {
         }
         self.count("majority confirmed");
         Ok(())
+    }
+
+    /// Whether some members may see exactly what the first members of a new cluster see: they have lost their disks or are new, and
+    /// have reached their seeds or have none.
+    fn may_be_new_cluster(&self) -> bool {
+        let amnesiacs = &self.round.amnesiacs;
+        amnesiacs.len() > 1
+            || self.plan.has_root && amnesiacs.contains(&0)
+            || self.round.newcomers_seeds.iter().any(|seed| amnesiacs.contains(seed))
     }
 
     /// A writer that crashes just after an acknowledgement remembers the replicas that it has counted.

@@ -92,17 +92,6 @@ impl Trial<'_> {
         self.replace_disk(i)
     }
 
-    /// The operator replaces the damaged disks on which the log has failed.
-    pub(super) fn replace_failed_disks(&mut self) -> Checked {
-        for i in self.running() {
-            let has_failed = self.world.event_log(i, self.ids[LOG]).is_some_and(|log| log.failure().is_some());
-            if has_failed && self.machines[i].is_damaged {
-                self.replace_disk(i)?;
-            }
-        }
-        Ok(())
-    }
-
     fn replace_disk(&mut self, i: NodeIndex) -> Checked {
         self.count("damaged disk replaced");
         self.kill(i);

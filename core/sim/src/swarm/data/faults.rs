@@ -28,7 +28,7 @@ pub(super) struct Round {
     /// The only seeds of the members that have joined.
     pub newcomers_seeds: SortedSet<NodeIndex>,
     pub crashes_at_acknowledgement: bool,
-    /// The only voter that may go down.
+    /// The only voter that may lose its state.
     voter: NodeIndex,
 }
 
@@ -98,7 +98,10 @@ impl Trial<'_> {
     }
 
     fn inject(&mut self, fault: Fault) -> Checked {
-        let victims: Vec<_> = self.running().into_iter().filter(|&i| self.may_go_down(i)).collect();
+        let harms_disk =
+            matches!(fault, Fault::BadSector | Fault::LostSegment | Fault::ReplacedMachine | Fault::RestoredBackup);
+        let keeps_state = self.plan.has_voter_outages && self.plan.is_durable && !harms_disk;
+        let victims: Vec<_> = self.running().into_iter().filter(|&i| keeps_state || self.may_go_down(i)).collect();
         let Some(&i) = victims.get(self.rng.index(victims.len().max(1))) else { return Ok(()) };
         self.note(i, &format!("{fault:?}"));
         self.count(&format!("{fault:?}"));

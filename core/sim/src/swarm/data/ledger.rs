@@ -161,7 +161,7 @@ impl Ledger {
                 None if knows(dot) && !may_be_gone() => "has lost",
                 Some(found) if found.value != *value || (found.until < FOREVER) != *has_ttl => "has altered",
                 Some(_) if !knows(dot) && !has_damage => "shows the unknown write",
-                Some(_) if knows(dot) && replaced_by.iter().any(|&(_, last)| knows(last)) => "shows the deleted value",
+                Some(_) if replaced_by.iter().any(|&(_, last)| knows(last)) => "shows the deleted value",
                 _ => continue,
             };
             return Err(format!("{fault} {dot:?}"));

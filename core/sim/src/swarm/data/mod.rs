@@ -11,6 +11,7 @@
 //! | `collections`, `ledger` | writes to collections, and checks their entries, writer ids and journals |
 //! | `authorship` | checks that no member accepts forged data |
 //! | `last_copy` | checks that the last in-memory replica finds a keeper, or reports the loss |
+//! | `only_store` | checks members with different retention while their only store restarts |
 //! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer costs |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
@@ -31,6 +32,7 @@ mod faults;
 mod last_copy;
 mod ledger;
 mod machines;
+mod only_store;
 mod order;
 mod plan;
 mod presence;
@@ -48,6 +50,7 @@ pub use self::catch_up::restarts::check as check_restarted_writer;
 use self::faults::Round;
 pub use self::last_copy::check_last_copy;
 use self::machines::{Machine, State};
+pub use self::only_store::check_only_store;
 pub use self::plan::{Fault, Mutant, Plan, Retention};
 use super::claims::Claims;
 pub use super::shrink::shrink_data as shrink;
@@ -177,6 +180,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::Kill) {
             check_last_copy(self.plan)?;
             self.count("last copy");
+        }
+        if self.plan.has(Fault::CleanStop) {
+            check_only_store(self.plan)?;
+            self.count("outage of the only store");
         }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;
@@ -329,7 +336,7 @@ impl Trial<'_> {
                 self.pass(Duration::from_millis(4))?;
             }
             self.forget_departed();
-            self.replace_failed_disks()?;
+
             let mut obstacle = self.disagreement();
             if obstacle.is_none() && !core::mem::replace(&mut has_marker, true) {
                 // A reader of a compacted log reports a gap only before the next event.

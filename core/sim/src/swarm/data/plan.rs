@@ -18,6 +18,8 @@ use crate::world::small_sizes;
 const SIGNED_FROM: u64 = 20_000_000;
 /// The same for `keep_writer_ids`.
 const KEPT_IDS_FROM: u64 = 22_000_000;
+/// The same for several voters that are down at once.
+const VOTER_OUTAGES_FROM: u64 = 23_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -47,6 +49,8 @@ pub struct Plan {
     /// The members have certificates, and require signed data.
     pub is_signed: bool,
     pub keeps_writer_ids: bool,
+    /// Durable voters crash and restart together.
+    pub has_voter_outages: bool,
     /// Each round has faults, and then a time without any, in which the members must converge.
     pub rounds: usize,
     pub mutant: Option<Mutant>,
@@ -206,6 +210,8 @@ impl Mutant {
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)
             }
+            Mutant::Enrollment(Set::ForgetsHolders | Set::AcksGaps)
+            | Mutant::Log(Log::AwaitsNoStore | Log::CopiesCompacted) => plan.has(Fault::CleanStop),
             Mutant::Enrollment(Set::AcksUnsynced) => plan.is_durable,
             Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
                 plan.has(Fault::LongPartition)
@@ -281,6 +287,7 @@ impl Plan {
             has_group: rng.chance(1, 3),
             is_signed: seed >= SIGNED_FROM && rng.chance(1, 8),
             keeps_writer_ids: seed >= KEPT_IDS_FROM && rng.chance(1, 4),
+            has_voter_outages: seed >= VOTER_OUTAGES_FROM,
             rounds: 3,
             mutant: None,
         }
@@ -290,7 +297,7 @@ impl Plan {
         self.faults.contains(&fault)
     }
 
-    /// Agreed state lives in the voters' memory, so such a plan takes down only one voter in each round.
+    /// Agreed state needs a majority, so in each round of such a plan only one voter loses its state.
     pub fn has_voters(&self) -> bool {
         self.has_locks || self.is_ordered
     }

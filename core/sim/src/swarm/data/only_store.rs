@@ -1,0 +1,272 @@
+//! Checks an outage of the only durable replica of a log, in small clusters of their own whose other members retain less. However the
+//! store goes down, and for however long, no stored job is skipped and no confirmation is empty.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::{Checked, NAME, Plan};
+use crate::disk::Disk;
+use crate::world::address;
+use crate::{NodeIndex, World};
+use bruit_proto::config::Config;
+use bruit_proto::error::Error;
+use bruit_proto::executor::opening::log_id;
+use bruit_proto::log::groups::{ConsumerId, DotSet, JobVerdict};
+use bruit_proto::log::record::Record;
+use bruit_proto::log::store::Found;
+use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::version_vector::Dot;
+use bruit_proto::rng::Rng;
+use bruit_proto::time::Duration;
+
+const STORE: NodeIndex = 0;
+const EVENTS: u64 = 80;
+const SETTLING: Duration = Duration::from_secs(6);
+const FORGETTING: Duration = Duration::from_secs(20);
+
+type Scenario = fn(&mut Run<'_>) -> Checked;
+
+/// An error describes a broken invariant.
+pub fn check_only_store(plan: &Plan) -> Checked {
+    let scenarios: [Scenario; 4] = [check_backlog, check_founding, check_confirmations, check_full_copy];
+    let mut rng = Rng::new(plan.seed);
+    for scenario in scenarios {
+        let seed = rng.next_u64();
+        let mut run =
+            Run { plan, world: World::new(seed), disk: Disk::new(seed), rng: Rng::new(seed), story: Vec::new() };
+        run.add(STORE, STORE);
+        run.add(1, STORE);
+        run.open(STORE, false)?;
+        run.world.run_for(SETTLING);
+        scenario(&mut run).map_err(|failure| format!("{failure}: {:?}", run.story))?;
+    }
+    Ok(())
+}
+
+/// A group runs every job that the store has, even if its worker is replaced during the outage.
+fn check_backlog(run: &mut Run<'_>) -> Checked {
+    run.share()?;
+    run.take_store_down()?;
+    let worker = 1 + run.rng.index(2);
+    if worker == 2 {
+        run.add(2, 1);
+        run.open(2, true)?;
+        run.world.run_for(SETTLING);
+        run.leave(1)?;
+    }
+    let consumer =
+        run.world.use_log(worker, log_id(NAME), |log, now| log.consume(now.mono, "group", Default::default()));
+    let (consumer, mut done) = (consumer.ok_or("the log is closed")?.map_err(text)?, DotSet::default());
+    run.work(worker, consumer, &mut done, 30);
+    run.bring_store_back(worker)?;
+    run.work(worker, consumer, &mut done, 600);
+    if done.count() == EVENTS { Ok(()) } else { Err(format!("{} of {EVENTS} stored jobs ran", done.count())) }
+}
+
+/// A member that first opens the log during the outage warns, and is no majority until the store is back or forgotten.
+fn check_founding(run: &mut Run<'_>) -> Checked {
+    run.append(STORE)?;
+    run.take_store_down()?;
+    run.add(2, 1);
+    let opener = 1 + run.rng.index(2);
+    run.open(opener, false)?;
+    run.append(opener)?;
+    if run.is_confirmed(opener, 1, Copies::Majority, SETTLING) {
+        return Err(format!("n{opener} is a majority without the store"));
+    }
+    if !run.world.take_told(opener).reports.iter().any(|report| report.text.contains("may lack data")) {
+        return Err(format!("n{opener} has not warned of the store"));
+    }
+    if run.rng.chance(1, 2) {
+        run.bring_store_back(1)?;
+    } else {
+        run.world.run_for(FORGETTING);
+        run.world.call(1, |engine, now, out| engine.forget(now, "n0", out)).map_err(text)?;
+    }
+    run.is_confirmed(opener, 1, Copies::Majority, FORGETTING)
+        .then_some(())
+        .ok_or_else(|| format!("n{opener} confirms nothing"))
+}
+
+/// The store has each event that it confirms. A wait keeps its events, and a failed one does not block later events.
+fn check_confirmations(run: &mut Run<'_>) -> Checked {
+    let (id, compacts) = (log_id(NAME), run.open(1, true)?);
+    run.world.run_for(SETTLING);
+    run.take_store_down()?;
+    let waits_early = run.rng.chance(1, 3) && !compacts;
+    if waits_early {
+        run.world.append(1, id, &[&[("", b"")]]);
+        run.world.begin_wait(1, id, 1, Copies::Others(1)).map_err(text)?;
+    }
+    let last = run.append(1)?;
+    run.world.run_for(SETTLING);
+    run.bring_store_back(1)?;
+    if run.rng.chance(1, 2) {
+        run.take_store_down()?;
+        run.bring_store_back(1)?;
+    }
+    let stored = run.stored(STORE);
+    for seq in [2, 1 + run.rng.below(EVENTS), last.seq] {
+        let is_stored = if compacts { seq..=seq } else { 1..=seq }.all(|seq| stored.contains(Dot { seq, ..last }));
+        if run.is_confirmed(1, seq, Copies::Others(1), SETTLING) != is_stored || waits_early && seq == 2 && !is_stored {
+            return Err(format!("the wait for event {seq} disagrees with the store, which has {stored:?}"));
+        }
+    }
+    let next = run.append(1)?;
+    run.is_confirmed(1, next.seq, Copies::Others(1), SETTLING)
+        .then_some(())
+        .ok_or("later events are not confirmed".into())
+}
+
+/// A newcomer that retains everything gets everything, whichever replica it asks first.
+fn check_full_copy(run: &mut Run<'_>) -> Checked {
+    run.share()?;
+    let has_outage = run.rng.chance(2, 3);
+    if has_outage {
+        run.take_store_down()?;
+    }
+    run.add(2, 1);
+    run.open(2, false)?;
+    run.world.run_for(SETTLING);
+    if has_outage {
+        run.bring_store_back(1)?;
+    }
+    let count = run.stored(2).count();
+    if count == EVENTS { Ok(()) } else { Err(format!("a full copy has {count} of {EVENTS} events")) }
+}
+
+struct Run<'a> {
+    plan: &'a Plan,
+    world: World,
+    disk: Disk,
+    rng: Rng,
+    story: Vec<String>,
+}
+
+impl Run<'_> {
+    fn add(&mut self, i: NodeIndex, seed: NodeIndex) {
+        let mut config = Config::new();
+        config.seeds.extend((i != seed).then(|| address(seed).to_string()));
+        (config.forget_dead, config.forget_left) = (FORGETTING, FORGETTING);
+        self.world.add(&format!("n{i}"), config);
+        self.boot(i);
+    }
+
+    fn boot(&mut self, i: NodeIndex) {
+        if i == STORE {
+            self.world.attach_disk(i, &self.disk);
+        }
+        self.world.call(i, |engine, _, _| engine.offer_replica_lists());
+    }
+
+    /// Returns whether the replica compacts.
+    fn open(&mut self, i: NodeIndex, keeps_little: bool) -> Checked<bool> {
+        let mut options = Config::new();
+        match self.rng.index(4) {
+            _ if !keeps_little => {}
+            0 => options.keep_events = 10,
+            1 => options.keep_bytes = 1000,
+            2 => options.keep_time = Duration::from_secs(2),
+            _ => options.keep_of_topic = 1,
+        }
+        self.world.open_log(i, (NAME, &options, Default::default()), self.plan.tuning(), |_, _| {}).map_err(text)?;
+        self.story.push(format!(
+            "n{i} keeps {:?}",
+            (options.keep_events, options.keep_bytes, options.keep_time, options.keep_of_topic)
+        ));
+        Ok(options.keep_of_topic > 0)
+    }
+
+    /// The store has all events, and member 1 has the last few.
+    fn share(&mut self) -> Checked {
+        self.append(STORE)?;
+        self.open(1, true)?;
+        self.world.run_for(SETTLING);
+        Ok(())
+    }
+
+    fn append(&mut self, i: NodeIndex) -> Checked<Dot> {
+        let id = log_id(NAME);
+        let seq = self.world.append(i, id, &[&[("topic", &b"job"[..]); EVENTS as usize]]).remove(0).map_err(text)?;
+        Ok(Dot { writer: self.world.event_log(i, id).ok_or("the log is closed")?.writer(), seq })
+    }
+
+    fn leave(&mut self, i: NodeIndex) -> Checked {
+        self.world.leave_with_data(i, SETTLING).map_err(text)?;
+        self.world.run_for(SETTLING);
+        self.world.stop(i).map_err(text)
+    }
+
+    fn take_store_down(&mut self) -> Checked {
+        let (way, pause) = (
+            ["is killed", "leaves", "closes and leaves"][self.rng.index(3)],
+            FORGETTING * 3 * self.rng.below(2) as u32,
+        );
+        self.story.push(format!("the store {way} for {pause:?}"));
+        if way == "closes and leaves" {
+            self.world.close(STORE, log_id(NAME)).map_err(text)?;
+            self.world.run_for(SETTLING);
+        }
+        if way == "is killed" {
+            self.world.kill(STORE)
+        } else {
+            self.leave(STORE)?
+        }
+        self.disk.kill_program();
+        self.world.run_for(pause);
+        Ok(())
+    }
+
+    fn bring_store_back(&mut self, contact: NodeIndex) -> Checked {
+        self.world.restart(STORE, None);
+        self.boot(STORE);
+        self.world.call(STORE, |engine, now, out| engine.join(now, &[[address(contact)].into()], out)).map_err(text)?;
+        self.world.run_for(SETTLING * self.rng.below(2) as u32);
+        self.open(STORE, false)?;
+        self.world.run_for(SETTLING);
+        Ok(())
+    }
+
+    fn work(&mut self, i: NodeIndex, consumer: ConsumerId, done: &mut DotSet, rounds: u32) {
+        for _ in 0..rounds {
+            self.world.use_log(i, log_id(NAME), |log, now| {
+                while let (Some(job), _) = log.groups.take(now.mono, consumer) {
+                    log.groups
+                        .settle(now, consumer, job.id(), JobVerdict::Ack)
+                        .iter()
+                        .for_each(|_| done.insert(job.id().dot));
+                }
+            });
+            if done.count() < EVENTS {
+                self.world.run_for(Duration::from_millis(100));
+            }
+        }
+    }
+
+    fn is_confirmed(&mut self, i: NodeIndex, seq: u64, copies: Copies, patience: Duration) -> bool {
+        if let Ok(Some(_)) = self.world.begin_wait(i, log_id(NAME), seq, copies) {
+            self.world.run_for(patience);
+        }
+        self.world.check_confirmed(i, log_id(NAME), seq, copies.into()).is_ok()
+    }
+
+    /// The events in a member's store, whatever its replica claims.
+    fn stored(&self, i: NodeIndex) -> DotSet {
+        let mut events = DotSet::default();
+        let mut note = |_, found: Found<'_>| {
+            if let Found::Record(bytes) = found
+                && let Ok(Record::Event(event)) = Record::read(bytes)
+            {
+                events.insert(event.dot);
+            }
+            true
+        };
+        self.world.log_store(i, log_id(NAME)).expect("it is open").read(0, &mut note).expect("its disk has no faults");
+        events
+    }
+}
+
+fn text(error: Error) -> String {
+    error.text
+}

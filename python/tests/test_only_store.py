@@ -1,0 +1,148 @@
+"""Members with different retention around a log's only store, and what a process flushes when it exits."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+
+import bruit
+import pytest
+from conftest import until
+
+OPTIONS = {"bind": "127.0.0.1:0", "profile": "local", "cluster": "only-store"}
+JOBS = 400
+
+# It appends the given number of events, and leaves at the message "leave".
+STORE = """
+    import sys, threading, bruit
+    directory, count, *seeds = sys.argv[1:]
+    with bruit.Node("store", bind="127.0.0.1:0", profile="local", cluster="only-store", data_dir=directory, seeds=seeds) as node:
+        may_leave = threading.Event()
+        node.on_message("leave", lambda message: may_leave.set())
+        node.log("jobs").append_all([("", b"%1000d" % n) for n in range(int(count))])
+        node.wait_for(2, timeout=20)
+        print("ready")
+        may_leave.wait()
+"""
+
+ONE_JOB = """
+    import sys, bruit
+    node = bruit.Node(bind="127.0.0.1:0", profile="local", cluster="only-store", seeds=sys.argv[1], data_dir=sys.argv[2]).start()
+    job = node.log("jobs").consume("render").next(30)
+    node.map("results").put(job.data, "done")
+    job.ack()
+"""
+
+both_endings = pytest.mark.parametrize("ending", ["leave", "kill"])
+
+
+@pytest.fixture
+def member():
+    with bruit.Node("member", **OPTIONS) as node:
+        yield node
+
+
+@pytest.fixture
+def store(script, tmp_path, member):
+    def start(count=0):
+        process = script(STORE, str(tmp_path / "store"), str(count), member.address)
+        process.expect("ready", 60)
+        return process
+
+    return start
+
+
+def end(process, member, ending):
+    if ending == "kill":
+        process.kill()
+    else:
+        member.send("store", b"", topic="leave")
+        assert process.finish(60)[0] == 0
+    member.wait_for(lambda members: len(members.alive) == 1, timeout=60)
+
+
+@both_endings
+def test_a_group_waits_for_the_backlog_of_the_store(member, store, ending, caplog):
+    process, log = store(JOBS), member.log("jobs", keep_bytes="64KiB")
+    until(lambda: log.is_complete and member.stats()["event_log_records"] < JOBS / 2, 30)
+    end(process, member, ending)
+    consumer, done = log.consume("render"), set()
+    until(lambda: 'start "store"' in caplog.text, 30)
+    store()
+    while len(done) < JOBS:
+        job = consumer.next(30)
+        done.add(job.data)
+        job.ack()
+
+
+def test_a_member_that_has_left_with_the_log_blocks_a_new_majority_until_it_is_forgotten(member, store, caplog):
+    end(store(1), member, "leave")
+    appended = member.log("jobs").append(b"")
+    until(lambda: "may lack data" in caplog.text, 30)
+    with pytest.raises(bruit.TimeoutError, match="stored in the data_dir of store"):
+        appended.wait("majority", timeout=0.5)
+    command = [sys.executable, "-m", "bruit", "doctor", "--address", member.address, "--cluster", "only-store"]
+    assert '"store" is down' in subprocess.run(command, capture_output=True, text=True).stdout
+    member.forget("store")
+    appended.wait("majority", timeout=30)
+
+
+@both_endings
+def test_a_wait_for_events_that_the_store_never_got_fails(member, store, ending):
+    process, log = store(), member.log("jobs", keep_bytes="64KiB")
+    log.append(b"").wait(1, timeout=30)
+    end(process, member, ending)
+    first, last = log.append(b""), log.append_all([("", bytes(1000))] * JOBS)
+    until(lambda: member.stats()["event_log_records"] < JOBS / 2, 30)
+    store()
+    for appended in first, last:
+        with pytest.raises(bruit.LostError, match="retention has removed"):
+            appended.wait(1, timeout=30)
+    log.append(b"").wait(1, timeout=30)
+
+
+def test_a_full_copy_waits_for_the_store_instead_of_copying_a_compacted_log(member, store):
+    process, compacted = store(JOBS), member.log("jobs", keep_of_topic=1)
+    until(lambda: compacted.is_complete and member.stats()["event_log_records"] < JOBS / 2, 30)
+    end(process, member, "leave")
+    with bruit.Node("archive", seeds=member.address, **OPTIONS) as archive:
+        log = archive.log("jobs")
+        until(lambda: archive.stats()["event_log_pages"] > 1, 30)
+        store()
+        assert len(list(log.read(timeout=30))) == JOBS
+
+
+def test_a_pending_coroutine_learns_that_its_event_is_lost(member):
+    async def main():
+        async with bruit.aio.Node("writer", seeds=member.address, **OPTIONS) as writer:
+            log = writer.log("jobs", keep_bytes="64KiB")
+            first, _ = await log.append(b""), await log.append_all([("", bytes(1000))] * JOBS)
+            await asyncio.to_thread(until, lambda: writer.stats()["event_log_records"] < JOBS / 2, 30)
+            asyncio.get_running_loop().call_soon(member.log, "jobs")
+            with pytest.raises(bruit.LostError):
+                await first.wait(1, timeout=30)
+
+    asyncio.run(main())
+
+
+def test_the_end_of_a_script_flushes_its_writes_and_acknowledgements(member, script, tmp_path):
+    log, results = member.log("jobs"), member.map("results")
+    log.append_all([("", b"%d" % n) for n in range(3)])
+    for n in range(3):
+        script(ONE_JOB, member.address, str(tmp_path / str(n))).succeed(60)
+        assert (len(results), log.readers()[0].lag) == (n + 1, 2 - n)
+
+
+def test_skipped_jobs_reach_standard_error_without_any_logging_setup(script):
+    program = """
+        import time, bruit
+        with bruit.Node(bind="127.0.0.1:0") as node:
+            log = node.log("jobs", keep_bytes="64KiB")
+            log.append_all([("", bytes(1000))] * 400)
+            while node.stats()["event_log_records"] > 200:
+                time.sleep(0.01)
+            log.consume("render").next(30)
+    """
+    [line] = script(program).finish(60)[2].splitlines()
+    assert "events that no member retains" in line
