@@ -166,6 +166,29 @@ def test_a_renamed_sole_voter_keeps_its_keys(tmp_path):
     assert sorted(file.name for file in (tmp_path / "c").glob("raft*")) == ["raft", "raft.old", "raft.old.2"]
 
 
+def test_a_renamed_sole_voter_without_keys_does_not_outrank_one_with_keys(tmp_path):
+    with voters(tmp_path, "x") as (x,), voters(tmp_path, "y") as (y,):
+        x.agreed("config").put("k", "v", timeout=30)
+        for _ in range(10):
+            with y.lock("lock", timeout=30):
+                pass
+    (tmp_path / "x").rename(tmp_path / "a"), (tmp_path / "y").rename(tmp_path / "b")
+    with voters(tmp_path, "abc") as nodes:
+        assert list(nodes[2].agreed("config").refresh(30)) == ["k"]
+
+
+def test_a_running_group_does_not_displace_the_store_of_a_renamed_sole_voter(tmp_path, caplog):
+    with voters(tmp_path, "x") as (x,), voters(tmp_path, "abc") as nodes:
+        x.agreed("config").put("k", "v", timeout=30)
+        await_votes(nodes)
+    (tmp_path / "x" / "raft").replace(tmp_path / "a" / "raft")
+    with voters(tmp_path, "abc"):
+        until(lambda: "has the keys of another quorum group" in caplog.text, 30)
+    (tmp_path / "a" / "raft").replace(tmp_path / "x" / "raft")
+    with voters(tmp_path, "x") as (x,):
+        assert list(x.agreed("config").refresh(30)) == ["k"]
+
+
 def test_an_unused_group_yields_to_a_stored_one_without_a_majority(tmp_path):
     with voters(tmp_path, "abc") as nodes:
         await_votes(nodes)

@@ -155,7 +155,9 @@ def test_a_joiner_without_a_verdict_does_not_hold_up_a_stop():
 @pytest.mark.parametrize("has_identity", [False, True])
 def test_a_join_handler_sees_all_metadata(size, has_identity, tmp_path):
     def node(name):
-        return bruit.Node(name, bind="127.0.0.1:0", meta_max="64KiB", keys=[key], **({"identity": tmp_path / name} if has_identity else {}))
+        return bruit.Node(
+            name, bind="127.0.0.1:0", meta_max="64KiB", keys=[key], **({"identity": tmp_path / name} if has_identity else {})
+        )
 
     seen, key = [], bruit.generate_key()
     with node("a") as a, node("b") as b:
@@ -165,3 +167,13 @@ def test_a_join_handler_sees_all_metadata(size, has_identity, tmp_path):
         a.on_join(lambda joiner: seen.append(dict(joiner.meta)))
         b.join(a.address, timeout=20)
         assert seen == [{"filler": "x" * size} if size else {}]
+
+
+@pytest.mark.linux("a second loopback address")
+def test_large_metadata_may_arrive_from_another_address_of_the_joiner():
+    seen = []
+    with bruit.Node("a", bind="127.0.0.1:0") as a, bruit.Node("b", bind="127.0.0.2:0") as b:
+        b.meta["filler"] = "x" * 3000
+        a.on_join(lambda joiner: seen.append(len(joiner.meta["filler"])))
+        b.join(a.address, timeout=20)
+    assert seen == [3000]

@@ -53,6 +53,11 @@ def store(script, tmp_path, member):
     return start
 
 
+def cli(node, command):
+    arguments = [sys.executable, "-m", "bruit", command, "--address", node.address, "--cluster", "only-store"]
+    return subprocess.run(arguments, capture_output=True, text=True).stdout
+
+
 def end(process, member, ending):
     if ending == "kill":
         process.kill()
@@ -82,10 +87,27 @@ def test_a_member_that_has_left_with_the_log_blocks_a_new_majority_until_it_is_f
     until(lambda: "may lack data" in caplog.text, 30)
     with pytest.raises(bruit.TimeoutError, match="stored in the data_dir of store"):
         appended.wait("majority", timeout=0.5)
-    command = [sys.executable, "-m", "bruit", "doctor", "--address", member.address, "--cluster", "only-store"]
-    assert '"store" is down' in subprocess.run(command, capture_output=True, text=True).stdout
+    assert '"store" is down' in cli(member, "doctor")
     member.forget("store")
     appended.wait("majority", timeout=30)
+
+
+def test_a_rolling_restart_does_not_forget_the_store(member, store):
+    end(store(1), member, "leave")
+    with bruit.Node("successor", seeds=member.address, **OPTIONS) as successor:
+        until(lambda: '"store" is down' in cli(successor, "health"), 30)
+        member.leave()
+        with pytest.raises(bruit.TimeoutError, match="stored in the data_dir of store"):
+            successor.log("jobs").append(b"").wait("majority", timeout=2)
+
+
+def test_a_compacted_source_is_preferred_to_one_with_a_gap(member):
+    with bruit.Node("tight", seeds=member.address, **OPTIONS) as tight:
+        logs = member.log("jobs", keep_of_topic=1), tight.log("jobs", keep_bytes="64KiB")
+        logs[0].append_all([("rare", b"first")] + [("frequent", bytes(1000))] * JOBS)
+        until(lambda: all(0 < node.stats()["event_log_records"] < JOBS / 2 for node in (member, tight)), 30)
+        with bruit.Node("archive", seeds=member.address, **OPTIONS) as archive:
+            assert next(iter(archive.log("jobs").read(timeout=30))).data == b"first"
 
 
 @both_endings

@@ -48,7 +48,7 @@ def test_a_preset_works_with_every_feature(profile, resources, tmp_path):
 
         heard = []
         b.on_message("news", lambda message: heard.append(message.data))
-        b.on_request("echo", lambda request: request.data)
-        a.broadcast(b"all", topic="news"), a.send("b", large, topic="news")
-        assert a.request("b", large, topic="echo", timeout=LIMIT) == large
+        b.on_message("echo", lambda request: request.reply(request.data))
+        assert a.request("b", large, topic="echo", timeout=LIMIT).data == large
+        a.broadcast(b"all", topic="news"), a.send("b", large, topic="news", timeout=LIMIT)
         until(lambda: set(heard) == {b"all", large}, LIMIT)

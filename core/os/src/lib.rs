@@ -60,4 +60,4 @@ pub mod tasks;
 pub mod udp;
 pub mod wakeup;
 
-pub use sys::{locker, process, terminal, thread_exit};
+pub use sys::{locker, process, process_exit, terminal, thread_exit};

@@ -12,6 +12,7 @@
 //! With the feature `portable`, Linux uses that module too, so that its tests cover what the other platforms run.
 
 pub mod datagram;
+pub mod process_exit;
 pub mod readiness;
 pub mod schedule;
 

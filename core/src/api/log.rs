@@ -106,7 +106,11 @@ impl Handle {
     }
 
     fn not_caught_up(&self) -> Result<()> {
-        let text = "this member has not caught up; nothing changed. Check that it reaches its seeds, and try again";
+        let advice = match bruit_proto::executor::SessionLock::session(&*self.log, |session| session.catch_up_stall()) {
+            Some((cause, remedy)) => format!("Cause: {cause}; {remedy}"),
+            None => "Check that it reaches its seeds, and try again".into(),
+        };
+        let text = format!("this member has not caught up; nothing changed. {advice}");
         Err(Error::new(Code::Timeout, format!("log {:?}: {text}", self.log.name())))
     }
 

@@ -89,7 +89,7 @@ class Consumer(Stream[Job]):
         while not self.ended:
             was_stalled = self._native.is_stalled
             if was_stalled and timeout is not None and now() > deadline:
-                raise TimeoutError(f"log {self._log.name!r}: the group has no coordinator; check the seeds and the voters")
+                raise TimeoutError(f"log {self._log.name!r}: the group has no coordinator; run `bruit doctor` for the cause")
             yield RETRY if was_stalled else timeout
             if not was_stalled and not self._native.is_stalled:
                 return

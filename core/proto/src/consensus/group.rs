@@ -64,6 +64,8 @@ pub struct Group {
     generation: Generation,
     /// The last generation that another has replaced without its log, and its keys until the engine takes them.
     replaced: Option<(Generation, Vec<agreement::Entry>)>,
+    /// It has resumed from keys that were stored under another name.
+    is_renamed: bool,
     rules: Rules,
 }
 
@@ -130,6 +132,7 @@ impl Group {
             incidents: Vec::new(),
             generation: Generation::default(),
             replaced: None,
+            is_renamed: false,
             rules,
         }
     }
@@ -155,6 +158,7 @@ impl Group {
         (self.machine, self.peers.witness, self.generation) = (machine, witness, self.raft.group());
         self.flusher = Some(Flusher::new(writes));
         self.on_new_state();
+        self.is_renamed = matches!(fault, Some(Fault::Foreign(_))) && self.machine.written().next().is_some();
         // The store does not say which keys were ever claimed.
         if self.with_tail().is_used() {
             self.grants = Grants { keys: !0, top: self.machine.generation(), ..self.grants };
@@ -336,6 +340,11 @@ impl Group {
             flusher.replaced = Some(group);
             self.replaced = Some((group, self.all_keys()));
         }
+    }
+
+    /// Whether it has the keys of a renamed sole voter, which only a new group can take over.
+    pub fn has_adopted_keys(&self) -> bool {
+        self.is_renamed && self.raft.is_unattached()
     }
 
     /// The written keys after the whole log, committed or not.

@@ -16,6 +16,7 @@
 //! | 35 | FRAGMENT | answers PULL | a piece of a large PAGE, or the request for the next piece |
 //! | 36 | PARK | to any member | asks it to open the collection, because its last replica is leaving (`parking`) |
 //! | 38 | TOMBSTONES | precedes a PAGE | deleted values that its vector does not cover (`orphans`) |
+//! | 39 | HOLDER | to a new member | a departed member, and the stored copies that only it has |
 //! | 40 | | | all packets of caches (`wire::cache`) |
 //!
 //! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
@@ -58,6 +59,7 @@ const SUCCESSION: u8 = 34;
 const FRAGMENT: u8 = 35;
 pub(crate) const PARK: u8 = 36;
 const TOMBSTONES: u8 = 38;
+pub(crate) const HOLDER: u8 = 39;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {

@@ -435,6 +435,9 @@ impl Engine {
     pub(super) fn on_member_up(&mut self, now: Now, peer: Peer, by_us: bool, out: &mut Outbox) {
         let Some(run) = self.members.get(peer).map(|e| e.run) else { return };
         self.offer_as_neighbour(now, run, by_us, out);
+        if !by_us {
+            self.pass_on_holders(now, run, out);
+        }
         self.broadcasts.tree.on_record(cx!(self, now, out), &self.members, run);
         self.broadcasts.tree.on_newcomer(cx!(self, now, out));
     }

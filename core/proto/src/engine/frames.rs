@@ -207,7 +207,9 @@ impl Engine {
                 }
             }
             Frame::Join { cookie, record, seeks } => {
-                if self.joining.cookies.accepts(now, by.from, by.run, &cookie) && record.run == by.run {
+                // A large JOIN arrives by TCP, possibly from another of the joiner's IP addresses than its HELLO.
+                let is_for = |addr| self.joining.cookies.accepts(now, addr, by.run, &cookie);
+                if (is_for(by.from) || via == Via::Stream && is_for(record.addr)) && record.run == by.run {
                     self.on_join(now, by, self.credible(record), seeks, out);
                 } else {
                     self.counters.cookies_bad += 1;

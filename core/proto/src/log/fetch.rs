@@ -443,7 +443,8 @@ impl Log {
         let takes_gap = fetching.takes_gap;
         let is_strange = page.is_dense || self.access.as_ref().is_some_and(|access| access.fingerprint() != page.rules);
         let lost = missing.iter().fold(0u64, |sum, (first, last)| sum.saturating_add(last - first.seq + 1));
-        let omissions = || (lost > 0).then(|| (lost, page.floor.clone())).or_else(|| self.omissions(name, page));
+        let cost = lost.saturating_add(sources::GAP_WEIGHT);
+        let omissions = || (lost > 0).then(|| (cost, page.floor.clone())).or_else(|| self.omissions(name, page));
         if !takes_gap
             && let Some((count, omitted)) = omissions()
             && let Stage::Fetching(fetching) = &mut self.repair.stage

@@ -16,7 +16,7 @@ use super::version_vector::Writer;
 const STORES: u32 = u32::from_le_bytes(*b"stor");
 
 /// Further stored copies are not published. A member that is asked still reports them.
-const STORES_MAX: usize = 1024;
+pub const STORES_MAX: usize = 1024;
 
 /// A member's list of open collections, for its extra entries.
 #[derive(Clone, Debug, Default)]

@@ -38,6 +38,12 @@ fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
 }
 
+/// A fetch began before the member table showed that its source compacts.
+#[test]
+fn a_source_with_unknown_retention_is_not_trusted() {
+    assert_check_passes(check_only_store, [23_000_049, 23_000_067]);
+}
+
 #[test]
 #[ignore = "slow"]
 fn several_durable_voters_go_down_together() {

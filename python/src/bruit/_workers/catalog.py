@@ -23,7 +23,7 @@ from bruit._collections import others_number
 from bruit._locks import Deadline
 from bruit._platform import system
 from bruit._workers.files import write_atomically
-from bruit.errors import BruitError, IoError, NotFoundError, TimeoutError
+from bruit.errors import BruitError, IoError, NotFoundError, TimeoutError, UnreachableError
 
 DIGEST_KEY = "worker.catalog"
 CACHE = "cache"
@@ -125,8 +125,8 @@ class Catalog:
         pending = [one for one in list(self._handles.values()) if not isinstance(one, _native.CacheHandle)]
 
         def has_copied() -> bool:
-            # Gossip may not have told yet what that worker has open.
-            with contextlib.suppress(NotFoundError, TimeoutError):
+            # Gossip may not have told yet what that worker has open, or that it has replaced its dead run.
+            with contextlib.suppress(NotFoundError, TimeoutError, UnreachableError):
                 while pending:
                     last = pending[-1]
                     (last.exchange if isinstance(last, _native.EventLog) else last._exchange)(member, deadline.left())

@@ -185,7 +185,7 @@ impl Drop for Claim {
 fn open() -> Option<File> {
     // SAFETY: no arguments.
     let user = unsafe { libc::geteuid() };
-    crate::descriptors::fill_standard();
+    crate::sys::guard::fill_standard();
     let mut options = File::options();
     options.read(true).write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
     let file = options.open(format!("/dev/shm/bruit-writers-1-{user}")).ok()?;

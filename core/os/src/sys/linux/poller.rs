@@ -58,7 +58,7 @@ impl Events {
 
 impl Poller {
     pub fn new() -> io::Result<Poller> {
-        crate::descriptors::fill_standard();
+        crate::sys::guard::fill_standard();
         // SAFETY: no pointers.
         let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
         if fd < 0 {

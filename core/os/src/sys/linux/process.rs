@@ -78,13 +78,13 @@ impl ExitHandle {
 
 fn anonymous_file(name: &str) -> Option<OwnedFd> {
     let name = CString::new(name).ok()?;
-    crate::descriptors::fill_standard();
+    crate::sys::guard::fill_standard();
     // SAFETY: `name` ends with a NUL. The system call is made directly because old C libraries lack the function.
     owned(unsafe { libc::syscall(libc::SYS_memfd_create, name.as_ptr(), libc::MFD_CLOEXEC) })
 }
 
 fn pidfd(id: libc::pid_t) -> Option<OwnedFd> {
-    crate::descriptors::fill_standard();
+    crate::sys::guard::fill_standard();
     // SAFETY: no pointers. A pidfd is always close-on-exec.
     owned(unsafe { libc::syscall(libc::SYS_pidfd_open, id, 0) })
 }

@@ -10,7 +10,7 @@ pub struct Signal(Owned<OwnedFd>);
 
 impl Signal {
     pub fn new() -> io::Result<Signal> {
-        crate::descriptors::fill_standard();
+        crate::sys::guard::fill_standard();
         // SAFETY: no pointers.
         let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
         if fd < 0 {

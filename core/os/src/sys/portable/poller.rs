@@ -32,7 +32,7 @@ impl Events {
 
 impl Poller {
     pub fn new() -> io::Result<Poller> {
-        crate::descriptors::fill_standard();
+        crate::sys::guard::fill_standard();
         Ok(Poller { queue: ManuallyDrop::new(Owned::new(polling::Poller::new()?)), registered: Mutex::default() })
     }
 

@@ -13,7 +13,7 @@ use super::fork::{Listed, this_process};
 
 /// Opens a file for reading and writing, and creates it with mode 600 if there is none.
 pub fn open_private(path: &Path, must_be_new: bool, truncate: bool) -> io::Result<File> {
-    crate::descriptors::fill_standard();
+    crate::sys::guard::fill_standard();
     File::options()
         .read(true)
         .write(true)

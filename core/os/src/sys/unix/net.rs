@@ -53,7 +53,7 @@ pub fn from_c(descriptor: CDescriptor) -> Result<RawDescriptor, c_int> {
 }
 
 pub fn pair() -> io::Result<(Socket, Socket)> {
-    crate::descriptors::fill_standard();
+    crate::sys::guard::fill_standard();
     Socket::pair(Domain::UNIX, Type::STREAM, None)
 }
 

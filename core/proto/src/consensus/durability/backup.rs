@@ -121,7 +121,9 @@ pub(super) fn adopt(state: &mut Recovered) {
 }
 
 fn detach(machine: &mut Machine) -> (Position, Saved) {
-    let last = Position { term: Term(0), index: Index(machine.last()) };
+    // A state without keys must not outrank one that has some.
+    let revision = if machine.written().next().is_some() { machine.last() } else { 1 };
+    let last = Position { term: Term(0), index: Index(revision) };
     // Until the founding, the voter would otherwise report the snapshot's locks as held.
     machine.begin(machine.generation(), machine.lease());
     (last, Saved::restored(last.index, machine.generation()))

@@ -132,6 +132,11 @@ impl Raft {
         self.promised == Some((from, term))
     }
 
+    /// Whether this run neither has a generation nor has agreed to one.
+    pub fn is_unattached(&self) -> bool {
+        !self.group.exists() && self.promised.is_none()
+    }
+
     /// Whether this run has agreed to a founder that has its whole log.
     pub fn has_passed_log_on(&self) -> bool {
         self.passed_on == Some((self.group, self.log.last()))

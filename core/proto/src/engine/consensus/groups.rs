@@ -228,7 +228,10 @@ impl Agreement {
     /// Makes the active voter one of that roster's lineage.
     fn follow(&mut self, roster: &Roster, events: &mut Vec<Agreed>) {
         let lineage = |group: &Group| group.raft().group();
-        let is_foreign = |group: &Group| lineage(group).exists() && !lineage(group).is_related(roster.group);
+        let is_foreign = |group: &Group| {
+            lineage(group).exists() && !lineage(group).is_related(roster.group)
+                || group.has_adopted_keys() && roster.group.exists()
+        };
         let resumed = self.groups.suspended.iter().position(|group| !is_foreign(group));
         let mut resumed = resumed.map(|at| Box::new(self.groups.suspended.remove(at)));
         resumed.iter_mut().for_each(|group| group.reclaim_store());
@@ -239,12 +242,12 @@ impl Agreement {
             if self.is_durable
                 && self.has_seat()
                 && resumed.is_none()
-                && loser.raft().is_voter()
+                && (loser.raft().is_voter() || loser.has_adopted_keys())
                 && loser.machine().is_used()
             {
                 self.abstention = Some(defeated);
             }
-            events.push(Agreed::SetAside { generation: lineage(&loser).number, entries: loser.all_keys() });
+            events.push(Agreed::SetAside { generation: loser.machine().generation(), entries: loser.all_keys() });
             if self.groups.suspended.len() == SUSPENDED_MAX {
                 let oldest = self.groups.suspended.remove(0);
                 self.groups.forsake(lineage(&oldest));
@@ -262,7 +265,8 @@ impl Agreement {
         let raft = self.group.as_ref().map(|group| group.raft());
         let (own, followed) = (raft.map(|raft| raft.group()).unwrap_or_default(), self.arbiter.roster().group);
         let is_known = message.group.is_related(own) || message.group.is_related(followed);
-        let is_first = !message.group.exists() || !own.exists() && !followed.exists();
+        let is_empty = !own.exists() && !self.group.as_deref().is_some_and(Group::has_adopted_keys);
+        let is_first = !message.group.exists() || is_empty && !followed.exists();
         let from = message.trailer.store.map_or(from, |mark| mark.id);
         let is_forsaken = self.groups.forsaken.iter().any(|lineage| lineage.is_related(message.group));
         (is_known || is_first || raft.is_some_and(|raft| raft.has_promised(from, message.term)))

@@ -47,7 +47,7 @@ impl Engine {
             ),
             Some(Abstention::Defeated(..)) => (
                 "this member does not vote, because its Raft store has the keys of another quorum group",
-                "to return to that group, restart all its voters with their stores. To set the store aside, run `bruit voters set`",
+                "to return to that group, restart all its voters with their names and stores. To set the store aside, run `bruit voters set`",
             ),
             None if self.agreement.groups.is_holding_out => (
                 "this voter's stored quorum group has no majority, and an unrelated group is running",

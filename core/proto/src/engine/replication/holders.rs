@@ -1,22 +1,36 @@
 //! Publishes this member's stored copies, and remembers the members that have left or died with the only one of something.
 //!
-//! Every member does so, whatever it has open, because it may open that data later. No timer forgets a holder.
+//! Every member does so, whatever it has open, because it may open that data later. No timer forgets a holder, and new members
+//! inherit them, so a rolling restart forgets none either.
 
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use crate::crdt::messages::{self, CollectionId};
 use crate::engine::Engine;
 use crate::id::{Incarnation, NodeName, Peer, RunId};
 use crate::membership::table::Entry;
-use crate::replication::ack_messages::StoreKey;
-use crate::replication::holdings::Retention;
+use crate::message::{Body, DATA_TOPIC};
+use crate::messaging::lanes::LaneItem;
+use crate::outbox::{Outbox, Via};
+use crate::replication::ack_messages::{self, StoreKey};
+use crate::replication::holdings::{Retention, STORES_MAX};
 use crate::replication::version_vector::Writer;
+use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Now;
-use crate::wire::frame::HAS_STORES;
+use crate::wire::certificate::Role;
+use crate::wire::frame::{HAS_STORES, ItemKind};
 
 /// Beyond this many, the holder that departed first is forgotten. Chosen.
 const HOLDERS_MAX: usize = 256;
+
+/// About this many members tell a newcomer of the holders. Chosen.
+const INFORMANTS: u64 = 8;
+
+/// The body of HOLDER: a name, a run, an incarnation, and the stored copies.
+type Notice = (String, RunId, u64, Vec<StoreKey>);
 
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Holders {
@@ -37,6 +51,11 @@ struct Holder {
 impl Holders {
     pub fn run_of(&self, name: &str) -> Option<(RunId, Incarnation)> {
         self.departed.iter().find(|holder| *holder.name == *name).map(|holder| holder.run)
+    }
+
+    fn add(&mut self, holder: Holder) {
+        self.departed.drain(..(self.departed.len() + 1).saturating_sub(HOLDERS_MAX));
+        self.departed.push(holder);
     }
 
     pub fn forget(&mut self, run: RunId) {
@@ -73,9 +92,11 @@ impl Engine {
 
     /// The members that are down, and have stored something that no live member has stored.
     pub fn sole_holders(&self) -> Vec<NodeName> {
-        let is_down = |name: &NodeName| self.entry_named(name).is_none_or(|entry| !entry.is_live());
         let is_sole = |keys: &[StoreKey]| !self.unshared(keys.iter().copied(), None).is_empty();
-        self.departed_holders().filter(|(name, keys)| is_down(name) && is_sole(keys)).map(|(name, _)| name).collect()
+        self.departed_holders()
+            .filter(|(name, keys)| !self.is_live_name(name) && is_sole(keys))
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// A run has left, has died, or is about to be replaced by the next.
@@ -90,8 +111,41 @@ impl Engine {
             keys.extend(earlier.keys.iter().copied());
         }
         if !keys.is_empty() {
-            departed.drain(..(departed.len() + 1).saturating_sub(HOLDERS_MAX));
-            departed.push(Holder { name, run, keys: keys.into_iter().collect() });
+            self.open.holders.add(Holder { name, run, keys: keys.into_iter().collect() });
+        }
+    }
+
+    pub(in crate::engine) fn pass_on_holders(&mut self, now: Now, newcomer: RunId, out: &mut Outbox) {
+        let live = self.members.live_len().max(1) as u64;
+        if self.open.holders.departed.is_empty() || mix(self.run().get() ^ newcomer.get()) % live >= INFORMANTS {
+            return;
+        }
+        for (name, keys) in Vec::from_iter(self.departed_holders()) {
+            let keys = Vec::from_iter(self.unshared(keys.iter().copied(), None));
+            if let Some((run, incarnation)) =
+                self.open.holders.run_of(&name).filter(|_| !keys.is_empty() && !self.is_live_name(&name))
+                && let Some(to) = self.route_to(newcomer, Via::Datagram)
+                && self.must_be_there().is_ok()
+            {
+                let notice: Notice = (String::from(&*name), run, incarnation.0, keys);
+                let bytes = ack_messages::append(messages::start(CollectionId(0), messages::HOLDER), &notice);
+                let item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
+                self.try_send_item(now, to, item, out);
+            }
+        }
+    }
+
+    pub(super) fn on_holder_notice(&mut self, now: Now, from: RunId, bytes: &[u8]) {
+        let sender = self.members.find(from).and_then(|peer| self.members.get(peer));
+        if let Ok(Some((name, run, incarnation, keys))) = ack_messages::read::<Notice>(bytes)
+            && let Ok(name) = NodeName::new(&name)
+            && sender.is_some_and(|entry| self.role_in(entry) != Role::ReadOnly)
+            && self.open.holders.run_of(&name).is_none()
+            && !self.is_live_name(&name)
+            && !self.departed.forgotten.covers(now.mono, run, Incarnation(incarnation))
+        {
+            let keys = keys.into_iter().take(STORES_MAX).collect();
+            self.open.holders.add(Holder { name, run: (run, Incarnation(incarnation)), keys });
         }
     }
 
@@ -112,6 +166,10 @@ impl Engine {
             other.metadata.holdings().stores().for_each(|key| _ = keys.remove(&key));
         }
         keys
+    }
+
+    fn is_live_name(&self, name: &NodeName) -> bool {
+        self.entry_named(name).is_some_and(Entry::is_live)
     }
 
     fn entry_named(&self, name: &NodeName) -> Option<&Entry> {

@@ -16,6 +16,9 @@ use crate::time::{Duration, Instant, Now};
 
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
+/// Any gap is worse than compaction, which keeps the latest event of each topic.
+pub(super) const GAP_WEIGHT: u64 = 1 << 24;
+
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     /// The absent members that may have the next events.
@@ -55,7 +58,9 @@ impl Log {
         let replicas = &self.peers.acks.replicas;
         // Damage and access rules have a search of their own.
         let is_plain = page.doubted.is_empty() && self.access.is_none() && !self.rules.lack(Mutant::CopiesCompacted);
-        if page.is_dense || !is_plain || !replicas.compacts_less_than(source) {
+        // A fetch can begin before the member table shows the source and its retention.
+        let is_known = || self.peers.live().any(|peer| peer.name == *source);
+        if page.is_dense || !is_plain || !replicas.compacts_less_than(source) && is_known() {
             return None;
         }
         let (mut passed, mut omitted, mut count) = (self.taken.clone(), VersionVector::default(), 0u64);
@@ -80,7 +85,7 @@ impl Log {
             }
         }
         page.known.iter().filter(|_| page.place == 0).for_each(|last| omit(&passed, last));
-        (count > 0).then_some((count, omitted))
+        (count > 0).then_some((count.min(GAP_WEIGHT - 1), omitted))
     }
 
     /// A member does not keep all that is missing: asks the next one, or at last the one that keeps most.

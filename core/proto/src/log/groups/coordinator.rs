@@ -1,6 +1,5 @@
 //! Leases a group's events to the members that have consumers. It keeps no state that the next one could not learn from them.
 
-use alloc::format;
 use alloc::vec::Vec;
 
 use super::Cx;

@@ -117,7 +117,10 @@ impl Election {
                 None if cx.log.peers.catch_up.awaited(&cx.log.peers.acks.replicas).next().is_some() => {
                     "this member waits for events of a replica that is down; start or forget that member".into()
                 }
-                None => "this member has not caught up; check that it reaches its seeds".into(),
+                None => match cx.log.peers.acks.replicas.holders().first() {
+                    Some(name) => format!("the log is stored in the data_dir of {name}; start or forget that member"),
+                    None => "this member has not caught up; check that it reaches its seeds".into(),
+                },
             };
             cx.warning = Some(format!("it has no coordinator, so consumers get no jobs: {cause}"));
         }
