@@ -16,7 +16,8 @@ from bruit._platform import system
 logger = logging.getLogger("bruit")
 
 
-# The warnings that mean no loss and occur in healthy programs. Without a key, a node is on the loopback interface unless you opt out.
+# The warnings that mean no loss and occur in healthy programs. Without a key, a node is on the loopback interface unless you
+# opt out.
 _ROUTINE = (
     "anybody who can reach this node",
     "not enough peers acknowledged it",

@@ -14,7 +14,6 @@ from bruit._workers.slots import Slot
 from bruit._workers.voter import inherited
 from bruit.errors import BruitError
 
-
 # Seconds between checks for such slots, after a failure, and for one copy. Not derived.
 _CHECK, _RETRY, _COPY = 1.0, 30.0, 40.0
 # How many slots a running worker loads at once. Chosen.
