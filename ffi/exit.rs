@@ -3,29 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bruit_core::runtime::NodeState;
+use bruit_core::runtime::{Node, NodeState};
 use bruit_os::event_count::EventCount;
 use bruit_os::spawn;
-
-use crate::node::NODES;
 
 /// How long the flush waits for other members, and how long the exit waits for the flush. Both chosen.
 const FOR_PEERS: Duration = Duration::from_secs(2);
 const IN_ALL: Duration = Duration::from_secs(5);
 
-/// Call it when a node starts.
-pub(crate) fn arm() {
-    bruit_os::process_exit::set_hook(flush_all);
-}
-
 /// The work runs on other threads, because exit() may have been called in a callback or with one of a node's locks held.
-fn flush_all() {
+pub(crate) fn flush(nodes: impl Iterator<Item = Node>) {
     let (progress, pending) = (Arc::new(EventCount::default()), Arc::new(()));
-    for handle in NODES.all().filter(|it| !it.started_by.elsewhere() && it.node.state() == NodeState::Running) {
+    for node in nodes.filter(|node| node.state() == NodeState::Running) {
         let (progress, pending) = (progress.clone(), pending.clone());
         // Without a thread, the exit is like a crash.
         let _ = spawn::spawn("bruit-exit", move || {
-            handle.node.flush_at_exit(FOR_PEERS);
+            node.flush_at_exit(FOR_PEERS);
             drop(pending);
             progress.advance();
         });

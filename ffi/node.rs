@@ -91,7 +91,9 @@ pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
         let handle = handle_of(node)?;
         handle.node.start()?;
         handle.started_by.here();
-        crate::exit::arm();
+        bruit_os::process_exit::set_hook(|| {
+            crate::exit::flush(NODES.all().filter(|it| !it.started_by.elsewhere()).map(|it| it.node.clone()));
+        });
         handle.forget_adopted();
         Ok(0)
     })

@@ -22,6 +22,8 @@ _ROUTINE = (
     "anybody who can reach this node",
     "not enough peers acknowledged it",
     "log lines dropped",
+    # An edited `quorum` differs from the voters until the new ones are up.
+    "this member uses those voters",
 )
 
 
