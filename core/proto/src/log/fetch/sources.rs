@@ -42,7 +42,7 @@ impl Log {
         ))
     }
 
-    /// This replica goes on without events that `source` has removed.
+    /// This replica continues without events that `source` has removed.
     pub(super) fn count_lost(&mut self, source: &NodeName, missing: &[(Dot, u64)]) {
         if !self.settings.keep.is_tight() && self.peers.acks.replicas.outlasts(source) {
             let unpurged = |&(first, last): &(Dot, u64)| {
