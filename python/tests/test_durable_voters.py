@@ -100,11 +100,12 @@ def test_one_backup_restores_the_keys(tmp_path):
         assert c.agreed("config").refresh(30).entry("k").is_old
 
 
-def test_an_edited_option_changes_the_voters_and_keeps_the_keys(tmp_path):
+def test_an_edited_option_changes_the_voters_and_keeps_the_keys(tmp_path, caplog):
     with voters(tmp_path, "a") as (a,):
         a.agreed("config").put("k", "v", timeout=30)
     with voters(tmp_path, "abc") as nodes:
         await_votes(nodes)
+        until(lambda: "The edit takes effect" in caplog.text)
         nodes[0].set_voters("b", timeout=30)
     # The option is outdated now, but it was not edited.
     with voters(tmp_path, "bac", quorum="a,b,c") as (b, _, _):

@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::consensus::machine::write_voters;
 use crate::engine::Engine;
 use crate::engine::application::view::Warning;
-use crate::id::NodeName;
+use crate::id::{NodeName, RunId};
 use crate::outbox::Outbox;
 use crate::rng::mix;
 use crate::time::Now;
@@ -56,10 +56,17 @@ impl Engine {
         if (core::mem::take(&mut option.is_unchecked) || is_new_group) && conflicts {
             self.counters.quorum_mismatches += 1;
             let (option, voters) = (names(&configured), names(&roster.seats));
+            let own = &self.agreement.option;
+            let is_pending =
+                own.edit().is_some() || roster.seats.iter().any(|seat| self.edit_of(seat) == Some(own.digest));
+            let remedy = match is_pending {
+                true => "The edit takes effect once most of them run with it and all new voters are up".into(),
+                false => format!("Set quorum = {voters}, or change the voters with set_voters"),
+            };
             let text = || {
                 format!(
                     "the option quorum = {option} conflicts with the cluster, whose voters are {voters}: this member uses those \
-                     voters. Set quorum = {voters}, or change the voters with set_voters"
+                     voters. {remedy}"
                 )
             };
             self.views.warn(now, Warning::Quorum, text, out);
@@ -74,13 +81,18 @@ impl Engine {
         let Some(edit) = self.agreement.option.edit().filter(|_| !self.agreement.option.is_requested) else {
             return false;
         };
-        let live = |seat: &NodeName| self.members.get(self.members.find_name(seat)?).filter(|entry| entry.is_live());
-        let agrees = |seat: &&NodeName| {
-            live(seat).and_then(|entry| self.published_status(entry.run)?.edited_option) == Some(edit)
-        };
+        let agrees = |seat: &&NodeName| self.edit_of(seat) == Some(edit);
         let seats = &self.roster().seats;
         self.agreement.group.as_ref().is_some_and(|group| group.raft().leads())
             && seats.iter().filter(agrees).count() > seats.len() / 2
-            && configured.iter().all(|seat| live(seat).is_some())
+            && configured.iter().all(|seat| self.live_run(seat).is_some())
+    }
+
+    fn edit_of(&self, seat: &NodeName) -> Option<u64> {
+        self.published_status(self.live_run(seat)?)?.edited_option
+    }
+
+    fn live_run(&self, seat: &NodeName) -> Option<RunId> {
+        self.members.get(self.members.find_name(seat)?).filter(|entry| entry.is_live()).map(|entry| entry.run)
     }
 }
