@@ -101,7 +101,10 @@ def test_backup_and_restore(agents):
     follow(agents, "Rotate the key")
     keys = agents["a"].run("keys", "list").split()[0]
     (revocations := agents["b"].path / "data/revocations").write_text("made after the backup")
+    # The second restore finds the directories that the first has set aside.
     follow(agents, "Restore")
-    assert (agents["c"].run("keys", "list").split()[0], revocations.read_text()) == (keys, "made after the backup")
+    revocations.write_text(revocations.read_text() + ", and later")
+    follow(agents, "Restore")
+    assert (agents["c"].run("keys", "list").split()[0], revocations.read_text()) == (keys, "made after the backup, and later")
     works(agents["c"])
     assert "after" not in agents["c"].run("log", "list", "events")
