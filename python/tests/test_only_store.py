@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import bruit
 import pytest
@@ -88,8 +89,28 @@ def test_a_member_that_has_left_with_the_log_blocks_a_new_majority_until_it_is_f
     with pytest.raises(bruit.TimeoutError, match="stored in the data_dir of store"):
         appended.wait("majority", timeout=0.5)
     assert '"store" is down' in cli(member, "doctor")
-    member.forget("store")
+    with ThreadPoolExecutor() as pool:
+        keyed = pool.submit(member.log("jobs").append, b"", idempotency_key="17")
+        member.forget("store")
+        assert not keyed.result().is_duplicate
     appended.wait("majority", timeout=30)
+
+
+@both_endings
+def test_an_idempotent_append_waits_for_the_keys_of_the_store(member, store, ending, tmp_path):
+    with bruit.Node("store", data_dir=tmp_path / "store", **OPTIONS) as earlier:
+        earlier.log("jobs").append(b"", idempotency_key="17")
+    process = store()
+    until(lambda: len(member.members().alive) == 2, 30)
+    end(process, member, ending)
+    first = member.log("jobs")
+    until(lambda: first.is_complete, 30)
+    with bruit.Node("second", seeds=member.address, **OPTIONS) as node, ThreadPoolExecutor() as pool:
+        second = node.log("jobs")
+        until(lambda: second.is_complete, 30)
+        retries = [pool.submit(log.append, b"", idempotency_key="17") for log in (first, second)]
+        store()
+        assert [retry.result().is_duplicate for retry in retries] == [True, True]
 
 
 def test_a_rolling_restart_does_not_forget_the_store(member, store):

@@ -101,14 +101,18 @@ impl Handle {
 
     fn catch_up(&self) -> Result<()> {
         self.check()?;
-        let is_over = Member(&self.node).wait(CATCH_UP, || self.check().is_err() || self.log.read(Log::is_current));
+        let is_over = Member(&self.node).wait(CATCH_UP, || self.check().is_err() || self.log.read(Log::has_history));
         if is_over { self.check() } else { self.not_caught_up() }
     }
 
     fn not_caught_up(&self) -> Result<()> {
-        let advice = match bruit_proto::executor::SessionLock::session(&*self.log, |session| session.catch_up_stall()) {
-            Some((cause, remedy)) => format!("Cause: {cause}; {remedy}"),
-            None => "Check that it reaches its seeds, and try again".into(),
+        let stall = bruit_proto::executor::SessionLock::session(&*self.log, |session| session.catch_up_stall());
+        let advice = match (stall, self.log.read(|log| log.awaited_store().cloned())) {
+            (Some((cause, remedy)), _) => format!("Cause: {cause}; {remedy}"),
+            (None, Some(name)) => {
+                format!("The log is stored in the data_dir of {name}; open it there, or forget that member")
+            }
+            (None, None) => "Check that it reaches its seeds, and try again".into(),
         };
         let text = format!("this member has not caught up; nothing changed. {advice}");
         Err(Error::new(Code::Timeout, format!("log {:?}: {text}", self.log.name())))
@@ -238,7 +242,7 @@ impl EventLog {
     #[doc(hidden)]
     pub async fn catch_up_task(&self) -> Result<()> {
         let began = std::time::Instant::now();
-        while self.0.check().is_ok() && !self.0.log.read(Log::is_current) {
+        while self.0.check().is_ok() && !self.0.log.read(Log::has_history) {
             if began.elapsed() >= CATCH_UP {
                 return self.0.not_caught_up();
             }

@@ -8,6 +8,7 @@
 //! Members may keep events for different times. One that no longer has what is asked for says so, and the next one is asked. If
 //! nobody has it, the member that keeps most sends the rest, and readers are told of the gap.
 
+mod history;
 mod sources;
 
 use alloc::boxed::Box;
@@ -73,6 +74,7 @@ pub struct Repair {
     /// Missing events that the members asked so far have cut off.
     cut_off: VersionVector,
     gaps: sources::Gaps,
+    history: history::History,
     /// Events up to these that the current fetch leaves out may be lost rather than compacted.
     doubted: VersionVector,
     /// A page has come that may have left out compacted events.
@@ -556,6 +558,7 @@ impl Log {
             (self.repair.fetched, self.repair.newcomers) = (self.taken_whole(), Newcomers::default());
         }
         self.take_all_waiting(now);
+        self.note_history(from, page);
         if !page.is_of_newcomer || self.peers.live().count() == 1 {
             self.replace_holders(now);
         }
@@ -774,6 +777,7 @@ impl Log {
             floor,
             known,
             is_newcomer: !self.is_complete(),
+            lacks_history: self.lacks_history(),
             backlog: self.peers.backlog(&self.stored),
             lost,
             refills: self.refills(),

@@ -77,6 +77,8 @@ pub struct Page<'a> {
     pub rules: u64,
     /// The sender is not complete yet: see [`newcomers`](crate::replication::newcomers).
     pub is_of_newcomer: bool,
+    /// The sender opened while the only store was away, and has not fetched its events since.
+    pub lacks_history: bool,
     /// The sender has never compacted events or fetched compacted ones. If an event is left out, its disk has lost it.
     pub is_dense: bool,
     /// The sender's disk has lost records. An event up to these that is left out may be lost rather than compacted.
@@ -126,9 +128,9 @@ pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     w.bytes(page.records);
     let has_tail = !page.order.is_empty() || !page.backlog.is_empty();
     let has_more = !page.doubted.is_empty() || has_tail;
-    if page.rules != 0 || page.is_of_newcomer || page.is_dense || has_more {
+    if page.rules != 0 || page.is_of_newcomer || page.is_dense || page.lacks_history || has_more {
         w.varint(page.rules);
-        w.byte(u8::from(page.is_of_newcomer) | u8::from(page.is_dense) << 1);
+        w.byte(u8::from(page.is_of_newcomer) | u8::from(page.is_dense) << 1 | u8::from(page.lacks_history) << 2);
     }
     if has_more {
         w.bytes(&vector_bytes(&page.doubted));
@@ -191,6 +193,7 @@ impl<'a> Message<'a> {
                     records,
                     rules,
                     is_of_newcomer,
+                    lacks_history: flags & 4 != 0,
                     is_dense,
                     doubted,
                     order: if r.is_empty() { &[] } else { r.bytes()? },

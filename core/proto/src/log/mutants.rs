@@ -77,4 +77,6 @@ mutants! {
     AwaitsNoStore,
     /// It copies a compacted log although another replica has all events.
     CopiesCompacted,
+    /// A replica that opens while the only store is away takes every idempotency key for new.
+    AssumesNoHistory,
 }

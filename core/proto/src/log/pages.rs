@@ -74,6 +74,7 @@ pub struct Wanted {
     pub known: VersionVector,
     /// This member is not complete yet.
     pub is_newcomer: bool,
+    pub lacks_history: bool,
     pub backlog: Vec<u8>,
     /// Damaged records that nobody has.
     pub lost: Lost,
@@ -257,6 +258,7 @@ impl Wanted {
             records: &records,
             rules,
             is_of_newcomer: self.is_newcomer,
+            lacks_history: self.lacks_history,
             is_dense,
             doubted,
             order: if is_edge { &self.order } else { &[] },

@@ -89,6 +89,8 @@ mutants! {
     NeverFollowsUp,
     /// A member that has left with a stored copy is forgotten.
     ForgetsHolders,
+    /// New members are not told of the holders.
+    InheritsNoHolders,
     /// A replica acknowledges events of which it has only a gap.
     AcksGaps,
 }

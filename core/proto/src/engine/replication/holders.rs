@@ -15,6 +15,7 @@ use crate::message::{Body, DATA_TOPIC};
 use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Outbox, Via};
 use crate::replication::ack_messages::{self, StoreKey};
+use crate::replication::enrollment::{Mutant, Rules};
 use crate::replication::holdings::{Retention, STORES_MAX};
 use crate::replication::version_vector::Writer;
 use crate::rng::mix;
@@ -39,6 +40,7 @@ pub(in crate::engine) struct Holders {
     /// The `data_dir` could not be listed, so it may have anything.
     pub(super) is_unlisted: bool,
     departed: Vec<Holder>,
+    rules: Rules,
 }
 
 #[derive(Debug)]
@@ -64,6 +66,11 @@ impl Holders {
 }
 
 impl Engine {
+    #[cfg(feature = "testing")]
+    pub fn set_holder_rules(&mut self, rules: Rules) {
+        self.open.holders.rules = rules;
+    }
+
     /// Call it before the start with the collections and logs in `data_dir`, or `None` if that cannot be listed.
     pub fn resume_stores(&mut self, now: Now, keys: Option<Vec<StoreKey>>) {
         if keys.as_ref().is_some_and(Vec::is_empty) {
@@ -141,6 +148,7 @@ impl Engine {
             && let Ok(name) = NodeName::new(&name)
             && sender.is_some_and(|entry| self.role_in(entry) != Role::ReadOnly)
             && self.open.holders.run_of(&name).is_none()
+            && !self.open.holders.rules.lack(Mutant::InheritsNoHolders)
             && !self.is_live_name(&name)
             && !self.departed.forgotten.covers(now.mono, run, Incarnation(incarnation))
         {

@@ -115,6 +115,7 @@ impl Log {
 
     /// Before this replica takes the place of a holder, a fetch must show that it lacks nothing.
     pub(in crate::log) fn review_holders(&mut self, now: Now, out: &mut Outcome) {
+        self.review_history(now, out);
         if self.may_replace_holders() && matches!(self.repair.stage, Stage::Idle) {
             match self.peers.draw(&mut self.rng, &[]) {
                 Some(from) => self.fetch_from(now, from, out),

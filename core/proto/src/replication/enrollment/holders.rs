@@ -35,6 +35,15 @@ impl Enrollment {
         !self.holders.is_empty() && !self.is_resumed
     }
 
+    /// An absent member with a stored copy.
+    pub fn absent_store(&self) -> Option<&NodeName> {
+        self.holders.first().or_else(|| self.missing.iter().find(|name| self.is_store(name)))
+    }
+
+    pub fn is_store(&self, name: &NodeName) -> bool {
+        self.set.retention(name).is_some_and(|it| it.is_durable())
+    }
+
     /// Whether the live replicas have said who is absent.
     pub fn knows_absent(&self) -> bool {
         self.others().is_some() || self.has_peers() && self.have_peers_answered()

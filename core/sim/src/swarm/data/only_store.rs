@@ -65,11 +65,20 @@ fn check_backlog(run: &mut Run<'_>) -> Checked {
 }
 
 /// A member that first opens the log during the outage warns, and is no majority until the store is back or forgotten.
+/// That holds even if every member that saw the store has been replaced.
 fn check_founding(run: &mut Run<'_>) -> Checked {
     run.append(STORE)?;
     run.take_store_down()?;
     run.add(2, 1);
-    let opener = 1 + run.rng.index(2);
+    let (mut contact, mut newest) = (1, 2);
+    for _ in 0..run.rng.index(3) {
+        run.story.push(format!("n{contact} is replaced"));
+        run.world.run_for(SETTLING);
+        run.leave(contact)?;
+        (contact, newest) = (newest, newest + 1);
+        run.add(newest, contact);
+    }
+    let opener = contact + run.rng.index(2);
     run.open(opener, false)?;
     run.append(opener)?;
     if run.is_confirmed(opener, 1, Copies::Majority, SETTLING) {
@@ -78,11 +87,25 @@ fn check_founding(run: &mut Run<'_>) -> Checked {
     if !run.world.take_told(opener).reports.iter().any(|report| report.text.contains("may lack data")) {
         return Err(format!("n{opener} has not warned of the store"));
     }
+    // The other member copies the log from the first.
+    let writer = if run.rng.chance(1, 2) { opener } else { contact + newest - opener };
+    if writer != opener {
+        run.open(writer, false)?;
+        run.world.run_for(SETTLING);
+    }
+    if run.has_history(writer) {
+        return Err(format!("n{writer} judges idempotency keys without the store"));
+    }
     if run.rng.chance(1, 2) {
-        run.bring_store_back(1)?;
+        run.restart_store(contact)?;
+        run.await_history(writer)?;
+        if run.stored(writer).count() < 2 * EVENTS {
+            return Err(format!("n{writer} judges idempotency keys before it has the store's events"));
+        }
     } else {
         run.world.run_for(FORGETTING);
-        run.world.call(1, |engine, now, out| engine.forget(now, "n0", out)).map_err(text)?;
+        run.world.call(contact, |engine, now, out| engine.forget(now, "n0", out)).map_err(text)?;
+        run.await_history(writer)?;
     }
     run.is_confirmed(opener, 1, Copies::Majority, FORGETTING)
         .then_some(())
@@ -158,6 +181,7 @@ impl Run<'_> {
             self.world.attach_disk(i, &self.disk);
         }
         self.world.call(i, |engine, _, _| engine.offer_replica_lists());
+        self.world.call(i, |engine, _, _| engine.set_holder_rules(self.plan.tuning().enrollment_rules));
     }
 
     /// Returns whether the replica compacts.
@@ -219,13 +243,32 @@ impl Run<'_> {
     }
 
     fn bring_store_back(&mut self, contact: NodeIndex) -> Checked {
+        self.restart_store(contact)?;
+        self.world.run_for(SETTLING);
+        Ok(())
+    }
+
+    fn restart_store(&mut self, contact: NodeIndex) -> Checked {
         self.world.restart(STORE, None);
         self.boot(STORE);
         self.world.call(STORE, |engine, now, out| engine.join(now, &[[address(contact)].into()], out)).map_err(text)?;
         self.world.run_for(SETTLING * self.rng.below(2) as u32);
-        self.open(STORE, false)?;
-        self.world.run_for(SETTLING);
-        Ok(())
+        self.open(STORE, false).map(drop)
+    }
+
+    fn has_history(&self, i: NodeIndex) -> bool {
+        self.world.event_log(i, log_id(NAME)).is_some_and(|log| log.has_history())
+    }
+
+    fn await_history(&mut self, i: NodeIndex) -> Checked {
+        const STEP: Duration = Duration::from_millis(1);
+        for _ in 0..FORGETTING.as_millis() {
+            if self.has_history(i) {
+                return Ok(());
+            }
+            self.world.run_for(STEP);
+        }
+        Err(format!("n{i} never accepts an idempotent append"))
     }
 
     fn work(&mut self, i: NodeIndex, consumer: ConsumerId, done: &mut DotSet, rounds: u32) {

@@ -210,8 +210,10 @@ impl Mutant {
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)
             }
-            Mutant::Enrollment(Set::ForgetsHolders | Set::AcksGaps)
-            | Mutant::Log(Log::AwaitsNoStore | Log::CopiesCompacted) => plan.has(Fault::CleanStop),
+            Mutant::Enrollment(Set::ForgetsHolders | Set::InheritsNoHolders | Set::AcksGaps)
+            | Mutant::Log(Log::AwaitsNoStore | Log::AssumesNoHistory | Log::CopiesCompacted) => {
+                plan.has(Fault::CleanStop)
+            }
             Mutant::Enrollment(Set::AcksUnsynced) => plan.is_durable,
             Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
                 plan.has(Fault::LongPartition)
