@@ -105,7 +105,12 @@ def test_an_idempotent_append_waits_for_the_keys_of_the_store(member, store, end
     end(process, member, ending)
     first = member.log("jobs")
     until(lambda: first.is_complete, 30)
-    with bruit.Node("second", seeds=member.address, **OPTIONS) as node, ThreadPoolExecutor() as pool:
+    # A copy that began during the outage does not know the keys after a restart either.
+    options = {"seeds": member.address, "data_dir": tmp_path / "second", **OPTIONS}
+    with bruit.Node("second", **options) as node:
+        node.log("jobs").append(b"")
+        until(lambda: node.log("jobs").is_complete, 30)
+    with bruit.Node("second", **options) as node, ThreadPoolExecutor() as pool:
         second = node.log("jobs")
         until(lambda: second.is_complete, 30)
         retries = [pool.submit(log.append, b"", idempotency_key="17") for log in (first, second)]

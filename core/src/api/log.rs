@@ -107,12 +107,13 @@ impl Handle {
 
     fn not_caught_up(&self) -> Result<()> {
         let stall = bruit_proto::executor::SessionLock::session(&*self.log, |session| session.catch_up_stall());
-        let advice = match (stall, self.log.read(|log| log.awaited_store().cloned())) {
-            (Some((cause, remedy)), _) => format!("Cause: {cause}; {remedy}"),
-            (None, Some(name)) => {
-                format!("The log is stored in the data_dir of {name}; open it there, or forget that member")
+        let stores = self.log.read(|log| Vec::from_iter(log.awaited_stores().map(|name| name.as_str())).join(", "));
+        let advice = match stall {
+            Some((cause, remedy)) => format!("Cause: {cause}; {remedy}"),
+            None if stores.is_empty() => "Check that it reaches its seeds, and try again".into(),
+            None => {
+                format!("The log is stored in the data_dir of {stores}; open it there, or forget those that are gone")
             }
-            (None, None) => "Check that it reaches its seeds, and try again".into(),
         };
         let text = format!("this member has not caught up; nothing changed. {advice}");
         Err(Error::new(Code::Timeout, format!("log {:?}: {text}", self.log.name())))

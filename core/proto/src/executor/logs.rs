@@ -260,7 +260,7 @@ pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> S
 /// It precedes the batch with the gap, or the index that starts after it. Otherwise a restarted replica could acknowledge events that it never had.
 fn store_holes(log: &(impl LogLock + ?Sized)) -> Stored<()> {
     log.serialize(Section::ReplicaSet, || {
-        let Some(value) = log.lock(|log| log.session.replica.peers.acks.holes.take_unsaved()) else { return Ok(()) };
+        let Some(value) = log.lock(|log| log.session.replica.take_unsaved_holes()) else { return Ok(()) };
         log.storage()
             .store
             .set(HOLES, &value)
@@ -401,6 +401,8 @@ fn store_groups(log: &(impl LogLock + ?Sized)) -> Result<()> {
 }
 
 pub(super) fn store_replica_set(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    // The next batch retries, and reports the error.
+    let _ = store_holes(log);
     let Storage { name, store, files, .. } = log.storage();
     let first_error = log.serialize(Section::ReplicaSet, || {
         let record = log.lock(|log| log.session.replica.peers.take_unsaved())?;

@@ -26,7 +26,6 @@ use crate::log::replica::Log;
 use crate::log::retention::{Keep, MEMORY_BYTES};
 use crate::log::store::{Found, Store, StoreError, Stored};
 use crate::replication::enrollment::{self, Enrollment};
-use crate::replication::holes::Holes;
 use crate::replication::store_names;
 use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
@@ -362,8 +361,7 @@ pub fn open_log(
     log.peers.notary = host.peek(|engine| engine.notary()).flatten();
     log.limit_access(access);
     log.peers.acks.replicas.retention = Some(retention);
-    log.peers.acks.holes =
-        Holes::load(&storage.store.get(HOLES).map_err(unreadable)?.unwrap_or_default(), log.floor().clone());
+    log.resume_holes(&storage.store.get(HOLES).map_err(unreadable)?.unwrap_or_default());
     host.peek(|engine| engine.note_retention(log.writer(), retention));
     announce_logs(host, Some((log.id(), log.writer())))?;
     Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))

@@ -312,8 +312,9 @@ impl Acks {
             ));
         } else if founding.is_some() && self.replicas.awaits_holder() {
             causes.push(format!(
-"the replica set is unknown, and it is stored in the data_dir of {}: open it there again, or forget those that are gone for good",
-list(&Vec::from_iter(self.replicas.holders()))));
+                "the replica set is unknown, and it is stored in the data_dir of {}: open it there again, or forget those that are gone for good",
+                list(&Vec::from_iter(self.replicas.holders()))
+            ));
         } else if let Some(seed) = founding.and_then(|founding| founding.silent_seed()) {
             causes.push(format!(
                 "the replica set is unknown, because {seed} has not answered: bring it back, or forget it if it is gone for good"

@@ -134,6 +134,8 @@ pub struct Enrollment {
     is_durable: bool,
     /// It began with data or a set from its store.
     is_resumed: bool,
+    /// Its stored copy began while the only store was away.
+    pub is_partial: bool,
     /// An earlier opening had learned the set, and stored it.
     has_learned_before: bool,
     /// Its store may have writes of other members, so even an empty set is worth storing.
@@ -193,6 +195,7 @@ impl Enrollment {
             stored_growth: u64::MAX,
             is_durable: false,
             is_resumed: false,
+            is_partial: false,
             has_learned_before: false,
             was_shared: false,
             rules: Rules::default(),
@@ -641,7 +644,7 @@ impl Enrollment {
         if let (Stage::Newcomer(founding), Some(census)) = (&self.stage, &self.census)
             && self.have_peers_answered()
             && founding.may_found(census)
-&& !self.awaits_holder()
+            && !self.awaits_holder()
             // A replica that has only just opened its store may know a larger set.
             && !self.awaits_metadata(&|_| true)
         {

@@ -17,6 +17,8 @@ pub struct Holes {
     never_stored: SortedMap<Writer, Missing>,
     /// Retention has removed these.
     pub expired: VersionVector,
+    /// It opened while the only store was away, and has not fetched the earlier events since.
+    pub lacks_history: bool,
     pub is_unsaved: bool,
 }
 
@@ -35,15 +37,22 @@ pub struct Ranges(Vec<(u64, u64)>);
 
 impl Holes {
     pub fn load(stored: &[u8], expired: VersionVector) -> Holes {
-        let all: Vec<(u64, Missing)> = ack_messages::read(stored).ok().flatten().unwrap_or_default();
+        let (all, rest): (Vec<(u64, Missing)>, _) = ack_messages::split(stored).ok().flatten().unwrap_or_default();
         let never_stored =
             all.into_iter().filter_map(|(writer, missing)| Some((Writer::new(writer)?, missing))).collect();
-        Holes { never_stored, expired, is_unsaved: false }
+        Holes {
+            never_stored,
+            expired,
+            lacks_history: matches!(ack_messages::read(rest), Ok(Some(()))),
+            is_unsaved: false,
+        }
     }
 
     pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let all = self.never_stored.iter().map(|(writer, missing)| (writer.get(), missing));
-        core::mem::take(&mut self.is_unsaved).then(|| ack_messages::append(Vec::new(), &Vec::from_iter(all)))
+        let record =
+            core::mem::take(&mut self.is_unsaved).then(|| ack_messages::append(Vec::new(), &Vec::from_iter(all)))?;
+        Some(if self.lacks_history { ack_messages::append(record, &()) } else { record })
     }
 
     pub fn add_gap(&mut self, first: Dot, last: u64) {

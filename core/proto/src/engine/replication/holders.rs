@@ -128,13 +128,12 @@ impl Engine {
             return;
         }
         for (name, keys) in Vec::from_iter(self.departed_holders()) {
-            let keys = Vec::from_iter(self.unshared(keys.iter().copied(), None));
-            if let Some((run, incarnation)) =
-                self.open.holders.run_of(&name).filter(|_| !keys.is_empty() && !self.is_live_name(&name))
+            // A live member's copy is no reason to omit one: it may have begun empty since.
+            if let Some((run, incarnation)) = self.open.holders.run_of(&name).filter(|_| !self.is_live_name(&name))
                 && let Some(to) = self.route_to(newcomer, Via::Datagram)
                 && self.must_be_there().is_ok()
             {
-                let notice: Notice = (String::from(&*name), run, incarnation.0, keys);
+                let notice: Notice = (String::from(&*name), run, incarnation.0, keys.to_vec());
                 let bytes = ack_messages::append(messages::start(CollectionId(0), messages::HOLDER), &notice);
                 let item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
                 self.try_send_item(now, to, item, out);

@@ -1,11 +1,14 @@
 //! A replica that opens while the only store is away is complete for readers and plain appends, but lacks the earlier events.
 //! Idempotent appends and purges depend on those, so they wait. So do those of members that copy such a replica.
 
+use alloc::vec::Vec;
+
 use super::Stage;
 use crate::id::{NodeName, RunId};
 use crate::log::messages::Page;
 use crate::log::mutants::Mutant;
 use crate::log::replica::{Log, Outcome};
+use crate::replication::holes::Holes;
 use crate::replication::version_vector::VersionVector;
 use crate::sorted::SortedSet;
 use crate::time::Now;
@@ -27,18 +30,42 @@ impl Log {
         self.is_current() && !self.lacks_history()
     }
 
-    /// A store whose absence keeps [`Log::has_history`] false.
-    pub fn awaited_store(&self) -> Option<&NodeName> {
-        self.peers.acks.replicas.absent_store().filter(|_| self.lacks_history())
+    /// The stores whose absence keeps [`Log::has_history`] false.
+    pub fn awaited_stores(&self) -> impl Iterator<Item = &NodeName> {
+        self.peers.acks.replicas.absent_stores().filter(|_| self.lacks_history())
+    }
+
+    /// Starts from what [`Log::take_unsaved_holes`] returned in an earlier opening.
+    pub fn resume_holes(&mut self, stored: &[u8]) {
+        self.peers.acks.holes = Holes::load(stored, self.floor().clone());
+        if self.peers.acks.holes.lacks_history {
+            self.peers.acks.replicas.is_partial = true;
+            self.repair.history = History::Missing(SortedSet::default());
+        }
+    }
+
+    /// The record of what this replica lacks, if it has changed.
+    pub fn take_unsaved_holes(&mut self) -> Option<Vec<u8>> {
+        let before = self.peers.acks.holes.lacks_history;
+        let now = match self.repair.history {
+            History::Fetched(_) => before && self.lacks_history(),
+            _ => before || self.lacks_history(),
+        };
+        let holes = &mut self.peers.acks.holes;
+        (holes.lacks_history, holes.is_unsaved) = (now, holes.is_unsaved || now != before);
+        holes.take_unsaved()
     }
 
     pub(super) fn lacks_history(&self) -> bool {
         let replicas = &self.peers.acks.replicas;
         match &self.repair.history {
-            _ if replicas.is_resumed() || self.rules.lack(Mutant::AssumesNoHistory) => false,
-            History::Unknown => replicas.absent_store().is_some(),
+            _ if replicas.has_own_copy() || self.rules.lack(Mutant::AssumesNoHistory) => false,
+            History::Unknown => replicas.absent_stores().next().is_some(),
             History::Missing(_) => {
-                replicas.absent_store().is_some() || !replicas.knows_absent() || self.unasked_store().is_some()
+                // Until the witnesses have answered, they may still name a holder.
+                let is_informed =
+                    replicas.others().is_some() || replicas.knows_absent() && !replicas.is_searching(&|_| true);
+                !is_informed || replicas.absent_stores().next().is_some() || self.unasked_store().is_some()
             }
             History::Fetched(events) => !self.stored.covers_all(events),
         }
@@ -62,7 +89,9 @@ impl Log {
     /// Fetches from a store that has appeared. It may have returned under another name.
     pub(super) fn review_history(&mut self, now: Now, out: &mut Outcome) {
         self.settle_history();
-        if let Some(store) = self.unasked_store().filter(|_| matches!(self.repair.stage, Stage::Idle)) {
+        if let Some(store) =
+            self.unasked_store().filter(|_| self.repair.is_complete && matches!(self.repair.stage, Stage::Idle))
+        {
             self.fetch_from(now, store, out);
         }
     }

@@ -134,6 +134,7 @@ impl Log {
         let acks = &self.peers.acks;
         acks.replicas.replaceable().next().is_some()
             && self.is_complete()
+            && !self.lacks_history()
             && acks.unmet.is_covered_by(&self.stored)
             && self.repair.gaps.awaited.is_empty()
             && !(acks.is_leaving() || acks.is_read_only || self.is_repairing() || self.failure().is_some())

@@ -169,8 +169,10 @@ impl Backlog {
             self.retry_at = cx.now.mono + PATIENCE;
             let count = self.deferred.count();
             let member = absent.map_or("that member".into(), |name| format!("{:?}", name.as_str()));
-            cx.warning = replicas.knows_absent().then(|| format!(
-"only a replica that is down may have {count} of its events; start {member}, or forget it if it is gone for good"));
+            let remedy = format!("start {member}, or forget it if it is gone for good");
+            cx.warning = replicas
+                .knows_absent()
+                .then(|| format!("only a replica that is down may have {count} of its events; {remedy}"));
         }
         true
     }

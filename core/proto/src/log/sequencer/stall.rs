@@ -47,7 +47,10 @@ fn cause(status: &Status, log: &Log) -> Option<String> {
     Some(match log.failure() {
         Some(failure) => format!("{failure}; reopen the log"),
         None if !status.has_quorum => "no quorum of the voters answers; start them, or check the network".into(),
-        None if log.peers.acks.replicas.others().is_none() => "the replica set is unknown; start the seeds".into(),
+        None if log.peers.acks.replicas.others().is_none() => match log.peers.acks.replicas.holders().first() {
+            Some(name) => format!("the log is stored in the data_dir of {name}; start or forget that member"),
+            None => "the replica set is unknown; start the seeds".into(),
+        },
         None if !missing.is_empty() => {
             format!(
                 "it needs the copies of {}; bring them back, or forget those that are gone for good",

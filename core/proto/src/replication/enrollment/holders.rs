@@ -32,12 +32,17 @@ impl Enrollment {
 
     /// Whether a holder keeps this replica from founding a set. One with a stored copy may be that holder under a new name.
     pub fn awaits_holder(&self) -> bool {
-        !self.holders.is_empty() && !self.is_resumed
+        !self.holders.is_empty() && !self.has_own_copy()
     }
 
-    /// An absent member with a stored copy.
-    pub fn absent_store(&self) -> Option<&NodeName> {
-        self.holders.first().or_else(|| self.missing.iter().find(|name| self.is_store(name)))
+    /// Whether it started from a stored copy that may be a holder's.
+    pub fn has_own_copy(&self) -> bool {
+        self.is_resumed && !self.is_partial
+    }
+
+    /// The absent members with a stored copy.
+    pub fn absent_stores(&self) -> impl Iterator<Item = &NodeName> {
+        self.holders.iter().chain(self.missing.iter().filter(|name| self.is_store(name)))
     }
 
     pub fn is_store(&self, name: &NodeName) -> bool {
@@ -99,7 +104,7 @@ impl Enrollment {
 
     /// A newcomer has no set yet, so it goes by what members have published.
     pub(super) fn find_holders(&self) -> Vec<NodeName> {
-        let founding = self.founding().zip(self.census()).filter(|_| !self.is_resumed);
+        let founding = self.founding().zip(self.census()).filter(|_| !self.has_own_copy());
         let published = founding.into_iter().flat_map(|(founding, census)| founding.holders(census, self.store_key));
         let all = SortedSet::from_iter(self.set.holders().chain(published).cloned());
         let is_holder =

@@ -67,7 +67,7 @@ fn check_backlog(run: &mut Run<'_>) -> Checked {
 /// A member that first opens the log during the outage warns, and is no majority until the store is back or forgotten.
 /// That holds even if every member that saw the store has been replaced.
 fn check_founding(run: &mut Run<'_>) -> Checked {
-    run.append(STORE)?;
+    let last = run.append(STORE)?;
     run.take_store_down()?;
     run.add(2, 1);
     let (mut contact, mut newest) = (1, 2);
@@ -79,6 +79,8 @@ fn check_founding(run: &mut Run<'_>) -> Checked {
         run.add(newest, contact);
     }
     let opener = contact + run.rng.index(2);
+    let disk = run.rng.chance(1, 2).then(|| Disk::new(run.plan.seed));
+    disk.iter().for_each(|disk| run.world.attach_disk(opener, disk));
     run.open(opener, false)?;
     run.append(opener)?;
     if run.is_confirmed(opener, 1, Copies::Majority, SETTLING) {
@@ -87,8 +89,18 @@ fn check_founding(run: &mut Run<'_>) -> Checked {
     if !run.world.take_told(opener).reports.iter().any(|report| report.text.contains("may lack data")) {
         return Err(format!("n{opener} has not warned of the store"));
     }
+    let other = contact + newest - opener;
+    // Only the newest member has a live seed, which it needs to found a set after a restart.
+    if let Some(disk) = disk.filter(|_| opener == newest) {
+        run.story.push(format!("n{opener} restarts with its own copy"));
+        run.world.kill(opener);
+        disk.kill_program();
+        run.restart(opener, &disk, other)?;
+        run.append(opener)?;
+        run.world.run_for(SETTLING);
+    }
     // The other member copies the log from the first.
-    let writer = if run.rng.chance(1, 2) { opener } else { contact + newest - opener };
+    let writer = if run.rng.chance(1, 2) { opener } else { other };
     if writer != opener {
         run.open(writer, false)?;
         run.world.run_for(SETTLING);
@@ -97,14 +109,18 @@ fn check_founding(run: &mut Run<'_>) -> Checked {
         return Err(format!("n{writer} judges idempotency keys without the store"));
     }
     if run.rng.chance(1, 2) {
-        run.restart_store(contact)?;
+        run.restart(STORE, &run.disk.clone(), contact)?;
         run.await_history(writer)?;
-        if run.stored(writer).count() < 2 * EVENTS {
+        if !run.stored(writer).contains(last) {
             return Err(format!("n{writer} judges idempotency keys before it has the store's events"));
         }
     } else {
         run.world.run_for(FORGETTING);
-        run.world.call(contact, |engine, now, out| engine.forget(now, "n0", out)).map_err(text)?;
+        // A store that died while the opener had a stored copy is only in the replica set.
+        let name = run.world.name(STORE).clone();
+        if run.world.call(other, |engine, now, out| engine.forget(now, &name, out)).is_err() {
+            run.world.forget_replica(opener, &name);
+        }
         run.await_history(writer)?;
     }
     run.is_confirmed(opener, 1, Copies::Majority, FORGETTING)
@@ -173,13 +189,13 @@ impl Run<'_> {
         config.seeds.extend((i != seed).then(|| address(seed).to_string()));
         (config.forget_dead, config.forget_left) = (FORGETTING, FORGETTING);
         self.world.add(&format!("n{i}"), config);
+        if i == STORE {
+            self.world.attach_disk(i, &self.disk);
+        }
         self.boot(i);
     }
 
     fn boot(&mut self, i: NodeIndex) {
-        if i == STORE {
-            self.world.attach_disk(i, &self.disk);
-        }
         self.world.call(i, |engine, _, _| engine.offer_replica_lists());
         self.world.call(i, |engine, _, _| engine.set_holder_rules(self.plan.tuning().enrollment_rules));
     }
@@ -243,17 +259,18 @@ impl Run<'_> {
     }
 
     fn bring_store_back(&mut self, contact: NodeIndex) -> Checked {
-        self.restart_store(contact)?;
+        self.restart(STORE, &self.disk.clone(), contact)?;
         self.world.run_for(SETTLING);
         Ok(())
     }
 
-    fn restart_store(&mut self, contact: NodeIndex) -> Checked {
-        self.world.restart(STORE, None);
-        self.boot(STORE);
-        self.world.call(STORE, |engine, now, out| engine.join(now, &[[address(contact)].into()], out)).map_err(text)?;
+    fn restart(&mut self, i: NodeIndex, disk: &Disk, contact: NodeIndex) -> Checked {
+        self.world.restart(i, None);
+        self.world.attach_disk(i, disk);
+        self.boot(i);
+        self.world.call(i, |engine, now, out| engine.join(now, &[[address(contact)].into()], out)).map_err(text)?;
         self.world.run_for(SETTLING * self.rng.below(2) as u32);
-        self.open(STORE, false).map(drop)
+        self.open(i, false).map(drop)
     }
 
     fn has_history(&self, i: NodeIndex) -> bool {
