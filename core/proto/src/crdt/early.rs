@@ -20,9 +20,11 @@ use super::clock::Stamp;
 use super::entries::{Entry, Replaced, Sibling};
 use super::mutants::Mutant;
 use super::replica::{Outcome, Replica};
+use super::tenure::Tenure;
 use crate::blob::Blob;
 use crate::error::{Code, Error, Result};
 use crate::replication::version_vector::Dot;
+use crate::rng::mix;
 use crate::time::{Instant, Now, Wall};
 
 /// The memory of an intent besides its key.
@@ -33,7 +35,8 @@ const INTENT_WEIGHT: usize = 96;
 pub(super) enum Scope {
     Key,
     Prefix,
-    /// One opening's puts up to the stamp, so a bulk load needs only one intent. Its key is the first put's stamp and the opening's time.
+    /// One opening's puts up to the stamp, so a bulk load needs only one intent. Its key is the first put's stamp, a [`tag`] and the
+    /// opening's time. Earlier releases omit the tag, and skip it when they read.
     Puts,
 }
 
@@ -97,20 +100,37 @@ impl Early {
     }
 
     #[inline]
-    pub fn on_put(&mut self, stamp: Stamp) {
+    pub fn on_put(&mut self, stamp: Stamp, tenure: Tenure) {
         if self.is_recording {
             let first = *self.first_put.get_or_insert(stamp);
-            self.add(Scope::Puts, [first.0, self.opened.0].map(u64::to_be_bytes).as_flattened(), stamp);
+            self.add(Scope::Puts, self.puts_key(first, tenure).as_flattened(), stamp);
         }
     }
 
+    /// This opening's puts have moved to another tenure.
+    pub fn relabel(&mut self, old: Tenure, new: Tenure) {
+        if let Some(first) = self.first_put
+            && let Some(last) = self.stamp(Scope::Puts, self.puts_key(first, old).as_flattened())
+        {
+            self.add(Scope::Puts, self.puts_key(first, new).as_flattened(), last);
+        }
+    }
+
+    fn puts_key(&self, first: Stamp, tenure: Tenure) -> [[u8; 8]; 3] {
+        [first.0.to_be_bytes(), tag(tenure), self.opened.0.to_be_bytes()]
+    }
+
     /// If a value of this member is an early put, when its opening began. `is_own`: this opening has written it.
-    fn opening_of(&self, put: Stamp, is_own: bool) -> Option<Stamp> {
+    fn opening_of(&self, put: &Sibling, is_own: bool) -> Option<Stamp> {
         self.intents[Scope::Puts as usize].iter().find_map(|(key, last)| {
             let [first, opened] =
                 [key.first_chunk()?, key.last_chunk()?].map(|bytes| Stamp(u64::from_be_bytes(*bytes)));
             // The stamps of two openings overlap if the earlier one has followed a fast clock.
-            ((first..=last.stamp).contains(&put) && is_own == (self.first_put == Some(first))).then_some(opened)
+            let is_same_opening = match key.as_chunks() {
+                ([_, tagged, _], _) => *tagged == tag(Tenure::of(put.dot)),
+                _ => !is_own,
+            };
+            ((first..=last.stamp).contains(&put.stamp) && is_same_opening).then_some(opened)
         })
     }
 
@@ -123,6 +143,12 @@ impl Early {
             self.prefix_lengths.range(..=key.len()).filter_map(|&len| self.stamp(Scope::Prefix, &key[..len]));
         prefixes.chain(self.stamp(Scope::Key, key)).max()
     }
+}
+
+/// Identifies the opening of an intent.
+fn tag(tenure: Tenure) -> [u8; 8] {
+    let Dot { writer, seq } = tenure.dot(0);
+    (writer.get() ^ mix(seq)).to_be_bytes()
 }
 
 impl Replica {
@@ -209,10 +235,6 @@ impl Replica {
 
     fn put_before(&self, entry: &Entry) -> Option<Stamp> {
         let is_own = |value: &&Sibling| value.owner().is_none() && self.name(value.dot) == Some(&self.settings.name);
-        entry
-            .siblings()
-            .filter(is_own)
-            .filter_map(|put| self.early.opening_of(put.stamp, self.tenure.has(put.dot)))
-            .max()
+        entry.siblings().filter(is_own).filter_map(|put| self.early.opening_of(put, self.tenure.has(put.dot))).max()
     }
 }

@@ -254,6 +254,7 @@ impl Replica {
         let provisional = core::mem::replace(&mut self.tenure, tenure);
         self.names.learn(tenure, &self.settings.name);
         self.entries.set_own(tenure);
+        self.early.relabel(provisional, tenure);
         self.text.continue_as(tenure.writer());
         for at in 0..self.unsent.len() {
             let (key, number) = (self.unsent[at].key.clone(), self.unsent[at].seq);

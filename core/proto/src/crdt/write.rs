@@ -78,12 +78,12 @@ impl Replica {
                 (first.stamp, first.until, first.value) = (stamp, until, value());
             });
             self.expires(until, dot, key);
-            self.early.on_put(self.clock.last());
+            self.early.on_put(self.clock.last(), self.tenure);
             return self.tenure.number(dot).expect("it is private");
         }
         let seq = self.write(now, key, Replaced::AllFor(self.owner()), Some((until, value())));
         self.expires(until, self.tenure.dot(seq), key);
-        self.early.on_put(self.clock.last());
+        self.early.on_put(self.clock.last(), self.tenure);
         seq
     }
 

@@ -70,6 +70,13 @@ fn a_damaged_event_keeps_its_causal_metadata() {
     assert_check_passes(check_restarted_writer, [80]);
 }
 
+/// After a restore, the stamps of an opening's early puts enclosed an ordinary put of an earlier opening.
+#[test]
+#[ignore = "slow"]
+fn a_put_of_another_opening_is_not_taken_for_an_early_one() {
+    assert_passes(&Plan::draw(25_001_992));
+}
+
 fn assert_outages_pass(seeds: impl IntoIterator<Item = u64>) {
     assert_check_passes(check_damage_in_outage, seeds);
 }
