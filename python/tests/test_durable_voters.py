@@ -190,6 +190,20 @@ def test_a_running_group_does_not_displace_the_store_of_a_renamed_sole_voter(tmp
         assert list(x.agreed("config").refresh(30)) == ["k"]
 
 
+def test_a_restart_does_not_revive_a_defeated_group(tmp_path, caplog):
+    with voters(tmp_path, "a") as (a,), voters(tmp_path, "b") as (b,):
+        for node in (a, b):
+            node.agreed("config").put(node.name, "v", timeout=30)
+        b.join([a.address])
+        until(lambda: a.voters == b.voters, 30)
+        winner, loser = "ab" if a.voters == ["a"] else "ba"
+    with voters(tmp_path, loser, quorum=winner) as (node,):
+        until(lambda: "its group has lost to another" in caplog.text, 30)
+        assert node.voters == [winner]
+    with voters(tmp_path, loser) as (node,):
+        assert list(node.agreed("config").refresh(30)) == [loser]
+
+
 def test_an_unused_group_yields_to_a_stored_one_without_a_majority(tmp_path):
     with voters(tmp_path, "abc") as nodes:
         await_votes(nodes)

@@ -180,6 +180,12 @@ impl Group {
         self.flusher.as_mut()?.take(&mut self.raft, &self.machine, &self.peers.witness, option)
     }
 
+    /// The same for a voter that is being suspended. `None` if one flush cannot hold its whole log.
+    pub fn take_last_flush(&mut self, option: u64) -> Option<Flush> {
+        self.flusher.as_mut()?.rewrite(&mut self.raft);
+        self.take_flush(option).filter(|_| !self.raft.has_unsubmitted())
+    }
+
     /// Handles the end of a flush, which has failed if there is no `result`.
     pub fn on_flushed(&mut self, cx: &mut Cx<'_>, result: Option<Flushed>) {
         let Some(flusher) = &mut self.flusher else { return };

@@ -113,6 +113,8 @@ mutants! {
     NewestWins,
     /// A stored group without a majority yields to any working one.
     YieldsStoredGroup,
+    /// A restart revives a stored group that has lost to another.
+    RevivesDefeatedGroup,
     /// A member founds a group without regard to what other members publish.
     FoundsBlindly,
     /// `reset_voters` does not ask the voters first.

@@ -19,9 +19,10 @@ const DECADE_MS: i64 = 3653 * 86_400_000;
 
 type Accident = fn(u64, Option<Mutant>) -> Check;
 
-const ACCIDENTS: [(Accident, Mutant); 6] = [
+const ACCIDENTS: [(Accident, Mutant); 7] = [
     (unusable_directories, Mutant::VotesWithoutStore),
     (stray_group, Mutant::YieldsStoredGroup),
+    (defeated_group, Mutant::RevivesDefeatedGroup),
     (renamed_voters, Mutant::IgnoresRenamedStore),
     (dead_new_voter, Mutant::ChangesWithoutMajority),
     (mistaken_reset, Mutant::DropsReplacedKeys),
@@ -69,6 +70,27 @@ fn stray_group(seed: u64, mutant: Option<Mutant>) -> Check {
         cluster.world.run_for(secs(rng.below(40)));
     }
     keeps_key(&mut cluster, stray)
+}
+
+/// A stray voter has lost, and its option was corrected. After a blackout it boots first, and must not serve its old group.
+fn defeated_group(seed: u64, mutant: Option<Mutant>) -> Check {
+    let (mut cluster, mut rng) = with_key(seed, VOTERS, mutant)?;
+    cluster.world.run_for(secs(120));
+    let disk = Disk::new(seed);
+    let stray = cluster.add_durable("x", "x", &disk);
+    cluster.world.run_for(secs(10));
+    cluster.write(stray, b"other", None)?;
+    cluster.join(stray);
+    keeps_key(&mut cluster, stray)?;
+    (0..4).for_each(|i| cluster.cut_power(i));
+    cluster.world.power_off(stray);
+    disk.lose_power();
+    let corrected = cluster.add_durable("x", VOTERS, &disk);
+    cluster.world.run_for(secs(5 + rng.below(20)));
+    ensure(cluster.read(corrected, "other").is_err(), "the defeated group serves again")?;
+    cluster.rejoin(&[0, 1, 2]);
+    cluster.join(corrected);
+    keeps_key(&mut cluster, corrected)
 }
 
 /// A sole voter's keys pass to the new voters. Several renamed voters wait for a reset.

@@ -99,6 +99,12 @@ impl Flusher {
         raft.use_store();
     }
 
+    /// Makes a flush of the whole state due, which does not depend on the outcome of one in flight.
+    pub fn rewrite(&mut self, raft: &mut Raft) {
+        self.start_over(raft);
+        self.stage = Stage::Due { is_announced: true };
+    }
+
     /// Schedules the next flush. Call it at the end of every turn.
     pub fn schedule(&mut self, now: Instant, timing: Timing, raft: &Raft, witness: &Witness) {
         self.stage = match self.stage {

@@ -10,10 +10,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::option::names;
+use super::option::{DEFEATED, names};
 use super::store::Abstention;
 use super::{Agreement, timing};
 use crate::config::Recovery;
+use crate::consensus::durability::store::Flush;
 use crate::consensus::group::Group;
 use crate::consensus::mutants::Mutant;
 use crate::consensus::raft::bootstrap::MayFound;
@@ -44,7 +45,7 @@ const FORSAKEN_MAX: usize = 1024;
 pub(super) struct Groups {
     /// The other members that publish a roster, as of this version of what members publish.
     announcers: (Vec<Peer>, u64),
-    suspended: Vec<Group>,
+    pub suspended: Vec<Group>,
     /// This run has voted in these lineages and no longer has the log, so it must count as crashed there.
     forsaken: Vec<Generation>,
     /// The generation of the active voter's log at the last review.
@@ -53,6 +54,8 @@ pub(super) struct Groups {
     role: Role,
     pub is_any_working: bool,
     pub is_holding_out: bool,
+    /// Marks the store of a suspended voter, so that a restart does not revive its group.
+    pub defeat: Option<Box<Flush>>,
     /// What this member has published.
     published: Option<(Option<(Generation, u64)>, Status)>,
 }
@@ -238,7 +241,7 @@ impl Agreement {
         // An operator has set the voters since, or the stored group has won after all.
         let defeated = Abstention::Defeated(roster.group, roster.change);
         self.abstention.take_if(|cause| matches!(cause, Abstention::Defeated(..)) && *cause != defeated);
-        if let Some(loser) = self.group.take_if(|group| is_foreign(group)) {
+        if let Some(mut loser) = self.group.take_if(|group| is_foreign(group)) {
             if self.is_durable
                 && self.has_seat()
                 && resumed.is_none()
@@ -248,6 +251,10 @@ impl Agreement {
                 self.abstention = Some(defeated);
             }
             events.push(Agreed::SetAside { generation: loser.machine().generation(), entries: loser.all_keys() });
+            if self.is_durable && resumed.is_none() && loser.raft().is_voter() {
+                self.groups.defeat = loser.take_last_flush(DEFEATED).map(Box::new);
+                events.push(Agreed::Flush);
+            }
             if self.groups.suspended.len() == SUSPENDED_MAX {
                 let oldest = self.groups.suspended.remove(0);
                 self.groups.forsake(lineage(&oldest));

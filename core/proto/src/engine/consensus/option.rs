@@ -18,6 +18,9 @@ use crate::rng::mix;
 use crate::time::Now;
 use crate::wire::quorum::Roster;
 
+/// Stored in place of the option's digest by a voter whose group has lost to another.
+pub(super) const DEFEATED: u64 = u64::MAX;
+
 pub(super) struct QuorumOption {
     /// The digests of this run's option, and of the one at the last change of the seats.
     digest: u64,

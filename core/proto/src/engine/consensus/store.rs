@@ -8,6 +8,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::option::DEFEATED;
 use super::{clock, timing};
 use crate::consensus::durability::record::{FILE, OLD_FILE};
 use crate::consensus::durability::recovery::{Fault, Recovery};
@@ -63,7 +64,16 @@ impl Engine {
         let (agreement, fault) = (&mut self.agreement, recovery.fault.clone());
         agreement.is_durable = true;
         let is_restored = recovery.state.as_ref().is_some_and(|state| state.saved.is_restored());
-        recovery.state.iter().filter(|_| !is_restored).for_each(|state| agreement.option.baseline = state.option);
+        let is_defeated = !is_restored && recovery.state.as_ref().is_some_and(|state| state.option == DEFEATED);
+        let stays_defeated = is_defeated
+            && fault.is_none()
+            && !agreement.has_seat()
+            && !agreement.rules.lack(Mutant::RevivesDefeatedGroup);
+        recovery
+            .state
+            .iter()
+            .filter(|_| !is_restored && !is_defeated)
+            .for_each(|state| agreement.option.baseline = state.option);
         if agreement.group.take().is_some() || recovery.state.is_some() {
             let cx = &mut Cx {
                 now: now.mono,
@@ -75,6 +85,15 @@ impl Engine {
             let group = agreement.join(cx);
             group.resume(cx, recovery);
             let roster = group.raft().known_roster().clone();
+            if stays_defeated {
+                agreement.groups.suspended.extend(agreement.group.take().map(|group| *group));
+                return Some(format!(
+                    "the Raft store {}/{FILE} is not served, because its group has lost to another. Remove the file, or set \
+                     quorum = {} to run that group again",
+                    self.config.data_dir,
+                    super::option::names(&roster.seats)
+                ));
+            }
             if roster.group.exists() {
                 let (own, reset, grants) = (group.raft().group(), group.raft().last_reset(), group.grants());
                 agreement.arbiter.resume(now.mono, clock(now), roster);
@@ -109,7 +128,9 @@ impl Engine {
     /// Returns what the voter's store lacks. Call it after an [`Agreed::Flush`](crate::outbox::Agreed::Flush), and once more when the
     /// node stops.
     pub fn take_voter_flush(&mut self) -> Option<Flush> {
-        self.agreement.group.as_mut()?.take_flush(self.agreement.option.baseline)
+        let (defeat, option) = (self.agreement.groups.defeat.take(), self.agreement.option.baseline);
+        // The first flush of the next voter replaces the store anyway.
+        self.agreement.group.as_mut().and_then(|group| group.take_flush(option)).or(defeat.map(|flush| *flush))
     }
 
     pub fn on_voter_flushed(&mut self, now: Now, result: Stored<Flushed>, out: &mut Outbox) {
