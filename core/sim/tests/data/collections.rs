@@ -229,3 +229,18 @@ fn a_value_that_was_replaced_leaves_no_timer() {
         assert_eq!(put(&mut replica, None), None);
     }
 }
+
+/// A full last page was followed by an empty one. If its source died in between, a whole copy was reported as partial.
+#[test]
+fn the_page_with_the_last_entry_completes_a_copy() {
+    let [mut source, mut other, mut copy] = [1, 2, 3].map(|id| replica(Kind::Map, id, SMALL_PAGE));
+    (0..3).for_each(|key| _ = source.put(START, &[key], &[0; SMALL_PAGE], None).unwrap());
+    settle(0, &mut source, &mut other);
+    let now = after(30_000);
+    let mut requests = copy.on_peer(now, 1).messages;
+    while copy.len() < 3 {
+        assert!(!requests.is_empty() && !copy.is_complete());
+        requests = hand(now, 1, &mut copy, &hand(now, 3, &mut source, &requests).messages).messages;
+    }
+    assert!(copy.is_complete());
+}

@@ -74,7 +74,10 @@ impl Replica {
                         self.entries.proofs.get(sibling.dot).into_iter().for_each(|proof| page.proofs.push(proof));
                         page.write(&entry.key, sibling.dot, &stored(sibling, now.mono));
                     }
-                    if page.bytes() >= self.settings.page * usize::from(1 + pull.extra_pages) {
+                    // The page with the last entry says that it is the last. Otherwise a whole copy could pass for a partial one.
+                    if page.bytes() >= self.settings.page * usize::from(1 + pull.extra_pages)
+                        && self.entries.after(Some(&entry.key)).next().is_some()
+                    {
                         end = Some(&entry.key);
                         break 'ranges;
                     }
