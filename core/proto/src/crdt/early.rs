@@ -238,3 +238,24 @@ impl Replica {
         entry.siblings().filter(is_own).filter_map(|put| self.early.opening_of(put, self.tenure.has(put.dot))).max()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crdt::entries::Value;
+    use crate::replication::version_vector::Writer;
+
+    /// After a restore, the stamps of an opening's early puts enclosed an ordinary put of an earlier opening.
+    #[test]
+    fn a_stored_intent_covers_only_the_puts_of_its_opening() {
+        let [restored, earlier] = [1, 2].map(|writer| Tenure::first(Writer::new(writer).unwrap()));
+        let mut written = Early { is_recording: true, opened: Stamp(5), ..Early::default() };
+        [10, 30].into_iter().for_each(|stamp| written.on_put(Stamp(stamp), restored));
+        let mut loaded = Early::default();
+        written.iter().for_each(|(scope, key, intent)| loaded.add(scope, key, intent.stamp));
+        let put =
+            |by: Tenure| Sibling { dot: by.dot(1), stamp: Stamp(20), until: Instant::ZERO, value: Value::Number(0) };
+        assert_eq!(loaded.opening_of(&put(restored), false), Some(Stamp(5)));
+        assert_eq!(loaded.opening_of(&put(earlier), false), None);
+    }
+}
