@@ -65,7 +65,7 @@ pub struct Repair {
     /// The number of the last page that was requested.
     fetches: u64,
     pace: Pace,
-    /// A member that has left repeated requests unanswered, if no event has been fetched since.
+    /// A member that has left repeated requests unanswered, if neither it nor a complete replica has sent an event since.
     silent: Option<NodeName>,
     /// An event that this member may read, and that others do not have because they may not.
     sought: Option<Dot>,
@@ -484,7 +484,8 @@ impl Log {
         self.peers.has_received(now, from, count);
         let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
         fetching.received += count;
-        self.repair.silent.take_if(|_| count > 0);
+        // Another partial copy may have a few more events, but cannot end the wait.
+        self.repair.silent.take_if(|silent| count > 0 && (silent == name || !page.is_of_newcomer));
         if let Taken::Upto(dot) = taken {
             return self.seek_event(now, (from, 1), dot, out);
         }
