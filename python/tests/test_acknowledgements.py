@@ -279,6 +279,42 @@ def test_a_seed_that_has_not_opened_its_stored_copy_does_not_deny_the_replica_se
         written.wait("all", timeout=20)
 
 
+IDLE_KEEPER = """
+    import sys, threading, bruit
+    node = bruit.Node("keeper", bind="127.0.0.1:0", profile="local", cluster="acknowledgements", data_dir=sys.argv[1]).start()
+    print("address", node.address)
+    threading.Event().wait()
+"""
+
+
+@both_kinds
+def test_newcomers_remember_a_closed_store_after_its_member_has_died(write, script, tmp_path):
+    def awaits_keeper(written):
+        with pytest.raises(bruit.TimeoutError) as raised:
+            written.wait("majority", timeout=0.1)
+        return "in the data_dir of keeper" in str(raised.value)
+
+    with alone("keeper", data_dir=tmp_path / "keeper", **OPTIONS) as node:
+        write(node)
+    keeper = script(IDLE_KEEPER, str(tmp_path / "keeper"))
+    with alone("first", seeds=[keeper.expect("address")], data_dir=tmp_path / "first", **OPTIONS) as first:
+        early = write(first)
+        until(lambda: awaits_keeper(early))
+        keeper.kill()
+        until(lambda: first.member("keeper").state == bruit.MemberState.DEAD, 30)
+        # It never lists the keeper, and has a stored copy of its own the second time.
+        options = {"seeds": [first.address], "data_dir": tmp_path / "second", **OPTIONS}
+        with alone("second", **options) as second:
+            late = write(second)
+            until(lambda: awaits_keeper(late))
+        with alone("second", **options) as second:
+            late = write(second)
+            until(lambda: awaits_keeper(late))
+            first.forget("keeper")
+            early.wait("majority", timeout=20)
+            late.wait("majority", timeout=20)
+
+
 @pytest.mark.parametrize(
     ("lost", "cause"), [(["values"], "missing from the replica set: other"), (["values", "replicas"], "has writes of other")]
 )

@@ -97,6 +97,13 @@ impl Opening<'_> {
         Writer::new(self.random[0].max(1)).expect("it is not zero")
     }
 
+    fn note_store(&self, host: &impl Host, replicas: &mut Enrollment) {
+        host.peek(|engine| engine.note_store(replicas.store_key));
+        if host.peek(|engine| engine.alone_since()).flatten().is_none() {
+            replicas.mark_if_new(&self.member);
+        }
+    }
+
     /// The store has data by these writers, and no replica set.
     fn infer_set(&self, host: &impl Host, label: &str, replicas: &mut Enrollment, writers: SortedSet<NodeName>) {
         // An automatic name changes with each run, so the node cannot tell its own writes from those of others.
@@ -243,7 +250,7 @@ pub(super) fn load_collection(
     if journal.is_some() {
         replica.acks_mut().replicas.store_in_background();
         replica.acks_mut().expect_syncs();
-        host.peek(|engine| engine.note_store(replica.acks().replicas.store_key));
+        opening.note_store(host, &mut replica.acks_mut().replicas);
     }
     if host.peek(|engine| engine.is_read_only()) == Some(true) {
         replica.acks_mut().is_read_only = true;
@@ -355,7 +362,7 @@ pub fn open_log(
     }
     if home != Home::Memory {
         log.peers.acks.replicas.store_before_sending();
-        host.peek(|engine| engine.note_store(log.peers.acks.replicas.store_key));
+        opening.note_store(host, &mut log.peers.acks.replicas);
     }
     log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
     log.peers.notary = host.peek(|engine| engine.notary()).flatten();

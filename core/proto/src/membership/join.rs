@@ -81,6 +81,7 @@ pub struct Contacts {
     is_paused: bool,
     next_join: u64,
     applied: bool,
+    was_welcomed: bool,
     /// When to warn that no seed admits this node, and the delay before the following warning.
     warn_at: Option<Instant>,
     warn_interval: Duration,
@@ -197,6 +198,7 @@ impl Contacts {
             is_paused: false,
             next_join: 1,
             applied: false,
+            was_welcomed: false,
             warn_at: None,
             warn_interval: WARN_INTERVAL_MIN,
         }
@@ -478,6 +480,7 @@ impl Contacts {
         } else {
             self.end_pull(i);
         }
+        self.was_welcomed = true;
         self.remembered.retain(|&a| a != addr);
         self.seeds.iter_mut().filter(|s| s.addr == Some(addr)).for_each(|s| s.silence = Silence::None);
         self.seeds.iter_mut().for_each(|s| s.reach.on_welcome(addr));

@@ -300,12 +300,7 @@ impl Acks {
         let is_of_set = !matches!(goal.copies, Copies::Others(_));
         let mut causes = Vec::new();
         let founding = self.replicas.founding().filter(|_| is_of_set);
-        if let Some(founding) = founding.filter(|founding| !founding.co_writers.is_empty()) {
-            causes.push(format!(
-                "the replica set is unknown, and the stored data has writes of {}: start another replica, or forget those that are gone for good",
-                list(&founding.co_writers.iter().collect::<Vec<_>>())
-            ));
-        } else if let Some(founding) = founding.filter(|founding| !founding.keepers.is_empty()) {
+        if let Some(founding) = founding.filter(|founding| !founding.keepers.is_empty()) {
             causes.push(format!(
                 "the replica set is unknown, and it is stored in the data_dir of {}: open it there, join a member that has it open, or forget those that are gone for good",
                 list(&founding.keepers.iter().collect::<Vec<_>>())
@@ -313,11 +308,20 @@ impl Acks {
         } else if founding.is_some() && self.replicas.awaits_holder() {
             causes.push(format!(
                 "the replica set is unknown, and it is stored in the data_dir of {}: open it there again, or forget those that are gone for good",
-                list(&Vec::from_iter(self.replicas.holders()))
+                list(&Vec::from_iter(self.replicas.awaited_holders()))
+            ));
+        } else if let Some(founding) = founding.filter(|founding| !founding.co_writers.is_empty()) {
+            causes.push(format!(
+                "the replica set is unknown, and the stored data has writes of {}: start another replica, or forget those that are gone for good",
+                list(&founding.co_writers.iter().collect::<Vec<_>>())
             ));
         } else if let Some(seed) = founding.and_then(|founding| founding.silent_seed()) {
             causes.push(format!(
                 "the replica set is unknown, because {seed} has not answered: bring it back, or forget it if it is gone for good"
+            ));
+        } else if let Some(seed) = founding.and_then(|founding| founding.leading_seed()) {
+            causes.push(format!(
+                "the replica set is unknown to the seed {seed} too: check that member, or forget it if it is gone for good"
             ));
         } else if is_of_set && self.replicas.others().is_none() {
             causes.push(String::from(match self.replicas.census().map(|census| census.seeds) {

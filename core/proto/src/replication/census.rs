@@ -23,7 +23,7 @@ pub struct Census {
     pub forgotten: Vec<RunId>,
     pub exits: Vec<Exit>,
     /// The members that have left or died with the only stored copy of something.
-    pub departed: Vec<(NodeName, Arc<[StoreKey]>)>,
+    pub departed: Vec<Departed>,
     pub seeds: Seeds,
     /// When the last [redial](crate::engine::Engine::seek_replicas) began. `None` until its calls have ended.
     pub redialed_at: Option<Instant>,
@@ -38,6 +38,13 @@ pub struct Exit {
     pub run: RunId,
     /// Its data may return with a later run.
     pub has_store: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Departed {
+    pub name: NodeName,
+    pub run: RunId,
+    pub keys: Arc<[StoreKey]>,
 }
 
 /// One entry of the member table.
@@ -84,7 +91,8 @@ pub struct Seeds {
 pub enum Standing {
     /// It has seeds, and has reached none of them.
     Unjoined,
-    /// It has met another member, but has reached at most half of its seeds. A seed that names the node itself counts as reached.
+    /// It has met another member, but has reached at most half of its seeds, or has not got a member table from them. A seed that
+    /// names the node itself counts as reached.
     Joined,
     /// It has reached its only seed, which may be cut off itself.
     Anchored,
@@ -98,11 +106,10 @@ impl Census {
     }
 
     /// The members that have a stored copy from an earlier run, or have taken one with them.
-    pub fn holders_of(&self, key: StoreKey) -> impl Iterator<Item = &NodeName> {
-        let has_copy =
-            move |one: &&Listed| one.is_live() && one.is_resumed && one.holdings.stores().any(|it| it == key);
-        let departed = self.departed.iter().filter(move |(_, keys)| keys.contains(&key)).map(|(name, _)| name);
-        departed.chain(self.members.iter().filter(has_copy).map(|listed| &listed.name))
+    pub fn holders_of(&self, key: StoreKey) -> impl Iterator<Item = (&NodeName, RunId)> {
+        let has_copy = move |one: &&Listed| one.state != MemberState::Left && one.is_resumed && one.has_stored(key);
+        let departed = self.departed.iter().filter(move |one| one.keys.contains(&key)).map(|one| (&one.name, one.run));
+        departed.chain(self.members.iter().filter(has_copy).map(|listed| (&listed.name, listed.run)))
     }
 
     /// Whether the member's process may still exist: it has refused no connection, and no kernel has reported its exit.
@@ -119,6 +126,15 @@ impl Census {
 }
 
 impl Listed {
+    pub fn has_stored(&self, key: StoreKey) -> bool {
+        self.holdings.stores().any(|it| it == key)
+    }
+
+    /// Whether it runs without that stored copy. A member whose directory is unknown may have anything.
+    pub fn lacks_stored(&self, key: StoreKey) -> bool {
+        self.is_live() && !self.has_stored(key) && !(self.is_resumed && self.holdings.stores().next().is_none())
+    }
+
     pub fn has_refused_since(&self, since: Instant) -> bool {
         self.refused_at.is_some_and(|at| at >= since)
     }

@@ -91,6 +91,10 @@ mutants! {
     ForgetsHolders,
     /// New members are not told of the holders.
     InheritsNoHolders,
+    /// A newcomer founds a set although another one waits for a holder.
+    IgnoresOtherNewcomers,
+    /// A copy that has never learned the set passes for a holder's after a restart.
+    TrustsNewCopy,
     /// A replica acknowledges events of which it has only a gap.
     AcksGaps,
 }
@@ -134,8 +138,10 @@ pub struct Enrollment {
     is_durable: bool,
     /// It began with data or a set from its store.
     is_resumed: bool,
-    /// Its stored copy began while the only store was away.
+    /// Its stored copy began while the only store was away, or has never learned the set.
     pub is_partial: bool,
+    /// The version of its notes, which are stored until it has learned the set.
+    notes_version: u64,
     /// An earlier opening had learned the set, and stored it.
     has_learned_before: bool,
     /// Its store may have writes of other members, so even an empty set is worth storing.
@@ -196,6 +202,7 @@ impl Enrollment {
             is_durable: false,
             is_resumed: false,
             is_partial: false,
+            notes_version: 0,
             has_learned_before: false,
             was_shared: false,
             rules: Rules::default(),
@@ -322,6 +329,7 @@ impl Enrollment {
     pub fn records(&self) -> Vec<Record> {
         let mut records = self.set.records();
         records.extend(self.census().map(|census| Record::new(&census.me, self.writer)));
+        records.extend(self.founding().into_iter().flat_map(|founding| founding.awaited.notes()));
         records
     }
 
@@ -335,14 +343,36 @@ impl Enrollment {
             return Ok(&[]);
         }
         let (Remembered { is_settled, set }, rest) = ack_messages::split(stored)?.ok_or(Malformed)?;
+        if let (Stage::Newcomer(founding), false) = (&mut self.stage, is_settled) {
+            founding.awaited.load(&set);
+            self.notes_version = founding.awaited.version();
+        }
         self.set.merge(Instant::ZERO, set, me);
+        if self.notes_version > 0 {
+            self.is_resumed = has_data || self.has_met_others();
+            self.is_partial = !self.rules.lack(Mutant::TrustsNewCopy);
+        }
         self.has_learned_before = is_settled;
         // The last replica has nobody to ask what happened since, so it starts like a newcomer.
         if is_settled && self.set.has_others() {
             self.stage = Stage::Settled;
         }
-        self.storage = Storage::Current(self.set.version(), is_settled);
+        self.storage = Storage::Current(self.version(), is_settled);
         Ok(rest)
+    }
+
+    /// Call it after [`Enrollment::resume`], unless the node is alone by intent. A new copy is then marked until it has learned the
+    /// set, so that a restart does not make it pass for a holder's.
+    pub fn mark_if_new(&mut self, me: &NodeName) {
+        if let (false, Stage::Newcomer(founding)) = (self.has_own_copy(), &mut self.stage) {
+            founding.awaited.exempt(me);
+            self.notes_version = founding.awaited.version();
+        }
+    }
+
+    /// Grows with each change of the stored record, other than settling.
+    fn version(&self) -> u64 {
+        self.set.version() + self.notes_version
     }
 
     /// Whether the store had data, but no set that this replica had learned. Then call [`Enrollment::infer_from_writers`].
@@ -369,7 +399,7 @@ impl Enrollment {
 
     /// The record to store with the data, if it has changed since the last call.
     pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
-        let (version, is_settled) = (self.set.version(), !matches!(self.stage, Stage::Newcomer(_)));
+        let (version, is_settled) = (self.version(), !matches!(self.stage, Stage::Newcomer(_)));
         let is_trivial = version == 0 && !self.was_shared;
         match &mut self.storage {
             Storage::Final { record, is_unsaved } => core::mem::take(is_unsaved).then(|| record.clone()),
@@ -389,7 +419,11 @@ impl Enrollment {
         if let Storage::Final { record, .. } = &self.storage {
             return record.clone();
         }
-        ack_messages::append(Vec::new(), &Remembered { is_settled: self.founding().is_none(), set: self.set.records() })
+        let mut set = self.set.records();
+        if let Some(Founding { awaited, .. }) = self.founding().filter(|_| !self.has_own_copy()) {
+            set.extend(awaited.notes().chain(awaited.exemptions()));
+        }
+        ack_messages::append(Vec::new(), &Remembered { is_settled: self.founding().is_none(), set })
     }
 
     /// For a driver that stores the record before it sends anything. From now on the replica acknowledges only to members of the set.
@@ -479,6 +513,7 @@ impl Enrollment {
     pub fn merge(&mut self, now: Instant, records: Vec<Record>) {
         // Without a census this replica could not recognize its own seat. The peer sends the set again.
         let Some(census) = self.census.clone() else { return };
+        self.merge_notes(&records);
         self.set.merge(now, records, &census.me.name);
         self.refresh(now);
     }
@@ -505,7 +540,7 @@ impl Enrollment {
                 if is_first && (self.answered.len() == 1 || self.have_peers_answered()) {
                     self.ask_by(now);
                 }
-                self.found_if_allowed(now);
+                if self.has_notes() { self.refresh(now) } else { self.found_if_allowed(now) }
             }
             _ => self.end_poll_if_won(now, errands),
         }
@@ -616,11 +651,12 @@ impl Enrollment {
         let peers = self.peers.as_deref().unwrap_or_default();
         if let Some(census) = &self.census {
             self.set.observe(now, peers, census, self.retention.is_some());
-            if let Stage::Newcomer(founding) = &mut self.stage {
-                founding.observe(census);
-            }
         }
         self.missing = self.set.missing(peers);
+        self.review_awaited();
+        if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
+            founding.observe(census, self.peers.as_deref().unwrap_or_default());
+        }
         self.holders = self.find_holders();
         if self.absent().next().is_some() {
             self.ask_by(now + self.patience * WHILE_ABSENT);

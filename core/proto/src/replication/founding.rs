@@ -12,7 +12,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::ack_messages::StoreKey;
+use super::awaited::Awaited;
 use super::census::{Census, Listed, Standing, Witness};
+use super::peers::ReplicaPeer;
 use crate::id::{NodeName, RunId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::view::MemberState;
@@ -35,9 +37,9 @@ pub struct Founding {
     pub keepers: SortedSet<NodeName>,
     /// The other members whose writes this replica has loaded without a replica set.
     pub co_writers: SortedSet<NodeName>,
-    /// The holders that each witness has named last, and those that an operator has forgotten here.
+    /// The holders that each witness has named last.
     named: SortedMap<RunId, Vec<NodeName>>,
-    forgotten: SortedSet<NodeName>,
+    pub awaited: Awaited,
 }
 
 #[derive(Debug)]
@@ -45,22 +47,29 @@ struct Seed {
     name: NodeName,
     run: RunId,
     answer: Option<Standing>,
+    /// It is an older member that has the data open. It is nearer to the start of the chain of seeds, so it is the one to found.
+    goes_first: bool,
 }
 
 impl Founding {
     /// Call it after each census and each answer.
-    pub fn observe(&mut self, census: &Census) {
+    pub fn observe(&mut self, census: &Census, peers: &[ReplicaPeer]) {
         let has_left = |name: &NodeName| census.get(name).is_some_and(|listed| listed.state == MemberState::Left);
         let is_gone = |seed: &Seed| has_left(&seed.name) || census.forgotten.contains(&seed.run);
         let knows_seed = self.knows_seed || census.witnesses.iter().any(|witness| witness.is_seed);
         if self.seed.as_ref().is_some_and(is_gone) || !census.seeds.has_any || knows_seed != self.knows_seed {
             (self.seed, self.knows_seed) = (None, knows_seed);
         }
+        // The cluster may have forgotten one.
+        self.keepers
+            .retain(|name| !self.awaited.is_exempt(name) || *name == census.me.name || census.get(name).is_some());
         for witness in census.witnesses.iter().filter(|witness| census.seeds.has_any && witness.is_seed == knows_seed) {
             let Some(listed) = census.members.iter().find(|listed| listed.run == witness.run) else { continue };
             let answer = self.standing_of(witness);
             if self.seed.as_ref().is_none_or(|best| best.answer <= answer) {
-                self.seed = Some(Seed { name: listed.name.clone(), run: listed.run, answer });
+                let is_older = (listed.epoch, listed.run) < (census.me.epoch, census.me.run);
+                let goes_first = is_older && peers.iter().any(|peer| peer.run == listed.run);
+                self.seed = Some(Seed { name: listed.name.clone(), run: listed.run, answer, goes_first });
             }
         }
     }
@@ -68,6 +77,12 @@ impl Founding {
     /// The seed whose answer is outstanding, if no other has answered.
     pub fn silent_seed(&self) -> Option<&NodeName> {
         self.seed.as_ref().filter(|seed| seed.answer.is_none()).map(|seed| &seed.name)
+    }
+
+    /// The only seed, if this replica leaves the founding to it.
+    pub fn leading_seed(&self) -> Option<&NodeName> {
+        let seed = self.seed.as_ref().filter(|seed| seed.goes_first && seed.answer == Some(Standing::Anchored));
+        seed.map(|seed| &seed.name)
     }
 
     /// Starts a round of questions. Returns the witnesses to ask.
@@ -88,6 +103,7 @@ impl Founding {
         self.named.extend((!named.is_empty()).then_some((from, named)));
         if is_keeper {
             self.keepers.insert(listed.name.clone());
+            self.awaited.add(&listed.name, from);
         } else {
             self.keepers.remove(&listed.name);
         }
@@ -95,21 +111,25 @@ impl Founding {
         self.answers.insert(from, if is_keeper { Standing::Unjoined } else { standing });
     }
 
-    /// The holders that this member or a witness knows of.
+    /// The holders that this member, a witness or another newcomer knows of.
     pub fn holders<'a>(&'a self, census: &'a Census, key: StoreKey) -> impl Iterator<Item = &'a NodeName> {
-        let all = census.holders_of(key).chain(self.named.values().flatten());
-        all.filter(|&name| *name != census.me.name && !self.forgotten.contains(name))
+        let published = census.holders_of(key).map(|(name, _)| name);
+        let all = published.chain(self.named.values().flatten()).chain(self.awaited.names());
+        all.filter(|&name| *name != census.me.name && !self.awaited.is_exempt(name))
     }
 
     /// Returns whether the member had stood in the way of founding.
     pub fn forget(&mut self, name: &NodeName, is_holder: bool) -> bool {
-        self.forgotten.extend(is_holder.then(|| name.clone()));
+        let is_holder = is_holder || self.awaited.names().any(|awaited| awaited == name);
+        if is_holder {
+            self.awaited.exempt(name);
+        }
         let is_seed = self.seed.take_if(|seed| seed.name == *name).is_some();
         is_holder | is_seed | self.keepers.remove(name) | self.co_writers.remove(name)
     }
 
     /// Whether enough witnesses have answered, whatever their answers are worth.
-    fn has_heard_enough(&self, census: &Census) -> bool {
+    pub fn has_heard_enough(&self, census: &Census) -> bool {
         let answered = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).count();
         answered == census.witnesses.len() || answered > 0 && self.rounds >= ROUNDS_FOR_ALL
     }
@@ -135,7 +155,7 @@ impl Founding {
         // A chain of single seeds can end at a member that has not reached its own.
         let weakest = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).fold(anchor, Ord::min);
         let is_rooted = [Some(seeds.standing), Some(anchor), best].contains(&Some(Standing::Rooted))
-            || seeds.standing.min(weakest) == Standing::Anchored;
+            || seeds.standing.min(weakest) == Standing::Anchored && self.leading_seed().is_none();
         let is_refuted = !self.keepers.is_empty() || !self.co_writers.is_empty();
         is_rooted && !is_refuted && !seeds.is_calling && self.has_heard_enough(census)
     }

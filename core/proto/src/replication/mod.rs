@@ -14,12 +14,14 @@
 //! | [`baseline`] | the data that is accepted without a signature |
 //! | [`replica_set`] | the members over which a majority is counted |
 //! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
+//! | [`awaited`] | the stored copies that keep a newcomer from founding |
 //! | [`hand_over`], [`parking`] | waiting for another copy before a replica leaves, and finding a member to hold it |
 //! | [`store_names`] | the names of collections and logs in a `data_dir` |
 
 pub mod ack_messages;
 pub mod acks;
 pub mod audience;
+pub mod awaited;
 pub mod baseline;
 pub mod catch_up;
 pub mod census;

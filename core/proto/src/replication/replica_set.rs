@@ -87,6 +87,17 @@ impl Record {
         Record { name, run, writer, epoch: listed.epoch.0, version: listed.version.0, turn: 0, tenure }
     }
 
+    /// A record without an opening, which is no seat but a newcomer's note on a [holder](super::awaited). An earlier release
+    /// takes it for a vacated seat that every other record supersedes.
+    pub fn note(name: &NodeName, run: Option<RunId>) -> Record {
+        let (name, run) = (name.as_str().into(), run.map_or(0, RunId::get));
+        Record { name, run, writer: 0, epoch: 0, version: 0, turn: 1, tenure: 0 }
+    }
+
+    pub fn as_note(&self) -> Option<(NodeName, Option<RunId>)> {
+        (self.writer == 0).then(|| NodeName::new(&self.name).ok())?.map(|name| (name, RunId::new(self.run)))
+    }
+
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -249,7 +260,7 @@ impl ReplicaSet {
 
     /// Merges the records of a peer, a witness or the disk. Records with an invalid name, or with this member's, are skipped.
     pub fn merge(&mut self, now: Instant, records: Vec<Record>, me: &NodeName) {
-        for record in records {
+        for record in records.into_iter().filter(|record| record.writer != 0) {
             let Some(name) = NodeName::new(&record.name).ok().filter(|name| name != me) else { continue };
             let is_news = match self.seats.get(&name) {
                 Some(seat) => record.supersedes(&seat.record),

@@ -2,7 +2,7 @@
 
 use bruit_sim::swarm::data::{
     Fault, Mutant, Plan, Retention, check_damage_in_outage, check_last_copy, check_only_store, check_restarted_writer,
-    run,
+    check_second_set, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -38,6 +38,25 @@ fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
 }
 
+#[test]
+fn newcomers_beside_a_closed_store_found_no_second_set() {
+    assert_check_passes(check_second_set, crate::seeds(4));
+}
+
+/// A newcomer founded although its seed could not, or had died during the join, or had not yet told it of the keeper.
+#[test]
+#[ignore = "slow"]
+fn a_chain_of_single_seeds_is_as_weak_as_its_first_link() {
+    assert_check_passes(check_second_set, [32, 63, 215, 483, 992, 1442, 2645, 2688]);
+}
+
+/// A few events from another partial copy cleared the health check.
+#[test]
+#[ignore = "slow"]
+fn a_stalled_catch_up_stays_visible() {
+    assert_outages_pass([26_002_824]);
+}
+
 /// A fetch began before the member table showed that its source compacts.
 #[test]
 fn a_source_with_unknown_retention_is_not_trusted() {
@@ -70,11 +89,11 @@ fn a_damaged_event_keeps_its_causal_metadata() {
     assert_check_passes(check_restarted_writer, [80]);
 }
 
-/// After a restore, the stamps of an opening's early puts enclosed an ordinary put of an earlier opening.
+/// A newcomer's own empty copy made it forget a dead member that had not opened its stored one.
 #[test]
 #[ignore = "slow"]
-fn a_put_of_another_opening_is_not_taken_for_an_early_one() {
-    assert_passes(&Plan::draw(25_001_992));
+fn a_new_copy_does_not_replace_a_closed_store() {
+    [26_001_449, 26_003_549].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
 fn assert_outages_pass(seeds: impl IntoIterator<Item = u64>) {

@@ -2,7 +2,6 @@
 //!
 //! Any member answers LIST, whether or not it has the collection open, because only the member table remembers dead replicas.
 
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -17,7 +16,6 @@ use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Outbox, Via};
 use crate::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
 use crate::replication::census::{Census, Listed, Seeds, Standing, Witness};
-use crate::replication::founding::HOLDERS_NAMED;
 use crate::replication::replica_set::{Record, SEATS_MAX};
 use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
@@ -160,7 +158,8 @@ impl Engine {
     fn seeds_reached(&self) -> Seeds {
         let seeds = self.joining.contacts.count_seeds(&self.members);
         let own = usize::from(seeds.has_own);
-        let has_majority = (seeds.reached + own) * 2 > seeds.others + own;
+        let has_majority =
+            (seeds.reached + own) * 2 > seeds.others + own && !self.joining.contacts.is_half_joined(&self.members);
         let standing = if seeds.others == 0 || has_majority && seeds.reached + own > 1 {
             Standing::Rooted
         } else if has_majority {
@@ -198,8 +197,7 @@ impl Engine {
         let is_open = self.open.logs.iter().any(|(open, _)| *open == id);
         let key = ack_messages::read(rest).ok().flatten().map(|Inquiry { store }| store);
         let is_stored = key.is_some_and(|key| self.is_stored(key) || self.open.holders.is_unlisted);
-        let holders = self.departed_holders().filter(|(_, keys)| key.is_some_and(|key| keys.contains(&key)));
-        let holders = Vec::from_iter(holders.take(HOLDERS_NAMED).map(|(name, _)| String::from(&*name)));
+        let holders = key.map(|key| self.name_holders(id, key)).unwrap_or_default();
         let testimony = Testimony {
             standing: self.seeds_reached().standing,
             has_closed_store: is_stored && !is_open,

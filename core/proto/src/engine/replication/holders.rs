@@ -15,7 +15,9 @@ use crate::message::{Body, DATA_TOPIC};
 use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Outbox, Via};
 use crate::replication::ack_messages::{self, StoreKey};
+use crate::replication::census::Departed;
 use crate::replication::enrollment::{Mutant, Rules};
+use crate::replication::founding::HOLDERS_NAMED;
 use crate::replication::holdings::{Retention, STORES_MAX};
 use crate::replication::version_vector::Writer;
 use crate::rng::mix;
@@ -101,8 +103,8 @@ impl Engine {
     pub fn sole_holders(&self) -> Vec<NodeName> {
         let is_sole = |keys: &[StoreKey]| !self.unshared(keys.iter().copied(), None).is_empty();
         self.departed_holders()
-            .filter(|(name, keys)| !self.is_live_name(name) && is_sole(keys))
-            .map(|(name, _)| name)
+            .filter(|holder| !self.is_live_name(&holder.name) && is_sole(&holder.keys))
+            .map(|holder| holder.name)
             .collect()
     }
 
@@ -127,7 +129,7 @@ impl Engine {
         if self.open.holders.departed.is_empty() || mix(self.run().get() ^ newcomer.get()) % live >= INFORMANTS {
             return;
         }
-        for (name, keys) in Vec::from_iter(self.departed_holders()) {
+        for Departed { name, keys, .. } in Vec::from_iter(self.departed_holders()) {
             // A live member's copy is no reason to omit one: it may have begun empty since.
             if let Some((run, incarnation)) = self.open.holders.run_of(&name).filter(|_| !self.is_live_name(&name))
                 && let Some(to) = self.route_to(newcomer, Via::Datagram)
@@ -156,11 +158,25 @@ impl Engine {
         }
     }
 
+    /// The holders that a newcomer may not list: the departed ones, and those that have not opened their copy since they started.
+    pub(super) fn name_holders(&self, id: CollectionId, key: StoreKey) -> Vec<String> {
+        let departed = self.departed_holders().filter(|holder| holder.keys.contains(&key)).map(|holder| holder.name);
+        let is_idle = |entry: &&Entry| {
+            entry.traits().flags & HAS_STORES != 0
+                && entry.metadata.holdings().stores().any(|stored| stored == key)
+                && entry.metadata.collections().all(|(open, _)| open != id)
+        };
+        let others = self.members.iter().map(|(_, entry)| entry).filter(|it| it.run != self.run() && !it.has_left());
+        let names = departed.chain(others.filter(is_idle).map(|entry| entry.name.clone()));
+        names.take(HOLDERS_NAMED).map(|name| String::from(&*name)).collect()
+    }
+
     /// A holder that is back speaks for itself.
-    pub(super) fn departed_holders(&self) -> impl Iterator<Item = (NodeName, Arc<[StoreKey]>)> {
+    pub(super) fn departed_holders(&self) -> impl Iterator<Item = Departed> {
         let is_away =
             |holder: &&Holder| self.entry_named(&holder.name).is_none_or(|it| !it.is_live() || hides_stores(it));
-        self.open.holders.departed.iter().filter(is_away).map(|holder| (holder.name.clone(), holder.keys.clone()))
+        let away = self.open.holders.departed.iter().filter(is_away);
+        away.map(|Holder { name, run: (run, _), keys }| Departed { name: name.clone(), run: *run, keys: keys.clone() })
     }
 
     /// Those of `keys` that no live member other than `owner` has stored.

@@ -99,6 +99,12 @@ impl Contacts {
         is_seed && !self.count_seeds(members).has_silent
     }
 
+    /// Whether a member has admitted this node, but its table is still on its way, or no seed is left to send it.
+    pub fn is_half_joined(&self, members: &Members) -> bool {
+        let has_live_seed = || members.live().any(|(peer, entry)| peer != members.me() && self.is_seed(entry.addr()));
+        self.was_welcomed && !self.applied && (self.is_entering() || !has_live_seed())
+    }
+
     pub fn has_mute_seed(&self) -> bool {
         self.seeds.iter().any(|seed| seed.silence == Silence::Silent)
     }

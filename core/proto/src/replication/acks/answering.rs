@@ -162,7 +162,8 @@ impl Acks {
             return (!is_leaving).then_some(Outgoing { to, bytes, may_be_lost: true });
         };
         let (digest, is_settled) = (self.replicas.digest(), self.replicas.others().is_some());
-        let set = (digest != theirs).then(|| self.replicas.records()).filter(|set| !set.is_empty());
+        let sends_set = digest != theirs || self.replicas.has_notes();
+        let set = sends_set.then(|| self.replicas.records()).filter(|set| !set.is_empty());
         let may_be_lost = set.is_none();
         let (writer, is_resumed) = (self.writer.get(), self.replicas.is_resumed());
         let answer = Answer { writer, digest, set, is_settled, is_leaving, covers, is_resumed, is_durable };

@@ -6,7 +6,8 @@
 use alloc::vec::Vec;
 
 use super::super::holdings::Retention;
-use super::{Enrollment, Mutant};
+use super::super::replica_set::Record;
+use super::{Enrollment, Mutant, Stage};
 use crate::id::NodeName;
 use crate::sorted::SortedSet;
 use crate::time::Instant;
@@ -32,7 +33,50 @@ impl Enrollment {
 
     /// Whether a holder keeps this replica from founding a set. One with a stored copy may be that holder under a new name.
     pub fn awaits_holder(&self) -> bool {
-        !self.holders.is_empty() && !self.has_own_copy()
+        self.awaited_holders().next().is_some()
+    }
+
+    /// Those holders. One that has opened its copy since counts until it answers.
+    pub fn awaited_holders(&self) -> impl Iterator<Item = &NodeName> {
+        let noted = self.founding().into_iter().flat_map(|founding| founding.awaited.names());
+        let seated = noted.filter(|name| !self.holders.contains(name) && !self.rules.lack(Mutant::ForgetsHolders));
+        self.holders.iter().chain(seated).filter(|_| !self.has_own_copy())
+    }
+
+    /// Whether the set must accompany every answer, because the digest does not cover the notes.
+    pub fn has_notes(&self) -> bool {
+        self.founding().is_some_and(|founding| !founding.awaited.is_empty())
+    }
+
+    /// Takes the notes among another newcomer's records.
+    pub(super) fn merge_notes(&mut self, records: &[Record]) {
+        let takes_notes = !self.has_own_copy() && !self.rules.lack(Mutant::IgnoresOtherNewcomers);
+        if let (Stage::Newcomer(founding), true) = (&mut self.stage, takes_notes) {
+            for (name, run) in records.iter().filter_map(Record::as_note) {
+                run.into_iter().for_each(|run| founding.awaited.add(&name, run));
+            }
+        }
+    }
+
+    /// Notes the holders that the census shows. One that has crashed with the data open has a seat instead.
+    pub(super) fn review_awaited(&mut self) {
+        let (takes_notes, key) = (!self.has_own_copy(), self.store_key);
+        let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) else { return };
+        let peers = self.peers.as_deref().unwrap_or_default();
+        for (name, run) in census.holders_of(key).filter(|_| takes_notes) {
+            let lacks_seat = match census.get(name) {
+                Some(_) => peers.binary_search_by(|peer| peer.name.cmp(name)).is_err(),
+                // A witness may still list it.
+                None => founding.has_heard_enough(census) && !self.missing.contains(name),
+            };
+            if lacks_seat && self.peers.is_some() {
+                founding.awaited.add(name, run);
+            }
+        }
+        founding.awaited.review(census, key, |run| self.answered.contains(&run));
+        if takes_notes {
+            self.notes_version = founding.awaited.version();
+        }
     }
 
     /// Whether it started from a stored copy that may be a holder's.

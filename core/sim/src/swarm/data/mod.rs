@@ -12,6 +12,7 @@
 //! | `authorship` | checks that no member accepts forged data |
 //! | `last_copy` | checks that the last in-memory replica finds a keeper, or reports the loss |
 //! | `only_store` | checks members with different retention while their only store restarts |
+//! | `founding` | checks that newcomers found no second replica set beside a closed stored copy |
 //! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer costs |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
@@ -29,6 +30,7 @@ mod collections;
 mod consumers;
 mod events;
 mod faults;
+mod founding;
 mod last_copy;
 mod ledger;
 mod machines;
@@ -48,6 +50,7 @@ use alloc::vec::Vec;
 pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
 use self::faults::Round;
+pub use self::founding::check_second_set;
 pub use self::last_copy::check_last_copy;
 use self::machines::{Machine, State};
 pub use self::only_store::check_only_store;
@@ -184,6 +187,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::CleanStop) {
             check_only_store(self.plan)?;
             self.count("outage of the only store");
+        }
+        if self.plan.has(Fault::IdleRestart) {
+            check_second_set(self.plan)?;
+            self.count("newcomers beside a closed store");
         }
         for _ in 0..self.plan.members {
             self.add_machine(&[0, 1, 2], None)?;

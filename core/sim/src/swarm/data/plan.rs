@@ -214,6 +214,7 @@ impl Mutant {
             | Mutant::Log(Log::AwaitsNoStore | Log::AssumesNoHistory | Log::CopiesCompacted) => {
                 plan.has(Fault::CleanStop)
             }
+            Mutant::Enrollment(Set::IgnoresOtherNewcomers | Set::TrustsNewCopy) => plan.has(Fault::IdleRestart),
             Mutant::Enrollment(Set::AcksUnsynced) => plan.is_durable,
             Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
                 plan.has(Fault::LongPartition)

@@ -1,0 +1,160 @@
+//! Checks that newcomers found no second replica set, in a small cluster of its own. Its first member is cut off from the other
+//! replicas, and has restarted without opening its stored copy. It comes and goes, while newcomers join it and each other, and restart.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::{CONVERGENCE, Checked, NAME, Plan};
+use crate::disk::Disk;
+use crate::world::address;
+use crate::{Network, NodeIndex, World};
+use bruit_proto::config::Config;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::crdt::replica::Kind;
+use bruit_proto::error::Error;
+use bruit_proto::executor::opening::{collection_id, log_id};
+use bruit_proto::rng::Rng;
+use bruit_proto::time::Duration;
+
+const KEEPER: NodeIndex = 0;
+const REPLICAS: usize = 3;
+const SETTLING: Duration = Duration::from_secs(10);
+const FORGETTING: Duration = Duration::from_secs(20);
+
+struct Run<'a> {
+    plan: &'a Plan,
+    world: World,
+    rng: Rng,
+    is_log: bool,
+    disks: Vec<Option<Disk>>,
+    story: Vec<String>,
+}
+
+/// An error describes a broken invariant.
+pub fn check_second_set(plan: &Plan) -> Checked {
+    let (world, mut rng) = (World::new(plan.seed), Rng::new(plan.seed));
+    let mut run = Run { plan, world, is_log: rng.chance(1, 2), rng, disks: Vec::new(), story: Vec::new() };
+    run.play().map_err(|failure| format!("{failure} (log: {}): {:?}", run.is_log, run.story))
+}
+
+impl Run<'_> {
+    fn play(&mut self) -> Checked {
+        (0..REPLICAS).try_for_each(|_| self.add(KEEPER, true))?;
+        self.world.run_for(SETTLING);
+        self.world.part(&[KEEPER], &[1, 2]);
+        self.restart(KEEPER);
+        if self.rng.chance(1, 3) {
+            self.world.set_network(Network::lossy(0.1)).map_err(text)?;
+        }
+        for _ in 0..3 + self.rng.index(6) {
+            self.step()?;
+            let pause = Duration::from_millis(1 << self.rng.below(16));
+            self.check_nobody_founds(pause)?;
+        }
+        self.check_nobody_founds(SETTLING)?;
+        self.check_release()
+    }
+
+    fn step(&mut self) -> Checked {
+        let newcomer = self.newcomers().nth(self.rng.index(self.newcomers().len().max(1)));
+        match (self.rng.index(5), newcomer) {
+            (0, Some(_)) if self.world.is_up(KEEPER) => {
+                self.story.push("the keeper is killed".into());
+                self.world.kill(KEEPER);
+            }
+            (0, Some(_)) => self.restart(KEEPER),
+            (1, Some(i)) if self.disks[i].is_some() => {
+                self.restart(i);
+                self.open(i)?;
+            }
+            _ => {
+                let (seed, is_durable) = (newcomer.unwrap_or(KEEPER), self.rng.chance(3, 4));
+                self.story.push(format!("n{} joins n{seed}, durable: {is_durable}", self.disks.len()));
+                self.add(seed, is_durable)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_nobody_founds(&mut self, time: Duration) -> Checked {
+        self.story.push(format!("{time:?} pass"));
+        self.world.run_for(time);
+        let founder = self.newcomers().find(|&i| self.others(i).is_some());
+        founder.map_or(Ok(()), |i| Err(format!("n{i} has founded a second replica set")))
+    }
+
+    /// Once the keeper opens its copy, all newcomers learn the true set.
+    fn check_release(&mut self) -> Checked {
+        self.world.set_network(Network::default()).map_err(text)?;
+        self.restart(KEEPER);
+        self.open(KEEPER)?;
+        for i in self.newcomers() {
+            self.world.call(i, |engine, now, out| engine.join(now, &[[address(KEEPER)].into()], out)).map_err(text)?;
+        }
+        let (id, newcomers) = (self.id(), self.newcomers());
+        let knows_set = |world: &World, i| {
+            let replicas = world.session(i, id).map(|session| &session.acks().replicas);
+            replicas.is_some_and(|it| it.others().is_some() && it.missing().iter().any(|name| name.as_str() == "n1"))
+        };
+        let learned = self.world.run_until(CONVERGENCE, |world| newcomers.clone().all(|i| knows_set(world, i)));
+        learned.map(drop).ok_or("a newcomer has not learned the set from its keeper".into())
+    }
+
+    fn id(&self) -> CollectionId {
+        if self.is_log { log_id(NAME) } else { collection_id(Kind::Map, NAME, Duration::ZERO) }
+    }
+
+    fn newcomers(&self) -> core::ops::Range<NodeIndex> {
+        REPLICAS..self.disks.len()
+    }
+
+    fn others(&self, i: NodeIndex) -> Option<usize> {
+        self.world.session(i, self.id())?.acks().replicas.others()
+    }
+
+    fn add(&mut self, seed: NodeIndex, is_durable: bool) -> Checked {
+        let (i, mut config) = (self.disks.len(), Config::new());
+        config.seeds.extend((i != seed).then(|| address(seed).to_string()));
+        config.forget_dead = FORGETTING;
+        self.world.add(&format!("n{i}"), config);
+        if i >= REPLICAS {
+            self.world.part(&[i], &[1, 2]);
+        }
+        self.disks.push(is_durable.then(|| Disk::new(self.rng.next_u64())));
+        self.boot(i);
+        self.open(i)
+    }
+
+    fn restart(&mut self, i: NodeIndex) {
+        self.story.push(format!("n{i} restarts"));
+        if self.world.is_up(i) {
+            self.world.kill(i);
+        }
+        self.disks[i].iter().for_each(Disk::kill_program);
+        self.world.restart(i, None);
+        self.boot(i);
+    }
+
+    fn boot(&mut self, i: NodeIndex) {
+        self.disks[i].iter().for_each(|disk| self.world.attach_disk(i, disk));
+        self.world.call(i, |engine, _, _| engine.offer_replica_lists());
+    }
+
+    /// Opens the data, and writes to it.
+    fn open(&mut self, i: NodeIndex) -> Checked {
+        let (id, tuning) = (self.id(), self.plan.tuning());
+        if self.is_log {
+            self.world.open_log(i, (NAME, &Config::new(), Default::default()), tuning, |_, _| {}).map_err(text)?;
+            self.world.append(i, id, &[&[("", b"event")]]).remove(0).map(drop).map_err(text)
+        } else {
+            self.world.open_named_collection(i, (Kind::Map, Duration::ZERO, NAME), tuning, |_| {}).map_err(text)?;
+            let written = self.world.use_replica(i, id, |map, now| map.put(now, b"key", b"value", None));
+            written.ok_or("the map is closed")?.map(drop).map_err(text)
+        }
+    }
+}
+
+fn text(error: Error) -> String {
+    error.text
+}
