@@ -255,6 +255,19 @@ def test_a_lone_worker_has_the_data_of_all_that_crashed(tmp_path):
             assert (node.map("shop")["last"], len(node.log("orders"))) == (b"worker-2", 3)
 
 
+def test_a_lone_worker_recovers_one_that_its_crashed_slot_still_counts(tmp_path):
+    first, second = worker(tmp_path), worker(tmp_path)
+    second.map("shop").put("key", "value")
+    first.map("shop").put("other", "value").wait(1, timeout=30)
+    first.stop()
+    second.stop()
+    # As if the second had left, and the first had been killed before it had stored that.
+    (tmp_path / "slots" / "1" / "departure").write_text("1")
+    with worker(tmp_path) as node:
+        node.map("shop").put("later", "value").wait("majority", timeout=30)
+        until(lambda: "key" in node.map("shop"), 30)
+
+
 def test_workers_cannot_mix_address_families(tmp_path):
     with contextlib.closing(bruit.SameMachine(tmp_path / "addresses").enter("[::1]:1")):
         with pytest.raises(bruit.InvalidError, match="IPv6"):

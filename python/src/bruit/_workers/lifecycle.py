@@ -81,12 +81,12 @@ class WorkerBase(NodeBase):
         if self._settings.seeds or not self._slot.is_only_one_in_use():
             self._catch_up(self._catalog)
         recovery = Recovery(self._settings, self._slot, self._catalog, weakref.proxy(self))
-        if self._slot.is_only_one_in_use():
+        if is_first := self._slot.is_only_one_in_use():
             for number in self._slot.rivals():
                 recovery.copy([number])
         self._slot.mark_in_use()
+        recovery.watch(is_first=is_first)
         self._exit_gate()
-        recovery.watch()
         deferred, self._deferred = self._deferred, None
         for start_job in deferred or ():
             start_job()

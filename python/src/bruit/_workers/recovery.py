@@ -23,6 +23,7 @@ _TOGETHER = 8
 class Recovery:
     def __init__(self, settings: Settings, slot: Slot, catalog: Catalog, worker: NodeBase) -> None:
         self._settings, self._slot, self._catalog, self._worker = settings, slot, catalog, worker
+        self._unchecked: list[int] = []
 
     def copy(self, numbers: list[int]) -> None:
         """Run a node on each of these slots, and fetch all that it has. Call it inside the gate."""
@@ -43,9 +44,18 @@ class Recovery:
                 self._catalog.copy_from(name, _COPY)
                 slot.mark_recovered()
 
-    def watch(self) -> None:
-        """Keep copying in the background, until the catalog closes."""
+    def watch(self, *, is_first: bool) -> None:
+        """Keep copying in the background, until the catalog closes. `is_first`: the worker has started alone."""
+        self._unchecked = self._slot.vacant() if is_first else []
         _threads.Thread(self._run, "bruit-slots")
+
+    def _copy_awaited(self) -> None:
+        """If the last worker was killed just after another had left or was recovered, its slot still counts that one as a replica,
+        and may lack its last writes. Stats do not name it, so each vacant slot is copied once."""
+        if self._unchecked and self._worker.stats()["replicas_missing"]:
+            batch, self._unchecked = self._unchecked[:_TOGETHER], self._unchecked[_TOGETHER:]
+            vacant = self._slot.vacant()
+            self.copy([number for number in batch if number in vacant])
 
     def _run(self) -> None:
         pause = _CHECK
@@ -61,6 +71,8 @@ class Recovery:
                         # A server usually replaces a dead worker before the next check, and the new one takes its slot.
                         before, seen = seen, self._slot.orphans()
                         self.copy([number for number in seen if number in before][:_TOGETHER])
+                        if not seen:
+                            self._copy_awaited()
             except (BruitError, OSError, ReferenceError) as error:
                 if not self._catalog.closed.wait(0):
                     _logging.say(

@@ -54,6 +54,11 @@ class Slot:
         """The same for a worker that starts alone. Those that have left during its start could not hand over to it."""
         return sorted({*self._was_in_use, *self.orphans()})
 
+    def vacant(self) -> list[int]:
+        """Return the other slots that no worker has."""
+        departures = _departures(self.path.parent)
+        return sorted(number for number, at in departures.items() if at < math.inf and number != self.number)
+
     def mark_recovered(self) -> None:
         system.retry_in_use(lambda: (self.path / "orphan").unlink(missing_ok=True))
 
