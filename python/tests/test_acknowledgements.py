@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -294,6 +296,10 @@ def test_newcomers_remember_a_closed_store_after_its_member_has_died(write, scri
             written.wait("majority", timeout=0.1)
         return "in the data_dir of keeper" in str(raised.value)
 
+    def unknown_set(node):
+        command = [sys.executable, "-m", "bruit", "doctor", "--address", node.address, "--cluster", OPTIONS["cluster"]]
+        return "confirms no majority" in subprocess.run(command, capture_output=True, text=True).stdout
+
     with alone("keeper", data_dir=tmp_path / "keeper", **OPTIONS) as node:
         write(node)
     keeper = script(IDLE_KEEPER, str(tmp_path / "keeper"))
@@ -303,16 +309,52 @@ def test_newcomers_remember_a_closed_store_after_its_member_has_died(write, scri
         keeper.kill()
         until(lambda: first.member("keeper").state == bruit.MemberState.DEAD, 30)
         # It never lists the keeper, and has a stored copy of its own the second time.
-        options = {"seeds": [first.address], "data_dir": tmp_path / "second", **OPTIONS}
+        options = {"seeds": [first.address], "data_dir": tmp_path / "second", "health_patience": "1s", **OPTIONS}
         with alone("second", **options) as second:
             late = write(second)
             until(lambda: awaits_keeper(late))
         with alone("second", **options) as second:
             late = write(second)
             until(lambda: awaits_keeper(late))
-            first.forget("keeper")
+            until(lambda: unknown_set(second), 30)
+            second.forget("keeper")
             early.wait("majority", timeout=20)
             late.wait("majority", timeout=20)
+            assert not unknown_set(second)
+
+
+@both_kinds
+def test_a_renamed_newcomer_does_not_wait_for_its_former_name(write, tmp_path):
+    with alone("root", **OPTIONS) as root:
+        options = {"seeds": [root.address], **OPTIONS}
+        with alone("keeper", data_dir=tmp_path / "keeper", **options) as keeper:
+            write(keeper).wait("majority", timeout=20)
+        with alone("keeper", data_dir=tmp_path / "keeper", **options) as keeper:
+            keeper.wait_for(2, timeout=20)
+        with alone("other", **options) as other:
+            write(other)
+            with alone("old", data_dir=tmp_path / "new", **options) as node:
+                write(node).wait(1, timeout=20)
+            with alone("new", data_dir=tmp_path / "new", **options) as node:
+                written = write(node)
+                written.wait(1, timeout=20)
+                root.forget("keeper")
+                written.wait("majority", timeout=20)
+
+
+@both_kinds
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_a_newcomer_warns_of_a_copy_that_a_running_member_has_closed(write, has_restarted, tmp_path, caplog):
+    if has_restarted:
+        with alone("store", data_dir=tmp_path, **OPTIONS) as store:
+            write(store)
+    with alone("store", data_dir=tmp_path, **OPTIONS) as store:
+        closed = handle(store, write)
+        write(store).wait("majority", timeout=20)
+        closed.close()
+        with alone("new", seeds=[store.address], **OPTIONS) as node:
+            write(node).wait("majority", timeout=20)
+            until(lambda: 'may lack data: no complete replica is up; open it again on "store"' in caplog.text)
 
 
 @pytest.mark.parametrize(

@@ -118,6 +118,46 @@ def test_an_idempotent_append_waits_for_the_keys_of_the_store(member, store, end
         assert [retry.result().is_duplicate for retry in retries] == [True, True]
 
 
+def test_an_idempotent_append_waits_for_a_store_that_has_closed_the_log(member, tmp_path):
+    with bruit.Node("store", seeds=member.address, data_dir=tmp_path, **OPTIONS) as store, ThreadPoolExecutor() as pool:
+        with store.log("jobs") as closed:
+            closed.append(b"", idempotency_key="17")
+        log = member.log("jobs")
+        log.append(b"plain").wait("majority", timeout=30)
+        until(lambda: log.is_complete, 30)
+        retry = pool.submit(log.append, b"", idempotency_key="17")
+        store.log("jobs")
+        assert retry.result().is_duplicate
+
+
+def test_members_that_take_turns_on_a_stored_log_do_not_block_each_other(member, tmp_path):
+    def start(name):
+        return bruit.Node(name, seeds=member.address, data_dir=tmp_path / name, **OPTIONS)
+
+    for _ in range(2):
+        with start("a") as a, start("b") as b:
+            # An unopened stored copy would block the other member.
+            for node in (b, a) if (tmp_path / "used").exists() else ():
+                node.log("jobs").close()
+            for node in (a, b, a, b):
+                with node.log("jobs") as log:
+                    log.append(b"").wait("majority", timeout=30)
+        (tmp_path / "used").touch()
+
+
+def test_a_stale_copy_does_not_replace_the_store(member, store, tmp_path):
+    process = store()
+    with bruit.Node("stale", seeds=member.address, data_dir=tmp_path / "stale", **OPTIONS) as node:
+        with node.log("jobs") as log:
+            log.append(b"").wait("all", timeout=30)
+        until(lambda: node.stats()["event_logs"] == 0, 30)
+        member.send("store", b"", topic="leave")
+        assert process.finish(60)[0] == 0
+        node.log("jobs").append(b"").wait("majority", timeout=30)
+        until(lambda: node.log("jobs").is_complete, 30)
+        assert '"store" is down' in cli(node, "doctor")
+
+
 def test_a_rolling_restart_does_not_forget_the_store(member, store):
     end(store(1), member, "leave")
     with bruit.Node("successor", seeds=member.address, **OPTIONS) as successor:

@@ -18,6 +18,7 @@ use bruit_proto::engine::Engine;
 use bruit_proto::executor::Host;
 use bruit_proto::executor::collections::CollectionLock;
 use bruit_proto::executor::logs::LogLock;
+use bruit_proto::replication::enrollment::Enrollment;
 use bruit_proto::session::Phase;
 use bruit_proto::time::Instant;
 use bruit_proto::view::Overview;
@@ -55,6 +56,7 @@ checks! {
     OrderStalled = "order_stalled",
     CatchUpStalled = "catch_up_stalled",
     HolderDown = "holder_down",
+    ReplicaSetUnknown = "replica_set_unknown",
     ReplicationLag = "replication_lag",
     HandlersBlocked = "handlers_blocked",
 }
@@ -268,6 +270,7 @@ impl Health {
                 if let Some((cause, remedy)) = session.catch_up_stall() {
                     self.add(Check::CatchUpStalled, None, cause, remedy);
                 }
+                self.check_replica_set(&session.acks().replicas, config, name);
                 holders.extend(session.acks().replicas.holders_down().cloned());
                 lags.extend(Some(session.replica.behind()).filter(|&lag| lag > 0).map(|lag| (name(), lag)));
             });
@@ -303,6 +306,7 @@ impl Health {
                 if let Some((cause, remedy)) = open.session.catch_up_stall() {
                     self.add(Check::CatchUpStalled, None, cause, remedy);
                 }
+                self.check_replica_set(&open.session.acks().replicas, config, || name.clone());
                 holders.extend(open.session.acks().replicas.holders_down().cloned());
                 lags.extend(Some((name, open.log().behind())).filter(|&(_, lag)| lag > 0));
             });
@@ -318,6 +322,14 @@ impl Health {
             );
         }
         self.check_lags(node, config, lags, clock::mono());
+    }
+
+    fn check_replica_set(&mut self, replicas: &Enrollment, config: &Config, name: impl Fn() -> String) {
+        if replicas.unknown_since().is_some_and(|since| clock::mono().since(since) >= config.health_patience)
+            && let Some((cause, remedy)) = replicas.obstacle()
+        {
+            self.add(Check::ReplicaSetUnknown, None, format!("{} confirms no majority: {cause}", name()), remedy);
+        }
     }
 
     fn check_lags(&mut self, node: &Shared, config: &Config, lags: Vec<(String, u64)>, now: Instant) {

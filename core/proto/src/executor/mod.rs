@@ -235,6 +235,11 @@ fn report_incidents(host: &impl Host, open: &(impl SessionLock + ?Sized), action
         host.count(Counter::IncompleteCatchUps, 1);
         host.report(open.session(|session| session.describe(shortfall)));
     }
+    if actions.has_new_state {
+        let (key, state) =
+            open.session(|session| (session.acks().replicas.store_key, session.acks().replicas.copy_state()));
+        let _ = host.call(|engine, now, out| engine.publish_store(now, key, state, out));
+    }
     if let Some(from) = actions.forger {
         let what = open.session(|session| alloc::format!("data for the {}", session.label()));
         let _ = host.call(|engine, now, out| engine.report_forgery(now, &what, from, out));

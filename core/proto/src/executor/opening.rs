@@ -26,6 +26,7 @@ use crate::log::replica::Log;
 use crate::log::retention::{Keep, MEMORY_BYTES};
 use crate::log::store::{Found, Store, StoreError, Stored};
 use crate::replication::enrollment::{self, Enrollment};
+use crate::replication::holdings::CopyState;
 use crate::replication::store_names;
 use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
@@ -98,7 +99,7 @@ impl Opening<'_> {
     }
 
     fn note_store(&self, host: &impl Host, replicas: &mut Enrollment) {
-        host.peek(|engine| engine.note_store(replicas.store_key));
+        host.peek(|engine| engine.note_store(replicas.store_key, CopyState::Plain));
         if host.peek(|engine| engine.alone_since()).flatten().is_none() {
             replicas.mark_if_new(&self.member);
         }
@@ -113,6 +114,9 @@ impl Opening<'_> {
         };
         let consequence = if replicas.infer_from_writers(writers, &self.member) {
             "no write is confirmed for a majority until another replica answers, or the other writers are forgotten"
+        } else if replicas.is_partial {
+            // It never had a set, and continues as the newcomer that it was.
+            return;
         } else {
             "unless another replica answers, this node counts as a majority by itself; start the others first"
         };
@@ -211,8 +215,9 @@ pub fn open_collection(
     data_dir: Option<Arc<dyn Files>>,
 ) -> Result<(Session<Replica>, Option<JournalFile>)> {
     let (session, journal) = load_collection(host, what, opening, data_dir)?;
-    announce_collections(host, Some((session.replica.settings().id, opening.writer())))?;
-    host.peek(|engine| engine.set_stored(session.acks().replicas.store_key, false));
+    let announced = announce_collections(host, Some((session.replica.settings().id, opening.writer())));
+    host.peek(|engine| engine.set_stored(session.acks().replicas.store_key, announced.is_err() && journal.is_some()));
+    announced?;
     Ok((session, journal))
 }
 
@@ -370,7 +375,9 @@ pub fn open_log(
     log.peers.acks.replicas.retention = Some(retention);
     log.resume_holes(&storage.store.get(HOLES).map_err(unreadable)?.unwrap_or_default());
     host.peek(|engine| engine.note_retention(log.writer(), retention));
-    announce_logs(host, Some((log.id(), log.writer())))?;
+    announce_logs(host, Some((log.id(), log.writer()))).inspect_err(|_| {
+        host.peek(|engine| engine.set_stored(log.peers.acks.replicas.store_key, home != Home::Memory));
+    })?;
     Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))
 }
 

@@ -19,7 +19,6 @@ use self::answering::{Asker, Disk};
 use self::retention::Settled;
 use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, Testimony};
 use super::audience::Audience;
-use super::census::Standing;
 use super::enrollment::{Enrollment, Errand};
 use super::hand_over::{HandOver, Verdict};
 use super::holes::{Holes, Missing};
@@ -297,42 +296,12 @@ impl Acks {
             };
             return format!("retention has removed it or earlier events at the replicas that answer{hope}");
         }
-        let is_of_set = !matches!(goal.copies, Copies::Others(_));
         let mut causes = Vec::new();
-        let founding = self.replicas.founding().filter(|_| is_of_set);
-        if let Some(founding) = founding.filter(|founding| !founding.keepers.is_empty()) {
-            causes.push(format!(
-                "the replica set is unknown, and it is stored in the data_dir of {}: open it there, join a member that has it open, or forget those that are gone for good",
-                list(&founding.keepers.iter().collect::<Vec<_>>())
-            ));
-        } else if founding.is_some() && self.replicas.awaits_holder() {
-            causes.push(format!(
-                "the replica set is unknown, and it is stored in the data_dir of {}: open it there again, or forget those that are gone for good",
-                list(&Vec::from_iter(self.replicas.awaited_holders()))
-            ));
-        } else if let Some(founding) = founding.filter(|founding| !founding.co_writers.is_empty()) {
-            causes.push(format!(
-                "the replica set is unknown, and the stored data has writes of {}: start another replica, or forget those that are gone for good",
-                list(&founding.co_writers.iter().collect::<Vec<_>>())
-            ));
-        } else if let Some(seed) = founding.and_then(|founding| founding.silent_seed()) {
-            causes.push(format!(
-                "the replica set is unknown, because {seed} has not answered: bring it back, or forget it if it is gone for good"
-            ));
-        } else if let Some(seed) = founding.and_then(|founding| founding.leading_seed()) {
-            causes.push(format!(
-                "the replica set is unknown to the seed {seed} too: check that member, or forget it if it is gone for good"
-            ));
-        } else if is_of_set && self.replicas.others().is_none() {
-            causes.push(String::from(match self.replicas.census().map(|census| census.seeds) {
-                Some(seeds) if seeds.standing == Standing::Unjoined => {
-                    "the replica set is unknown, because no seed has answered: start one, or correct the option seeds"
-                }
-                Some(_) if !self.replicas.is_searching(&|_| true) && self.replicas.live().all(|peer| self.holder(peer).is_some()) => {
-                    "the replica set is unknown, because too few seeds have answered: start them, or correct the option seeds"
-                }
-                _ => "this node has not learned the replica set yet",
-            }));
+        if !matches!(goal.copies, Copies::Others(_)) && self.replicas.others().is_none() {
+            causes.push(match self.replicas.obstacle() {
+                Some((cause, remedy)) => format!("{cause}: {remedy}"),
+                None => "this node has not learned the replica set yet".into(),
+            });
         }
         if self.replicas.unstored_growth().is_some() {
             causes.push("the replica set has grown, and is not on disk yet".into());
@@ -645,7 +614,7 @@ impl Acks {
     }
 }
 
-fn list(names: &[&NodeName]) -> String {
+pub(super) fn list(names: &[&NodeName]) -> String {
     let named: Vec<&str> = names.iter().take(NAMED_MAX).map(|name| name.as_str()).collect();
     match names.len() - named.len() {
         0 => named.join(", "),

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::ack_messages::StoreKey;
-use super::holdings::Holdings;
+use super::holdings::{CopyState, Holdings};
+use super::peers::ReplicaPeer;
 use crate::id::{Epoch, NodeName, RunId, Version};
 use crate::time::{Duration, Instant};
 use crate::view::MemberState;
@@ -105,9 +106,10 @@ impl Census {
         self.members.binary_search_by(|listed| listed.name.cmp(name)).ok().map(|at| &self.members[at])
     }
 
-    /// The members that have a stored copy from an earlier run, or have taken one with them.
+    /// The members that have an idle copy, or have taken the only one with them.
     pub fn holders_of(&self, key: StoreKey) -> impl Iterator<Item = (&NodeName, RunId)> {
-        let has_copy = move |one: &&Listed| one.state != MemberState::Left && one.is_resumed && one.has_stored(key);
+        let has_copy =
+            move |one: &&Listed| one.state != MemberState::Left && one.holdings.state_of(key) == Some(CopyState::Idle);
         let departed = self.departed.iter().filter(move |one| one.keys.contains(&key)).map(|one| (&one.name, one.run));
         departed.chain(self.members.iter().filter(has_copy).map(|listed| (&listed.name, listed.run)))
     }
@@ -126,13 +128,18 @@ impl Census {
 }
 
 impl Listed {
-    pub fn has_stored(&self, key: StoreKey) -> bool {
-        self.holdings.stores().any(|it| it == key)
+    /// Whether it runs, and has closed a stored copy that is not idle. `peers`: the members that have it open.
+    pub fn has_closed(&self, key: StoreKey, peers: &[ReplicaPeer]) -> bool {
+        self.is_live()
+            && peers.binary_search_by(|peer| peer.name.cmp(&self.name)).is_err()
+            && self.holdings.state_of(key).is_some_and(|state| state != CopyState::Idle)
     }
 
     /// Whether it runs without that stored copy. A member whose directory is unknown may have anything.
     pub fn lacks_stored(&self, key: StoreKey) -> bool {
-        self.is_live() && !self.has_stored(key) && !(self.is_resumed && self.holdings.stores().next().is_none())
+        self.is_live()
+            && self.holdings.state_of(key).is_none()
+            && !(self.is_resumed && self.holdings.stores().next().is_none())
     }
 
     pub fn has_refused_since(&self, since: Instant) -> bool {

@@ -9,6 +9,7 @@
 //! majority for a while on the small side of a partition.
 
 mod holders;
+mod obstacle;
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -17,7 +18,7 @@ use alloc::vec::Vec;
 use super::ack_messages::{self, Remembered, StoreKey, Testimony};
 use super::census::{Census, Listed, Standing};
 use super::founding::Founding;
-use super::holdings::Retention;
+use super::holdings::{CopyState, Retention};
 use super::replica_set::{Record, ReplicaSet};
 use super::version_vector::Writer;
 use crate::id::{NodeName, RunId};
@@ -51,7 +52,7 @@ mutants! {
     ExpiresInMinority,
     /// A replica that leaves still counts as a copy.
     CountsWhileLeaving,
-    /// A newcomer founds a set although a witness has a stored copy.
+    /// A newcomer founds a set although another member has a stored copy.
     IgnoresClosedStores,
     /// Acknowledgements do not wait until a grown set is on disk.
     AcksBeforeStoring,
@@ -95,6 +96,12 @@ mutants! {
     IgnoresOtherNewcomers,
     /// A copy that has never learned the set passes for a holder's after a restart.
     TrustsNewCopy,
+    /// A newcomer ignores the members that have closed their stored copies.
+    OverlooksClosers,
+    /// A copy that waits for a holder passes for a replacement of the holder's.
+    HidesProvisionalCopy,
+    /// A stale copy replaces a holder that it has not met since.
+    ReplacesUnseenHolders,
     /// A replica acknowledges events of which it has only a gap.
     AcksGaps,
 }
@@ -142,6 +149,9 @@ pub struct Enrollment {
     pub is_partial: bool,
     /// The version of its notes, which are stored until it has learned the set.
     notes_version: u64,
+    has_founded: bool,
+    /// What other members have been told of its stored copy.
+    published: CopyState,
     /// An earlier opening had learned the set, and stored it.
     has_learned_before: bool,
     /// Its store may have writes of other members, so even an empty set is worth storing.
@@ -203,6 +213,8 @@ impl Enrollment {
             is_resumed: false,
             is_partial: false,
             notes_version: 0,
+            has_founded: false,
+            published: CopyState::Plain,
             has_learned_before: false,
             was_shared: false,
             rules: Rules::default(),
@@ -329,7 +341,7 @@ impl Enrollment {
     pub fn records(&self) -> Vec<Record> {
         let mut records = self.set.records();
         records.extend(self.census().map(|census| Record::new(&census.me, self.writer)));
-        records.extend(self.founding().into_iter().flat_map(|founding| founding.awaited.notes()));
+        records.extend(self.notes());
         records
     }
 
@@ -344,10 +356,10 @@ impl Enrollment {
         }
         let (Remembered { is_settled, set }, rest) = ack_messages::split(stored)?.ok_or(Malformed)?;
         if let (Stage::Newcomer(founding), false) = (&mut self.stage, is_settled) {
-            founding.awaited.load(&set);
+            founding.awaited.merge(&set, true);
             self.notes_version = founding.awaited.version();
         }
-        self.set.merge(Instant::ZERO, set, me);
+        self.set.load(set, me);
         if self.notes_version > 0 {
             self.is_resumed = has_data || self.has_met_others();
             self.is_partial = !self.rules.lack(Mutant::TrustsNewCopy);
@@ -364,7 +376,7 @@ impl Enrollment {
     /// Call it after [`Enrollment::resume`], unless the node is alone by intent. A new copy is then marked until it has learned the
     /// set, so that a restart does not make it pass for a holder's.
     pub fn mark_if_new(&mut self, me: &NodeName) {
-        if let (false, Stage::Newcomer(founding)) = (self.has_own_copy(), &mut self.stage) {
+        if let (true, Stage::Newcomer(founding)) = (self.is_new(), &mut self.stage) {
             founding.awaited.exempt(me);
             self.notes_version = founding.awaited.version();
         }
@@ -420,10 +432,12 @@ impl Enrollment {
             return record.clone();
         }
         let mut set = self.set.records();
-        if let Some(Founding { awaited, .. }) = self.founding().filter(|_| !self.has_own_copy()) {
-            set.extend(awaited.notes().chain(awaited.exemptions()));
+        if let Some(Founding { awaited, .. }) = self.founding().filter(|_| self.is_new()) {
+            set.extend(awaited.notes());
         }
-        ack_messages::append(Vec::new(), &Remembered { is_settled: self.founding().is_none(), set })
+        // The last replica resumes as a newcomer anyway, and must not forget that it had a set.
+        let is_settled = self.founding().is_none() || self.has_learned_before && !self.set.has_others();
+        ack_messages::append(Vec::new(), &Remembered { is_settled, set })
     }
 
     /// For a driver that stores the record before it sends anything. From now on the replica acknowledges only to members of the set.
@@ -655,7 +669,7 @@ impl Enrollment {
         self.missing = self.set.missing(peers);
         self.review_awaited();
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
-            founding.observe(census, self.peers.as_deref().unwrap_or_default());
+            founding.observe(census, self.store_key, self.peers.as_deref().unwrap_or_default());
         }
         self.holders = self.find_holders();
         if self.absent().next().is_some() {
@@ -684,6 +698,8 @@ impl Enrollment {
             // A replica that has only just opened its store may know a larger set.
             && !self.awaits_metadata(&|_| true)
         {
+            self.seat_closers(now);
+            self.has_founded = true;
             self.settle(now);
         }
     }

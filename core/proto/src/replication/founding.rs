@@ -17,6 +17,7 @@ use super::census::{Census, Listed, Standing, Witness};
 use super::peers::ReplicaPeer;
 use crate::id::{NodeName, RunId};
 use crate::sorted::{SortedMap, SortedSet};
+use crate::time::Instant;
 use crate::view::MemberState;
 
 /// After this many rounds of questions the witnesses that have answered are enough. Chosen.
@@ -40,6 +41,8 @@ pub struct Founding {
     /// The holders that each witness has named last.
     named: SortedMap<RunId, Vec<NodeName>>,
     pub awaited: Awaited,
+    /// The time of the first census.
+    pub since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -53,16 +56,24 @@ struct Seed {
 
 impl Founding {
     /// Call it after each census and each answer.
-    pub fn observe(&mut self, census: &Census, peers: &[ReplicaPeer]) {
+    pub fn observe(&mut self, census: &Census, key: StoreKey, peers: &[ReplicaPeer]) {
+        self.since.get_or_insert(census.taken_at);
         let has_left = |name: &NodeName| census.get(name).is_some_and(|listed| listed.state == MemberState::Left);
-        let is_gone = |seed: &Seed| has_left(&seed.name) || census.forgotten.contains(&seed.run);
+        // An operator may have forgotten it at another member.
+        let is_dismissed = |name: &NodeName| {
+            self.awaited.is_exempt(name) && *name != census.me.name && !census.get(name).is_some_and(Listed::is_live)
+        };
+        // Only witnesses are asked again.
+        let has_changed = |one: &Listed| {
+            (one.lacks_stored(key) || one.has_closed(key, peers)) && census.witnesses.iter().all(|it| it.run != one.run)
+        };
+        self.keepers.retain(|name| !is_dismissed(name) && !census.get(name).is_some_and(has_changed));
+        let is_gone =
+            |seed: &Seed| has_left(&seed.name) || is_dismissed(&seed.name) || census.forgotten.contains(&seed.run);
         let knows_seed = self.knows_seed || census.witnesses.iter().any(|witness| witness.is_seed);
         if self.seed.as_ref().is_some_and(is_gone) || !census.seeds.has_any || knows_seed != self.knows_seed {
             (self.seed, self.knows_seed) = (None, knows_seed);
         }
-        // The cluster may have forgotten one.
-        self.keepers
-            .retain(|name| !self.awaited.is_exempt(name) || *name == census.me.name || census.get(name).is_some());
         for witness in census.witnesses.iter().filter(|witness| census.seeds.has_any && witness.is_seed == knows_seed) {
             let Some(listed) = census.members.iter().find(|listed| listed.run == witness.run) else { continue };
             let answer = self.standing_of(witness);
@@ -83,6 +94,14 @@ impl Founding {
     pub fn leading_seed(&self) -> Option<&NodeName> {
         let seed = self.seed.as_ref().filter(|seed| seed.goes_first && seed.answer == Some(Standing::Anchored));
         seed.map(|seed| &seed.name)
+    }
+
+    /// The seed or another witness, if it has reached too few of its own seeds.
+    pub fn weak_witness<'a>(&'a self, census: &'a Census) -> Option<&'a NodeName> {
+        let is_weak = |answer: Option<Standing>| answer.is_some_and(|standing| standing < Standing::Anchored);
+        let seed = self.seed.as_ref().filter(|seed| is_weak(seed.answer)).map(|seed| &seed.name);
+        let witness = census.witnesses.iter().find(|witness| is_weak(self.standing_of(witness)));
+        seed.or_else(|| witness.and_then(|one| census.members.iter().find(|it| it.run == one.run)).map(|it| &it.name))
     }
 
     /// Starts a round of questions. Returns the witnesses to ask.

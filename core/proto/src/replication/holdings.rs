@@ -5,7 +5,7 @@
 //! | entry | in the place of the id | in the place of the writer |
 //! |---|---|---|
 //! | a log's [`Retention`] | the opening's writer | the retention |
-//! | three stored copies | [`STORES`], and the first key | the other two keys |
+//! | three stored copies | the tag of their [`CopyState`], and the first key | the other two keys |
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,7 +13,8 @@ use alloc::vec::Vec;
 use super::ack_messages::StoreKey;
 use super::version_vector::Writer;
 
-const STORES: u32 = u32::from_le_bytes(*b"stor");
+const TAGS: [(CopyState, [u8; 4]); 3] =
+    [(CopyState::Plain, *b"stor"), (CopyState::Idle, *b"idle"), (CopyState::Provisional, *b"prov")];
 
 /// Further stored copies are not published. A member that is asked still reports them.
 pub const STORES_MAX: usize = 1024;
@@ -22,16 +23,35 @@ pub const STORES_MAX: usize = 1024;
 #[derive(Clone, Debug, Default)]
 pub struct Holdings(pub Option<Arc<[u8]>>);
 
+/// What other members may conclude from a stored copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyState {
+    /// It is open, or was closed when its replica set had no member that was missing.
+    Plain,
+    /// It is not open, and its replica set may have members that nobody lists.
+    Idle,
+    /// It began empty and waits for a holder, so it replaces no other copy.
+    Provisional,
+}
+
 /// Whether a replica of a log is durable, and its five `keep_…` limits, each as a 12-bit floating-point number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention(u64);
 
 impl Holdings {
-    pub fn encode(logs: impl Iterator<Item = (Writer, Retention)>, stores: impl Iterator<Item = StoreKey>) -> Vec<u8> {
+    pub fn encode(
+        logs: impl Iterator<Item = (Writer, Retention)>,
+        stores: impl Iterator<Item = (StoreKey, CopyState)>,
+    ) -> Vec<u8> {
         let logs = logs.flat_map(|(writer, retention)| [writer.get(), retention.0]).flat_map(u64::to_le_bytes);
-        let keys = Vec::from_iter(stores.take(STORES_MAX).map(|key| key.0));
-        let stores = keys.chunks(3).flat_map(|keys| [STORES].into_iter().chain(keys.iter().copied().cycle().take(3)));
-        logs.chain(stores.flat_map(u32::to_le_bytes)).collect()
+        let (mut bytes, stores) = (Vec::from_iter(logs), Vec::from_iter(stores.take(STORES_MAX)));
+        for (state, tag) in TAGS {
+            let keys = Vec::from_iter(stores.iter().filter(|(_, of)| *of == state).map(|(key, _)| key.0.to_le_bytes()));
+            for three in keys.chunks(3) {
+                bytes.extend([&tag].into_iter().chain(three.iter().cycle().take(3)).flatten());
+            }
+        }
+        bytes
     }
 
     pub fn retention(&self, opening: Writer) -> Option<Retention> {
@@ -39,10 +59,19 @@ impl Holdings {
         Retention::from_bits(u64::from_le_bytes(*bits.first_chunk()?))
     }
 
+    pub fn copies(&self) -> impl Iterator<Item = (StoreKey, CopyState)> {
+        let tagged = |entry| TAGS.iter().find_map(|(state, tag)| Some((<[u8]>::strip_prefix(entry, tag)?, *state)));
+        self.entries().filter_map(tagged).flat_map(|(keys, state)| {
+            keys.as_chunks().0.iter().map(move |&key| (StoreKey(u32::from_le_bytes(key)), state))
+        })
+    }
+
     pub fn stores(&self) -> impl Iterator<Item = StoreKey> {
-        let keys = self.entries().filter_map(|entry| entry.strip_prefix(&STORES.to_le_bytes()));
-        keys.flat_map(|keys| keys.chunks_exact(4))
-            .filter_map(|key| Some(StoreKey(u32::from_le_bytes(*key.first_chunk()?))))
+        self.copies().map(|(key, _)| key)
+    }
+
+    pub fn state_of(&self, key: StoreKey) -> Option<CopyState> {
+        self.copies().find(|&(stored, _)| stored == key).map(|(_, state)| state)
     }
 
     fn entries(&self) -> impl Iterator<Item = &[u8]> {
@@ -102,9 +131,13 @@ mod tests {
             assert!(pair[1].exceeds(pair[0]) && !pair[0].exceeds(pair[1]) && !pair[1].compacts_less(pair[0]));
         }
         let writer = Writer::new(7).unwrap();
-        let holdings =
-            Holdings(Some(Holdings::encode([(writer, keeping(5))].into_iter(), (1..5).map(StoreKey)).into()));
+        let stores = (1..6).map(|key| (StoreKey(key), if key == 2 { CopyState::Idle } else { CopyState::Plain }));
+        let holdings = Holdings(Some(Holdings::encode([(writer, keeping(5))].into_iter(), stores).into()));
         assert_eq!(holdings.retention(writer), Some(keeping(5)));
-        assert!(holdings.stores().map(|key| key.0).eq([1, 2, 3, 4, 4, 4]));
+        assert!(holdings.stores().map(|key| key.0).eq([1, 3, 4, 5, 5, 5, 2, 2, 2]));
+        assert_eq!(
+            [2, 5, 6].map(|key| holdings.state_of(StoreKey(key))),
+            [Some(CopyState::Idle), Some(CopyState::Plain), None]
+        );
     }
 }

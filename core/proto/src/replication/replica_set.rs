@@ -40,6 +40,9 @@ pub const SEATS_MAX: usize = 2048;
 /// again by such a replica, and then expires like any absent one.
 pub const VACATED_MAX: usize = 256;
 
+/// A bit beside a holder's retention, which keeps [`Seat::is_missed`] across restarts.
+const MISSED: u64 = 1 << 61;
+
 /// A seat as it is sent and stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -77,6 +80,8 @@ struct Seat {
     absent_since: Option<Instant>,
     /// A later run under this name that has not opened the collection.
     successor: Option<RunId>,
+    /// It comes from the store, and its member has not been a live peer since.
+    is_missed: bool,
 }
 
 impl Record {
@@ -92,6 +97,13 @@ impl Record {
     pub fn note(name: &NodeName, run: Option<RunId>) -> Record {
         let (name, run) = (name.as_str().into(), run.map_or(0, RunId::get));
         Record { name, run, writer: 0, epoch: 0, version: 0, turn: 1, tenure: 0 }
+    }
+
+    /// The holder's seat of a member that has closed a stored log, whose opening and retention are unknown.
+    pub fn of_closer(listed: &Listed) -> Record {
+        let (name, run, tenure) =
+            (listed.name.as_str().into(), listed.run.get(), Retention::new(true, [u64::MAX; 5]).bits());
+        Record { name, run, writer: run, epoch: listed.epoch.0, version: listed.version.0, turn: 1, tenure }
     }
 
     pub fn as_note(&self) -> Option<(NodeName, Option<RunId>)> {
@@ -184,6 +196,19 @@ impl ReplicaSet {
         self.seats.iter().filter(|(_, seat)| seat.record.is_holder()).map(|(name, _)| name)
     }
 
+    /// Whether that member may have had the data open while this one had not.
+    pub fn has_missed(&self, name: &NodeName) -> bool {
+        self.seats.get(name).is_some_and(|seat| seat.is_missed)
+    }
+
+    /// Starts from the stored records.
+    pub fn load(&mut self, records: Vec<Record>, me: &NodeName) {
+        self.merge(Instant::ZERO, records, me);
+        self.seats
+            .values_mut()
+            .for_each(|seat| seat.is_missed = seat.record.is_taken() || seat.record.tenure & MISSED != 0);
+    }
+
     /// `None` for a collection, and for a member of an earlier release.
     pub fn retention(&self, name: &NodeName) -> Option<Retention> {
         self.seats.get(name)?.record.retention()
@@ -236,7 +261,7 @@ impl ReplicaSet {
         for (name, seat) in self.seats.iter_mut().filter(|(_, seat)| seat.record.is_taken()) {
             let (listed, peer) = (census.get(name), find(peers, name));
             if peer.is_some_and(|peer| peer.is_live) {
-                seat.absent_since = None;
+                (seat.absent_since, seat.is_missed) = (None, false);
             } else if seat.is_given_up(listed, peer.is_some(), census) {
                 given_up.push((name.clone(), listed.is_none()));
             } else {
@@ -277,7 +302,8 @@ impl ReplicaSet {
     pub fn vacate(&mut self, now: Instant, name: &NodeName) -> bool {
         let Some(seat) = self.seats.get(name).filter(|seat| seat.record.is_taken()) else { return false };
         let stored = seat.record.retention().filter(|retention| retention.is_durable());
-        let (turn, tenure) = (seat.record.turn + 1, stored.map_or(now.since(seat.since).as_secs(), Retention::bits));
+        let stored = stored.map(|retention| retention.bits() | if seat.is_missed { MISSED } else { 0 });
+        let (turn, tenure) = (seat.record.turn + 1, stored.unwrap_or(now.since(seat.since).as_secs()));
         self.put(now, name.clone(), Record { turn, tenure, ..seat.record.clone() });
         true
     }
@@ -311,7 +337,11 @@ impl ReplicaSet {
             self.growth = self.version;
         }
         let since = old.filter(|_| !grows).map_or(now, |old| old.since);
-        self.seats.insert(name, Seat { record, since, changed: self.version, absent_since: None, successor: None });
+        let is_missed = old.is_some_and(|old| old.is_missed);
+        self.seats.insert(
+            name,
+            Seat { record, since, changed: self.version, absent_since: None, successor: None, is_missed },
+        );
         if self.seats.len() - self.taken > VACATED_MAX {
             self.evict();
         }

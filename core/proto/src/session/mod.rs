@@ -161,6 +161,8 @@ pub struct Actions {
     pub shortfall: Option<Shortfall>,
     /// A log must store its backlog before the events that it has just fetched.
     pub has_unsaved_backlog: bool,
+    /// The stored copy has become [provisional](crate::replication::holdings::CopyState::Provisional), or has stopped being so.
+    pub has_new_state: bool,
 }
 
 /// What the application and the driver's threads must learn. The driver takes it before it releases the session's lock.
@@ -326,6 +328,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         actions.forger = peers.take_forger();
         actions.shortfall = peers.catch_up.take_shortfall();
         actions.has_unsaved_backlog = peers.catch_up.is_unsaved();
+        actions.has_new_state |= peers.acks.replicas.take_state_change() && self.home != Home::Memory;
     }
 
     /// Runs any step of the replica, and notes what follows from it.

@@ -50,7 +50,7 @@ impl<R: Replicated + ?Sized> Session<R> {
             Shortfall::Unreached(down) => {
                 let down = list(down.iter()).unwrap_or_default();
                 let text = format!(
-                    "{label} may lack data: no complete replica is up; restart the replicas that are down ({down}), or forget those that are gone for good"
+                    "{label} may lack data: no complete replica is up; open it again on {down}, or forget those that are gone for good"
                 );
                 (text, Severity::Warning)
             }

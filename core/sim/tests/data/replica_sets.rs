@@ -389,6 +389,34 @@ fn a_newcomer_founds_no_set_if_its_only_seed_dies_before_it_answers() {
     assert!(cluster.confirms(newcomer, Copies::Majority));
 }
 
+/// The second newcomer's seed had reached its own, and so seemed well connected, although that one had never answered it.
+#[test]
+fn a_newcomer_founds_no_set_if_its_only_seed_cannot() {
+    let mut cluster = Cluster::new(1, None);
+    let root = cluster.member(&[]);
+    let seed = cluster.member(&[root]);
+    cluster.world.run_for(SECOND * 5);
+    cluster.world.power_off(root);
+    cluster.open(seed, Vec::new());
+    cluster.world.run_for(A_WHILE);
+    let newcomer = cluster.replica(&[seed]);
+    assert!(!cluster.confirms(newcomer, Copies::Majority));
+    assert!(cluster.map(newcomer).acks().replicas.obstacle().unwrap().0.contains("the seed n1 does not know it"));
+    cluster.world.forget_replica(seed, &NodeName::new("n0").unwrap());
+    assert!(cluster.confirms(newcomer, Copies::Majority));
+}
+
+#[test]
+fn a_seed_that_dies_before_it_has_sent_its_member_table_is_not_reached() {
+    let mut cluster = Cluster::of(2);
+    let newcomer = cluster.replica(&[0]);
+    cluster.world.part(&[newcomer], &[1]);
+    cluster.world.run_until(SECOND, |world| world.live(newcomer) > 1).expect("it is admitted");
+    cluster.world.power_off(0);
+    cluster.world.run_for(A_WHILE);
+    assert_eq!(cluster.map(newcomer).acks().replicas.others(), None);
+}
+
 #[test]
 fn newcomers_wait_for_a_silent_seed_until_an_operator_forgets_it() {
     let mut cluster = Cluster::new(1, None);

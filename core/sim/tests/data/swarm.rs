@@ -43,11 +43,12 @@ fn newcomers_beside_a_closed_store_found_no_second_set() {
     assert_check_passes(check_second_set, crate::seeds(4));
 }
 
-/// A newcomer founded although its seed could not, or had died during the join, or had not yet told it of the keeper.
+/// A newcomer's copy made the bystander forget the keeper, and then that newcomer restarted. In the last two, newcomers kept waiting
+/// for a keeper that had restarted without its copy.
 #[test]
 #[ignore = "slow"]
-fn a_chain_of_single_seeds_is_as_weak_as_its_first_link() {
-    assert_check_passes(check_second_set, [32, 63, 215, 483, 992, 1442, 2645, 2688]);
+fn a_keeper_is_awaited_exactly_while_it_may_have_its_copy() {
+    assert_check_passes(check_second_set, [196, 1412, 1474, 2743, 3720, 3814]);
 }
 
 /// A few events from another partial copy cleared the health check.

@@ -16,6 +16,7 @@ use crate::messaging::lanes::LaneItem;
 use crate::outbox::{Outbox, Via};
 use crate::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
 use crate::replication::census::{Census, Listed, Seeds, Standing, Witness};
+use crate::replication::holdings::CopyState;
 use crate::replication::replica_set::{Record, SEATS_MAX};
 use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
@@ -75,6 +76,7 @@ impl Engine {
     pub fn set_stored(&mut self, key: StoreKey, is_stored: bool) {
         if is_stored {
             self.open.census.stores.insert(key);
+            self.open.holders.own_stores.get_mut(&key).into_iter().for_each(|state| *state = CopyState::Idle);
         } else {
             self.open.census.stores.remove(&key);
         }
@@ -197,7 +199,7 @@ impl Engine {
         let is_open = self.open.logs.iter().any(|(open, _)| *open == id);
         let key = ack_messages::read(rest).ok().flatten().map(|Inquiry { store }| store);
         let is_stored = key.is_some_and(|key| self.is_stored(key) || self.open.holders.is_unlisted);
-        let holders = key.map(|key| self.name_holders(id, key)).unwrap_or_default();
+        let holders = key.map(|key| self.name_holders(key)).unwrap_or_default();
         let testimony = Testimony {
             standing: self.seeds_reached().standing,
             has_closed_store: is_stored && !is_open,

@@ -18,7 +18,7 @@ use crate::replication::ack_messages::{self, StoreKey};
 use crate::replication::census::Departed;
 use crate::replication::enrollment::{Mutant, Rules};
 use crate::replication::founding::HOLDERS_NAMED;
-use crate::replication::holdings::{Retention, STORES_MAX};
+use crate::replication::holdings::{CopyState, Retention, STORES_MAX};
 use crate::replication::version_vector::Writer;
 use crate::rng::mix;
 use crate::sorted::{SortedMap, SortedSet};
@@ -37,7 +37,7 @@ type Notice = (String, RunId, u64, Vec<StoreKey>);
 
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Holders {
-    pub(super) own_stores: SortedSet<StoreKey>,
+    pub(super) own_stores: SortedMap<StoreKey, CopyState>,
     pub(super) own_logs: SortedMap<Writer, Retention>,
     /// The `data_dir` could not be listed, so it may have anything.
     pub(super) is_unlisted: bool,
@@ -81,7 +81,7 @@ impl Engine {
         self.open.holders.is_unlisted = keys.is_none();
         for key in keys.into_iter().flatten() {
             self.set_stored(key, true);
-            self.note_store(key);
+            self.note_store(key, CopyState::Idle);
         }
         self.add_flags(HAS_STORES);
         // An error says that this member's options rule out shared data.
@@ -89,8 +89,15 @@ impl Engine {
     }
 
     /// Call it before a stored collection or log is announced. Its seat must outlast this process.
-    pub fn note_store(&mut self, key: StoreKey) {
-        self.open.holders.own_stores.insert(key);
+    pub fn note_store(&mut self, key: StoreKey, state: CopyState) {
+        self.open.holders.own_stores.insert(key, state);
+    }
+
+    /// The same for one that is open.
+    pub fn publish_store(&mut self, now: Now, key: StoreKey, state: CopyState, out: &mut Outbox) {
+        self.note_store(key, state);
+        // An error says that the node has left.
+        let _ = self.say_open(now, &[&self.open.collections[..], &self.open.logs].concat(), out);
     }
 
     /// Call it before a log is announced.
@@ -158,14 +165,10 @@ impl Engine {
         }
     }
 
-    /// The holders that a newcomer may not list: the departed ones, and those that have not opened their copy since they started.
-    pub(super) fn name_holders(&self, id: CollectionId, key: StoreKey) -> Vec<String> {
+    /// The holders that a newcomer may not list: the departed ones, and those whose copy is idle.
+    pub(super) fn name_holders(&self, key: StoreKey) -> Vec<String> {
         let departed = self.departed_holders().filter(|holder| holder.keys.contains(&key)).map(|holder| holder.name);
-        let is_idle = |entry: &&Entry| {
-            entry.traits().flags & HAS_STORES != 0
-                && entry.metadata.holdings().stores().any(|stored| stored == key)
-                && entry.metadata.collections().all(|(open, _)| open != id)
-        };
+        let is_idle = |entry: &&Entry| entry.metadata.holdings().state_of(key) == Some(CopyState::Idle);
         let others = self.members.iter().map(|(_, entry)| entry).filter(|it| it.run != self.run() && !it.has_left());
         let names = departed.chain(others.filter(is_idle).map(|entry| entry.name.clone()));
         names.take(HOLDERS_NAMED).map(|name| String::from(&*name)).collect()
@@ -179,14 +182,16 @@ impl Engine {
         away.map(|Holder { name, run: (run, _), keys }| Departed { name: name.clone(), run: *run, keys: keys.clone() })
     }
 
-    /// Those of `keys` that no live member other than `owner` has stored.
+    /// Those of `keys` that no live member other than `owner` has stored. A provisional copy does not count.
     fn unshared(&self, keys: impl Iterator<Item = StoreKey>, owner: Option<RunId>) -> SortedSet<StoreKey> {
         let (mut keys, mut others) =
             (SortedSet::from_iter(keys), self.members.live().filter(|(_, it)| Some(it.run) != owner));
         while !keys.is_empty()
             && let Some((_, other)) = others.next()
         {
-            other.metadata.holdings().stores().for_each(|key| _ = keys.remove(&key));
+            let holdings = other.metadata.holdings();
+            let copies = holdings.copies().filter(|&(_, state)| state != CopyState::Provisional);
+            copies.for_each(|(key, _)| _ = keys.remove(&key));
         }
         keys
     }

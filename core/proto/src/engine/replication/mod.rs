@@ -138,7 +138,8 @@ impl Engine {
         let me = self.members.me();
         let holders::Holders { own_stores: stores, own_logs: logs, .. } = &self.open.holders;
         let logs = open.iter().filter_map(|&(_, writer)| Some((writer, *logs.get(&writer)?)));
-        let holdings = Holdings::encode(logs, stores.iter().copied().filter(|_| !self.is_read_only()));
+        let holdings =
+            Holdings::encode(logs, stores.iter().map(|(&key, &state)| (key, state)).filter(|_| !self.is_read_only()));
         let process =
             self.open.process.map(|process| (process, !stores.is_empty() || !self.config.data_dir.is_empty()));
         let changed = self.change(me, |entry| entry.metadata.set_collections(now.mono, open, &holdings, process));

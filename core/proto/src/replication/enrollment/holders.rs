@@ -5,7 +5,8 @@
 
 use alloc::vec::Vec;
 
-use super::super::holdings::Retention;
+use super::super::census::Listed;
+use super::super::holdings::{CopyState, Retention};
 use super::super::replica_set::Record;
 use super::{Enrollment, Mutant, Stage};
 use crate::id::NodeName;
@@ -38,29 +39,73 @@ impl Enrollment {
 
     /// Those holders. One that has opened its copy since counts until it answers.
     pub fn awaited_holders(&self) -> impl Iterator<Item = &NodeName> {
-        let noted = self.founding().into_iter().flat_map(|founding| founding.awaited.names());
-        let seated = noted.filter(|name| !self.holders.contains(name) && !self.rules.lack(Mutant::ForgetsHolders));
-        self.holders.iter().chain(seated).filter(|_| !self.has_own_copy())
+        let founding = self.founding().zip(self.census());
+        let is_blind = self.rules.lack(Mutant::ForgetsHolders) || self.rules.lack(Mutant::IgnoresClosedStores);
+        let takes_part = self.is_new() && !is_blind;
+        founding.filter(|_| takes_part).into_iter().flat_map(|(founding, census)| {
+            let all = SortedSet::from_iter(self.set.holders().chain(founding.holders(census, self.store_key)));
+            all.into_iter().filter(|&name| {
+                !founding.awaited.is_exempt(name)
+                    && self.closers().all(|closer| closer.name != *name)
+                    && (self.holders.contains(name) || founding.awaited.names().any(|noted| noted == name))
+            })
+        })
+    }
+
+    pub fn copy_state(&self) -> CopyState {
+        let is_waiting = self.founding().is_some_and(|founding| founding.awaited.names().next().is_some());
+        match is_waiting && self.is_new() && !self.rules.lack(Mutant::HidesProvisionalCopy) {
+            true => CopyState::Provisional,
+            false => CopyState::Plain,
+        }
+    }
+
+    /// Whether that state has changed since the last call.
+    pub fn take_state_change(&mut self) -> bool {
+        let state = self.copy_state();
+        core::mem::replace(&mut self.published, state) != state
+    }
+
+    /// What other newcomers must hear. This member's own name is exempt only for itself.
+    pub(super) fn notes(&self) -> impl Iterator<Item = Record> {
+        let founding = self.founding().zip(self.census()).into_iter();
+        founding.flat_map(|(founding, census)| founding.awaited.notes().filter(|note| note.name() != &*census.me.name))
     }
 
     /// Whether the set must accompany every answer, because the digest does not cover the notes.
     pub fn has_notes(&self) -> bool {
-        self.founding().is_some_and(|founding| !founding.awaited.is_empty())
+        self.notes().next().is_some()
+    }
+
+    /// A member that has closed the last copy has left an empty set, so it does not prevent founding. But it has the earlier data.
+    fn closers(&self) -> impl Iterator<Item = &Listed> {
+        let is_new =
+            (self.founding().is_some() || self.has_founded && self.retention.is_none()) && !self.has_own_copy();
+        let census = self.census().filter(|_| is_new && self.has_peers() && !self.rules.lack(Mutant::OverlooksClosers));
+        census
+            .into_iter()
+            .flat_map(|census| census.members.iter().filter(|one| one.has_closed(self.store_key, self.peers())))
+    }
+
+    /// A log's new set begins with those members as holders.
+    pub(super) fn seat_closers(&mut self, now: Instant) {
+        let seats = Vec::from_iter(self.closers().filter(|_| self.retention.is_some()).map(Record::of_closer));
+        if let Some(census) = &self.census {
+            self.set.merge(now, seats, &census.me.name);
+        }
     }
 
     /// Takes the notes among another newcomer's records.
     pub(super) fn merge_notes(&mut self, records: &[Record]) {
-        let takes_notes = !self.has_own_copy() && !self.rules.lack(Mutant::IgnoresOtherNewcomers);
-        if let (Stage::Newcomer(founding), true) = (&mut self.stage, takes_notes) {
-            for (name, run) in records.iter().filter_map(Record::as_note) {
-                run.into_iter().for_each(|run| founding.awaited.add(&name, run));
-            }
+        let may_await = self.is_new() && !self.rules.lack(Mutant::IgnoresOtherNewcomers);
+        if let Stage::Newcomer(founding) = &mut self.stage {
+            founding.awaited.merge(records, may_await);
         }
     }
 
     /// Notes the holders that the census shows. One that has crashed with the data open has a seat instead.
     pub(super) fn review_awaited(&mut self) {
-        let (takes_notes, key) = (!self.has_own_copy(), self.store_key);
+        let (takes_notes, key) = (self.is_new(), self.store_key);
         let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) else { return };
         let peers = self.peers.as_deref().unwrap_or_default();
         for (name, run) in census.holders_of(key).filter(|_| takes_notes) {
@@ -73,10 +118,15 @@ impl Enrollment {
                 founding.awaited.add(name, run);
             }
         }
-        founding.awaited.review(census, key, |run| self.answered.contains(&run));
+        founding.awaited.review(census, key, peers, |run| self.answered.contains(&run));
         if takes_notes {
             self.notes_version = founding.awaited.version();
         }
+    }
+
+    /// Whether it has neither a copy of its own nor a set that an earlier opening has learned.
+    pub(super) fn is_new(&self) -> bool {
+        !self.has_own_copy() && !self.has_learned_before
     }
 
     /// Whether it started from a stored copy that may be a holder's.
@@ -133,11 +183,12 @@ impl Enrollment {
         self.retention.is_some_and(|own| self.retentions().any(|other| other.compacts_less(own)))
     }
 
-    /// The holders whose copies this replica replaces once it is up to date.
+    /// The holders whose copies this replica replaces once it is up to date. One that outlived its last opening may have more.
     pub fn replaceable(&self) -> impl Iterator<Item = &NodeName> {
         let own = self.retention.filter(|own| own.is_durable());
         self.holders
             .iter()
+            .filter(move |name| !self.set.has_missed(name) || self.rules.lack(Mutant::ReplacesUnseenHolders))
             .filter(move |name| own.zip(self.set.retention(name)).is_some_and(|(own, it)| !it.exceeds(own)))
     }
 
@@ -150,7 +201,8 @@ impl Enrollment {
     pub(super) fn find_holders(&self) -> Vec<NodeName> {
         let founding = self.founding().zip(self.census()).filter(|_| !self.has_own_copy());
         let published = founding.into_iter().flat_map(|(founding, census)| founding.holders(census, self.store_key));
-        let all = SortedSet::from_iter(self.set.holders().chain(published).cloned());
+        let closers = self.closers().map(|listed| &listed.name);
+        let all = SortedSet::from_iter(self.set.holders().chain(published).chain(closers).cloned());
         let is_holder =
             |name: &NodeName| self.names().all(|other| other != name) && !self.rules.lack(Mutant::ForgetsHolders);
         all.into_iter().filter(is_holder).collect()

@@ -19,6 +19,8 @@ use bruit_proto::time::Duration;
 
 const KEEPER: NodeIndex = 0;
 const REPLICAS: usize = 3;
+/// It joins the keeper, and opens nothing.
+const BYSTANDER: NodeIndex = REPLICAS;
 const SETTLING: Duration = Duration::from_secs(10);
 const FORGETTING: Duration = Duration::from_secs(20);
 
@@ -40,10 +42,14 @@ pub fn check_second_set(plan: &Plan) -> Checked {
 
 impl Run<'_> {
     fn play(&mut self) -> Checked {
-        (0..REPLICAS).try_for_each(|_| self.add(KEEPER, true))?;
+        for i in 0..REPLICAS {
+            self.add(KEEPER, true);
+            self.open(i)?;
+        }
         self.world.run_for(SETTLING);
         self.world.part(&[KEEPER], &[1, 2]);
         self.restart(KEEPER);
+        self.add(KEEPER, false);
         if self.rng.chance(1, 3) {
             self.world.set_network(Network::lossy(0.1)).map_err(text)?;
         }
@@ -53,7 +59,7 @@ impl Run<'_> {
             self.check_nobody_founds(pause)?;
         }
         self.check_nobody_founds(SETTLING)?;
-        self.check_release()
+        if self.rng.chance(1, 2) { self.check_release() } else { self.check_deletion() }
     }
 
     fn step(&mut self) -> Checked {
@@ -69,9 +75,11 @@ impl Run<'_> {
                 self.open(i)?;
             }
             _ => {
-                let (seed, is_durable) = (newcomer.unwrap_or(KEEPER), self.rng.chance(3, 4));
-                self.story.push(format!("n{} joins n{seed}, durable: {is_durable}", self.disks.len()));
-                self.add(seed, is_durable)?;
+                let (i, is_durable) = (self.disks.len(), self.rng.chance(3, 4));
+                let seed = if self.rng.chance(1, 2) { BYSTANDER } else { newcomer.unwrap_or(KEEPER) };
+                self.story.push(format!("n{i} joins n{seed}, durable: {is_durable}"));
+                self.add(seed, is_durable);
+                self.open(i)?;
             }
         }
         Ok(())
@@ -89,9 +97,7 @@ impl Run<'_> {
         self.world.set_network(Network::default()).map_err(text)?;
         self.restart(KEEPER);
         self.open(KEEPER)?;
-        for i in self.newcomers() {
-            self.world.call(i, |engine, now, out| engine.join(now, &[[address(KEEPER)].into()], out)).map_err(text)?;
-        }
+        self.meet_keeper()?;
         let (id, newcomers) = (self.id(), self.newcomers());
         let knows_set = |world: &World, i| {
             let replicas = world.session(i, id).map(|session| &session.acks().replicas);
@@ -101,19 +107,39 @@ impl Run<'_> {
         learned.map(drop).ok_or("a newcomer has not learned the set from its keeper".into())
     }
 
+    /// Once it runs without its copy, they found a set.
+    fn check_deletion(&mut self) -> Checked {
+        self.world.set_network(Network::default()).map_err(text)?;
+        self.disks[KEEPER] = None;
+        self.restart(KEEPER);
+        self.meet_keeper()?;
+        self.world.run_for(SETTLING);
+        let (id, newcomers) = (self.id(), self.newcomers());
+        let knows_set = |world: &World, i| world.session(i, id).is_some_and(|it| it.acks().replicas.others().is_some());
+        let founded = self.world.run_until(CONVERGENCE, |world| newcomers.clone().all(|i| knows_set(world, i)));
+        founded.map(drop).ok_or("a newcomer waits for a keeper whose copy is gone".into())
+    }
+
+    fn meet_keeper(&mut self) -> Checked {
+        let keeper = [[address(KEEPER)].into()];
+        (BYSTANDER..self.disks.len())
+            .try_for_each(|i| self.world.call(i, |engine, now, out| engine.join(now, &keeper, out)).map(drop))
+            .map_err(text)
+    }
+
     fn id(&self) -> CollectionId {
         if self.is_log { log_id(NAME) } else { collection_id(Kind::Map, NAME, Duration::ZERO) }
     }
 
     fn newcomers(&self) -> core::ops::Range<NodeIndex> {
-        REPLICAS..self.disks.len()
+        BYSTANDER + 1..self.disks.len()
     }
 
     fn others(&self, i: NodeIndex) -> Option<usize> {
         self.world.session(i, self.id())?.acks().replicas.others()
     }
 
-    fn add(&mut self, seed: NodeIndex, is_durable: bool) -> Checked {
+    fn add(&mut self, seed: NodeIndex, is_durable: bool) {
         let (i, mut config) = (self.disks.len(), Config::new());
         config.seeds.extend((i != seed).then(|| address(seed).to_string()));
         config.forget_dead = FORGETTING;
@@ -123,7 +149,6 @@ impl Run<'_> {
         }
         self.disks.push(is_durable.then(|| Disk::new(self.rng.next_u64())));
         self.boot(i);
-        self.open(i)
     }
 
     fn restart(&mut self, i: NodeIndex) {

@@ -29,7 +29,8 @@ type Scenario = fn(&mut Run<'_>) -> Checked;
 
 /// An error describes a broken invariant.
 pub fn check_only_store(plan: &Plan) -> Checked {
-    let scenarios: [Scenario; 4] = [check_backlog, check_founding, check_confirmations, check_full_copy];
+    let scenarios: [Scenario; 6] =
+        [check_backlog, check_founding, check_confirmations, check_full_copy, check_closed_store, check_stale_copy];
     let mut rng = Rng::new(plan.seed);
     for scenario in scenarios {
         let seed = rng.next_u64();
@@ -126,6 +127,45 @@ fn check_founding(run: &mut Run<'_>) -> Checked {
     run.is_confirmed(opener, 1, Copies::Majority, FORGETTING)
         .then_some(())
         .ok_or_else(|| format!("n{opener} confirms nothing"))
+}
+
+/// While the store runs with its log closed, new replicas warn and judge no idempotency key. Their plain appends are confirmed.
+fn check_closed_store(run: &mut Run<'_>) -> Checked {
+    let last = run.append(STORE)?;
+    run.world.close(STORE, log_id(NAME)).map_err(text)?;
+    run.world.run_for(SETTLING);
+    run.add(2, 1);
+    for i in [1, 2] {
+        run.open(i, false)?;
+        run.append(i)?;
+        if !run.is_confirmed(i, 1, Copies::Majority, SETTLING) || run.has_history(i) {
+            return Err(format!("n{i} confirms nothing, or judges idempotency keys without the store"));
+        }
+    }
+    if !run.world.take_told(1).reports.iter().any(|report| report.text.contains("may lack data")) {
+        return Err("n1 has not warned of the store".into());
+    }
+    run.open(STORE, false)?;
+    run.await_history(2)?;
+    run.stored(2)
+        .contains(last)
+        .then_some(())
+        .ok_or("n2 judges idempotency keys before it has the store's events".into())
+}
+
+/// A stored copy that has missed the store's last events does not replace it.
+fn check_stale_copy(run: &mut Run<'_>) -> Checked {
+    run.world.attach_disk(1, &Disk::new(run.plan.seed));
+    run.open(1, false)?;
+    run.world.run_for(SETTLING);
+    run.world.close(1, log_id(NAME)).map_err(text)?;
+    run.world.run_for(SETTLING);
+    run.append(STORE)?;
+    run.take_store_down()?;
+    run.open(1, false)?;
+    run.world.run_for(SETTLING);
+    let absent = run.world.session(1, log_id(NAME)).map_or(0, |session| session.acks().replicas.absent().count());
+    if absent == 1 { Ok(()) } else { Err("a stale copy has replaced the store".into()) }
 }
 
 /// The store has each event that it confirms. A wait keeps its events, and a failed one does not block later events.

@@ -156,15 +156,21 @@ impl Mutant {
 
     /// The first of these seeds that fails with this mutant and passes without it, and its failure.
     pub fn find(self, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
-        use log::mutants::Mutant as Log;
+        use {enrollment::Mutant as Set, log::mutants::Mutant as Log};
         let is_signed =
             matches!(self, Mutant::Replica(replica::Mutant::TrustsPages) | Mutant::Log(Log::TrustsFetchedEvents));
         // Few outages expose these, so every seed gets one.
         let needs_outage =
             matches!(self, Mutant::Log(Log::AwaitsNoCuts | Log::ResumesWithoutTail | Log::WithholdsFirstPage));
-        let base = |seed| match needs_outage {
-            true => Plan { faults: [Fault::Joiner, Fault::LostSegment].into(), rounds: 0, ..Plan::draw(seed) },
-            false => Plan::draw(seed),
+        let needs_keeper = matches!(
+            self,
+            Mutant::Enrollment(Set::IgnoresOtherNewcomers | Set::TrustsNewCopy | Set::HidesProvisionalCopy)
+        );
+        let only = |faults: &[Fault], seed| Plan { faults: faults.into(), rounds: 0, ..Plan::draw(seed) };
+        let base = |seed| match (needs_outage, needs_keeper) {
+            (true, _) => only(&[Fault::Joiner, Fault::LostSegment], seed),
+            (_, true) => only(&[Fault::IdleRestart], seed),
+            _ => Plan::draw(seed),
         };
         // A run has a group only if the mutant needs one.
         let draw = |seed| [false, true].map(|has_group| Plan { has_group, is_signed, ..base(seed) }).into_iter();
@@ -210,11 +216,19 @@ impl Mutant {
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)
             }
-            Mutant::Enrollment(Set::ForgetsHolders | Set::InheritsNoHolders | Set::AcksGaps)
+            Mutant::Enrollment(
+                Set::ForgetsHolders
+                | Set::InheritsNoHolders
+                | Set::OverlooksClosers
+                | Set::ReplacesUnseenHolders
+                | Set::AcksGaps,
+            )
             | Mutant::Log(Log::AwaitsNoStore | Log::AssumesNoHistory | Log::CopiesCompacted) => {
                 plan.has(Fault::CleanStop)
             }
-            Mutant::Enrollment(Set::IgnoresOtherNewcomers | Set::TrustsNewCopy) => plan.has(Fault::IdleRestart),
+            Mutant::Enrollment(Set::IgnoresOtherNewcomers | Set::TrustsNewCopy | Set::HidesProvisionalCopy) => {
+                plan.has(Fault::IdleRestart)
+            }
             Mutant::Enrollment(Set::AcksUnsynced) => plan.is_durable,
             Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
                 plan.has(Fault::LongPartition)
