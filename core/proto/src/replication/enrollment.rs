@@ -11,6 +11,7 @@
 mod holders;
 mod obstacle;
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -161,7 +162,7 @@ pub struct Enrollment {
 
 #[derive(Debug)]
 enum Stage {
-    Newcomer(Founding),
+    Newcomer(Box<Founding>),
     Settled,
     /// Settled, and asking whether a majority is there to vacate the seats that have been absent since `before`.
     Polling {
@@ -200,7 +201,7 @@ impl Enrollment {
             store_key: StoreKey::default(),
             retention: None,
             crashed: None,
-            stage: Stage::Newcomer(Founding::default()),
+            stage: Stage::Newcomer(Box::default()),
             answered: Vec::new(),
             ask_at: None,
             rounds: 0,

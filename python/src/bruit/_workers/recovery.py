@@ -50,8 +50,8 @@ class Recovery:
         _threads.Thread(self._run, "bruit-slots")
 
     def _copy_awaited(self) -> None:
-        """If the last worker was killed just after another had left or was recovered, its slot still counts that one as a replica,
-        and may lack its last writes. Stats do not name it, so each vacant slot is copied once."""
+        """If the last worker was killed just after another had left or was recovered, its slot still counts that one as a
+        replica, and may lack its last writes. Stats do not name it, so each vacant slot is copied once."""
         if self._unchecked and self._worker.stats()["replicas_missing"]:
             batch, self._unchecked = self._unchecked[:_TOGETHER], self._unchecked[_TOGETHER:]
             vacant = self._slot.vacant()
