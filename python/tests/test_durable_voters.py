@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,6 +24,12 @@ WRITER = """
         # The filler makes the store compact its file.
         keys.write({str(number): "", "filler": bytes(15_000)}, timeout=30)
         print("wrote", number)
+"""
+
+READER = """
+import sys, bruit
+with bruit.Node("a", bind="127.0.0.1:0", quorum="a", quorum_heartbeat="20ms", data_dir=sys.argv[1]) as node:
+    node.agreed("config").get("k", consistent=True, timeout=2)
 """
 
 
@@ -155,6 +163,18 @@ def test_voters_with_unusable_directories_start_no_empty_group(tmp_path):
             nodes[0].agreed("config").get("k", consistent=True, timeout=2)
         with pytest.raises(bruit.StateError, match="data_dir was unusable"):
             nodes[0].reset_voters("a")
+
+
+@pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
+def test_read_errors_do_not_make_a_sole_voter_start_over(tmp_path):
+    with voters(tmp_path, "a") as (a,):
+        a.agreed("config").put("k", "v", timeout=30)
+    store = tmp_path.resolve() / "a" / "raft"
+    before = store.read_bytes()
+    failing = ["strace", "-f", "-o", tmp_path / "trace", "-P", store, "-e", "inject=pread64:error=EIO"]
+    run = subprocess.run([*failing, sys.executable, "-c", READER, store.parent], capture_output=True, text=True, timeout=120)
+    assert "cannot be read" in run.stderr and "NoQuorumError" in run.stderr, run
+    assert store.read_bytes() == before
 
 
 def test_a_renamed_sole_voter_keeps_its_keys(tmp_path):

@@ -66,6 +66,8 @@ pub struct Group {
     replaced: Option<(Generation, Vec<agreement::Entry>)>,
     /// It has resumed from keys that were stored under another name.
     is_renamed: bool,
+    /// Its store could not be read, and may have keys that no other voter has.
+    has_unread_store: bool,
     rules: Rules,
 }
 
@@ -133,6 +135,7 @@ impl Group {
             generation: Generation::default(),
             replaced: None,
             is_renamed: false,
+            has_unread_store: false,
             rules,
         }
     }
@@ -145,7 +148,8 @@ impl Group {
 
     /// Lets a new, durable voter continue from its store.
     pub fn resume(&mut self, cx: &mut Cx<'_>, Recovery { state, fault }: Recovery) {
-        if fault == Some(Fault::Damaged) {
+        self.has_unread_store = matches!(fault, Some(Fault::Unreadable(_)));
+        if fault == Some(Fault::Damaged) || self.has_unread_store {
             self.raft.on_lost_log();
         }
         let is_ignored = matches!(fault, Some(Fault::Foreign(_))) && self.rules.lack(Mutant::IgnoresRenamedStore);
@@ -370,9 +374,14 @@ impl Group {
         Some((group.number, core::mem::take(keys)))
     }
 
-    /// See [`Raft::allow_founding`].
+    /// See [`Raft::allow_founding`]. Only an operator or a living group may replace a store that could not be read.
     pub fn allow_founding(&mut self, may_found: MayFound) {
-        self.raft.allow_founding(may_found);
+        let needs_order = self.guards_unread_store() && !self.rules.lack(Mutant::ReplacesUnreadStore);
+        self.raft.allow_founding(if needs_order { may_found.min(MayFound::ByOrder) } else { may_found });
+    }
+
+    pub fn guards_unread_store(&self) -> bool {
+        self.has_unread_store && !self.raft.group().exists()
     }
 
     pub fn cancel_order(&mut self) {
@@ -454,7 +463,7 @@ impl Group {
         if before.exists() && before != self.generation {
             self.report(Incident::Recovered);
         }
-        if self.raft.take_needs_order() {
+        if self.raft.take_needs_order() && !self.guards_unread_store() {
             self.report(Incident::NeedsReset);
         }
         self.raft.remember(Memory { generation: self.machine.generation(), ..Memory::default() });

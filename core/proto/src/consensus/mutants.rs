@@ -45,6 +45,8 @@ mutants! {
     RewritesAfterFailure,
     /// A voter whose `data_dir` is unusable runs as a volatile one.
     VotesWithoutStore,
+    /// Voters that cannot read their stores start over by themselves.
+    ReplacesUnreadStore,
     /// A store under another member's name is ignored.
     IgnoresRenamedStore,
     /// The keys of a replaced generation are not saved.

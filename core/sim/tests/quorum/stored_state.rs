@@ -19,7 +19,7 @@ const DECADE_MS: i64 = 3653 * 86_400_000;
 
 type Accident = fn(u64, Option<Mutant>) -> Check;
 
-const ACCIDENTS: [(Accident, Mutant); 7] = [
+const ACCIDENTS: [(Accident, Mutant); 8] = [
     (unusable_directories, Mutant::VotesWithoutStore),
     (stray_group, Mutant::YieldsStoredGroup),
     (defeated_group, Mutant::RevivesDefeatedGroup),
@@ -27,6 +27,7 @@ const ACCIDENTS: [(Accident, Mutant); 7] = [
     (dead_new_voter, Mutant::ChangesWithoutMajority),
     (mistaken_reset, Mutant::DropsReplacedKeys),
     (full_disks, Mutant::RewritesAfterFailure),
+    (unreadable_stores, Mutant::ReplacesUnreadStore),
 ];
 
 fn with_key(seed: u64, voters: &str, mutant: Option<Mutant>) -> Result<(Cluster, Rng), String> {
@@ -49,6 +50,33 @@ fn unusable_directories(seed: u64, mutant: Option<Mutant>) -> Check {
     cluster.world.run_for(secs(30));
     ensure(!broken.iter().any(|&i| cluster.world.engine(i).is_ready_voter()), "a voter without its store is ready")?;
     for i in broken {
+        cluster.rejoin(&[i]);
+        cluster.world.run_for(secs(rng.below(30)));
+    }
+    keeps_key(&mut cluster, CLIENT)
+}
+
+/// Some or all voters run once on a failing mount. Then it is repaired, or the operator gives up on all stores but one.
+fn unreadable_stores(seed: u64, mutant: Option<Mutant>) -> Check {
+    let (mut cluster, mut rng) = with_key(seed, VOTERS, mutant)?;
+    let broken = Vec::from_iter(0..=rng.index(3));
+    for &i in &broken {
+        cluster.cut_power(i);
+        (0..16).for_each(|block| cluster.disks[i].spoil("raft", block));
+    }
+    cluster.rejoin(&broken);
+    cluster.world.run_for(secs(30));
+    ensure(
+        cluster.world.engine(0).is_ready_voter() == (broken.len() == 1),
+        "only a running group may replace a store",
+    )?;
+    if broken.len() == 2 && rng.chance(1, 2) {
+        cluster.world.call(0, |engine, now, out| engine.reset_voters(now, &["n0", "n1", "n2"], out)).unwrap();
+        return keeps_key(&mut cluster, CLIENT);
+    }
+    for i in broken {
+        cluster.cut_power(i);
+        cluster.disks[i] = cluster.disks[i].synced();
         cluster.rejoin(&[i]);
         cluster.world.run_for(secs(rng.below(30)));
     }

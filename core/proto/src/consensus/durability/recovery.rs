@@ -14,6 +14,7 @@ use super::super::raft::{KEPT_MIN, Saved};
 use super::record::{Batch, FORMAT, Header, Record};
 use super::witness::Witness;
 use crate::id::NodeName;
+use crate::storage::StoreError;
 use crate::wire::agreement::Command;
 use crate::wire::quorum::{Index, Payload};
 
@@ -38,6 +39,8 @@ pub struct Recovered {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     Damaged,
+    /// The device or the mount fails, so the file may well be intact.
+    Unreadable(StoreError),
     /// The member with this name has written it. Its keys count, but not its vote.
     Foreign(NodeName),
 }

@@ -11,10 +11,10 @@ use alloc::{format, vec};
 use super::super::machine::Machine;
 use super::super::machine::snapshot::Encoder;
 use super::record::{Batch, FILE, FORMAT, Header, NEW_FILE, NEXT_FILE, OLD_FILE, Record};
-use super::recovery::{Recovery, Replay};
+use super::recovery::{Fault, Recovery, Replay};
 use crate::id::NodeName;
-use crate::storage::files::{Files, unused_name};
-use crate::storage::record_file::{self, RecordFile};
+use crate::storage::files::{File, Files, unused_name};
+use crate::storage::record_file::{self, RecordFile, Salvage};
 use crate::storage::{StoreError, Stored};
 use crate::wire::quorum::{Configuration, Generation, Position};
 
@@ -96,8 +96,9 @@ impl VoterStore {
             }
             store.files.rename(NEXT_FILE, FILE)?;
         }
-        let mut replay = Replay::default();
-        let file = RecordFile::open(&*store.files, FILE, |record| replay.on_record(record));
+        let (mut replay, mut salvage) = (Replay::default(), Salvage::default());
+        let read = &mut |file: &dyn File, at, buf: &mut [u8]| salvage.read(file, at, buf);
+        let file = RecordFile::open_with(&*store.files, FILE, read, |record| replay.on_record(record));
         let (header, records) = (replay.header, replay.records);
         if let Some(Header { format, .. }) = header.filter(|header| header.format > FORMAT) {
             let directory = store.files.location();
@@ -105,11 +106,14 @@ impl VoterStore {
                 "{directory}/{FILE} has format {format}, but this release reads only {FORMAT}; upgrade bruit"
             )));
         }
-        replay.is_damaged |= file.is_err();
-        let recovery = replay.finish(&store.seat);
         store.on_disk = Some(Generation::default());
-        if let (Ok(Some((file, _))), Some(header), Some(state), None) = (file, header, &recovery.state, &recovery.fault)
-        {
+        let file = match file {
+            Ok(file) => file,
+            Err(error) => return Ok((store, Recovery { state: None, fault: Some(Fault::Unreadable(error)) })),
+        };
+        replay.is_damaged |= salvage.bad_sectors > 0;
+        let recovery = replay.finish(&store.seat);
+        if let (Some((file, _)), Some(header), Some(state), None) = (file, header, &recovery.state, &recovery.fault) {
             store.current = Some(Appender { file, salt: header.salt, records, allocated: 0 });
             store.on_disk = (!state.saved.is_restored()).then_some(state.saved.hard.group);
         }

@@ -41,6 +41,15 @@ impl Engine {
 
     /// The cause and the remedy, if this member withholds its vote or its service to protect a stored group.
     pub fn voter_obstacle(&self) -> Option<(&'static str, &'static str)> {
+        let is_unread = self.agreement.group.as_ref().is_some_and(|group| group.guards_unread_store());
+        self.withheld_vote().or(is_unread.then_some((
+            "this voter could not read its Raft store, and has not reached a running quorum group",
+            "repair the disk, and restart the node. If a majority of the stores is lost for good, run `bruit voters reset`",
+        )))
+    }
+
+    /// Those obstacles that a reset must not override.
+    pub(super) fn withheld_vote(&self) -> Option<(&'static str, &'static str)> {
         Some(match self.agreement.abstention {
             Some(Abstention::UnusableStore) => (
                 "this member does not vote, because its data_dir was unusable at the start",
@@ -110,6 +119,10 @@ impl Engine {
         }
         let cause = match fault? {
             Fault::Damaged => "is damaged, so this member rejoins the voters as a learner. Check the disk".into(),
+            Fault::Unreadable(error) => format!(
+                "cannot be read ({error}), so this member rejoins a running group as a learner, but starts no new one. Repair \
+                 the disk and restart, or call reset_voters if a majority of the stores is lost for good"
+            ),
             Fault::Foreign(name) if is_restored => format!(
                 "was written by the sole voter {name}. Once all voters are up, they start from its keys, unless one has a Raft log"
             ),

@@ -96,7 +96,7 @@ impl Engine {
             let text = "the new voters must include this node, which contacts the others; nothing changed";
             return Err(Error::new(Code::Invalid, text));
         }
-        if let Some((cause, remedy)) = self.voter_obstacle() {
+        if let Some((cause, remedy)) = self.withheld_vote() {
             return Err(Error::new(Code::State, format!("{cause}; {remedy}; nothing changed")));
         }
         let hears = self.agreement.group.as_ref().is_some_and(|group| group.raft().leader().is_some());
