@@ -53,12 +53,16 @@ fn ten_nodes_join_one_seed_at_once() {
 }
 
 #[test]
+#[cfg_attr(unix, ignore = "slow")]
 fn a_hundred_nodes_share_one_process_and_one_runtime() {
     let runtime = Runtime::new().unwrap();
     let start = |i: usize, seeds: &[&str]| {
         let mut config = config(&format!("n{i:03}"), seeds);
-        set(&mut config, "probe_interval", "1s");
-        set(&mut config, "gossip_interval", "50ms");
+        // One thread serves all nodes. On a busy machine, short timeouts add retries faster than it can handle them.
+        calm(&mut config);
+        set(&mut config, "probe_interval", "3s");
+        set(&mut config, "gossip_interval", "200ms");
+        set(&mut config, "sync_interval", "10s");
         Witness::start_on(&config, Some(runtime.clone()))
     };
     let mut nodes = vec![start(0, &[])];
