@@ -194,6 +194,11 @@ impl Inbox {
         }
     }
 
+    /// No callback runs after a stop. Dropping those of queued answers wakes the callers that wait for them.
+    pub(crate) fn drop_answers(&self) {
+        drop(self.take_unheard(|_, item| !matches!(item, Item::Answer(..) | Item::Progress(Some(_), _))));
+    }
+
     pub(crate) fn push_progress(&self, f: Option<Arc<QueryHandler>>, progress: Progress) {
         let mut state = self.state.lock();
         if !state.closed {

@@ -233,6 +233,7 @@ impl Shared {
             self.services.voter.end(live.engine.take_voter_flush());
         }
         self.end_engine(live);
+        self.delivery.inbox.drop_answers();
         self.services.remembered.end(self.last.lock().view.as_deref());
         threads.iter().for_each(|threads| threads.call_all());
     }

@@ -363,6 +363,19 @@ fn a_canceled_request_ends_at_once() {
 }
 
 #[test]
+fn a_stop_drops_the_callback_of_an_answer_that_is_still_queued() {
+    let mut config = config("a", &[]);
+    set(&mut config, "dispatch", "manual");
+    let a = Witness::start(&config);
+    let _kept = hear(&a, "q");
+    let (tell, told) = mpsc::channel();
+    let id = a.node.request_start("a", "q", b"", None, Box::new(move |answer| _ = tell.send(answer))).unwrap();
+    a.node.cancel(id).unwrap();
+    a.node.stop(LONG).unwrap();
+    assert!(matches!(told.try_recv(), Err(mpsc::TryRecvError::Disconnected)));
+}
+
+#[test]
 fn requests_to_a_member_that_leaves_or_dies_end_with_an_error() {
     for leaves in [true, false] {
         let [a, b] = <[Witness; 2]>::try_from(cluster(2, |_| {})).unwrap_or_else(|_| unreachable!());
