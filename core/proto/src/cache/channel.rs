@@ -62,11 +62,11 @@ impl Sender {
     }
 
     /// The offset and the way of the next segment, if one may be sent.
-    pub fn next(&self, may_use_datagram: bool) -> Option<(u64, Via)> {
+    pub fn next(&self, may_use_datagram: bool, window: u64) -> Option<(u64, Via)> {
         if may_use_datagram && self.end - self.acked <= DATAGRAM {
             return (self.sent.max(self.offered) < self.end).then_some((self.acked, Via::Datagram));
         }
-        (self.sent < self.end.min(self.acked + WINDOW)).then_some((self.sent, Via::Stream))
+        (self.sent < self.end.min(self.acked + window.clamp(1, WINDOW))).then_some((self.sent, Via::Stream))
     }
 
     /// The end of the bytes that only a datagram has carried, unless they are acknowledged.

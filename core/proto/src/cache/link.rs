@@ -120,9 +120,17 @@ impl Link {
     }
 
     /// Sends what is queued, and otherwise an acknowledgement or a heartbeat if one is due.
-    pub fn flush(&mut self, now: Instant, to: RunId, (cache, era): (u64, u64), mut is_beat: bool, out: &mut Output) {
+    pub fn flush(
+        &mut self,
+        now: Instant,
+        to: RunId,
+        (cache, era): (u64, u64),
+        window: u64,
+        mut is_beat: bool,
+        out: &mut Output,
+    ) {
         loop {
-            let segment = self.sender.next(self.datagrams_from <= now).filter(|_| self.theirs.is_some());
+            let segment = self.sender.next(self.datagrams_from <= now, window).filter(|_| self.theirs.is_some());
             let is_needed = core::mem::take(&mut self.owes_ack) || segment.is_some() || self.receiver.owes_credit();
             if !core::mem::take(&mut is_beat) && !is_needed {
                 return;

@@ -101,6 +101,8 @@ pub enum Loss {
 }
 
 pub struct Cache {
+    /// How many unacknowledged bytes a link may give to the lanes, which drop what exceeds `send_queue`.
+    pub window: u64,
     id: u64,
     me: RunId,
     opening: u64,
@@ -137,6 +139,7 @@ impl Cache {
     /// `opening` is higher than all earlier ones of this run.
     pub fn new(now: Instant, (id, me, opening): (u64, RunId, u64), settings: Settings, rng: &mut Rng) -> Cache {
         Cache {
+            window: u64::MAX,
             id,
             me,
             opening,
@@ -275,7 +278,7 @@ impl Cache {
         let is_review = self.review_at.take_if(|at| *at <= now).is_some();
         for (&run, link) in &mut self.links {
             let must_send = is_review && link.review(now) || is_beat;
-            link.flush(now, run, (self.id, self.era), must_send, out);
+            link.flush(now, run, (self.id, self.era), self.window, must_send, out);
             if link.is_pending() {
                 self.review_at.get_or_insert(now + ACK_DELAY);
             }

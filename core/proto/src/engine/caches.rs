@@ -187,6 +187,7 @@ impl Engine {
             let is_leaving = is_node_leaving || open.handles == 0 && open.parked_until.is_none_or(|at| at <= now.mono);
             let rank = if self.config.cache_standby { Rank::Standby } else { Rank::Owner };
             open.cache.set_rank(if is_leaving { Rank::Leaving } else { rank });
+            open.cache.window = self.config.send_queue as u64 / 4;
             open.cache.step(now.mono, &mut self.caches.out);
             if is_leaving && (open.cache.has_handed_over() || !open.cache.has_owners() && !self.offer_cache(now, id)) {
                 self.end_cache(now, id, out);

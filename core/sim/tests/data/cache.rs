@@ -1,7 +1,15 @@
 //! The cache swarm.
 
+use bruit_proto::cache::Settings;
 use bruit_proto::cache::mutants::Rules;
+use bruit_proto::config::Config;
+use bruit_proto::crdt::messages::CollectionId;
+use bruit_proto::outbox::Completion;
+use bruit_proto::time::Duration;
+use bruit_proto::wire::cache::{Action, Operation};
+use bruit_sim::World;
 use bruit_sim::swarm::cache::{Mutant, run};
+use bruit_sim::world::address;
 
 #[test]
 fn a_short_swarm_passes() {
@@ -29,4 +37,26 @@ fn every_mutant_is_caught() {
     for &mutant in Mutant::ALL {
         crate::mutants::assert_caught("cache", mutant, |seed| run(seed, Rules::without(Some(mutant))).is_err());
     }
+}
+
+/// Segments that overflowed the queue were sent again only after two heartbeats.
+#[test]
+fn a_small_send_queue_does_not_stall_a_large_value() {
+    let (mut world, id) = (World::new(1), CollectionId(7));
+    for i in 0..2 {
+        let mut config = Config::new();
+        config.set("resources", "low").unwrap();
+        config.seeds.push(address(0).to_string());
+        world.add(&format!("n{i}"), config);
+        world.call(i, |engine, now, out| {
+            engine.offer_replica_lists();
+            engine.open_cache(now, id, "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
+        });
+    }
+    world.run_for(Duration::from_secs(20));
+    assert_eq!(world.engine(0).cache_stats(id).unwrap().members, 2);
+    let set = Operation::new(b"key", Action::Set { ttl: None, if_version: None }, &vec![0; 1_048_000]);
+    world.call(0, |engine, now, out| engine.call_cache(now, id, Some(vec![set]), out)).unwrap();
+    world.run_for(Duration::from_millis(500));
+    assert!(world.take_completions(0).iter().any(|done| matches!(done, Completion::Cached { outcomes: Ok(_), .. })));
 }
