@@ -166,12 +166,13 @@ def test_voters_with_unusable_directories_start_no_empty_group(tmp_path):
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
-def test_read_errors_do_not_make_a_sole_voter_start_over(tmp_path):
+@pytest.mark.parametrize("reads", ["1+", "1..6"])
+def test_read_errors_do_not_make_a_sole_voter_start_over(tmp_path, reads):
     with voters(tmp_path, "a") as (a,):
         a.agreed("config").put("k", "v", timeout=30)
     store = tmp_path.resolve() / "a" / "raft"
     before = store.read_bytes()
-    failing = ["strace", "-f", "-o", tmp_path / "trace", "-P", store, "-e", "inject=pread64:error=EIO"]
+    failing = ["strace", "-f", "-o", tmp_path / "trace", "-P", store, "-e", f"inject=pread64:error=EIO:when={reads}"]
     run = subprocess.run([*failing, sys.executable, "-c", READER, store.parent], capture_output=True, text=True, timeout=120)
     assert "cannot be read" in run.stderr and "NoQuorumError" in run.stderr, run
     assert store.read_bytes() == before
@@ -237,14 +238,20 @@ def test_an_unused_group_yields_to_a_stored_one_without_a_majority(tmp_path):
             x.set_voters("a", "c")
 
 
-def test_voters_that_a_reset_has_replaced_save_their_keys(tmp_path):
+@pytest.mark.parametrize("fails_first", [False, pytest.param(True, marks=pytest.mark.unix("it moves a directory in use"))])
+def test_voters_that_a_reset_has_replaced_save_their_keys(tmp_path, fails_first, caplog):
     with voters(tmp_path, "abc") as nodes:
         await_votes(nodes)
     with voters(tmp_path, "bc", quorum="a,b,c") as (b, _):
         b.agreed("config").put("k", "not on a", timeout=30)
     with voters(tmp_path, "a", quorum="a,b,c") as (a,), voters(tmp_path, "b", quorum="a,b,c") as (b,):
         a.reset_voters("a", timeout=30)
+        if fails_first:
+            (tmp_path / "b").rename(tmp_path / "away")
         b.join(a.address)
+        if fails_first:
+            until(lambda: "could not be saved" in caplog.text, 30)
+            (tmp_path / "away").rename(tmp_path / "b")
         [saved] = until(lambda: list((tmp_path / "b").glob("agreed-keys-*.jsonl")), 30)
         assert "not on a" in saved.read_text()
 

@@ -5,6 +5,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
@@ -15,6 +16,9 @@ use bruit_os::{durable, private, spawn};
 use bruit_proto::error::Result;
 use bruit_proto::hex::hex;
 use bruit_proto::wire::agreement::Entry;
+
+/// Not derived.
+const RETRY: Duration = Duration::from_secs(2);
 
 /// Saves the entries on a new thread, because the caller may be the event loop. That thread calls `share` to keep the directory
 /// locked while it writes.
@@ -31,19 +35,38 @@ pub(crate) fn save<N: Context>(
     let failed = |node: &Arc<N>, cause: String| {
         node.warn(format!("the agreed keys of the abandoned quorum group could not be saved: {cause}"));
     };
-    let own = node.clone();
+    let weak = Arc::downgrade(node);
     let save = move || {
-        let ownership = share(&own);
-        let directory = ownership.as_ref().map_err(Clone::clone).and_then(|owner| owner.directory(&data_dir));
-        let saved = directory.map_err(|e| e.text).and_then(|directory| {
-            let path = directory.join(format!("agreed-keys-{generation}.jsonl"));
-            write(&path, &entries).map(|()| path.clone()).map_err(|e| format!("{}: {e}", path.display()))
-        });
-        match saved {
-            Ok(path) => own.log(level::WARNING, "bruit::node", || {
-                format!("{} agreed keys of the abandoned quorum group are saved in {}", entries.len(), path.display())
-            }),
-            Err(cause) => failed(&own, cause),
+        let (text, mut has_warned) =
+            (String::from_iter(entries.iter().map(|entry| line(entry).to_string() + "\n")), false);
+        while let Some(node) = weak.upgrade() {
+            let owner = match share(&node) {
+                Ok(owner) => owner,
+                Err(_) if has_warned => return,
+                Err(stopped) => return failed(&node, stopped.text),
+            };
+            let saved = owner.directory(&data_dir).map_err(|e| e.text).and_then(|directory| {
+                let path = directory.join(format!("agreed-keys-{generation}.jsonl"));
+                write(&path, &text).map(|()| path.clone()).map_err(|e| format!("{}: {e}", path.display()))
+            });
+            match saved {
+                Ok(path) => {
+                    return node.log(level::WARNING, "bruit::node", || {
+                        format!(
+                            "{} agreed keys of the abandoned quorum group are saved in {}",
+                            entries.len(),
+                            path.display()
+                        )
+                    });
+                }
+                Err(_) if std::mem::replace(&mut has_warned, true) => {}
+                Err(cause) => failed(
+                    &node,
+                    cause + "; free space or repair the disk before you stop this node, which keeps trying",
+                ),
+            }
+            drop((owner, node));
+            std::thread::sleep(RETRY);
         }
     };
     if let Err(e) = spawn::spawn("bruit-set-aside", save) {
@@ -51,12 +74,13 @@ pub(crate) fn save<N: Context>(
     }
 }
 
-fn write(path: &Path, entries: &[Entry]) -> io::Result<()> {
-    let text: String = entries.iter().map(|entry| line(entry).to_string() + "\n").collect();
+fn write(path: &Path, text: &str) -> io::Result<()> {
     let unfinished = path.with_extension("new");
     let mut file = private::create(&unfinished)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
+    // A partial file would take the last free space from the Raft log.
+    file.write_all(text.as_bytes())
+        .and_then(|()| file.sync_all())
+        .inspect_err(|_| _ = std::fs::remove_file(&unfinished))?;
     durable::rename(&unfinished, path)
 }
 

@@ -131,6 +131,13 @@ fn renamed_voters(seed: u64, mutant: Option<Mutant>) -> Check {
     new.into_iter().for_each(|i| cluster.join(i));
     cluster.world.run_for(secs(30));
     if !was_sole {
+        let empty = cluster.add_durable("d", "a,b,c", &Disk::new(seed));
+        cluster.join(empty);
+        cluster.world.run_for(secs(5));
+        cluster.world.call(empty, |engine, now, out| engine.reset_voters(now, &["d"], out)).map_err(|e| e.text)?;
+        cluster.until("a reset without them is refused", secs(20), |world| {
+            world.engine(empty).reset_refusal().is_some()
+        })?;
         cluster.world.call(new[1], |engine, now, out| engine.reset_voters(now, &names, out)).map_err(|e| e.text)?;
     }
     keeps_key(&mut cluster, new[2])

@@ -24,6 +24,9 @@ pub const SLACK: u64 = 4 << 20;
 /// A busy store updates its header only this often, because that is a second block to sync.
 const SEAL_EVERY: u64 = 16;
 
+/// A read error that passes must not count as a bad sector. Not derived.
+const READ_RETRIES: usize = 3;
+
 /// One write to the store.
 #[derive(Debug)]
 pub struct Flush {
@@ -96,8 +99,11 @@ impl VoterStore {
             }
             store.files.rename(NEXT_FILE, FILE)?;
         }
-        let (mut replay, mut salvage) = (Replay::default(), Salvage::default());
-        let read = &mut |file: &dyn File, at, buf: &mut [u8]| salvage.read(file, at, buf);
+        let (mut replay, mut salvage, mut read_error) = (Replay::default(), Salvage::default(), None);
+        let read = &mut |file: &dyn File, at, buf: &mut [u8]| {
+            let read = (0..READ_RETRIES).fold(file.read_at(at, buf), |read, _| read.or_else(|_| file.read_at(at, buf)));
+            read.map_err(|error| read_error = Some(error)).or_else(|()| salvage.read(file, at, buf))
+        };
         let file = RecordFile::open_with(&*store.files, FILE, read, |record| replay.on_record(record));
         let (header, records) = (replay.header, replay.records);
         if let Some(Header { format, .. }) = header.filter(|header| header.format > FORMAT) {
@@ -112,7 +118,10 @@ impl VoterStore {
             Err(error) => return Ok((store, Recovery { state: None, fault: Some(Fault::Unreadable(error)) })),
         };
         replay.is_damaged |= salvage.bad_sectors > 0;
-        let recovery = replay.finish(&store.seat);
+        let mut recovery = replay.finish(&store.seat);
+        if recovery.state.is_none() && salvage.bad_sectors > 0 {
+            recovery.fault = read_error.map(Fault::Unreadable);
+        }
         if let (Some((file, _)), Some(header), Some(state), None) = (file, header, &recovery.state, &recovery.fault) {
             store.current = Some(Appender { file, salt: header.salt, records, allocated: 0 });
             store.on_disk = (!state.saved.is_restored()).then_some(state.saved.hard.group);

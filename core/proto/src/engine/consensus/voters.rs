@@ -129,14 +129,20 @@ impl Engine {
     /// What gossip says against a reset that is asking the voters. It may be stale, so the reset waits before it gives up.
     pub(super) fn reset_obstacle(&self) -> Option<&'static str> {
         let Reset::Asking { seats, .. } = &self.agreement.reset else { return None };
-        let has_log = |seat: &NodeName| {
+        let status = |seat: &NodeName| {
             let entry = self.members.find_name(seat).and_then(|peer| self.members.get(peer));
             let status = entry
                 .filter(|entry| entry.status == MemberState::Alive)
                 .and_then(|entry| self.published_status(entry.run));
-            status.is_some_and(|status| status.role >= announcement::Role::Voter && status.grants.top > 0)
+            status.filter(|status| status.grants.top > 0)
         };
-        let omits_survivor = self.roster().seats.iter().any(has_log) && !seats.iter().any(has_log);
+        let has_log = |seat: &NodeName| status(seat).is_some_and(|status| status.role >= announcement::Role::Voter);
+        // A renamed voter has a store, but neither a seat nor a vote.
+        let has_store = |name: &NodeName| status(name).is_some_and(|status| status.store.is_some());
+        let mut unseated =
+            self.members.live().map(|(_, entry)| &entry.name).filter(|name| !self.roster().seats.contains(name));
+        let omits_survivor = !seats.iter().any(has_log)
+            && (self.roster().seats.iter().any(has_log) || !seats.iter().any(has_store) && unseated.any(has_store));
         let cause = if self.agreement.is_any_working() {
             Some(MAJORITY_LIVES)
         } else {
