@@ -385,6 +385,24 @@ def test_a_running_worker_recovers_the_slot_of_a_killed_one(tmp_path):
         until(lambda: not (tmp_path / "slots" / "1" / "orphan").exists(), 30)
 
 
+@pytest.mark.slow
+def test_a_suspended_worker_recovers_the_slot_of_one_that_left_meanwhile(tmp_path, script):
+    code = """
+    import bruit, sys
+    log = bruit.worker(sys.argv[1], profile="local").log("jobs")
+    print("up")
+    print("got", log.follow("reader").next(150).data.decode())
+    """
+    sleeper = script(code, str(tmp_path))
+    sleeper.expect("up", 60)
+    with worker(tmp_path) as node:
+        sleeper.pause()
+        node.wait_for(lambda members: len(members.alive) == 1, timeout=60)
+        node.log("jobs").append(b"17")
+    sleeper.resume()
+    sleeper.expect("got 17", 90)
+
+
 def test_a_directory_without_a_key_is_reported_on_standard_error(tmp_path, script):
     _, _, errors = script("import sys, bruit; bruit.worker(sys.argv[1], keys=[])", str(tmp_path)).finish(60)
     assert "have no key" in errors

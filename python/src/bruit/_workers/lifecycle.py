@@ -48,6 +48,7 @@ class WorkerBase(NodeBase):
         self._gate: Optional[FileLock] = None
         self._slot: Optional[Slot] = None
         self._catalog: Optional[Catalog] = None
+        self._has_heir = False
         super().__init__(**settings.options)
         self._deferred = []
 
@@ -128,7 +129,8 @@ class WorkerBase(NodeBase):
         def is_shared() -> bool:
             catalog.scan()
             peers = [one for one in self._other_workers() if one.meta[TAG] == self._settings.machine]
-            return not peers or any(peer.meta.get(DIGEST_KEY) == catalog.digest for peer in peers)
+            self._has_heir = any(peer.meta.get(DIGEST_KEY) == catalog.digest for peer in peers)
+            return self._has_heir or not peers
 
         try:
             if self._voter_host is not None and (servers.is_supervised() or self._other_workers()):
@@ -141,7 +143,8 @@ class WorkerBase(NodeBase):
             # A replica that leaves before it knows its replica set stores none, and its successor could confirm nothing alone.
             catalog.wait_for_majority(_STEP)
         except (BruitError, OSError) as error:
-            _logging.say(logging.WARNING, "%s: %s; its last writes may stay in its slot until that is reused", self.name, error)
+            self._has_heir = False
+            _logging.say(logging.WARNING, "%s: %s; another worker will copy its last writes from its slot", self.name, error)
         catalog.close()
 
     def _await_successor(self) -> None:
@@ -163,9 +166,10 @@ class WorkerBase(NodeBase):
 
     def _after_leave(self) -> None:
         if self._slot is not None and self._gate is not None:
-            # Without the mark, the slot counts as crashed and is reused first, which is safe.
+            # Without the mark, the slot counts as crashed, so it is reused or copied.
             with contextlib.suppress(OSError):
-                self._slot.mark_departed()
+                if (self._has_heir and not self.stats()["hand_overs_failed"]) or self._slot.is_only_one_in_use():
+                    self._slot.mark_departed()
 
     def _vacate(self) -> None:
         """Free all that this process holds in the directory. Idempotent."""
