@@ -201,6 +201,49 @@ def test_a_full_copy_waits_for_the_store_instead_of_copying_a_compacted_log(memb
         assert len(list(log.read(timeout=30))) == JOBS
 
 
+def test_a_duplicate_is_not_confirmed_by_a_replica_without_the_original(member, tmp_path):
+    with bruit.Node("store", data_dir=tmp_path, **OPTIONS) as store:
+        store.log("jobs").append(b"", idempotency_key="old")
+        store.log("jobs").append_all([("", bytes(1000))] * JOBS)
+        store.log("jobs").append(b"", idempotency_key="new")
+    with bruit.Node("store", seeds=member.address, data_dir=tmp_path, **OPTIONS) as store:
+        log, tight = store.log("jobs"), member.log("jobs", keep_bytes="64KiB")
+        log.append(b"").wait(1, timeout=30)
+        until(lambda: tight.is_complete and member.stats()["event_log_records"] < JOBS / 2, 30)
+        with pytest.raises(bruit.LostError, match="new idempotency keys"):
+            log.append(b"", idempotency_key="old").wait(1, timeout=30)
+        log.append(b"", idempotency_key="new").wait(1, timeout=30)
+
+
+@pytest.mark.parametrize("has_successor", [True, False])
+def test_the_only_full_copy_in_memory_goes_to_a_successor_or_is_reported(member, has_successor, caplog):
+    member.log("jobs", keep_bytes="64KiB")
+    with bruit.Node("new", seeds=member.address, **OPTIONS) as new, bruit.Node("old", seeds=new.address, **OPTIONS) as old:
+        old.log("jobs").append_all([("", bytes(1000))] * JOBS).wait(1, timeout=30)
+        until(lambda: member.stats()["event_log_records"] < JOBS / 2 and len(old.members().alive) == 3, 30)
+        if has_successor:
+            new.log("jobs")
+        old.leave(30)
+        if has_successor:
+            assert len(list(new.log("jobs").read(timeout=30))) == JOBS
+        else:
+            until(lambda: "its older events may be lost" in caplog.text, 30)
+
+
+def test_a_store_reports_lost_events_even_if_it_exits_at_once(member, store, script, tmp_path):
+    process, log = store(), member.log("jobs", keep_bytes="64KiB")
+    log.append(b"").wait(1, timeout=30)
+    end(process, member, "leave")
+    log.append_all([("", bytes(1000))] * JOBS + [("last", b"")])
+    until(lambda: member.stats()["event_log_records"] < JOBS / 2, 30)
+    program = f"""
+        import sys, bruit
+        node = bruit.Node("store", seeds=sys.argv[1], data_dir=sys.argv[2], **{OPTIONS}).start()
+        next(event for event in node.log("jobs").follow(timeout=30) if event.topic == "last")
+    """
+    assert "events are lost" in script(program, member.address, str(tmp_path / "store")).finish(60)[2]
+
+
 def test_a_pending_coroutine_learns_that_its_event_is_lost(member):
     async def main():
         async with bruit.aio.Node("writer", seeds=member.address, **OPTIONS) as writer:
@@ -220,6 +263,18 @@ def test_the_end_of_a_script_flushes_its_writes_and_acknowledgements(member, scr
     for n in range(3):
         script(ONE_JOB, member.address, str(tmp_path / str(n))).succeed(60)
         assert (len(results), log.readers()[0].lag) == (n + 1, 2 - n)
+
+
+def test_a_consumer_that_has_just_started_asks_the_store_before_it_takes_a_job():
+    # With the default timers, the catch-up ends long before the member table is complete.
+    options = {**OPTIONS, "profile": "lan"}
+    with bruit.Node("store", **options) as store:
+        log = store.log("jobs")
+        log.append(b"")
+        until(lambda: log.is_complete, 30)
+        with bruit.Node("brief", seeds=store.address, **options) as brief:
+            assert brief.log("jobs").consume("render").next(30)
+            assert [group.name for group in log.readers()] == ["render"]
 
 
 def test_skipped_jobs_reach_standard_error_without_any_logging_setup(script):

@@ -98,6 +98,10 @@ pub fn work_for<H: Host>(host: &H, open: &[H::Log], arrived: Vec<Delivery>) -> O
 }
 
 fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
+    // Before readers get the events behind the gap, because the program may exit then.
+    if let Some(text) = log.lock(|log| log.session.replica.take_gap_warning(host.now().mono)) {
+        host.warn(format!("log {:?}: {text}", log.storage().name));
+    }
     write_queued(host, log);
     let now = host.now().mono;
     let (is_tick_due, is_ordered) = log.lock(|log| (log.session.is_tick_due(now), log.is_ordered()));
@@ -110,7 +114,7 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
     step_groups(host, log);
     if log.lock(|log| log.take_tidy_turn(now)) {
         tidy(host, log);
-        if let Some(text) = log.lock(|log| log.take_warning(now)) {
+        if let Some(text) = log.lock(LogSession::take_warning) {
             host.warn(format!("log {:?}: {text}", log.storage().name));
         }
     }

@@ -26,7 +26,6 @@ use crate::log::replica::Log;
 use crate::log::retention::{Keep, MEMORY_BYTES};
 use crate::log::store::{Found, Store, StoreError, Stored};
 use crate::replication::enrollment::{self, Enrollment};
-use crate::replication::holdings::CopyState;
 use crate::replication::store_names;
 use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
@@ -99,10 +98,11 @@ impl Opening<'_> {
     }
 
     fn note_store(&self, host: &impl Host, replicas: &mut Enrollment) {
-        host.peek(|engine| engine.note_store(replicas.store_key, CopyState::Plain));
         if host.peek(|engine| engine.alone_since()).flatten().is_none() {
             replicas.mark_if_new(&self.member);
         }
+        replicas.take_state_change();
+        host.peek(|engine| engine.note_store(replicas.store_key, replicas.copy_state()));
     }
 
     /// The store has data by these writers, and no replica set.

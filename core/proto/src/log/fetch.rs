@@ -67,6 +67,8 @@ pub struct Repair {
     pace: Pace,
     /// A member that has left repeated requests unanswered, if neither it nor a complete replica has sent an event since.
     silent: Option<NodeName>,
+    /// The members that have handed their whole copy over before this replica had the history.
+    copied: Vec<NodeName>,
     /// An event that this member may read, and that others do not have because they may not.
     sought: Option<Dot>,
     /// How often all members were asked for such events, since this one last had everything.
@@ -179,7 +181,9 @@ impl Log {
     pub fn is_current(&self) -> bool {
         let census = self.peers.acks.replicas.census();
         let is_alone = census.is_some_and(|census| census.members.is_empty() && !census.seeds.has_any);
-        self.is_complete() || is_alone && self.peers.are_all(&[])
+        // A catch-up can end before the member table arrives. A coordinator's survey would then ask nobody.
+        let knows_peers = self.peers.acks.replicas.has_peers() || self.rules.lack(Mutant::SurveysNobody);
+        self.is_complete() && knows_peers || is_alone && self.peers.are_all(&[])
     }
 
     /// Nobody else was known to have the log open until now, or nobody has it open any more.

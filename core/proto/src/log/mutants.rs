@@ -57,6 +57,12 @@ mutants! {
     TrustsShuffledPlaces,
     /// A group's new coordinator does not ask which jobs are running.
     SkipsSurvey,
+    /// A member coordinates before it has a member table.
+    SurveysNobody,
+    /// A replica confirms a duplicate although it lacks the original.
+    AcksDuplicates,
+    /// An in-memory log is handed over to any replica, however little that retains.
+    HandsOverToAny,
     /// It coordinates without the voters' lock.
     CoordinatesWithoutLock,
     /// It never takes back the jobs of a member that has died.

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use crate::crdt::messages::{list, read_dot, read_writer, write_dot, write_writer};
 use crate::message::TOPIC_MAX;
-use crate::replication::version_vector::{Dot, VersionVector};
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
 
 const EVENT: u8 = 1;
@@ -60,10 +60,23 @@ pub struct Event<'a> {
 pub enum Tag<'a> {
     #[default]
     None,
-    /// The hash of its batch's idempotency key.
+    /// The hash of its batch's idempotency key. In the note that stands for a duplicate, it [names the original](Tag::original).
     Key(&'a [u8]),
     /// It is a copy of an event at which this group has failed.
     DeadLetter(&'a str),
+}
+
+impl Tag<'_> {
+    /// One byte longer than a hash, so that release 0.1.2 ignores it.
+    pub fn name_original(dot: Dot) -> Vec<u8> {
+        [&[0][..], &dot.writer.get().to_le_bytes(), &dot.seq.to_le_bytes()].concat()
+    }
+
+    pub fn original(self) -> Option<Dot> {
+        let Tag::Key([0, dot @ ..]) = self else { return None };
+        let (&[writer, seq], []) = dot.as_chunks() else { return None };
+        Some(Dot { writer: Writer::new(u64::from_le_bytes(writer))?, seq: u64::from_le_bytes(seq) })
+    }
 }
 
 /// The least stamp of an event that is created at that time.

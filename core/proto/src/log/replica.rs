@@ -44,6 +44,7 @@ use crate::crdt::exchange::Ended;
 use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::{Outgoing, ReplicaPeer};
 use crate::id::NodeName;
+use crate::replication::holdings::Retention;
 use crate::replication::peers::Peers;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::Rng;
@@ -231,6 +232,14 @@ impl Log {
     /// How many events are within the limits. With `keep_bytes` and `keep_time` it includes the rest of their first span.
     pub fn events(&self) -> u64 {
         self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
+    }
+
+    /// The least retention that keeps all of this copy. `None` if it is empty.
+    fn needed_retention(&self, now: Now) -> Option<Retention> {
+        let (keep, events) = (self.settings.keep, Some(self.events()).filter(|&events| events > 0)?);
+        let age = now.wall.0.saturating_sub(self.cutoff(&keep, u64::MAX).times.oldest).min(keep.millis());
+        let bytes = self.size().1.min(keep.bytes);
+        Some(Retention::new(false, [events, bytes, age, events.min(keep.of_topic), events.min(keep.of_member)]))
     }
 
     pub(super) fn current_events(&self) -> u64 {
@@ -599,6 +608,8 @@ impl Log {
     /// See [`Acks::hand_over`](crate::replication::acks::Acks::hand_over).
     pub fn hand_over(&mut self, now: Now, until: Instant) {
         self.groups.leave(now.mono, until);
+        self.peers.acks.replicas.needed =
+            self.needed_retention(now).filter(|_| !self.rules.lack(Mutant::HandsOverToAny));
         self.peers.acks.hand_over(now, until, self.stored.get(self.settings.writer), &self.stored);
     }
 }

@@ -59,6 +59,8 @@ pub struct Acks {
     settled: Settled,
     /// What another replica has last asked for in vain, for example before it left.
     pub unmet: Frontier,
+    /// The last replica that asked about its whole copy, and found it here.
+    pub copied: Option<RunId>,
     waits: SortedMap<u64, Goal>,
     /// What the store had at the opening. The writes of this node's earlier openings are part of it.
     inherited: Frontier,
@@ -162,6 +164,7 @@ impl Acks {
             missing: SortedMap::new(),
             settled: Settled::default(),
             unmet: Frontier::default(),
+            copied: None,
             waits: SortedMap::new(),
             inherited: Frontier::default(),
             last: 0,
@@ -605,7 +608,7 @@ impl Acks {
         for held in on_disk.into_iter().chain([&mut holder.in_memory]) {
             *held = Held { upto: upto.max(held.upto), has_inherited: held.has_inherited || covers(&self.inherited) };
         }
-        if holder.has_all && self.audiences.keys().all(|audience| self.is_handed_over(Some(audience))) {
+        if holder.has_all && self.is_placed() && self.is_retained() {
             self.hand_over.iter_mut().for_each(|hand_over| {
                 hand_over.is_confirmed = true;
                 hand_over.verdict.get_or_insert(Verdict::Done);

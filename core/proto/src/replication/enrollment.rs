@@ -125,6 +125,8 @@ pub struct Enrollment {
     pub store_key: StoreKey,
     /// `None` for a collection.
     pub retention: Option<Retention>,
+    /// During the hand-over of a log: the least retention that keeps all of this copy.
+    pub needed: Option<Retention>,
     /// A peer that has died. It is remembered beyond its seat and its entry in the member table, while no other peer is live.
     crashed: Option<NodeName>,
     stage: Stage,
@@ -200,6 +202,7 @@ impl Enrollment {
             holders: Vec::new(),
             store_key: StoreKey::default(),
             retention: None,
+            needed: None,
             crashed: None,
             stage: Stage::Newcomer(Box::default()),
             answered: Vec::new(),

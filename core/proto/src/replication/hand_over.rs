@@ -54,6 +54,8 @@ pub enum Verdict {
     TimedOut,
     /// No write of this opening is at stake, but no live replica has confirmed those of other members and earlier openings.
     Partial,
+    /// Only replicas that retain too little have confirmed.
+    Truncated,
 }
 
 impl HandOver {

@@ -26,7 +26,7 @@ pub struct Holes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
     pub gaps: Ranges,
-    /// Another member's compaction had replaced these with later events.
+    /// Another member's compaction had replaced these with later events, or they are duplicates of missing ones.
     pub superseded: Ranges,
     pub expired: u64,
 }
@@ -75,6 +75,11 @@ impl Holes {
 }
 
 impl Missing {
+    /// An expired event is missed only if another member retains more.
+    pub fn includes(&self, seq: u64, is_exceeded: impl FnOnce() -> bool) -> bool {
+        seq <= self.expired && is_exceeded() || self.gaps.contains(seq) || self.superseded.contains(seq)
+    }
+
     pub fn merge(&mut self, other: Missing) {
         other.gaps.0.into_iter().for_each(|range| self.gaps.add(range));
         other.superseded.0.into_iter().for_each(|range| self.superseded.add(range));

@@ -141,8 +141,8 @@ impl LogSession {
         let original = original.filter(|&dot| !log.groups.purged.covers(dot));
         let last = match original {
             Some(dot) if dot.writer == log.writer() => dot.seq,
-            // A replica that has this note has the original, so the caller can wait for it.
-            Some(_) => log.append(now.wall, CUT_TOPIC, &[]),
+            // A replica confirms this note only if it has the original, so the caller can wait for it.
+            Some(dot) => log.append_tagged(now.wall, &[(CUT_TOPIC, &[])], Tag::Key(&Tag::name_original(dot))),
             None => log.append_tagged(now.wall, events, key.as_ref().map_or(Tag::None, |key| Tag::Key(&key.0))),
         };
         let ticket = Ticket { last, is_duplicate: original.is_some(), refused_from: self.refused_from.clone() };
@@ -233,9 +233,9 @@ impl LogSession {
             .apply(now, actions, |log, out| collect(out, |out| sequencer.step(now, status, is_wanted, log, out)))
     }
 
-    /// About a stalled order, or about lost events.
-    pub fn take_warning(&mut self, now: Instant) -> Option<String> {
-        self.sequencer.as_mut().and_then(Sequencer::take_warning).or_else(|| self.session.replica.take_gap_warning(now))
+    /// About a stalled order.
+    pub fn take_warning(&mut self) -> Option<String> {
+        self.sequencer.as_mut().and_then(Sequencer::take_warning)
     }
 
     /// Whether the worker must run after a local append.

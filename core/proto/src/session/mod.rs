@@ -444,7 +444,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         }
         acks.on_failure(goal, last);
         let text = format!(
-            "{label}: retention has removed this event or earlier ones before enough members had stored them; append them again, and wait sooner or keep events longer"
+            "{label}: retention has removed this event or earlier ones before enough members had stored them; append them again, with new idempotency keys if they had any, and wait sooner or keep events longer"
         );
         Err(Error::new(Code::Lost, text))
     }

@@ -118,6 +118,13 @@ impl<R: Replicated + ?Sized> Session<R> {
                 ("no replica answered in time after it was closed; wait for the writes first", true)
             }
             Verdict::TimedOut => ("no replica answered in time; allow a longer timeout", true),
+            Verdict::Truncated => {
+                let text = format!(
+                    "{label}: its older events may be lost, because the replicas that took over retain less than this node's \
+                     copy has; first start a member that retains as much, or set data_dir"
+                );
+                return Some(Report { text, severity: Severity::Warning, is_loss: false });
+            }
             Verdict::Partial => {
                 let remedy = if is_stored {
                     "keep this node's data_dir until another replica has caught up"

@@ -48,7 +48,7 @@ fn newcomers_beside_a_closed_store_found_no_second_set() {
 #[test]
 #[ignore = "slow"]
 fn a_keeper_is_awaited_exactly_while_it_may_have_its_copy() {
-    assert_check_passes(check_second_set, [196, 1412, 1474, 2743, 3720, 3814]);
+    assert_check_passes(check_second_set, [196, 1412, 1474, 28_001_497, 2743, 3720, 3814]);
 }
 
 /// A few events from another partial copy cleared the health check.

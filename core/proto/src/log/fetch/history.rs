@@ -13,6 +13,9 @@ use crate::replication::version_vector::VersionVector;
 use crate::sorted::SortedSet;
 use crate::time::Now;
 
+/// Further members are awaited although they have handed over. Chosen.
+const COPIED_MAX: usize = 256;
+
 #[derive(Debug, Default)]
 pub(super) enum History {
     /// The first catch-up has not met a complete replica yet.
@@ -32,7 +35,19 @@ impl Log {
 
     /// The stores whose absence keeps [`Log::has_history`] false.
     pub fn awaited_stores(&self) -> impl Iterator<Item = &NodeName> {
-        self.peers.acks.replicas.absent_stores().filter(|_| self.lacks_history())
+        self.uncopied_stores().filter(|_| self.lacks_history())
+    }
+
+    /// This replica has all events of that member, so it need not wait for its return.
+    pub(in crate::log) fn note_copied(&mut self, name: &NodeName) {
+        let copied = &mut self.repair.copied;
+        if !matches!(self.repair.history, History::Fetched(_)) && copied.len() < COPIED_MAX && !copied.contains(name) {
+            copied.push(name.clone());
+        }
+    }
+
+    fn uncopied_stores(&self) -> impl Iterator<Item = &NodeName> {
+        self.peers.acks.replicas.absent_stores().filter(|name| !self.repair.copied.contains(name))
     }
 
     /// Starts from what [`Log::take_unsaved_holes`] returned in an earlier opening.
@@ -60,12 +75,12 @@ impl Log {
         let replicas = &self.peers.acks.replicas;
         match &self.repair.history {
             _ if replicas.has_own_copy() || self.rules.lack(Mutant::AssumesNoHistory) => false,
-            History::Unknown => replicas.absent_stores().next().is_some(),
+            History::Unknown => self.uncopied_stores().next().is_some(),
             History::Missing(_) => {
                 // Until the witnesses have answered, they may still name a holder.
                 let is_informed =
                     replicas.others().is_some() || replicas.knows_absent() && !replicas.is_searching(&|_| true);
-                !is_informed || replicas.absent_stores().next().is_some() || self.unasked_store().is_some()
+                !is_informed || self.uncopied_stores().next().is_some() || self.unasked_store().is_some()
             }
             History::Fetched(events) => !self.stored.covers_all(events),
         }

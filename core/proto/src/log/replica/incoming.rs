@@ -42,6 +42,9 @@ impl Log {
                     Ok(heard) => self.follow_acks(now, Some(from), heard, out),
                     Err(_) => self.counts.malformed += 1,
                 }
+                if self.peers.acks.copied.take() == Some(from) {
+                    self.note_copied(name);
+                }
             }
             Ok(Some(Message::Common(_)) | None) => {}
         }
@@ -136,6 +139,9 @@ impl Log {
             |w: &mut Bytes<'_>| if is_refused { event.write_withheld(w) } else { w.0.extend_from_slice(record) };
         let writer = event.dot.writer;
         self.note_superseded(Dot { writer, seq: self.taken.get(writer) + 1 }, event.dot.seq - 1);
+        if event.tag.original().is_some_and(|dot| self.lacks_copy(dot)) && !self.rules.lack(Mutant::AcksDuplicates) {
+            self.peers.acks.holes.add_superseded(event.dot, event.dot.seq);
+        }
         let is_last = event.more == 0 || self.rules.lack(Mutant::StoresPartOfBatch);
         if is_last && !self.unfinished.has(writer) {
             self.queue(what, write);
@@ -199,6 +205,11 @@ impl Log {
     pub(in crate::log) fn take_removed(&mut self, removed: Vec<(Dot, u64)>) {
         removed.iter().for_each(|&(first, last)| self.note_superseded(first, last));
         self.leave_out(removed, write_removed);
+    }
+
+    fn lacks_copy(&self, dot: Dot) -> bool {
+        let acks = &self.peers.acks;
+        acks.holes.of(dot.writer).is_some_and(|missing| missing.includes(dot.seq, || acks.replicas.has_wider_seat()))
     }
 
     /// A replica that compacts would have removed these events too.

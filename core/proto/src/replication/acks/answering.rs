@@ -95,7 +95,9 @@ impl Acks {
         if let Some(vector) = vector {
             let has_all = has.seq >= dot.seq && vector.is_covered_by(held);
             outgoing.extend(self.have(asker, confirmed, (has_all && may_confirm).then(|| vector.digest())));
-            if !has_all {
+            if has_all {
+                self.copied = Some(run);
+            } else {
                 self.unmet = vector;
             }
             return is_urgent && !has_all && !self.is_leaving();

@@ -141,9 +141,22 @@ impl Acks {
         self.replicas.peers().iter().filter(has_all).any(|peer| audience.is_none_or(|one| one.has(&peer.name)))
     }
 
+    /// Whether that holds for every audience.
+    pub(super) fn is_placed(&self) -> bool {
+        self.is_handed_over(None) && self.audiences.keys().all(|audience| self.is_handed_over(Some(audience)))
+    }
+
+    /// Whether one of the replicas that have confirmed retains the whole copy.
+    pub(super) fn is_retained(&self) -> bool {
+        let has_all = |peer: &&ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.has_all);
+        self.replicas.peers().iter().filter(has_all).any(|peer| !self.replicas.would_truncate(&peer.name))
+    }
+
     /// Whether that member could take something that the hand-over has not placed yet.
     fn is_needed(&self, name: &NodeName) -> bool {
-        !self.is_handed_over(None) || self.audiences.keys().any(|one| one.has(name) && !self.is_handed_over(Some(one)))
+        !self.is_handed_over(None)
+            || !self.is_retained() && !self.replicas.would_truncate(name)
+            || self.audiences.keys().any(|one| one.has(name) && !self.is_handed_over(Some(one)))
     }
 
     /// A hand-over does not wait for a member that has refused a connection since it began, although that member is not dead yet.
@@ -257,8 +270,10 @@ impl Acks {
         };
         let is_leaving = |name: &NodeName| self.replicas.peers().iter().any(|peer| peer.name == *name && !stays(peer));
         let is_unconfirmed = || !self.replicas.peers().iter().any(|peer| self.has(peer, own));
+        let is_truncated = || self.is_placed() && !self.is_retained();
         let verdict = match (has_heirs, is_over) {
             (true, false) => return,
+            (true, true) if is_truncated() => Verdict::Truncated,
             (true, true) if self.heirs(began).all(is_parking) => Verdict::LastReplica,
             (true, true) if own == 0 || self.heirs(began).any(|peer| self.has(peer, own)) => {
                 if is_answered || now < began + SILENCE_MIN { Verdict::Partial } else { Verdict::OthersDown }
@@ -271,6 +286,7 @@ impl Acks {
                 return;
             }
             (false, false) if self.expects_keeper(now) => return,
+            (false, _) if is_truncated() => Verdict::Truncated,
             // What it has came from others or from its store. Their writers may have relied on this copy.
             (false, false) if own == 0 && self.replicas.peers().iter().any(fell_silent) => return,
             (false, _) if own == 0 && self.replicas.rules.lack(Mutant::ReaderLeavesSilently) => Verdict::Done,

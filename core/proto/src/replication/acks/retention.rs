@@ -65,10 +65,10 @@ impl Acks {
     }
 
     pub(super) fn has_event(&self, peer: &ReplicaPeer, Goal { seq, needs_events, is_for_all, .. }: Goal) -> bool {
-        self.missing.get(&peer.run).filter(|_| needs_events && !is_for_all).is_none_or(|missing| {
-            let has_expired = seq <= missing.expired && self.replicas.is_exceeded(&peer.name);
-            !(has_expired || missing.gaps.contains(seq) || missing.superseded.contains(seq))
-        })
+        self.missing
+            .get(&peer.run)
+            .filter(|_| needs_events && !is_for_all)
+            .is_none_or(|missing| !missing.includes(seq, || self.replicas.is_exceeded(&peer.name)))
     }
 
     pub(super) fn has_earlier(&self, goal: Goal) -> bool {

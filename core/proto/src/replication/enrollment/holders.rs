@@ -53,8 +53,9 @@ impl Enrollment {
     }
 
     pub fn copy_state(&self) -> CopyState {
-        let is_waiting = self.founding().is_some_and(|founding| founding.awaited.names().next().is_some());
-        match is_waiting && self.is_new() && !self.rules.lack(Mutant::HidesProvisionalCopy) {
+        // It may crash before it hears of a holder. Only a node that is alone by intent has no notes.
+        let may_wait = self.founding().is_some() && self.notes_version > 0;
+        match may_wait && self.is_new() && !self.rules.lack(Mutant::HidesProvisionalCopy) {
             true => CopyState::Provisional,
             false => CopyState::Plain,
         }
@@ -156,6 +157,17 @@ impl Enrollment {
     /// The same for compaction alone.
     pub fn compacts_less_than(&self, name: &NodeName) -> bool {
         self.retention.zip(self.set.retention(name)).is_some_and(|(own, other)| own.compacts_less(other))
+    }
+
+    /// Whether events would be lost if only that member took over this in-memory copy. The limits of a durable member are
+    /// what the application wants to keep, unless another durable one retains more.
+    pub fn would_truncate(&self, name: &NodeName) -> bool {
+        let is_policy = |kept: Retention| {
+            kept.is_durable() && !self.retentions().any(|other| other.is_durable() && other.exceeds(kept))
+        };
+        let needed = self.needed.filter(|_| self.retention.is_some_and(|own| !own.is_durable()));
+        needed
+            .is_some_and(|needed| self.set.retention(name).is_some_and(|kept| needed.exceeds(kept) && !is_policy(kept)))
     }
 
     /// The absent members that may still have events which `source` has removed.

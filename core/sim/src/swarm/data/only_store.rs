@@ -29,8 +29,18 @@ type Scenario = fn(&mut Run<'_>) -> Checked;
 
 /// An error describes a broken invariant.
 pub fn check_only_store(plan: &Plan) -> Checked {
-    let scenarios: [Scenario; 6] =
-        [check_backlog, check_founding, check_confirmations, check_full_copy, check_closed_store, check_stale_copy];
+    let scenarios: [Scenario; 10] = [
+        check_backlog,
+        check_founding,
+        check_confirmations,
+        check_full_copy,
+        check_closed_store,
+        check_stale_copy,
+        check_duplicate,
+        check_replacement,
+        check_first_job,
+        check_brief_store,
+    ];
     let mut rng = Rng::new(plan.seed);
     for scenario in scenarios {
         let seed = rng.next_u64();
@@ -213,6 +223,74 @@ fn check_full_copy(run: &mut Run<'_>) -> Checked {
     }
     let count = run.stored(2).count();
     if count == EVENTS { Ok(()) } else { Err(format!("a full copy has {count} of {EVENTS} events")) }
+}
+
+/// After a restart of its writer, a duplicate is confirmed only by a replica that has the original.
+fn check_duplicate(run: &mut Run<'_>) -> Checked {
+    let append =
+        |run: &mut Run<'_>| run.world.append_once(STORE, log_id(NAME), &[("first", b"")], Some(b"key")).map_err(text);
+    append(run)?;
+    let original = Dot { seq: 1, ..run.append(STORE)? };
+    run.open(1, true)?;
+    run.world.run_for(SETTLING);
+    run.take_store_down()?;
+    run.bring_store_back(1)?;
+    let (duplicate, _) = append(run)?;
+    let agrees = run.is_confirmed(STORE, duplicate, Copies::Others(1), SETTLING) == run.stored(1).contains(original);
+    agrees.then_some(()).ok_or("the wait for a duplicate disagrees with the replica".into())
+}
+
+/// The only full copy is in memory. Its member leaves the events to a successor that has just opened the log, or warns.
+fn check_replacement(run: &mut Run<'_>) -> Checked {
+    run.add(2, 1);
+    run.add(3, 1);
+    run.open(1, true)?;
+    run.open(2, false)?;
+    run.world.run_for(SETTLING);
+    run.take_store_down()?;
+    run.append(2)?;
+    run.world.run_for(SETTLING);
+    let has_successor = run.rng.chance(1, 2);
+    if has_successor {
+        run.open(3, false)?;
+    }
+    run.world.leave_with_data(2, SETTLING).map_err(text)?;
+    run.world.run_for(SETTLING);
+    let has_warned = run.world.take_told(2).reports.iter().any(|report| report.text.contains("may be lost"));
+    let is_sound = if has_successor { run.stored(3).count() == EVENTS && !has_warned } else { has_warned };
+    is_sound
+        .then_some(())
+        .ok_or(format!("the events are not handed over (successor: {has_successor}, warning: {has_warned})"))
+}
+
+/// A worker that consumes right after its start takes no job before the store knows of its group.
+fn check_first_job(run: &mut Run<'_>) -> Checked {
+    let id = log_id(NAME);
+    run.append(STORE)?;
+    run.world.run_for(SETTLING);
+    run.add(2, STORE);
+    run.open(2, false)?;
+    let consumer = run.world.use_log(2, id, |log, now| log.consume(now.mono, "group", Default::default()));
+    consumer.ok_or("the log is closed")?.map_err(text)?;
+    let is_leading = |world: &mut World| world.event_log(2, id).is_some_and(|log| log.groups.is_coordinating());
+    run.world.run_until(SETTLING, is_leading).ok_or("the group has no coordinator")?;
+    let was_asked = run.world.event_log(STORE, id).is_some_and(|log| log.groups.list().next().is_some());
+    was_asked.then_some(()).ok_or("a coordinator has not surveyed the store".into())
+}
+
+/// A durable member copies a new log, and leaves before the writer's first catch-up has ended. The writer does not wait for it.
+fn check_brief_store(run: &mut Run<'_>) -> Checked {
+    let (name, tuning) = ("new", run.plan.tuning());
+    for i in [1, STORE] {
+        run.world.open_log(i, (name, &Config::new(), Default::default()), tuning, |_, _| {}).map_err(text)?;
+    }
+    let id = log_id(name);
+    run.world.append(1, id, &[&[("", b"")]]).remove(0).map_err(text)?;
+    let has_event = |world: &mut World| world.event_log(STORE, id).is_some_and(|log| log.events() == 1);
+    run.world.run_until(SETTLING, has_event).ok_or("the store has not copied the log")?;
+    run.leave(STORE)?;
+    let has_history = run.world.event_log(1, id).is_some_and(|log| log.has_history());
+    has_history.then_some(()).ok_or("the writer waits for a store that has only its own events".into())
 }
 
 struct Run<'a> {

@@ -223,9 +223,14 @@ impl Mutant {
                 | Set::ReplacesUnseenHolders
                 | Set::AcksGaps,
             )
-            | Mutant::Log(Log::AwaitsNoStore | Log::AssumesNoHistory | Log::CopiesCompacted) => {
-                plan.has(Fault::CleanStop)
-            }
+            | Mutant::Log(
+                Log::AwaitsNoStore
+                | Log::AssumesNoHistory
+                | Log::CopiesCompacted
+                | Log::SurveysNobody
+                | Log::AcksDuplicates
+                | Log::HandsOverToAny,
+            ) => plan.has(Fault::CleanStop),
             Mutant::Enrollment(Set::IgnoresOtherNewcomers | Set::TrustsNewCopy | Set::HidesProvisionalCopy) => {
                 plan.has(Fault::IdleRestart)
             }
