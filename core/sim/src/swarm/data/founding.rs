@@ -35,13 +35,16 @@ struct Run<'a> {
 
 /// An error describes a broken invariant.
 pub fn check_second_set(plan: &Plan) -> Checked {
-    let (world, mut rng) = (World::new(plan.seed), Rng::new(plan.seed));
-    let mut run = Run { plan, world, is_log: rng.chance(1, 2), rng, disks: Vec::new(), story: Vec::new() };
-    run.play().map_err(|failure| format!("{failure} (log: {}): {:?}", run.is_log, run.story))
+    [Run::play, Run::check_hearsay].into_iter().try_for_each(|scenario| {
+        let (world, mut rng) = (World::new(plan.seed), Rng::new(plan.seed));
+        let mut run = Run { plan, world, is_log: rng.chance(1, 2), rng, disks: Vec::new(), story: Vec::new() };
+        run.isolate_keeper()?;
+        scenario(&mut run).map_err(|failure| format!("{failure} (log: {}): {:?}", run.is_log, run.story))
+    })
 }
 
 impl Run<'_> {
-    fn play(&mut self) -> Checked {
+    fn isolate_keeper(&mut self) -> Checked {
         for i in 0..REPLICAS {
             self.add(KEEPER, true);
             self.open(i)?;
@@ -50,6 +53,27 @@ impl Run<'_> {
         self.world.part(&[KEEPER], &[1, 2]);
         self.restart(KEEPER);
         self.add(KEEPER, false);
+        Ok(())
+    }
+
+    /// Only the stored notes of one newcomer still name the keeper, and the next newcomer learns of it from those.
+    fn check_hearsay(&mut self) -> Checked {
+        let [first, root, second] = [1, 2, 3].map(|n| BYSTANDER + n);
+        self.add(KEEPER, true);
+        self.open(first)?;
+        self.check_nobody_founds(SETTLING)?;
+        [KEEPER, BYSTANDER].into_iter().for_each(|i| self.world.kill(i));
+        self.add(root, false);
+        self.restart(first);
+        self.open(first)?;
+        self.world.call(first, |engine, now, out| engine.join(now, &[[address(root)].into()], out)).map_err(text)?;
+        self.check_nobody_founds(SETTLING)?;
+        self.add(root, false);
+        self.open(second)?;
+        self.check_nobody_founds(SETTLING)
+    }
+
+    fn play(&mut self) -> Checked {
         if self.rng.chance(1, 3) {
             self.world.set_network(Network::lossy(0.1)).map_err(text)?;
         }
