@@ -190,6 +190,29 @@ def test_a_wait_for_events_that_the_store_never_got_fails(member, store, ending)
     log.append(b"").wait(1, timeout=30)
 
 
+def test_a_wait_for_all_events_reports_those_lost_in_an_earlier_opening(member, store, tmp_path):
+    options = {"seeds": member.address, "data_dir": tmp_path / "writer", **OPTIONS}
+    process = store()
+    with bruit.Node("writer", **options) as writer:
+        log = writer.log("jobs", keep_bytes="64KiB")
+        log.append(b"").wait(1, timeout=30)
+        process.kill()
+        writer.wait_for(lambda members: len(members.alive) == 2, timeout=60)
+        log.append_all([("", bytes(1000))] * JOBS)
+        until(lambda: writer.stats()["event_log_records"] < JOBS / 2, 30)
+        writer.stop()
+    store()
+    with bruit.Node("writer", **options) as writer:
+        log = writer.log("jobs", keep_bytes="64KiB")
+        # Only the native handle has the wait for event 0, as in C and Rust.
+        native = log.append(b"")._log
+        for _ in range(2):
+            with pytest.raises(bruit.LostError, match="retention has removed"):
+                native.wait(0, 1, 30)
+        log.append(b"")
+        native.wait(0, 1, 30)
+
+
 def test_a_full_copy_waits_for_the_store_instead_of_copying_a_compacted_log(member, store):
     process, compacted = store(JOBS), member.log("jobs", keep_of_topic=1)
     until(lambda: compacted.is_complete and member.stats()["event_log_records"] < JOBS / 2, 30)

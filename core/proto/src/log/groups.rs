@@ -318,7 +318,7 @@ impl Log {
 
     fn follow_purges(&mut self) {
         if self.groups.follow_purges() {
-            self.peers.acks.settle(self.groups.purged.get(self.writer()));
+            self.peers.acks.settle_purged(&self.groups.purged);
             self.index.close();
         }
     }

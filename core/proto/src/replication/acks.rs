@@ -9,6 +9,7 @@
 
 mod answering;
 mod leaving;
+mod reopening;
 mod retention;
 
 use alloc::format;
@@ -16,6 +17,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use self::answering::{Asker, Disk};
+use self::reopening::Openings;
 use self::retention::Settled;
 use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, Testimony};
 use super::audience::Audience;
@@ -57,6 +59,7 @@ pub struct Acks {
     /// The own events that each replica of a log has passed without a copy.
     missing: SortedMap<RunId, Missing>,
     settled: Settled,
+    openings: Openings,
     /// What another replica has last asked for in vain, for example before it left.
     pub unmet: Frontier,
     /// The last replica that asked about its whole copy, and found it here.
@@ -163,6 +166,7 @@ impl Acks {
             holes: Holes::default(),
             missing: SortedMap::new(),
             settled: Settled::default(),
+            openings: Openings::default(),
             unmet: Frontier::default(),
             copied: None,
             waits: SortedMap::new(),
@@ -354,6 +358,7 @@ impl Acks {
     fn meets(&self, peer: &ReplicaPeer, goal: Goal) -> bool {
         let holder = self.holder(peer).filter(|holder| !holder.is_leaving && self.has_event(peer, goal));
         holder
+            .filter(|_| self.has_passed_openings(peer, goal))
             .is_some_and(|holder| self.suffices(if goal.is_durable { holder.on_disk } else { holder.in_memory }, goal))
     }
 
@@ -382,7 +387,7 @@ impl Acks {
     fn on_confirmed(&mut self, goal: Goal) {
         // A majority can consist of this replica alone.
         if goal.needs_events && self.replicas.live().any(|peer| self.meets(peer, goal)) {
-            self.settle(goal.seq);
+            self.settle(goal);
         }
     }
 
@@ -425,6 +430,7 @@ impl Acks {
             self.question(seq, Question { vector, is_urgent, is_durable: goal.is_durable, ..Question::default() });
         for peer in self.replicas.live().filter(|peer| !self.meets(peer, goal)) {
             outgoing.push(Outgoing { to: peer.run, bytes: bytes.clone(), may_be_lost: !goal.is_total });
+            self.ask_about_openings(peer.run, goal, outgoing);
         }
     }
 
@@ -462,6 +468,9 @@ impl Acks {
         let openings: SortedMap<RunId, Writer> = peers.iter().map(|peer| (peer.run, peer.writer)).collect();
         self.holders.retain(|run, holder| openings.get(run) == Some(&holder.writer));
         self.missing.retain(|run, _| self.holders.contains_key(run));
+        for opening in &mut self.openings.earlier {
+            opening.answers.retain(|run, _| self.holders.contains_key(run));
+        }
         let before = self.replicas.live().count();
         self.replicas.set_peers(now.mono, peers);
         if self.replicas.live().count() > before {
@@ -561,15 +570,19 @@ impl Acks {
     ) {
         let Some(peer) = self.replicas.peers().iter().find(|peer| peer.run == from) else { return };
         let writer = peer.writer;
+        let earlier = self.openings.earlier.iter_mut().find(|opening| opening.settled.writer == dot.writer);
         let upto = match self.origin {
             Some(origin) if origin.writer == dot.writer => dot.seq.saturating_sub(origin.seq),
-            _ if dot.writer == self.writer => 0,
+            _ if dot.writer == self.writer || earlier.as_ref().is_some_and(|opening| opening.last <= dot.seq) => 0,
             _ => return,
         };
         if answer.as_ref().is_some_and(|answer| answer.writer != writer.get()) {
             return;
         }
-        missing.into_iter().for_each(|missing| self.missing.entry(from).or_default().merge(missing));
+        match earlier {
+            Some(opening) => opening.answers.entry(from).or_default().merge(missing.unwrap_or_default()),
+            None => missing.into_iter().for_each(|missing| self.missing.entry(from).or_default().merge(missing)),
+        }
         let stays = answer.as_ref().is_none_or(|answer| !answer.is_leaving);
         if upto > self.confirmed_upto && stays && self.own_audiences(upto).all(|audience| audience.has(&peer.name)) {
             self.confirmed_upto = upto;

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::ack_messages;
+use super::ack_messages::{self, Frontier};
 use super::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::SortedMap;
 
@@ -19,6 +19,8 @@ pub struct Holes {
     pub expired: VersionVector,
     /// It opened while the only store was away, and has not fetched the earlier events since.
     pub lacks_history: bool,
+    /// This node's openings that may have unconfirmed events, each with its last settled one.
+    pub unsettled: Frontier,
     pub is_unsaved: bool,
 }
 
@@ -43,16 +45,18 @@ impl Holes {
         Holes {
             never_stored,
             expired,
-            lacks_history: matches!(ack_messages::read(rest), Ok(Some(()))),
+            lacks_history: rest.first() == Some(&1),
+            unsettled: rest.get(1..).and_then(|rest| ack_messages::read(rest).ok()?).unwrap_or_default(),
             is_unsaved: false,
         }
     }
 
     pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let all = self.never_stored.iter().map(|(writer, missing)| (writer.get(), missing));
-        let record =
+        let mut record =
             core::mem::take(&mut self.is_unsaved).then(|| ack_messages::append(Vec::new(), &Vec::from_iter(all)))?;
-        Some(if self.lacks_history { ack_messages::append(record, &()) } else { record })
+        record.push(self.lacks_history.into());
+        Some(ack_messages::append(record, &self.unsettled))
     }
 
     pub fn add_gap(&mut self, first: Dot, last: u64) {

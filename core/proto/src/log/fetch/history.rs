@@ -53,6 +53,8 @@ impl Log {
     /// Starts from what [`Log::take_unsaved_holes`] returned in an earlier opening.
     pub fn resume_holes(&mut self, stored: &[u8]) {
         self.peers.acks.holes = Holes::load(stored, self.floor().clone());
+        self.peers.acks.resume_openings(&self.stored);
+        self.peers.acks.settle_purged(&self.groups.purged);
         if self.peers.acks.holes.lacks_history {
             self.peers.acks.replicas.is_partial = true;
             self.repair.history = History::Missing(SortedSet::default());
@@ -61,6 +63,9 @@ impl Log {
 
     /// The record of what this replica lacks, if it has changed.
     pub fn take_unsaved_holes(&mut self) -> Option<Vec<u8>> {
+        if self.taken.get(self.writer()) > 0 {
+            self.peers.acks.note_opening();
+        }
         let before = self.peers.acks.holes.lacks_history;
         let now = match self.repair.history {
             History::Fetched(_) => before && self.lacks_history(),

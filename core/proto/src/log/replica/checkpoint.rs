@@ -9,7 +9,7 @@ use crate::log::positions::POSITIONS;
 use crate::log::recovery::{self, Mark};
 use crate::log::retention::{Keep, MEMORY_BYTES};
 use crate::log::total_order::ORDER;
-use crate::replication::version_vector::{Dot, VersionVector};
+use crate::replication::version_vector::VersionVector;
 use crate::sorted::sort;
 use crate::time::Now;
 
@@ -60,8 +60,7 @@ impl Log {
     /// Where the own events begin that a wait still needs. They stay unless the log has outgrown `keep_bytes` by [`MEMORY_BYTES`].
     fn first_awaited(&self) -> Option<u64> {
         let has_room = self.size().1 < self.settings.keep.bytes.saturating_add(MEMORY_BYTES);
-        let (seq, mut settled) = (self.peers.acks.awaited_after().filter(|_| has_room)?, self.stored.clone());
-        settled.set(Dot { writer: self.writer(), seq });
+        let settled = self.peers.acks.without_awaited(&self.stored).filter(|_| has_room)?;
         self.index.first_unknown(&settled, 0)
     }
 

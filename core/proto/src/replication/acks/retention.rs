@@ -5,8 +5,14 @@
 
 use alloc::vec::Vec;
 
+use super::super::holes::Missing;
 use super::super::peers::{Copies, ReplicaPeer};
+use super::super::version_vector::{Dot, VersionVector};
+use super::reopening::Opening;
 use super::{Acks, Goal};
+
+/// The last event of a writer that a replica has passed, and those of which it has no copy. `None` before its answer.
+type Passed<'a> = Option<(u64, Option<&'a Missing>)>;
 
 /// Which own events later waits need not cover.
 #[derive(Debug, Default)]
@@ -19,19 +25,34 @@ pub(super) struct Settled {
 }
 
 impl Acks {
-    /// The own events up to here are confirmed or purged.
-    pub fn settle(&mut self, seq: u64) {
-        self.settled.upto = self.settled.upto.max(seq);
+    /// Another replica has confirmed the goal.
+    pub(super) fn settle(&mut self, goal: Goal) {
+        self.settled.upto = self.settled.upto.max(goal.seq);
+        if !self.openings_of(goal).is_empty() {
+            self.openings.earlier.clear();
+            self.save_openings();
+        }
     }
 
-    /// While the application waits, retention spares the own events after this one.
-    pub fn awaited_after(&self) -> Option<u64> {
-        self.waits.values().filter(|goal| goal.needs_events).map(|goal| self.settled_before(goal.seq)).min()
+    pub fn settle_purged(&mut self, purged: &VersionVector) {
+        self.settled.upto = self.settled.upto.max(purged.get(self.writer));
+        for Opening { settled, .. } in &mut self.openings.earlier {
+            settled.seq = settled.seq.max(purged.get(settled.writer));
+        }
+    }
+
+    /// `stored` without the own events that retention must spare. `None` unless the application waits.
+    pub fn without_awaited(&self, stored: &VersionVector) -> Option<VersionVector> {
+        let goals = self.waits.values().filter(|goal| goal.needs_events);
+        let (seq, mut rest) = (goals.clone().map(|goal| self.settled_before(goal.seq)).min()?, stored.clone());
+        rest.set(Dot { writer: self.writer, seq });
+        goals.flat_map(|goal| self.openings_of(*goal)).for_each(|opening| rest.set(opening.settled));
+        Some(rest)
     }
 
     /// Ends the waits that can never succeed, and returns them. `last`: this opening's last event.
     pub fn take_failed(&mut self, last: u64) -> Vec<u64> {
-        if self.missing.is_empty() {
+        if !self.may_miss_events() {
             return Vec::new();
         }
         let failed = Vec::from_iter(self.waits.iter().filter(|(_, goal)| self.is_hopeless(**goal)).map(|(&id, _)| id));
@@ -43,8 +64,13 @@ impl Acks {
 
     /// The application hears that this goal is [hopeless](Acks::is_hopeless).
     pub fn on_failure(&mut self, goal: Goal, last: u64) {
-        if goal.seq > self.settled.failed_at && !self.has_earlier(goal) {
+        if goal.seq > self.settled.failed_at && !self.has_earlier(Goal { is_total: false, ..goal }) {
             (self.settled.failed_at, self.settled.before_failure) = (last, self.settled.upto);
+            self.holes.is_unsaved = true;
+        }
+        if self.openings.failed_at.is_none() && !self.has_earlier(Goal { seq: 0, ..goal }) {
+            self.openings.failed_at = Some(last);
+            self.save_openings();
         }
     }
 
@@ -52,9 +78,9 @@ impl Acks {
     pub fn is_hopeless(&self, goal: Goal) -> bool {
         let is_out_of_reach = |peer| self.has(peer, goal.seq) && !self.has_event(peer, goal);
         let (live, replicas) = (self.replicas.live(), &self.replicas);
-        let have_all_answered =
-            || replicas.absent().next().is_none() && live.clone().all(|peer| self.has(peer, goal.seq));
-        !self.missing.is_empty()
+        let has_answered = |peer| self.has(peer, goal.seq) && self.has_passed_openings(peer, goal);
+        let have_all_answered = || replicas.absent().next().is_none() && live.clone().all(has_answered);
+        self.may_miss_events()
             && (goal.copies == Copies::All && live.clone().any(is_out_of_reach)
                 || self.is_short_of_events(goal) && have_all_answered())
     }
@@ -72,27 +98,40 @@ impl Acks {
     }
 
     pub(super) fn has_earlier(&self, goal: Goal) -> bool {
-        if self.missing.is_empty() || !goal.needs_events || !self.replicas.has_wider_seat() {
+        if !self.may_miss_events() || !goal.needs_events || !self.replicas.has_wider_seat() {
             return true;
         }
+        let answer = |peer: &ReplicaPeer| Some((self.holder(peer)?.in_memory.upto, self.missing.get(&peer.run)));
+        (self.missing.is_empty() || self.are_stored(self.settled_before(goal.seq), goal.seq, &answer))
+            && self.openings_of(goal).iter().all(|Opening { settled, last, answers }| {
+                let answer = |peer: &ReplicaPeer| answers.get(&peer.run).map(|missing| (*last, Some(missing)));
+                answers.is_empty() || self.are_stored(settled.seq, *last, &answer)
+            })
+    }
+
+    fn may_miss_events(&self) -> bool {
+        !self.missing.is_empty() || !self.openings.earlier.is_empty()
+    }
+
+    /// Whether each event of one writer, after `stored` and up to `last`, is at some live replica.
+    fn are_stored<'a>(&self, mut stored: u64, last: u64, answer: &dyn Fn(&ReplicaPeer) -> Passed<'a>) -> bool {
         // The last of the consecutive events that a replica has from `first` on.
         let run_from = |first: u64, peer: &ReplicaPeer| {
-            let upto = self.holder(peer)?.in_memory.upto;
-            let Some(missing) = self.missing.get(&peer.run) else { return Some(upto) };
+            let (upto, missing) = answer(peer)?;
+            let Some(missing) = missing else { return Some(upto) };
             let has_expired = first <= missing.expired && self.replicas.is_exceeded(&peer.name);
             (!has_expired).then(|| missing.gaps.first_from(first).map_or(upto, |gap| upto.min(gap - 1)))
         };
-        let mut stored = self.settled_before(goal.seq);
-        while stored < goal.seq {
+        while stored < last {
             match self.replicas.live().filter_map(|peer| run_from(stored + 1, peer)).max() {
-                Some(last) if last > stored => stored = last,
+                Some(end) if end > stored => stored = end,
                 _ => return false,
             }
         }
         true
     }
 
-    fn settled_before(&self, seq: u64) -> u64 {
+    pub(super) fn settled_before(&self, seq: u64) -> u64 {
         let Settled { upto, failed_at, before_failure } = self.settled;
         if seq > failed_at { upto.max(failed_at) } else { before_failure }
     }

@@ -29,7 +29,7 @@ type Scenario = fn(&mut Run<'_>) -> Checked;
 
 /// An error describes a broken invariant.
 pub fn check_only_store(plan: &Plan) -> Checked {
-    let scenarios: [Scenario; 10] = [
+    let scenarios: [Scenario; 11] = [
         check_backlog,
         check_founding,
         check_confirmations,
@@ -40,6 +40,7 @@ pub fn check_only_store(plan: &Plan) -> Checked {
         check_replacement,
         check_first_job,
         check_brief_store,
+        check_reopened_writer,
     ];
     let mut rng = Rng::new(plan.seed);
     for scenario in scenarios {
@@ -291,6 +292,47 @@ fn check_brief_store(run: &mut Run<'_>) -> Checked {
     run.leave(STORE)?;
     let has_history = run.world.event_log(1, id).is_some_and(|log| log.has_history());
     has_history.then_some(()).ok_or("the writer waits for a store that has only its own events".into())
+}
+
+/// After restarts of the writer, a wait for all of its events succeeds only if the store has them. A loss blocks no later wait.
+fn check_reopened_writer(run: &mut Run<'_>) -> Checked {
+    let (disk, mut options) = (Disk::new(run.plan.seed), Config::new());
+    options.keep_events = [10, 1000][run.rng.index(2)];
+    let open = |run: &mut Run<'_>| {
+        run.world.attach_disk(1, &disk);
+        run.world.open_log(1, (NAME, &options, Default::default()), run.plan.tuning(), |_, _| {}).map_err(text)?;
+        run.world.run_for(SETTLING);
+        Checked::Ok(())
+    };
+    let restart = |run: &mut Run<'_>| {
+        run.world.kill(1);
+        disk.kill_program();
+        run.world.restart(1, None);
+        run.boot(1);
+        open(run)
+    };
+    open(run)?;
+    run.take_store_down()?;
+    let rounds = 1 + run.rng.below(2);
+    for _ in 0..rounds {
+        run.append(1)?;
+        run.world.run_for(SETTLING * run.rng.below(2) as u32);
+        restart(run)?;
+    }
+    run.bring_store_back(1)?;
+    let count = run.stored(STORE).count();
+    if run.is_confirmed(1, 0, Copies::Others(1), SETTLING) != (count == rounds * EVENTS) {
+        return Err(format!(
+            "the wait for {} earlier events disagrees with the store, which has {count}",
+            rounds * EVENTS
+        ));
+    }
+    if run.rng.chance(1, 2) {
+        restart(run)?;
+    } else {
+        run.append(1)?;
+    }
+    run.is_confirmed(1, 0, Copies::Others(1), SETTLING).then_some(()).ok_or("later waits fail too".into())
 }
 
 struct Run<'a> {
