@@ -14,7 +14,7 @@ use crate::wire::cache::{Message, VALUE_MAX, Value};
 use crate::wire::cursor::Writer;
 
 /// Chosen: copying one takes microseconds.
-const SEGMENT: usize = 60 << 10;
+const SEGMENT: u64 = 60 << 10;
 /// With its headers, this fits the default `datagram_max`.
 const DATAGRAM: u64 = 1200;
 const WINDOW: u64 = 512 << 10;
@@ -61,6 +61,10 @@ impl Sender {
         self.end - self.acked > BACKLOG_MAX
     }
 
+    pub fn bytes_in_lanes(&self) -> u64 {
+        self.sent - self.acked
+    }
+
     /// The offset and the way of the next segment, if one may be sent.
     pub fn next(&self, may_use_datagram: bool, window: u64) -> Option<(u64, Via)> {
         if may_use_datagram && self.end - self.acked <= DATAGRAM {
@@ -75,9 +79,10 @@ impl Sender {
     }
 
     /// Appends the next segment.
-    pub fn fill(&mut self, (offset, via): (u64, Via), packet: &mut Vec<u8>) {
+    pub fn fill(&mut self, (offset, via): (u64, Via), window: u64, packet: &mut Vec<u8>) {
+        let size = window.saturating_sub(offset - self.acked).clamp(DATAGRAM, SEGMENT) as usize;
         let first = self.queue.partition_point(|(start, ..)| *start <= offset) - 1;
-        let (mut skipped, mut space) = ((offset - self.queue[first].0) as usize, SEGMENT);
+        let (mut skipped, mut space) = ((offset - self.queue[first].0) as usize, size);
         for part in self.queue.range(first..).flat_map(|(_, head, value)| [&head[..], value]) {
             let rest = part.get(skipped..).unwrap_or_default();
             packet.extend_from_slice(&rest[..rest.len().min(space)]);
@@ -86,7 +91,7 @@ impl Sender {
                 break;
             }
         }
-        *if via == Via::Datagram { &mut self.offered } else { &mut self.sent } = offset + (SEGMENT - space) as u64;
+        *if via == Via::Datagram { &mut self.offered } else { &mut self.sent } = offset + (size - space) as u64;
     }
 
     pub fn on_ack(&mut self, offset: u64) {

@@ -147,7 +147,7 @@ impl Link {
                 acked: self.receiver.received,
             };
             let mut bytes = Packet::Segment(header).bytes(cache);
-            segment.into_iter().for_each(|segment| self.sender.fill(segment, &mut bytes));
+            segment.into_iter().for_each(|segment| self.sender.fill(segment, window, &mut bytes));
             // Heartbeats go by datagram only while those arrive.
             let is_optional = !is_needed && now < self.echoed + BEAT * 3 / 2;
             out.send(to, bytes, is_optional || matches!(segment, Some((_, Via::Datagram))));

@@ -167,6 +167,11 @@ impl Cache {
         }
     }
 
+    /// Of the busiest link.
+    pub fn bytes_in_lanes(&self) -> u64 {
+        self.links.values().map(|link| link.sender.bytes_in_lanes()).max().unwrap_or(0)
+    }
+
     pub fn opening(&self) -> u64 {
         self.opening
     }

@@ -175,6 +175,10 @@ impl Engine {
         let version = self.replicas_version();
         let has_new_members = core::mem::replace(&mut self.caches.version, version) != version;
         let is_node_leaving = self.is_closing() && !self.is_awaiting_application();
+        // The caches share half of `send_queue`, and each has a minimum so that none starves. Two always fit.
+        let (half, count) = (self.config.send_queue as u64 / 2, self.caches.open.len() as u64);
+        let load = |cache: &Cache| if count > 2 { cache.bytes_in_lanes() } else { 0 };
+        let mut used: u64 = self.caches.open.values().map(|open| load(&open.cache)).sum();
         let mut next = self.caches.open.keys().next().copied();
         while let Some(id) = next {
             let table = has_new_members.then(|| (self.cache_table(id), self.has_first_view()));
@@ -187,8 +191,10 @@ impl Engine {
             let is_leaving = is_node_leaving || open.handles == 0 && open.parked_until.is_none_or(|at| at <= now.mono);
             let rank = if self.config.cache_standby { Rank::Standby } else { Rank::Owner };
             open.cache.set_rank(if is_leaving { Rank::Leaving } else { rank });
-            open.cache.window = self.config.send_queue as u64 / 4;
+            used = used.saturating_sub(load(&open.cache));
+            open.cache.window = half.saturating_sub(used).clamp(half / 2 / count, half / 2);
             open.cache.step(now.mono, &mut self.caches.out);
+            used += load(&open.cache);
             if is_leaving && (open.cache.has_handed_over() || !open.cache.has_owners() && !self.offer_cache(now, id)) {
                 self.end_cache(now, id, out);
             }

@@ -42,7 +42,11 @@ fn every_mutant_is_caught() {
 /// Segments that overflowed the queue were sent again only after two heartbeats.
 #[test]
 fn a_small_send_queue_does_not_stall_a_large_value() {
-    let (mut world, id) = (World::new(1), CollectionId(7));
+    [1, 8].into_iter().for_each(set_large_values);
+}
+
+fn set_large_values(caches: u64) {
+    let (mut world, ids) = (World::new(1), Vec::from_iter((1..=caches).map(CollectionId)));
     for i in 0..2 {
         let mut config = Config::new();
         config.set("resources", "low").unwrap();
@@ -50,13 +54,18 @@ fn a_small_send_queue_does_not_stall_a_large_value() {
         world.add(&format!("n{i}"), config);
         world.call(i, |engine, now, out| {
             engine.offer_replica_lists();
-            engine.open_cache(now, id, "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
+            for &id in &ids {
+                engine.open_cache(now, id, "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
+            }
         });
     }
     world.run_for(Duration::from_secs(20));
-    assert_eq!(world.engine(0).cache_stats(id).unwrap().members, 2);
-    let set = Operation::new(b"key", Action::Set { ttl: None, if_version: None }, &vec![0; 1_048_000]);
-    world.call(0, |engine, now, out| engine.call_cache(now, id, Some(vec![set]), out)).unwrap();
-    world.run_for(Duration::from_millis(500));
-    assert!(world.take_completions(0).iter().any(|done| matches!(done, Completion::Cached { outcomes: Ok(_), .. })));
+    for &id in &ids {
+        assert_eq!(world.engine(0).cache_stats(id).unwrap().members, 2);
+        let set = Operation::new(b"key", Action::Set { ttl: None, if_version: None }, &vec![0; 1_048_000]);
+        world.call(0, |engine, now, out| engine.call_cache(now, id, Some(vec![set]), out)).unwrap();
+    }
+    world.run_for(Duration::from_millis(400 + 100 * caches));
+    let is_stored = |done: &Completion| matches!(done, Completion::Cached { outcomes: Ok(_), .. });
+    assert_eq!(world.take_completions(0).into_iter().filter(is_stored).count(), ids.len());
 }
