@@ -211,6 +211,44 @@ def test_a_running_group_does_not_displace_the_store_of_a_renamed_sole_voter(tmp
         assert list(x.agreed("config").refresh(30)) == ["k"]
 
 
+def test_renamed_voters_resume_once_their_names_are_restored(tmp_path):
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+        nodes[0].agreed("config").put("k", "v", timeout=30)
+    for old, new in zip("abc", "xyz"):
+        (tmp_path / old).rename(tmp_path / new)
+    with voters(tmp_path, "xyz") as nodes:
+        nodes[0].wait_for(3, timeout=30)
+    for old, new in zip("xyz", "abc"):
+        (tmp_path / old).rename(tmp_path / new)
+    with voters(tmp_path, "abc") as nodes:
+        assert not nodes[0].agreed("config").refresh(30).entry("k").is_old
+
+
+@pytest.mark.parametrize("recovery", ["auto", "manual"])
+def test_remounted_stores_do_not_revive_a_replaced_group(tmp_path, recovery, caplog):
+    def recover(nodes):
+        if recovery == "manual":
+            until(lambda: "call reset_voters" in caplog.text, 30)
+            nodes[0].reset_voters("a", "b", "c", timeout=30)
+        await_votes(nodes)
+
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+    for name in "bc":
+        (tmp_path / name / "raft").rename(tmp_path / f"unmounted-{name}")
+    with voters(tmp_path, "abc", quorum_recovery=recovery) as nodes:
+        recover(nodes)
+        nodes[0].agreed("config").put("k", "v", timeout=30)
+        until(lambda: b"config" in (tmp_path / "a" / "raft").read_bytes(), 30)
+    caplog.clear()
+    for name in "bc":
+        (tmp_path / f"unmounted-{name}").replace(tmp_path / name / "raft")
+    with voters(tmp_path, "abc", quorum_recovery=recovery) as nodes:
+        recover(nodes)
+        assert list(nodes[1].agreed("config").refresh(30)) == ["k"]
+
+
 def test_a_restart_does_not_revive_a_defeated_group(tmp_path, caplog):
     with voters(tmp_path, "a") as (a,), voters(tmp_path, "b") as (b,):
         for node in (a, b):

@@ -215,7 +215,7 @@ impl Health {
             let (cause, remedy) = match (down.is_empty(), engine.roster().group.exists()) {
                 (true, _) => (
                     "all voters are up but have no Raft leader",
-                    "if this lasts, check their network and logs; if most have lost their state, run `bruit voters reset`",
+                    "if this lasts, check their health, network and logs; if most have lost their state for good, run `bruit voters reset`",
                 ),
                 (false, true) => (
                     &*absence,

@@ -160,9 +160,10 @@ impl Group {
         let is_intact = is_known && (fault.is_none() || self.rules.lack(Mutant::TrustsDamage));
         raft!(self, cx, |raft, inner| raft.resume(inner, saved, (log, applied), is_intact));
         (self.machine, self.peers.witness, self.generation) = (machine, witness, self.raft.group());
-        self.flusher = Some(Flusher::new(writes));
+        let is_foreign = matches!(fault, Some(Fault::Foreign(_)));
+        self.flusher.insert(Flusher::new(writes)).dormant = is_foreign.then(|| self.raft.hard_state());
         self.on_new_state();
-        self.is_renamed = matches!(fault, Some(Fault::Foreign(_))) && self.machine.written().next().is_some();
+        self.is_renamed = is_foreign && self.machine.written().next().is_some();
         // The store does not say which keys were ever claimed.
         if self.with_tail().is_used() {
             self.grants = Grants { keys: !0, top: self.machine.generation(), ..self.grants };

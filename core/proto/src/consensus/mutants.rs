@@ -20,7 +20,7 @@ mutants! {
     RetiresEarly,
     /// A change of the voters begins although most of the new ones are down.
     ChangesWithoutMajority,
-    /// A voter whose seat was removed keeps acting as a voter.
+    /// A voter whose seat was removed, or whose generation was replaced, keeps acting as a voter.
     Clings,
     /// A generation begins although a majority of the last one lives.
     HastyFounder,

@@ -212,7 +212,7 @@ impl Raft {
         }
         // Ignore a request from an earlier generation, because any reply would count in its sender's favour. A reply
         // names the requester's group.
-        if is_request && group < self.group || is_answer && group != self.group {
+        if is_request && (group < self.group || self.is_superseded(group)) || is_answer && group != self.group {
             return None;
         }
         // Raft §5.1: adopt a higher term. Vote requests have their own rules.

@@ -73,6 +73,8 @@ pub struct Verdict {
     pub new_rivals: u64,
     /// Another member is a voter in a group with a working majority.
     pub is_any_working: bool,
+    /// The same for a generation that the followed one has replaced.
+    pub is_ancestor_working: bool,
     /// This member keeps to its stored group, although an unrelated one works.
     pub is_holding_out: bool,
 }
@@ -330,6 +332,7 @@ impl Arbiter {
         for (sighting, status) in evidence.others.iter().filter_map(|s| Some((s, s.status?))) {
             if sighting.is_working() && sighting.roster.group != self.roster.group {
                 self.note_rival(sighting.roster.group, status.grants, verdict);
+                verdict.is_ancestor_working |= sighting.roster.group.is_related(self.roster.group);
                 let pause = status.grants.lease().max(Duration::from_millis(100)) / 2;
                 self.again = crate::time::earliest([self.again, Some(evidence.now + pause)]);
             }

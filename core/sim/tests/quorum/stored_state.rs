@@ -19,10 +19,11 @@ const DECADE_MS: i64 = 3653 * 86_400_000;
 
 type Accident = fn(u64, Option<Mutant>) -> Check;
 
-const ACCIDENTS: [(Accident, Mutant); 8] = [
+const ACCIDENTS: [(Accident, Mutant); 9] = [
     (unusable_directories, Mutant::VotesWithoutStore),
     (stray_group, Mutant::YieldsStoredGroup),
     (defeated_group, Mutant::RevivesDefeatedGroup),
+    (remounted_volumes, Mutant::Clings),
     (renamed_voters, Mutant::IgnoresRenamedStore),
     (dead_new_voter, Mutant::ChangesWithoutMajority),
     (mistaken_reset, Mutant::DropsReplacedKeys),
@@ -119,6 +120,25 @@ fn defeated_group(seed: u64, mutant: Option<Mutant>) -> Check {
     cluster.rejoin(&[0, 1, 2]);
     cluster.join(corrected);
     keeps_key(&mut cluster, corrected)
+}
+
+/// Two voters run on empty directories, and the group starts over from the third. Then their old stores return together.
+fn remounted_volumes(seed: u64, mutant: Option<Mutant>) -> Check {
+    let (mut cluster, mut rng) = with_key(seed, VOTERS, mutant)?;
+    let mut spare = [1, 2].map(Disk::new);
+    let mut swap = |cluster: &mut Cluster, restarted: &[NodeIndex]| {
+        restarted.iter().for_each(|&i| cluster.cut_power(i));
+        cluster.disks[1..3].swap_with_slice(&mut spare);
+        cluster.rejoin(restarted);
+        cluster.world.run_for(secs(30));
+    };
+    swap(&mut cluster, &[1, 2]);
+    cluster.write(CLIENT, b"late", None)?;
+    cluster.world.run_for(secs(2));
+    swap(&mut cluster, &[0, 1, 2][rng.index(2)..]);
+    keeps_key(&mut cluster, CLIENT)?;
+    ensure(cluster.read(1, "late")?.contains_key("late"), "the replaced group serves again")?;
+    ensure((0..3).all(|i| cluster.world.engine(i).is_ready_voter()), "a voter is left out")
 }
 
 /// A sole voter's keys pass to the new voters. Several renamed voters wait for a reset.
@@ -221,6 +241,25 @@ fn a_client_drops_its_cache_after_the_stores_are_restored() -> Check {
     cluster.rejoin(&[0]);
     cluster.world.run_for(LEASE);
     ensure(cluster.read(CLIENT, "k")?.into_keys().eq(["key"]), "the cache is stale")
+}
+
+/// Only the client remembers the reset. It took the restored group for a rival, and got no lock for good.
+#[test]
+fn a_client_tells_restored_voters_that_their_group_was_replaced() -> Check {
+    let (mut cluster, _) = with_key(1, VOTERS, None)?;
+    let backup = cluster.disks[0].back_up(1);
+    [1, 2].into_iter().for_each(|i| cluster.cut_power(i));
+    cluster.world.run_for(secs(60));
+    cluster.world.call(0, |engine, now, out| engine.reset_voters(now, &["n0"], out)).unwrap();
+    keeps_key(&mut cluster, CLIENT)?;
+    cluster.cut_power(0);
+    cluster.disks[0] = backup;
+    cluster.rejoin(&[0]);
+    cluster.world.run_for(secs(5));
+    cluster.rejoin(&[1, 2]);
+    keeps_key(&mut cluster, CLIENT)?;
+    let roster = |i| cluster.world.engine(i).roster();
+    ensure((0..3).all(|i| roster(i) == roster(CLIENT)), "the members follow different groups")
 }
 
 #[test]

@@ -51,6 +51,8 @@ pub struct Flusher {
     is_retry: bool,
     /// The file of this generation is kept when another replaces it.
     pub replaced: Option<Generation>,
+    /// The file has another member's name. It stays as it is until the voter leaves this state or has a message to send.
+    pub dormant: Option<HardState>,
     is_failing: bool,
     /// Since when the next flush has been awaited.
     awaited: Option<Instant>,
@@ -107,8 +109,9 @@ impl Flusher {
 
     /// Schedules the next flush. Call it at the end of every turn.
     pub fn schedule(&mut self, now: Instant, timing: Timing, raft: &Raft, witness: &Witness) {
+        self.dormant.take_if(|hard| *hard != raft.hard_state() || !self.held.is_empty());
         self.stage = match self.stage {
-            _ if !raft.group().exists() => return,
+            _ if !raft.group().exists() || self.dormant.is_some() => return,
             Stage::Clean | Stage::Dirty { .. } if self.is_urgent(raft) || self.wants_image => {
                 Stage::Due { is_announced: false }
             }

@@ -192,10 +192,12 @@ impl Raft {
         voters.len() == self.order.seats.len() && voters.iter().all(|voter| self.order.seats.contains(&voter.seat))
     }
 
-    /// Whether these voters include a majority of this run's last configuration.
+    /// Whether these voters include a majority of this run's last configuration, and can continue with it.
     fn is_survived(&self, voters: &[Voter]) -> bool {
         let is_there = |run| voters.iter().any(|voter| voter.run == run);
-        self.log.configuration().1.is_quorum(is_there) && !self.rules.lack(Mutant::HastyFounder)
+        self.log.configuration().1.is_quorum(is_there)
+            && !self.is_superseded(self.group)
+            && !self.rules.lack(Mutant::HastyFounder)
     }
 
     /// Starts the trial round, which asks all seats whether they would agree.

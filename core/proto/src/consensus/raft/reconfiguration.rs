@@ -114,9 +114,17 @@ impl Raft {
         (self.roster.group, self.roster.change, true) > known
     }
 
-    /// Whether this run's seat was removed. It must then neither disrupt the others nor continue beside them.
+    /// Whether this run's seat was removed, or its generation replaced. It must then neither disrupt the others nor continue
+    /// beside them.
     pub(super) fn is_dismissed(&self) -> bool {
         self.is_outdated() && !self.roster.seats.contains(&self.me.seat) && !self.rules.lack(Mutant::Clings)
+            || self.is_superseded(self.group)
+    }
+
+    /// Whether a later generation has replaced that one. Its stores can still return to their seats, as on remounted volumes.
+    pub(super) fn is_superseded(&self, group: Generation) -> bool {
+        let latest = self.roster.group;
+        latest > group && latest.is_related(group) && !self.rules.lack(Mutant::Clings)
     }
 
     /// The seats whose holders matter to this run.

@@ -54,6 +54,8 @@ pub(super) struct Groups {
     role: Role,
     pub is_any_working: bool,
     pub is_holding_out: bool,
+    /// A replaced generation is serving. Its voters may hear of the successor only from a client.
+    is_ancestor_working: bool,
     /// Marks the store of a suspended voter, so that a restart does not revive its group.
     pub defeat: Option<Box<Flush>>,
     /// What this member has published.
@@ -117,6 +119,7 @@ impl Engine {
             self.views.warn(now, Warning::Rival, || rival_warning(verdict.abandoned.as_ref(), &roster), out);
         }
         self.agreement.groups.is_holding_out = verdict.is_holding_out;
+        self.agreement.groups.is_ancestor_working = verdict.is_ancestor_working;
         if let Some((cause, remedy)) = self.voter_obstacle().filter(|_| self.agreement.has_seat()) {
             self.views.warn(now, Warning::Abstention, || format!("{cause}; {remedy}"), out);
         }
@@ -167,7 +170,7 @@ impl Engine {
             agreement.arbiter.on_own_history(group.raft().group(), group.raft().last_reset(), group.grants());
         }
         let status = agreement.arbiter.status(now.mono, agreement.role());
-        let has_news = agreement.group.is_some() || status.abandoned.is_some();
+        let has_news = agreement.group.is_some() || status.abandoned.is_some() || agreement.groups.is_ancestor_working;
         let roster = Some(agreement.arbiter.roster()).filter(|roster| has_news && roster.group.exists());
         let store =
             agreement.group.as_ref().and_then(|group| group.store()).map(|mark| StoreMark { writes: 0, ..mark });
