@@ -370,6 +370,7 @@ pub unsafe extern "C" fn bruit_data_write(
 /// \return BRUIT_OK, or:
 ///         - BRUIT_E_TIMEOUT: too few members have acknowledged so far, although more may have the write.
 ///         - BRUIT_E_CANCELED: the collection was closed or the node stopped during the call.
+///         - BRUIT_E_LOST: a log's retention removed events before enough members had stored them.
 ///         - BRUIT_E_INVALID: the ticket is unknown.
 ///         - BRUIT_E_STATE: the node is not running.
 ///         - BRUIT_E_NO_QUORUM: no majority of the voters responded.

@@ -114,8 +114,8 @@ impl Opening<'_> {
         };
         let consequence = if replicas.infer_from_writers(writers, &self.member) {
             "no write is confirmed for a majority until another replica answers, or the other writers are forgotten"
-        } else if replicas.is_partial {
-            // It never had a set, and continues as the newcomer that it was.
+        } else if replicas.is_partial || replicas.remembers_others() {
+            // It had not learned the whole set, and continues as the newcomer that it was.
             return;
         } else {
             "unless another replica answers, this node counts as a majority by itself; start the others first"

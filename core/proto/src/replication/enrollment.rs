@@ -249,6 +249,10 @@ impl Enrollment {
         self.set.version() > 0
     }
 
+    pub fn remembers_others(&self) -> bool {
+        self.set.has_others()
+    }
+
     /// Whether another replica has crashed, even if it is no longer in the set.
     pub fn has_seen_crash(&self) -> bool {
         self.crashed.is_some() && !self.rules.lack(Mutant::ForgetsCrash)

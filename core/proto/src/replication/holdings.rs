@@ -105,6 +105,10 @@ impl Retention {
         self.0 & Self::DURABLE != 0
     }
 
+    pub fn is_limited(self) -> bool {
+        Retention::new(true, [u64::MAX; 5]).exceeds(self)
+    }
+
     /// Whether it may keep an event that the other has removed.
     pub fn exceeds(self, other: Retention) -> bool {
         self.exceeds_in_last(5, other)

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::ack_messages::{self, Frontier};
+use super::ack_messages;
 use super::version_vector::{Dot, VersionVector, Writer};
 use crate::sorted::SortedMap;
 
@@ -19,8 +19,8 @@ pub struct Holes {
     pub expired: VersionVector,
     /// It opened while the only store was away, and has not fetched the earlier events since.
     pub lacks_history: bool,
-    /// This node's openings that may have unconfirmed events, each with its last settled one.
-    pub unsettled: Frontier,
+    /// This node's openings that may have unconfirmed events: the writer id, the last settled event, and the retention.
+    pub unsettled: Vec<[u64; 3]>,
     pub is_unsaved: bool,
 }
 

@@ -1,14 +1,15 @@
 //! A wait for all of a node's events covers those of its earlier openings, which had other writer ids.
 //!
-//! While another member retains more, a log stores these ids with its [holes](super::super::holes), and asks about each.
+//! A log that may remove unconfirmed events stores these ids with its [holes](super::super::holes), and asks about each.
 
 use alloc::vec::Vec;
 
 use super::super::ack_messages::{self, Question};
+use super::super::holdings::Retention;
 use super::super::holes::Missing;
 use super::super::messages;
 use super::super::peers::{Outgoing, ReplicaPeer};
-use super::super::version_vector::{Dot, VersionVector};
+use super::super::version_vector::{Dot, VersionVector, Writer};
 use super::{Acks, Goal};
 use crate::id::RunId;
 use crate::sorted::SortedMap;
@@ -31,6 +32,7 @@ pub(super) struct Opening {
     /// The events up to here are confirmed, purged or reported as lost.
     pub settled: Dot,
     pub last: u64,
+    pub retention: Retention,
     /// From the replicas that have passed `last`.
     pub answers: SortedMap<RunId, Missing>,
 }
@@ -38,8 +40,12 @@ pub(super) struct Opening {
 impl Acks {
     /// Call it after loading the holes. `stored`: the events in the store.
     pub fn resume_openings(&mut self, stored: &VersionVector) {
-        let open = |settled: Dot| Opening { settled, last: stored.get(settled.writer), answers: SortedMap::new() };
-        self.openings.earlier = self.holes.unsettled.dots().map(open).filter(|it| it.settled.seq < it.last).collect();
+        let open = |&[writer, seq, retention]: &[u64; 3]| {
+            let (writer, retention) = (Writer::new(writer)?, Retention::from_bits(retention)?);
+            let last = Some(stored.get(writer)).filter(|&last| seq < last)?;
+            Some(Opening { settled: Dot { writer, seq }, last, retention, answers: SortedMap::new() })
+        };
+        self.openings.earlier = self.holes.unsettled.iter().filter_map(open).collect();
     }
 
     /// Call it before the holes are saved, once this opening has an event. Progress is only saved at the close, or along with
@@ -48,7 +54,11 @@ impl Acks {
         let settled = self.settled_before(u64::MAX);
         let is_due = match self.openings.saved {
             Some(saved) => saved < settled && (self.hand_over.is_some() || self.holes.is_unsaved),
-            None => self.replicas.has_wider_seat(),
+            // A store may be unknown yet, and an operator may lower the limits during an outage.
+            None => self
+                .replicas
+                .retention
+                .is_some_and(|own| own.is_durable() && (own.is_limited() || self.replicas.absent().next().is_some())),
         };
         if is_due {
             self.openings.saved = Some(settled);
@@ -59,8 +69,9 @@ impl Acks {
     pub(super) fn save_openings(&mut self) {
         let Openings { earlier, failed_at, saved } = &self.openings;
         let kept = earlier.iter().skip(earlier.len().saturating_sub(OPENINGS_MAX - 1)).filter(|_| failed_at.is_none());
-        let current = saved.map(|seq| Dot { writer: self.writer, seq });
-        self.holes.unsettled = kept.map(|opening| opening.settled).chain(current).collect();
+        let current = saved.map(|seq| Dot { writer: self.writer, seq }).zip(self.replicas.retention);
+        let all = kept.map(|opening| (opening.settled, opening.retention)).chain(current);
+        self.holes.unsettled = all.map(|(dot, retention)| [dot.writer.get(), dot.seq, retention.bits()]).collect();
         self.holes.is_unsaved = true;
     }
 

@@ -98,14 +98,16 @@ impl Acks {
     }
 
     pub(super) fn has_earlier(&self, goal: Goal) -> bool {
-        if !self.may_miss_events() || !goal.needs_events || !self.replicas.has_wider_seat() {
+        if !self.may_miss_events() || !goal.needs_events {
             return true;
         }
+        let is_exceeded = self.replicas.has_wider_seat();
         let answer = |peer: &ReplicaPeer| Some((self.holder(peer)?.in_memory.upto, self.missing.get(&peer.run)));
-        (self.missing.is_empty() || self.are_stored(self.settled_before(goal.seq), goal.seq, &answer))
-            && self.openings_of(goal).iter().all(|Opening { settled, last, answers }| {
+        (self.missing.is_empty() || !is_exceeded || self.are_stored(self.settled_before(goal.seq), goal.seq, &answer))
+            && self.openings_of(goal).iter().all(|Opening { settled, last, retention, answers }| {
                 let answer = |peer: &ReplicaPeer| answers.get(&peer.run).map(|missing| (*last, Some(missing)));
-                answers.is_empty() || self.are_stored(settled.seq, *last, &answer)
+                let is_exceeded = is_exceeded || self.replicas.has_seat_beyond(*retention);
+                answers.is_empty() || !is_exceeded || self.are_stored(settled.seq, *last, &answer)
             })
     }
 

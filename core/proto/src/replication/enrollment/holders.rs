@@ -187,7 +187,11 @@ impl Enrollment {
 
     /// The same for this replica.
     pub fn has_wider_seat(&self) -> bool {
-        self.retentions().any(|other| exceeds(Some(other), self.retention))
+        self.retention.is_some_and(|own| self.has_seat_beyond(own))
+    }
+
+    pub fn has_seat_beyond(&self, retention: Retention) -> bool {
+        self.retentions().any(|other| other.exceeds(retention))
     }
 
     /// Whether events that this replica has compacted may exist elsewhere.

@@ -296,28 +296,37 @@ fn check_brief_store(run: &mut Run<'_>) -> Checked {
 
 /// After restarts of the writer, a wait for all of its events succeeds only if the store has them. A loss blocks no later wait.
 fn check_reopened_writer(run: &mut Run<'_>) -> Checked {
-    let (disk, mut options) = (Disk::new(run.plan.seed), Config::new());
-    options.keep_events = [10, 1000][run.rng.index(2)];
-    let open = |run: &mut Run<'_>| {
+    let (disk, limit) = (Disk::new(run.plan.seed), [10, 1000][run.rng.index(2)]);
+    let open = |run: &mut Run<'_>, limit| {
+        let mut options = Config::new();
+        options.keep_events = limit;
         run.world.attach_disk(1, &disk);
         run.world.open_log(1, (NAME, &options, Default::default()), run.plan.tuning(), |_, _| {}).map_err(text)?;
         run.world.run_for(SETTLING);
         Checked::Ok(())
     };
-    let restart = |run: &mut Run<'_>| {
+    let restart = |run: &mut Run<'_>, limit| {
         run.world.kill(1);
         disk.kill_program();
         run.world.restart(1, None);
         run.boot(1);
-        open(run)
+        open(run, limit)
     };
-    open(run)?;
+    if run.rng.chance(1, 2) {
+        run.story.push("the writer meets the store".into());
+        open(run, limit)?;
+    }
     run.take_store_down()?;
+    restart(run, limit)?;
     let rounds = 1 + run.rng.below(2);
     for _ in 0..rounds {
         run.append(1)?;
         run.world.run_for(SETTLING * run.rng.below(2) as u32);
-        restart(run)?;
+        restart(run, limit)?;
+    }
+    if run.rng.chance(1, 2) {
+        run.story.push("the writer lifts its limit".into());
+        restart(run, 0)?;
     }
     run.bring_store_back(1)?;
     let count = run.stored(STORE).count();
@@ -328,7 +337,7 @@ fn check_reopened_writer(run: &mut Run<'_>) -> Checked {
         ));
     }
     if run.rng.chance(1, 2) {
-        restart(run)?;
+        restart(run, limit)?;
     } else {
         run.append(1)?;
     }
