@@ -236,7 +236,8 @@ impl Raft {
             }
             Call::Appended { round, matched, upto } => self.on_appended(cx, from, term, round, matched, upto),
             Call::InstallSnapshot { round, last, configuration, size, offset, part } => {
-                if self.on_leader(cx, from, (group, term)) {
+                // No correct leader has an entry of a later term than its own.
+                if last.term <= term && self.on_leader(cx, from, (group, term)) {
                     let header = Snapshot { group, last, configuration, from, round };
                     return self.on_install_snapshot(cx, header, size, offset, part);
                 }
