@@ -68,6 +68,9 @@ impl Founding {
             (one.lacks_stored(key) || one.has_closed(key, peers)) && census.witnesses.iter().all(|it| it.run != one.run)
         };
         self.keepers.retain(|name| !is_dismissed(name) && !census.get(name).is_some_and(has_changed));
+        for (_, named) in self.named.iter_mut().filter(|(run, _)| census.witnesses.iter().all(|it| it.run != **run)) {
+            named.retain(|name| !census.get(name).is_some_and(|holder| holder.lacks_stored(key)));
+        }
         let is_gone =
             |seed: &Seed| has_left(&seed.name) || is_dismissed(&seed.name) || census.forgotten.contains(&seed.run);
         let knows_seed = self.knows_seed || census.witnesses.iter().any(|witness| witness.is_seed);

@@ -43,12 +43,12 @@ fn newcomers_beside_a_closed_store_found_no_second_set() {
     assert_check_passes(check_second_set, crate::seeds(4));
 }
 
-/// A newcomer's copy made the bystander forget the keeper, and then that newcomer restarted. In the last two, newcomers kept waiting
+/// A newcomer's copy made the bystander forget the keeper, and then that newcomer restarted. In the last three, newcomers kept waiting
 /// for a keeper that had restarted without its copy.
 #[test]
 #[ignore = "slow"]
 fn a_keeper_is_awaited_exactly_while_it_may_have_its_copy() {
-    assert_check_passes(check_second_set, [196, 1412, 1474, 28_001_497, 2743, 3720, 3814]);
+    assert_check_passes(check_second_set, [196, 1412, 1474, 28_001_497, 2743, 3720, 3814, 33_000_466]);
 }
 
 /// A few events from another partial copy cleared the health check.
