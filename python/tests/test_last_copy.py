@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import bruit
 import pytest
 from conftest import alone, until
+from servers import reserved_port
 
 OPTIONS = {"cluster": "last-copy"}
 
@@ -41,6 +42,12 @@ def peer(script):
         return process
 
     return start
+
+
+@pytest.fixture
+def fixed_address():
+    with contextlib.ExitStack() as stack:
+        yield f"127.0.0.1:{reserved_port(stack)}"
 
 
 def write(node, kind):
@@ -119,8 +126,8 @@ def test_a_bystander_parks_the_data_without_waiting_for_crashed_replicas(peer):
 
 @both_kinds
 @pytest.mark.parametrize("kind_before", ["map", "log"])
-def test_leave_finds_a_seed_that_has_just_restarted(peer, kind, kind_before):
-    seed, was_replica = peer(kind_before), int(kind == kind_before)
+def test_leave_finds_a_seed_that_has_just_restarted(peer, fixed_address, kind, kind_before):
+    seed, was_replica = peer(kind_before, bind=fixed_address), int(kind == kind_before)
     with alone(seeds=[seed.address], profile="wan", **OPTIONS) as node:
         write(node, kind).wait("all", timeout=20)
         until(lambda: len(getattr(node, kind)("data")) == 1 + was_replica, 20)

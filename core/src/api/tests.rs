@@ -226,13 +226,16 @@ fn the_wait_for_the_first_view_ends_as_soon_as_its_node_does() {
 fn a_leave_ends_as_soon_as_its_node_does() {
     for way in WAYS {
         let [a, b] = pair();
-        // The node answers no more, and its peer does not know that yet.
-        b.stop(Wait::Forever).unwrap();
         thread::scope(|scope| {
-            let leaving = scope.spawn(|| failed(a.leave(Wait::Forever)));
-            until(|| a.shared().peek(|live| live.pending.membership.count() > 0).unwrap());
-            way.end(&a);
-            assert_eq!(leaving.join().unwrap(), way.code(), "{way:?}");
+            // The peer is silent while its engine is locked. A stopped one would refuse connections, which ends the leave.
+            let leaving = b.shared().peek(|_| {
+                let leaving = scope.spawn(|| failed(a.leave(Wait::Forever)));
+                until(|| a.shared().peek(|live| live.pending.membership.count() > 0).unwrap());
+                way.end(&a);
+                until(|| leaving.is_finished());
+                leaving
+            });
+            assert_eq!(leaving.unwrap().join().unwrap(), way.code(), "{way:?}");
         });
         assert_eq!(a.stop(Wait::Forever), Ok(()));
     }
