@@ -136,6 +136,9 @@ impl Index {
         index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
         // Later events tell which event a damaged record had, so they have to be in the same span.
         let mut is_damaged = false;
+        let is_compacted = settings.keep.removes_single() || positions.is_some_and(|positions| positions.is_compacted);
+        // A lost segment looks like compaction. Its events must return to their own positions, not with the lost tail.
+        let may_hide_damage = is_compacted && range.end < checkpoint.position && store.can_refill();
         // Many records of an ordered log are notes. Counted as events, unreadable ones would make others expire.
         let is_note = settings.is_ordered && settings.keep.events < u64::MAX;
         let lost = |hole: Range<u64>| match positions {
@@ -161,7 +164,7 @@ impl Index {
                     // What its writer had came before, also if it is damaged now. The checkpoint knows better: of the events that another
                     // member has compacted away, some may not have been counted here yet.
                     let is_named = position < checkpoint.position && checkpoint.position <= range.end;
-                    let is_inferred = checkpoint.position == 0 || is_damaged && !is_named;
+                    let is_inferred = checkpoint.position == 0 || is_damaged && !is_named || may_hide_damage;
                     let before = Dot { seq: event.dot.seq - 1, ..event.dot };
                     event.seen.iter().for_each(|&dot| index.implied.raise(dot));
                     for dot in event.seen.into_iter().chain([before]) {
@@ -189,7 +192,6 @@ impl Index {
         })?;
         is_damaged |= index.add_lost(is_note, lost(next..until.min(checkpoint.position)));
         // A writer's last records may be damaged or compacted away, and then no later event names them.
-        let is_compacted = settings.keep.removes_single() || positions.is_some_and(|positions| positions.is_compacted);
         if (is_damaged || is_compacted) && checkpoint.position <= range.end {
             for dot in checkpoint.dots() {
                 if !known.covers(dot) {

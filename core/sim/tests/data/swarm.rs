@@ -51,6 +51,13 @@ fn a_keeper_is_awaited_exactly_while_it_may_have_its_copy() {
     assert_check_passes(check_second_set, [196, 1412, 1474, 28_001_497, 2743, 3720, 3814, 33_000_466]);
 }
 
+/// A compacted log lost a segment and its tail. The segment's events returned after their cuts, so ordered readers skipped them.
+#[test]
+#[ignore = "slow"]
+fn a_lost_segment_before_a_lost_tail_returns_in_causal_order() {
+    assert_outages_pass([34_002_395]);
+}
+
 /// A few events from another partial copy cleared the health check.
 #[test]
 #[ignore = "slow"]
