@@ -134,6 +134,7 @@ impl Index {
         let from = if next > 0 { next } else { range.start };
         let mut known = index.floor.clone();
         index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
+        let (indexed, counted, mut in_gaps) = (known.clone(), index.events(), 0u64);
         // Later events tell which event a damaged record had, so they have to be in the same span.
         let mut is_damaged = false;
         let is_compacted = settings.keep.removes_single() || positions.is_some_and(|positions| positions.is_compacted);
@@ -159,6 +160,9 @@ impl Index {
                     (0, Record::Unknown)
                 }
             };
+            if matches!(record, Record::Gap(_)) {
+                in_gaps = in_gaps.saturating_add(record.events());
+            }
             match record {
                 Record::Event(event) | Record::Withheld(event) => {
                     // What its writer had came before, also if it is damaged now. The checkpoint knows better: of the events that another
@@ -199,6 +203,11 @@ impl Index {
                     index.has(dot);
                 }
             }
+        }
+        // An event that nothing names any more returns at a new position, with the lost tail. It must not count twice.
+        if is_damaged && !is_compacted {
+            let named = indexed.lacks(&known).saturating_sub(in_gaps);
+            index.open.notes += (index.events() - counted).saturating_sub(named).min(index.open.events());
         }
         Ok(known)
     }

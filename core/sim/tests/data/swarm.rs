@@ -445,6 +445,13 @@ fn lost_notes_make_no_event_expire() {
     [168, 1000].into_iter().for_each(|seed| assert_passes(&Plan::draw(seed)));
 }
 
+/// Damaged events returned at new positions, with the lost tail. `keep_events` counted them twice and removed others.
+#[test]
+#[ignore = "slow"]
+fn events_that_return_with_a_lost_tail_count_once() {
+    assert_passes(&Plan::draw(34_003_414));
+}
+
 /// A reader was among the events that a repair moved, and went back to one that had expired.
 #[test]
 #[ignore = "slow"]
