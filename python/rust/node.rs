@@ -11,7 +11,7 @@ use bruit_core::config::Config;
 use bruit_core::engine::{Question, Sending};
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::message::{Body, ToAll};
-use bruit_core::runtime::{self, Adopt, Each, KeyScope, LogSink, NodeState, Parcel, Sent, Stats, To, Wait};
+use bruit_core::runtime::{self, Adopt, Each, KeyScope, LogSink, NodeState, Parcel, Sent, Stats, To, Wait, task};
 use bruit_core::view::{Filter, Traffic};
 use bruit_os::descriptors::{CDescriptor, RawDescriptor};
 use pyo3::prelude::*;
@@ -32,7 +32,7 @@ use crate::members::{Member, Members};
 use crate::message::{self, Message};
 use crate::owner::Owner;
 use crate::packets::Packets;
-use crate::pending::Pending;
+use crate::pending::{Pending, on_thread};
 use crate::query::Query;
 use crate::queue::{Of, Queue};
 use crate::stream::Stream;
@@ -323,6 +323,24 @@ impl Node {
     fn needs_leave(&self, py: Python<'_>) -> PyResult<bool> {
         let node = self.node()?;
         Ok(py.detach(|| node.needs_leave()))
+    }
+
+    /// Leaves and stops if [`Self::needs_leave`], for a finalizer. That can run on one of the node's threads or under its locks, so
+    /// another thread does the work. The wait is bounded, and never yields to a greenlet.
+    fn hand_over(&self, py: Python<'_>, leave_timeout: f64, stop_timeout: f64) -> PyResult<()> {
+        let (node, leave, stop) = (self.node()?.clone(), wait(Some(leave_timeout))?, wait(Some(stop_timeout))?);
+        let until = seconds(Some(leave_timeout + stop_timeout))?.map(|time| Instant::now() + time);
+        let finished = on_thread(Box::new(move || {
+            if !node.needs_leave() {
+                return Ok(());
+            }
+            // The node logs what it could not hand over.
+            _ = node.leave(leave);
+            node.stop(stop)
+        }));
+        let finished = finished.map_err(|e| Error::io("cannot start a thread", &e)).or_raise()?;
+        let result = py.detach(|| task::block_on(task::timeout(until, finished)));
+        result.unwrap_or_else(|| Err(Error::new(Code::Timeout, "the handover timed out"))).or_raise()
     }
 
     fn leave(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {

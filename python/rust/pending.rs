@@ -184,7 +184,7 @@ impl Drop for Pending {
 }
 
 /// Starts `call` on a thread, and returns a future of its result.
-fn on_thread(call: Box<dyn FnOnce() -> Result<()> + Send>) -> std::io::Result<impl Future<Output = Result<()>>> {
+pub fn on_thread(call: Box<dyn FnOnce() -> Result<()> + Send>) -> std::io::Result<impl Future<Output = Result<()>>> {
     let slot = Arc::new(Mutex::new((None, Waker::noop().clone())));
     let shared = slot.clone();
     std::thread::Builder::new().name("bruit-wait".into()).spawn(move || {

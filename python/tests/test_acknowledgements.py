@@ -172,6 +172,33 @@ def test_scripts_that_write_and_exit_at_once_lose_nothing(replica, closes):
     service.expect("has 3 3")
 
 
+@pytest.mark.parametrize("call", ["main()", "main(in_cycle=True); gc.collect()", "asyncio.run(amain())"])
+def test_a_node_that_is_local_to_main_hands_over_its_writes_or_reports_them(replica, script, call):
+    service = replica("service")
+    program = f"""
+        import asyncio, gc, sys, bruit, bruit.aio
+        options = dict(bind="127.0.0.1:0", profile="local", seeds=sys.argv[1], leave_timeout=float(sys.argv[2]), **{OPTIONS})
+
+        def main(in_cycle=False):
+            node = bruit.Node(**options).start()
+            node.cycle = node if in_cycle else None
+            node.log("data").append(b"event")
+            node.map("data")["key"] = "value"
+
+        async def amain():
+            node = bruit.aio.Node(**options)
+            await node.start()
+            await node.log("data").append(b"event")
+            node.map("data")["key"] = "value"
+
+        {call}
+    """
+    assert "lost" not in script(program, service.address, "5").finish(60)[2]
+    service.expect("has 1 1")
+    freeze(service)
+    assert "lost" in script(program, service.address, "0.3").finish(60)[2]
+
+
 def test_an_asyncio_script_loses_nothing_and_its_timeouts_name_the_cause(replica):
     service = replica("service")
 

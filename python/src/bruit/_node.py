@@ -103,8 +103,8 @@ class Node(NodeBase):
     options: any option in `bruit.options`. An unknown name raises `InvalidError` (a `ValueError`), which suggests the closest
         one.
 
-    A running node without handlers is stopped with a `ResourceWarning` when its last reference is dropped. A node with a handler
-    runs until you stop it.
+    A running node without handlers is stopped with a `ResourceWarning` when its last reference is dropped. It first hands over
+    its writes, as at exit. A node with a handler runs until you stop it.
 
     All methods are thread-safe. A callback may call any of them except a blocking `stop`. After a fork, every method of a started
     node raises `ForkedError` in the child.

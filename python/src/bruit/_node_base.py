@@ -55,6 +55,9 @@ _RINGS_MAX = 64
 # Seconds that interpreter exit waits for each node, and for each running callback.
 _EXIT_SECONDS = 2.0
 
+# The longest leave of a node whose last reference is dropped, in seconds.
+_DROP_SECONDS = 5.0
+
 
 class _Made(NamedTuple):
     """The native node's constructor arguments, kept as plain data so that the node can be rebuilt."""
@@ -893,6 +896,12 @@ class NodeBase:
         if native is None or self._pid != os.getpid() or sys.is_finalizing():
             return
         if NODE_STATES[native.state] in (NodeState.RUNNING, NodeState.LEAVING, NodeState.LEFT):
+            # A node that is local to `main` is dropped before the exit handler can see it.
+            timeout = _DROP_SECONDS if self._leave_timeout is None else min(self._leave_timeout, _DROP_SECONDS)
+            try:
+                native.hand_over(timeout, _EXIT_SECONDS)
+            except BruitError as error:
+                _logging.say(logging.WARNING, "unclosed node %s may have lost writes: %s; use `with`", self.name, str(error))
             warnings.warn(f"unclosed node {self.name}", ResourceWarning, stacklevel=2, source=self)
         native.release()
         self._quiet()
