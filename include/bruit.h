@@ -706,7 +706,7 @@ int bruit_node_stop(bruit_node *node, int timeout_ms);
 
 /**
  * Stops the node, blocks until it has stopped, and frees it. If two threads free the same node, one gets
- * BRUIT_E_HANDLE.
+ * BRUIT_E_HANDLE. A node that is still running first waits up to 2 s until another replica has its writes.
  *
  * \return BRUIT_OK, or:
  *         - BRUIT_E_DEADLOCK: called from one of this node's callbacks, to no effect. Use bruit_node_release()

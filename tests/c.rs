@@ -35,6 +35,7 @@ suite! {
     async_locks async_writes async_voters async_endings async_limit hopeless_try_lock
     conditions guarded_writes lifetimes revision_watches async_transactions async_cluster_calls
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors foreign_files exit_flushes
+    free_flushes
 }
 
 #[test]
@@ -299,6 +300,7 @@ const NOT_UNDER_VALGRIND: &[&str] = &[
     "closed_descriptors",
     "foreign_files",
     "exit_flushes",
+    "free_flushes",
     "no_descriptors",
     "core_dumps",
     "rounds",

@@ -25,6 +25,7 @@
     X(closed_descriptors) \
     X(foreign_files) \
     X(exit_flushes) \
+    X(free_flushes) \
     X(no_descriptors)
 #else
 #define LINUX_TESTS(X)

@@ -546,4 +546,19 @@ void test_exit_flushes(void) {
         bruit_data_close(map), bruit_data_close(log);
     }
 }
+
+/* So does a write just before bruit_node_free(), which a C++ destructor calls before the exit. */
+void test_free_flushes(void) {
+    bruit_data *copy, *copied_log, *map, *log;
+    bruit_node *keeper = stored_in("keeper", "", &copy, &copied_log);
+    const char *seed = test_address(keeper);
+    bruit_node *writer = stored_in("writer", "", &map, &log);
+    EQ(bruit_node_join(writer, &seed, 1, -1), 1);
+    for (int key = 0; key < 100; key++)
+        OK(bruit_data_put(map, &key, sizeof key, "v", 1));
+    OK(bruit_node_free(writer));
+    EVENTUALLY(keys_of(copy) == 100);
+    OK(bruit_node_free(keeper));
+    bruit_data_close(map), bruit_data_close(log), bruit_data_close(copy), bruit_data_close(copied_log);
+}
 #endif

@@ -44,8 +44,15 @@ impl Node {
         shared.services.data_dir.take_report()
     }
 
-    /// Equivalent to `stop(Wait::Forever)`. Returns `E_DEADLOCK` in one of this node's callbacks.
+    /// Like `stop(Wait::Forever)`, but a running node first waits up to 2 s until another replica has its writes. Returns
+    /// `E_DEADLOCK` in one of this node's callbacks.
     pub fn free(&self) -> Result<()> {
+        const FOR_PEERS: Duration = Duration::from_secs(2);
+        let shared = self.shared();
+        // A C++ node that is local to main() is freed before the flush at exit can see it.
+        if shared.check().is_ok() && self.state() == NodeState::Running && !shared.delivery.callbacks.inside() {
+            exiting::await_copies(&Member(shared), FOR_PEERS);
+        }
         self.stop(Wait::Forever)
     }
 

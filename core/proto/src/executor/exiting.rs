@@ -1,7 +1,9 @@
 //! The flush at a normal exit of a process whose node is still running. Other threads may be using the node, so it neither leaves nor stops.
 
+use alloc::vec::Vec;
+
 use super::logs::{self, LogLock};
-use super::{Host, SessionLock, Wake, all, closing, collections};
+use super::{Host, OpenAt, SessionLock, Wake, all, closing, collections};
 use crate::replication::acks::Goal;
 use crate::replication::peers::{Copies, Demand};
 use crate::session::{Home, Phase};
@@ -9,11 +11,8 @@ use crate::time::Duration;
 
 /// Stores all changes, and waits at most `timeout` until another replica has this node's writes and acknowledged jobs.
 pub fn flush(host: &impl Host, timeout: Duration) {
-    let (until, demand) = (host.now().mono + timeout, Demand::from(Copies::Others(1)));
-    let mut open = all(host);
-    // The application's own store may be gone already.
-    open.retain(|open| open.session(|session| session.home() != Home::Application && session.phase() != Phase::Ended));
-    for one in &open {
+    let until = host.now().mono + timeout;
+    for one in &flushable(host) {
         if let super::Open::Log(log) = one {
             logs::store_dead_letters(host, &**log);
             log.lock(|log| log.session.replica.groups.leave(host.now().mono, until));
@@ -25,6 +24,13 @@ pub fn flush(host: &impl Host, timeout: Duration) {
     let store =
         |is_last| host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, is_last));
     store(false);
+    await_copies(host, until.since(host.now().mono));
+    store(true);
+}
+
+/// Sends this node's writes, and waits at most `timeout` until another replica has them and all handovers have ended.
+pub fn await_copies(host: &impl Host, timeout: Duration) {
+    let (until, demand, open) = (host.now().mono + timeout, Demand::from(Copies::Others(1)), flushable(host));
     closing::drain_all(host, timeout / 2);
     for one in open.iter().filter(|one| one.session(|session| session.has_written())) {
         // After an error there is nothing to wait for.
@@ -40,5 +46,11 @@ pub fn flush(host: &impl Host, timeout: Duration) {
         })
     };
     host.wait(until.since(host.now().mono), || is_alone || open.iter().all(is_flushed));
-    store(true);
+}
+
+fn flushable<H: Host>(host: &H) -> Vec<OpenAt<H>> {
+    let mut open = all(host);
+    // The application's own store may be gone already.
+    open.retain(|open| open.session(|session| session.home() != Home::Application && session.phase() != Phase::Ended));
+    open
 }
