@@ -36,6 +36,7 @@ suite! {
     conditions guarded_writes lifetimes revision_watches async_transactions async_cluster_calls
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors foreign_files exit_flushes
     free_flushes
+    free_reports_loss
 }
 
 #[test]
@@ -301,6 +302,7 @@ const NOT_UNDER_VALGRIND: &[&str] = &[
     "foreign_files",
     "exit_flushes",
     "free_flushes",
+    "free_reports_loss",
     "no_descriptors",
     "core_dumps",
     "rounds",

@@ -26,6 +26,7 @@
     X(foreign_files) \
     X(exit_flushes) \
     X(free_flushes) \
+    X(free_reports_loss) \
     X(no_descriptors)
 #else
 #define LINUX_TESTS(X)

@@ -561,4 +561,33 @@ void test_free_flushes(void) {
     OK(bruit_node_free(keeper));
     bruit_data_close(map), bruit_data_close(log), bruit_data_close(copy), bruit_data_close(copied_log);
 }
+
+static void count_losses(int level, const char *target, const char *text, void *count) {
+    (void)level, (void)target;
+    *(int *)count += strstr(text, "orders") && strstr(text, "may be lost");
+}
+
+void test_free_reports_loss(void) {
+    for (int is_lost = 0; is_lost < 2; is_lost++) {
+        int losses = 0;
+        bruit_data *copy = NULL, *map;
+        bruit_node *writer, *peer = test_started("peer", "thread");
+        bruit_config *config = test_config("writer", "thread");
+        OK(bruit_config_set(config, "seeds", test_address(peer)));
+        OK(bruit_config_on_log(config, BRUIT_LEVEL_WARNING, count_losses, &losses, NULL));
+        OK(bruit_node_new(config, &writer));
+        bruit_config_free(config);
+        OK(bruit_node_start(writer));
+        OK(bruit_data_open(writer, BRUIT_DATA_MAP, "orders", NULL, &map));
+        OK(bruit_data_put(map, "k", 1, "v", 1));
+        if (!is_lost) {
+            OK(bruit_data_open(peer, BRUIT_DATA_MAP, "orders", NULL, &copy));
+            OK(bruit_data_wait(map, 0, 1, 20000));
+        }
+        OK(bruit_node_free(writer));
+        EQ(losses, is_lost);
+        OK(bruit_node_free(peer));
+        bruit_data_close(map), bruit_data_close(copy);
+    }
+}
 #endif

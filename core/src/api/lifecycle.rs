@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use crate::delivery::logging::level;
 use crate::node::Node;
 use crate::node::replicas::Member;
 use crate::types::{NodeState, Wait};
@@ -44,14 +45,17 @@ impl Node {
         shared.services.data_dir.take_report()
     }
 
-    /// Like `stop(Wait::Forever)`, but a running node first waits up to 2 s until another replica has its writes. Returns
-    /// `E_DEADLOCK` in one of this node's callbacks.
+    /// Like `stop(Wait::Forever)`, but a running node first waits up to 2 s until another replica has its writes, and
+    /// logs a warning if in-memory writes remain unconfirmed. Returns `E_DEADLOCK` in one of this node's callbacks.
     pub fn free(&self) -> Result<()> {
         const FOR_PEERS: Duration = Duration::from_secs(2);
         let shared = self.shared();
         // A C++ node that is local to main() is freed before the flush at exit can see it.
         if shared.check().is_ok() && self.state() == NodeState::Running && !shared.delivery.callbacks.inside() {
-            exiting::await_copies(&Member(shared), FOR_PEERS);
+            for writes in exiting::before_stop(&Member(shared), FOR_PEERS) {
+                let is_single = !writes.has_met_others && shared.config.lock().seeds.is_empty();
+                shared.log(if is_single { level::INFO } else { level::WARNING }, "bruit::node", || writes.text);
+            }
         }
         self.stop(Wait::Forever)
     }

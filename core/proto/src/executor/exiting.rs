@@ -1,10 +1,12 @@
 //! The flush at a normal exit of a process whose node is still running. Other threads may be using the node, so it neither leaves nor stops.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::logs::{self, LogLock};
 use super::{Host, OpenAt, SessionLock, Wake, all, closing, collections};
-use crate::replication::acks::Goal;
+use crate::replication::acks::{Acks, Goal};
 use crate::replication::peers::{Copies, Demand};
 use crate::session::{Home, Phase};
 use crate::time::Duration;
@@ -12,7 +14,10 @@ use crate::time::Duration;
 /// Stores all changes, and waits at most `timeout` until another replica has this node's writes and acknowledged jobs.
 pub fn flush(host: &impl Host, timeout: Duration) {
     let until = host.now().mono + timeout;
-    for one in &flushable(host) {
+    let mut open = live(host);
+    // The application's own store may be gone already.
+    open.retain(|open| open.session(|session| session.home() != Home::Application));
+    for one in &open {
         if let super::Open::Log(log) = one {
             logs::store_dead_letters(host, &**log);
             log.lock(|log| log.session.replica.groups.leave(host.now().mono, until));
@@ -24,13 +29,39 @@ pub fn flush(host: &impl Host, timeout: Duration) {
     let store =
         |is_last| host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, is_last));
     store(false);
-    await_copies(host, until.since(host.now().mono));
+    await_copies(host, &open, until.since(host.now().mono));
     store(true);
 }
 
+/// In-memory writes that end with this node.
+pub struct Unconfirmed {
+    pub text: String,
+    pub has_met_others: bool,
+}
+
+/// Waits at most `timeout` until another replica has this node's writes. Returns what a stop may still lose.
+pub fn before_stop(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
+    let open = live(host);
+    await_copies(host, &open, timeout);
+    let unconfirmed = |one: &_| {
+        SessionLock::session(one, |session| {
+            let (acks, last) = (session.acks(), session.replica.last_write());
+            (session.home() == Home::Memory && !is_copied(acks, last)).then(|| Unconfirmed {
+                text: format!(
+                    "{}: no other member has confirmed this node's last writes, and they may be lost; \
+                     call leave before you free the node, or set data_dir",
+                    session.label()
+                ),
+                has_met_others: acks.replicas.has_met_others(),
+            })
+        })
+    };
+    open.iter().filter_map(unconfirmed).collect()
+}
+
 /// Sends this node's writes, and waits at most `timeout` until another replica has them and all handovers have ended.
-pub fn await_copies(host: &impl Host, timeout: Duration) {
-    let (until, demand, open) = (host.now().mono + timeout, Demand::from(Copies::Others(1)), flushable(host));
+fn await_copies<H: Host>(host: &H, open: &[OpenAt<H>], timeout: Duration) {
+    let (until, demand) = (host.now().mono + timeout, Demand::from(Copies::Others(1)));
     closing::drain_all(host, timeout / 2);
     for one in open.iter().filter(|one| one.session(|session| session.has_written())) {
         // After an error there is nothing to wait for.
@@ -41,16 +72,18 @@ pub fn await_copies(host: &impl Host, timeout: Duration) {
         SessionLock::session(one, |session| {
             let (acks, last) = (session.acks(), session.replica.last_write());
             let has_no_peer = acks.replicas.live().next().is_none() && !acks.replicas.is_searching(&|_| true);
-            let is_copied = last == 0 || has_no_peer || acks.is_confirmed(Goal::of_write(last, demand.copies));
-            is_copied && !acks.is_handing_over() && !session.replica.is_flushing()
+            (has_no_peer || is_copied(acks, last)) && !acks.is_handing_over() && !session.replica.is_flushing()
         })
     };
     host.wait(until.since(host.now().mono), || is_alone || open.iter().all(is_flushed));
 }
 
-fn flushable<H: Host>(host: &H) -> Vec<OpenAt<H>> {
+fn is_copied(acks: &Acks, last_write: u64) -> bool {
+    last_write == 0 || acks.is_confirmed(Goal::of_write(last_write, Copies::Others(1)))
+}
+
+fn live<H: Host>(host: &H) -> Vec<OpenAt<H>> {
     let mut open = all(host);
-    // The application's own store may be gone already.
-    open.retain(|open| open.session(|session| session.home() != Home::Application && session.phase() != Phase::Ended));
+    open.retain(|open| open.session(|session| session.phase() != Phase::Ended));
     open
 }
