@@ -55,6 +55,25 @@ def test_lost_records_come_back_without_a_reader_and_stay(bruit_cluster, tmp_pat
             assert (node.stats()["event_log_mended"] > 0) == is_first
 
 
+@pytest.mark.parametrize("limits", [{}, {"keep_events": 1000}, {"keep_of_topic": 1}])
+def test_a_hole_before_a_lost_tail_is_repaired_in_causal_order(bruit_cluster, tmp_path, limits):
+    nodes = bruit_cluster(2)
+    options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path}
+    logs = [node.log("orders", **limits) for node in nodes]
+    topics = [f"order {number:02}" for number in range(40)]
+    with bruit.Node("b", **options) as node:
+        node.log("orders", **limits)
+        for number, topic in enumerate(topics):
+            logs[number // 20].append_all([(topic, b"x" * 500)]).wait(2, timeout=30)
+    (segment,) = tmp_path.glob("log-*/segment-00000001")
+    first, last, end = (segment.read_bytes().index(topics[number].encode()) for number in (15, 25, 35))
+    erase(segment, first, last - first)
+    os.truncate(segment, end)
+    for _ in range(2):
+        with bruit.Node("b", **options) as node:
+            assert [event.topic for event in node.log("orders", **limits).read(timeout=30)] == topics
+
+
 @pytest.mark.parametrize("count", [300, 600, 700])
 @pytest.mark.parametrize("harm", [(0, 4096), (5_000, 400), (1_000, 64 << 10)])
 def test_damage_among_expired_events_hides_no_others(tmp_path, count, harm):

@@ -45,6 +45,8 @@ mutants! {
     ForgetsRemovals,
     /// A copy that has lost its last events does not wait for the replicas that are down.
     AwaitsNoTail,
+    /// A lost tail is fetched to new positions although a hole precedes it.
+    MovesTailAfterHole,
     /// An ordered reader ends although lost announcements have neither returned nor been given up.
     AwaitsNoCuts,
     /// A new sequencer relies on an anchor that is still waiting for its last events.

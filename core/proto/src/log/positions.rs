@@ -207,7 +207,7 @@ impl Positions {
     /// The store ends at `first`, before the checkpoint. `known`: the events that it still has. Returns whether the loss is new,
     /// and includes events.
     pub(super) fn lose_tail(&mut self, first: u64, checkpoint: &Mark, known: &VersionVector) -> bool {
-        if self.lost_tails.last().is_some_and(|tail| tail.checkpoint.position == checkpoint.position) {
+        if self.has_lost_until(checkpoint) {
             return false;
         }
         let first = first.max(self.lost_tails.last().map_or(0, |tail| tail.checkpoint.position));
@@ -230,6 +230,11 @@ impl Positions {
         self.lost_tails.insert(at, tail);
         self.is_changed = true;
         true
+    }
+
+    /// Whether an earlier opening has found the records before this checkpoint lost.
+    pub(super) fn has_lost_until(&self, checkpoint: &Mark) -> bool {
+        self.lost_tails.last().is_some_and(|tail| tail.checkpoint.position == checkpoint.position)
     }
 
     pub(super) fn has_lost_tail(&self) -> bool {

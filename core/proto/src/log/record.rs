@@ -30,7 +30,7 @@ pub enum Record<'a> {
     /// An event without its data, which this member may not have (`access`).
     Withheld(Event<'a>),
     /// How many events among the following ones another member had compacted away when this one fetched them. With 0 it only ends a
-    /// batch that was committed in part. It is never sent.
+    /// batch that was committed in part, or a lost tail. It is never sent.
     Skipped(u64),
     /// A later version's.
     Unknown,

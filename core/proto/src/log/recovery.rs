@@ -14,10 +14,12 @@ use core::ops::Range;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::index::Index;
 use super::mutants::{Mutant, Rules};
 use super::record::Record;
 use super::store::{Found, Store, StoreError, Stored};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::sorted::SortedMap;
 
 pub(super) const CHECKPOINT: &str = "checkpoint";
 const ABORTED: &str = "aborted";
@@ -106,6 +108,38 @@ impl Rollback {
         }
         if self.is_aborted { store.set(ABORTED, &[]) } else { Ok(()) }
     }
+}
+
+/// Whether an intact event may depend on one that only `checkpoint` names, and which therefore seems to belong to the lost tail.
+/// That takes a hole in its causal history. Without `may_be_lost`, the holes before the first damaged record are compaction.
+pub(super) fn may_need_tail(
+    store: &dyn Store,
+    index: &Index,
+    checkpoint: &Mark,
+    known: &VersionVector,
+    mut may_be_lost: bool,
+) -> Stored<bool> {
+    let Some((_, mut intact, _)) = index.around(index.saved_until) else { return Ok(false) };
+    let (mut last_positions, mut after_hole) = (SortedMap::<Writer, u64>::new(), None);
+    store.read(index.saved_until, &mut |position, found| {
+        may_be_lost |= found == Found::Damaged;
+        if let Found::Record(bytes) = found
+            && let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(bytes)
+        {
+            let base = (event.back > 0).then(|| Dot { seq: event.dot.seq - event.back, ..event.dot });
+            for dot in event.seen.into_iter().chain(base) {
+                if !intact.covers(dot) {
+                    intact.raise(dot);
+                    after_hole = may_be_lost.then_some(position);
+                }
+            }
+            intact.raise(event.dot);
+            last_positions.insert(event.dot.writer, position);
+        }
+        true
+    })?;
+    let may_be_in_hole = |dot: Dot| !known.covers(dot) && last_positions.get(&dot.writer).copied() < after_hole;
+    Ok(index.with_stale(checkpoint).dots().any(may_be_in_hole))
 }
 
 /// Records that the append of these events at `position` has failed. Returns the error, with what became of them.

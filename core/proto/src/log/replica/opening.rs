@@ -13,7 +13,7 @@ use crate::log::groups::Groups;
 use crate::log::index::Index;
 use crate::log::mutants::{Mutant, Rules};
 use crate::log::positions::Positions;
-use crate::log::record::stamp_of;
+use crate::log::record::{stamp_of, write_skipped};
 use crate::log::recovery::{self, CHECKPOINT, Mark, Rollback};
 use crate::log::scrub::Scrub;
 use crate::log::store::{Store, Stored};
@@ -22,6 +22,7 @@ use crate::replication::peers::Peers;
 use crate::rng::Rng;
 use crate::sorted::SortedMap;
 use crate::time::Wall;
+use crate::wire::cursor::Writer;
 
 impl Log {
     /// Opens a store, and rolls back what was not committed. If the store refuses that, the log can only be read ([`Log::failure`]).
@@ -50,6 +51,23 @@ impl Log {
         // A lost tail is fetched again, and `positions` accounts for it.
         let is_short = census.shortfall(store, &index, checkpoint.position)?
             > positions.count_beside_lost_tails(end..checkpoint.position);
+        let mut failure = None;
+        // A note turns the lost tail into a hole, so that all events return to their old positions. Total order does not depend on
+        // positions, and its sequencer can replace only an announcement that is lost with the tail.
+        if end < checkpoint.position
+            && !positions.has_lost_until(&checkpoint)
+            && !settings.is_ordered
+            && store.can_refill()
+            && !rules.lack(Mutant::MovesTailAfterHole)
+            && recovery::may_need_tail(store, &index, &checkpoint, &known, is_short || !positions.is_compacted)?
+        {
+            let mut note = Vec::new();
+            write_skipped(&mut Writer(&mut note), 0);
+            match store.append(positions.jump(checkpoint.position, at), &[&note]) {
+                Ok(()) => return Log::open_under(rules, settings, store, at, seed),
+                Err(error) => failure = Some(format!("cannot prepare the repair of lost records: {error}")),
+            }
+        }
         let shows_lost_head = !settings.keep.removes_single() && positions.start() < store.range().start;
         let lacks_head =
             checkpoint.position == 0 && !shows_lost_head && census::lacks_head(store, index.floor(), until)?;
@@ -64,7 +82,8 @@ impl Log {
             }
         }
         positions.recount(&known);
-        let failure = rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}"));
+        let failure = failure
+            .or_else(|| rollback.run(store).err().map(|error| format!("cannot discard an unfinished batch: {error}")));
         let failure = failure
             .or_else(|| index.erase_stale(store).err().map(|error| format!("cannot discard a stale index: {error}")));
         if settings.keep.removes_single() {

@@ -270,7 +270,9 @@ impl Mutant {
             Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
             Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,
             Mutant::Log(Log::ListsNothing | Log::SkipsNumbers) => compacts && plan.is_ordered,
-            Mutant::Log(Log::LeavesHoles | Log::TrustsShuffledPlaces) => keeps_all && plan.is_durable,
+            Mutant::Log(Log::LeavesHoles | Log::MovesTailAfterHole | Log::TrustsShuffledPlaces) => {
+                keeps_all && plan.is_durable
+            }
             Mutant::Log(Log::CoordinatesWithoutLock) => plan.has_group && plan.has_voters(),
             Mutant::Log(
                 Log::SkipsSurvey

@@ -1,18 +1,22 @@
 //! Damages one copy of a log that all members have, and checks that nothing is lost.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
 use super::events::SECRET;
 use super::{Checked, LOG, Retention, Trial};
 use crate::NodeIndex;
+use crate::disk::Disk;
 use bruit_proto::log::reader::{LogNews, Reader};
+use bruit_proto::log::record::Record;
+use bruit_proto::log::store::Found;
 use bruit_proto::replication::version_vector::{Dot, VersionVector};
 use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::Duration;
 
 impl Trial<'_> {
-    /// All events come back in their writers' order, without a gap, and no reader's place skips one.
+    /// All events come back in causal order, without a gap, and no reader's place skips one.
     pub(super) fn check_repair(&mut self) -> Checked {
         // Each member gets these in another order.
         for writer in (0..3).cycle().take(60) {
@@ -20,6 +24,10 @@ impl Trial<'_> {
             self.observe(writer)?;
         }
         self.converge()?;
+        let is_relay = self.plan.seed % 4 == 1;
+        if is_relay {
+            self.write_in_turn()?;
+        }
         // A secret may be lost already.
         if self.read_whole(0, None)?.is_none() {
             return Ok(());
@@ -29,7 +37,7 @@ impl Trial<'_> {
             return Ok(());
         };
         self.stop(i);
-        for round in 0..1 + self.rng.index(3) {
+        for round in 0..if is_relay { 0 } else { 1 + self.rng.index(3) } {
             // Without its metadata, a copy cannot tell what else it has lost.
             let kind = if round == 0 && self.rng.chance(1, 6) { "/values" } else { "/segment-" };
             let files: Vec<_> = disk.list().into_iter().filter(|(name, len)| name.contains(kind) && *len > 0).collect();
@@ -47,6 +55,9 @@ impl Trial<'_> {
                 break;
             }
         }
+        if is_relay {
+            self.lose_tail_after_hole(&disk);
+        }
         self.machines[i].is_damaged = true;
         self.restart(i);
         self.open_all(i)?;
@@ -55,6 +66,9 @@ impl Trial<'_> {
             self.check_retained(i, before.len())?;
         }
         self.converge()?;
+        if let Some((early, late)) = self.inversion(i) {
+            return Err(format!("after a repair, n{i} has {late:?} after its successor {early:?}"));
+        }
         if self.plan.retention.truncates() {
             return self.check_retained(i, before.len());
         }
@@ -75,6 +89,35 @@ impl Trial<'_> {
         }
         self.count("damage repaired");
         Ok(())
+    }
+
+    /// Only the first event of each new writer names the last ones of the writer before.
+    fn write_in_turn(&mut self) -> Checked {
+        for writer in 1..3 {
+            self.stop(writer);
+            self.restart(writer);
+            self.open_all(writer)?;
+            self.converge()?;
+            self.append_long_batch(writer);
+            self.observe(writer)?;
+            self.converge()?;
+        }
+        Ok(())
+    }
+
+    /// Erases the log's last sector, and two shortly before it.
+    fn lose_tail_after_hole(&mut self, disk: &Disk) {
+        let (hole, mut from_end) = (2 + self.rng.index(12), 0);
+        for (name, _) in disk.list().iter().rev().filter(|(name, _)| name.contains("/segment-")) {
+            disk.damage(name, |bytes| {
+                for sector in bytes.chunks_mut(512).rev().filter(|sector| sector.iter().any(|&byte| byte != 0)) {
+                    if [0, hole, hole + 1].contains(&from_end) {
+                        sector.fill(0);
+                    }
+                    from_end += 1;
+                }
+            });
+        }
     }
 
     /// Damage among expired records hides no retained event. A repair can reorder events, and so put secret or larger ones last.
@@ -98,6 +141,24 @@ impl Trial<'_> {
         });
         self.count("compacted log repaired");
         intact.iter().find(|dot| !own.contains(dot)).map_or(Ok(()), |dot| Err(format!("n{i} has not restored {dot:?}")))
+    }
+
+    /// A stored event, and a predecessor that is stored after it.
+    fn inversion(&self, i: NodeIndex) -> Option<(Dot, Dot)> {
+        let (log, store) = self.world.event_log(i, self.ids[LOG]).zip(self.world.log_store(i, self.ids[LOG]))?;
+        let (mut named, mut inversion) = (BTreeMap::<Dot, Dot>::new(), None);
+        let read = store.read(0, &mut |_, found| {
+            if let Found::Record(bytes) = found
+                && let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(bytes)
+                && !log.floor().covers(event.dot)
+            {
+                let later = named.range(event.dot..Dot { seq: u64::MAX, ..event.dot }).next();
+                inversion = later.map(|(_, &successor)| (successor, event.dot));
+                named.extend(event.seen.iter().map(|&seen| (seen, event.dot)));
+            }
+            inversion.is_none()
+        });
+        read.ok().and(inversion)
     }
 
     fn mended(&self, i: NodeIndex) -> u64 {
