@@ -573,7 +573,7 @@ void test_free_reports_loss(void) {
         bruit_data *copy = NULL, *map;
         bruit_node *writer, *peer = test_started("peer", "thread");
         bruit_config *config = test_config("writer", "thread");
-        OK(bruit_config_set(config, "seeds", test_address(peer)));
+        OK(bruit_config_add_seed(config, test_address(peer)));
         OK(bruit_config_on_log(config, BRUIT_LEVEL_WARNING, count_losses, &losses, NULL));
         OK(bruit_node_new(config, &writer));
         bruit_config_free(config);
