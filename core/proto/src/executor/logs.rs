@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use super::{Counter, Host, SessionLock, Wake, member_updates, report_incidents, send, send_writes};
 use crate::crdt::messages;
 use crate::error::{Code, Error, Result};
+use crate::log::REPLICA_SET;
 use crate::log::batch::Batch;
 use crate::log::groups::{GROUPS, GroupKey};
 use crate::log::idempotency;
@@ -25,10 +26,6 @@ use crate::session::log::LogSession;
 use crate::session::{Actions, Input, Phase};
 use crate::storage::files::Files;
 use crate::time::{Duration, Instant};
-
-/// The name under which a store keeps the replica set. A file of the same name in the log's directory has a second copy, because
-/// this is the only value that cannot be rebuilt.
-pub(super) const REPLICA_SET: &str = "replicas";
 
 /// The prefix of the values that hold the positions of named readers.
 pub(super) const PLACES: &str = "reader/";

@@ -12,7 +12,7 @@ use core::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::collections::CollectionLock;
-use super::logs::{HOLES, LogLock, PLACES, REPLICA_SET, Storage};
+use super::logs::{HOLES, LogLock, PLACES, Storage};
 use super::{Counter, Host, SessionLock, parking};
 use crate::config::Config;
 use crate::crdt::journal::{self, JournalFile};
@@ -20,6 +20,7 @@ use crate::crdt::messages::CollectionId;
 use crate::crdt::replica::{self, Kind, Replica};
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
+use crate::log::REPLICA_SET;
 use crate::log::access::Access;
 use crate::log::record::Record;
 use crate::log::replica::Log;

@@ -65,3 +65,7 @@ pub mod total_order;
 /// The path that programs for 0.1 use.
 #[doc(hidden)]
 pub use crate::storage::files;
+
+/// The name under which a store keeps the replica set. A file of the same name in the log's directory has a second copy, because
+/// this is the only value that cannot be rebuilt.
+pub(crate) const REPLICA_SET: &str = "replicas";

@@ -452,6 +452,20 @@ fn events_that_return_with_a_lost_tail_count_once() {
     assert_passes(&Plan::draw(34_003_414));
 }
 
+/// Ordered consumer groups rely on the order of the store, even in a log with total order.
+#[test]
+#[ignore = "slow"]
+fn an_ordered_log_stays_causal_after_a_hole_and_a_lost_tail() {
+    assert_passes(&Plan::draw(39_001_345));
+}
+
+/// The only intact copy of some events has left with its member.
+#[test]
+#[ignore = "slow"]
+fn forgetting_a_holder_ends_a_stalled_repair() {
+    assert_passes(&Plan::draw(39_002_756));
+}
+
 /// A reader was among the events that a repair moved, and went back to one that had expired.
 #[test]
 #[ignore = "slow"]

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::{Counts, Log, Own, Refused, Settings};
+use crate::log::REPLICA_SET;
 use crate::log::batch::Unfinished;
 use crate::log::census::{self, Census, Clocks, Uncounted};
 use crate::log::compaction::LastOnes;
@@ -52,11 +53,11 @@ impl Log {
         let is_short = census.shortfall(store, &index, checkpoint.position)?
             > positions.count_beside_lost_tails(end..checkpoint.position);
         let mut failure = None;
-        // A note turns the lost tail into a hole, so that all events return to their old positions. Total order does not depend on
-        // positions, and its sequencer can replace only an announcement that is lost with the tail.
+        // A note turns the lost tail into a hole, so that all events return to their old positions. Without other replicas
+        // none returns, and a sequencer can replace only an announcement that is lost with the tail.
         if end < checkpoint.position
             && !positions.has_lost_until(&checkpoint)
-            && !settings.is_ordered
+            && (!settings.is_ordered || has_had_peers(&settings, store)?)
             && store.can_refill()
             && !rules.lack(Mutant::MovesTailAfterHole)
             && recovery::may_need_tail(store, &index, &checkpoint, &known, is_short || !positions.is_compacted)?
@@ -149,4 +150,10 @@ impl Log {
         self.index.correct_times(times, self.checkpoint, now);
         (self.wall, self.own.stamp) = (now, self.own.stamp.max(stamp.saturating_add(1)));
     }
+}
+
+fn has_had_peers(settings: &Settings, store: &dyn Store) -> Stored<bool> {
+    let mut peers = Peers::new(settings.id, settings.writer, settings.patience);
+    peers.resume(&store.get(REPLICA_SET)?.unwrap_or_default(), true, &settings.name);
+    Ok(peers.acks.replicas.has_met_others())
 }

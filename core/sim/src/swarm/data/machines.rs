@@ -14,6 +14,7 @@ use crate::disk::Disk;
 use crate::world::identities::certify;
 use crate::world::{Lockers, address};
 use bruit_proto::config::{Authorship, Config};
+use bruit_proto::log::replica::Log;
 use bruit_proto::replication::version_vector::VersionVector;
 use bruit_proto::session::Phase;
 use bruit_proto::sorted::SortedMap;
@@ -179,14 +180,15 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// The operator forgets the members that have left without reaching everybody.
+    /// The operator forgets the members that have left without reaching everybody, and the holders that a stalled repair waits for.
     pub(super) fn forget_departed(&mut self) {
         for gone in (0..self.machines.len()).filter(|&i| self.machines[i].state == State::Gone) {
             let name = self.world.name(gone).clone();
             for i in self.running() {
                 let misses =
                     |id| self.world.session(i, id).is_some_and(|s| s.acks().replicas.missing().contains(&name));
-                if self.ids.into_iter().any(misses)
+                let stalls = |log: &Log| log.is_repair_stalled() && log.peers.acks.replicas.holders().contains(&name);
+                if (self.ids.into_iter().any(misses) || self.world.event_log(i, self.ids[LOG]).is_some_and(stalls))
                     && self.world.call(i, |engine, now, out| engine.forget(now, &name, out)).is_err()
                 {
                     self.world.forget_replica(i, &name);
