@@ -21,7 +21,7 @@ EXAMPLE = pathlib.Path(__file__).parents[2] / "examples" / "python" / "shop.py"
 
 # uvicorn kills a worker that fails its health check, and waits just as long for one that is killed during a check.
 COMMANDS = {
-    "uvicorn": "shop:app --workers 2 --timeout-worker-healthcheck 15 --port {}",
+    "uvicorn": "shop:app --workers 2 --timeout-worker-healthcheck 45 --port {}",
     "gunicorn": "shop:app --workers 2 --worker-class uvicorn.workers.UvicornWorker --bind 127.0.0.1:{}",
 }
 
@@ -67,6 +67,8 @@ def test_the_shop_survives_a_reload_and_a_killed_worker(server, tmp_path, monkey
 
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     shutil.copy(EXAMPLE, tmp_path)
+    # The cache waits 10 s for a new worker. On a busy machine these imports alone take longer, so gunicorn's master does them.
+    (tmp_path / "gunicorn.conf.py").write_text("import fastapi, bruit.fastapi, bruit.jobs, uvicorn.protocols.websockets.auto\n")
     with contextlib.ExitStack() as stack:
         port = reserved_port(stack)
         web = stack.enter_context(Server(tmp_path, server, *COMMANDS[server].format(port).split(), port=port))

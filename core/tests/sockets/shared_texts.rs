@@ -128,6 +128,9 @@ fn a_handler_is_told_each_edit() {
     }
     // What is left depends on how the edits of the two meet.
     open.iter().for_each(|text| text.wait(0, Copies::All, LONG).unwrap());
+    // Without this mark, the copy could match the final text before the handler has seen the last edits.
+    open[0].insert(0, "!").unwrap();
+    open[0].wait(0, Copies::All, LONG).unwrap();
     let left = all(&open[0]);
     assert_eq!(all(&open[1]), left);
     while copy != left {
@@ -138,7 +141,7 @@ fn a_handler_is_told_each_edit() {
     }
     open[1].close().unwrap();
     open[0].insert(0, "c").unwrap();
-    assert!(told.recv_timeout(LIMIT).is_err(), "the handler is dropped");
+    assert_eq!(told.recv_timeout(LIMIT), Err(mpsc::RecvTimeoutError::Disconnected), "the handler is dropped");
 }
 
 #[test]
