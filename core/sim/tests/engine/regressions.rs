@@ -515,7 +515,7 @@ fn all_members_report_a_lost_broadcast_at_about_the_same_time() {
 }
 
 /// Swarm seed 70002003: a receipt was on its way when its receiver was considered dead. That one never learned so, and waited for
-/// ever.
+/// ever. Seed 51000754: after a longer outage, the receipt waited for the end of its backoff, up to 32 s after the return.
 #[test]
 fn a_receipt_reaches_a_member_that_was_considered_dead_and_did_not_know() {
     for seed in 0..10 {
@@ -529,8 +529,10 @@ fn a_receipt_reaches_a_member_that_was_considered_dead_and_did_not_know() {
         world.pause(asks);
         let is_dead = |w: &mut World| w.events(hears).iter().any(|(_, e)| e.kind == EventKind::Dead);
         world.run_until(secs(60), is_dead).expect("its silence is noticed");
+        world.run_for(secs(4 * seed));
         world.lose_ingress(asks, None).unwrap();
         world.resume(asks);
+        world.run_until(secs(60), |w| w.state(hears, asks) == Some(MemberState::Alive)).expect("it returns");
         let told = |w: &World| {
             let mut receipts = w.completions(asks).iter().filter_map(|c| match c {
                 Completion::Received { id, status } if Some(*id) == sent => Some(*status),
@@ -538,7 +540,7 @@ fn a_receipt_reaches_a_member_that_was_considered_dead_and_did_not_know() {
             });
             receipts.next()
         };
-        world.run_until(secs(60), |w| told(w).is_some()).expect("the receipt comes");
+        world.run_until(secs(1), |w| told(w).is_some()).expect("the receipt follows at once");
         assert_eq!(told(&world), Some(0), "seed {seed}");
     }
 }

@@ -4,6 +4,8 @@
 //! would overflow one socket's buffer. Each member therefore delays its receipt by a random time that grows with the
 //! cluster. The sender gets about four receipts per millisecond at any cluster size.
 
+use alloc::vec::Vec;
+
 use crate::cx::Cx;
 use crate::id::RunId;
 use crate::rng::Rng;
@@ -67,6 +69,15 @@ impl Receipts {
         }
     }
 
+    /// Ends the backoff of the retries for a member that is live again. First attempts keep their jitter.
+    pub fn resume(&mut self, now: Instant, run: RunId) {
+        let retries: Vec<_> = self.all_for(run).filter(|(_, receipt)| receipt.tries > 0).collect();
+        for (at, receipt) in retries {
+            self.remove(at, receipt);
+            self.add(now, receipt);
+        }
+    }
+
     /// Requeues a receipt that was in flight to a member now considered dead. New receipts take priority.
     pub fn take_back(&mut self, receipt: Receipt) {
         if self.of.len() < RECEIPTS_MAX / 2 {
@@ -92,12 +103,20 @@ impl Receipts {
 
     /// Drops the receipts for a run that has ended.
     pub fn forget(&mut self, run: RunId) {
-        let gone: alloc::vec::Vec<_> =
-            self.of.range((run, 0)..=(run, u64::MAX)).map(|(&key, &(at, ..))| (key, at)).collect();
-        for ((to, id), at) in gone {
-            self.of.remove(&(to, id));
-            self.due.remove(&(at, to, id));
+        for (at, receipt) in self.all_for(run).collect::<Vec<_>>() {
+            self.remove(at, receipt);
         }
+    }
+
+    /// The pending receipts for that run, and when each is due.
+    fn all_for(&self, run: RunId) -> impl Iterator<Item = (Instant, Receipt)> {
+        let pending = self.of.range((run, 0)..=(run, u64::MAX));
+        pending.map(|(&(to, id), &(at, status, tries))| (at, Receipt { to, id, status, tries }))
+    }
+
+    fn remove(&mut self, at: Instant, Receipt { to, id, .. }: Receipt) {
+        self.of.remove(&(to, id));
+        self.due.remove(&(at, to, id));
     }
 
     pub fn deadline(&self) -> Option<Instant> {
