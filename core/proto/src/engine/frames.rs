@@ -361,6 +361,9 @@ impl Engine {
                 self.dissemination.anti_entropy.on_summary(cx, members, entry_frames, route, bits, bucket, entries);
             }
             Frame::Want { runs } => {
+                if self.detection.damping.is_held(now.mono, &self.config) && runs.iter().eq([self.run()]) {
+                    self.detection.probe.on_unrecognized(by.run);
+                }
                 let most = out.bytes() + self.config.sync_packets * self.config.max_datagram;
                 for run in runs.iter() {
                     if out.bytes() > most {
