@@ -163,6 +163,10 @@ def test_voters_with_unusable_directories_start_no_empty_group(tmp_path):
             nodes[0].agreed("config").get("k", consistent=True, timeout=2)
         with pytest.raises(bruit.StateError, match="data_dir was unusable"):
             nodes[0].reset_voters("a")
+        with bruit.Node("d", bind="127.0.0.1:0", quorum="a,b,c", quorum_heartbeat="20ms", seeds=nodes[0].address) as client:
+            client.settled(30)
+            with pytest.raises(bruit.StateError, match="cannot use its data_dir"):
+                client.reset_voters("d")
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
@@ -209,6 +213,19 @@ def test_a_running_group_does_not_displace_the_store_of_a_renamed_sole_voter(tmp
     (tmp_path / "a" / "raft").replace(tmp_path / "x" / "raft")
     with voters(tmp_path, "x") as (x,):
         assert list(x.agreed("config").refresh(30)) == ["k"]
+
+
+def test_doctor_reports_the_keys_of_a_renamed_voter_without_a_seat(tmp_path):
+    with voters(tmp_path, "x") as (x,):
+        x.agreed("config").put("k", "v", timeout=30)
+    with voters(tmp_path, "a") as (a,):
+        await_votes([a])
+        with bruit.Node("y", bind="127.0.0.1:0", quorum="a", data_dir=tmp_path / "x", seeds=a.address):
+            doctor = [sys.executable, "-m", "bruit", "doctor", "--address", a.address]
+            until(lambda: "keys from a former name" in subprocess.run(doctor, capture_output=True, text=True).stdout, 60)
+        # The remedy that it names.
+        with bruit.Node("x", bind="127.0.0.1:0", quorum="a", data_dir=tmp_path / "x", seeds=a.address) as x:
+            assert list(x.agreed("config").refresh(30)) == ["k"]
 
 
 def test_renamed_voters_resume_once_their_names_are_restored(tmp_path):

@@ -4,8 +4,7 @@ use serde_json::Value;
 
 use crate::output;
 
-pub(super) const NO_LEADER: &str =
-    "no voter reports a Raft leader; start the missing voters, or if a majority is lost, run `bruit voters reset`";
+pub(super) const NO_LEADER: &str = "no voter reports a Raft leader; start the missing voters, or if a majority is lost for good, run `bruit voters reset`";
 
 pub fn problems(infos: &[&Value]) -> Vec<String> {
     [no_leader(infos), pending_change(infos), mixed_voters(infos), old_voters(infos)].into_iter().flatten().collect()
@@ -28,7 +27,7 @@ pub(super) fn pending_change(infos: &[&Value]) -> Option<String> {
 fn mixed_voters(infos: &[&Value]) -> Option<String> {
     let [durable, volatile] = [true, false].map(|is| members(infos, |info| info["durable_voter"] == is));
     Some(format!(
-        "only some voters are durable ({}), so restarts can lose agreed keys; set data_dir on {}",
+        "only some voters are durable ({}), so restarts can lose agreed keys; set a writable data_dir on {}",
         durable?, volatile?
     ))
 }
@@ -63,7 +62,7 @@ mod tests {
     fn only_a_mix_of_durable_and_volatile_voters_is_reported() {
         let [a, client, b] = [("a", Some(true)), ("client", None), ("b", Some(false))]
             .map(|(name, is)| json!({ "name": name, "durable_voter": is }));
-        assert!(mixed_voters(&[&a, &client, &b]).unwrap().ends_with("set data_dir on b"));
+        assert!(mixed_voters(&[&a, &client, &b]).unwrap().ends_with("data_dir on b"));
         assert_eq!((mixed_voters(&[&a, &client]), mixed_voters(&[&client, &b])), (None, None));
     }
 

@@ -208,6 +208,14 @@ impl Health {
                 REPAIR_DISK,
             );
         }
+        if engine.has_stranded_keys() {
+            self.add(
+                Check::VoterBehind,
+                None,
+                "its Raft store has agreed keys from a former name, and the voters have started without them",
+                "if the voters are still unused, restart it under that name. Otherwise put the keys back from agreed-keys-*.jsonl in its data_dir, move the file raft away, and restart it",
+            );
+        }
         if let Some((cause, remedy)) = engine.voter_obstacle().filter(|_| is_voter) {
             return self.add(Check::VoterBehind, Readiness::Quorum, cause, remedy);
         }

@@ -353,6 +353,11 @@ impl Group {
         }
     }
 
+    /// Whether it began with keys that a voter of another name had stored.
+    pub fn is_renamed(&self) -> bool {
+        self.is_renamed
+    }
+
     /// Whether it has the keys of a renamed sole voter, which only a new group can take over.
     pub fn has_adopted_keys(&self) -> bool {
         self.is_renamed && self.raft.is_unattached()

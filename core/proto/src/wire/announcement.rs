@@ -1,7 +1,7 @@
 //! What a member publishes about its part in consensus, under the hidden metadata key `bruit/voters`.
 //!
 //! ```text
-//! roster · format (u8) · status (postcard)
+//! roster · format (u8) · status (postcard) · flags (u8, omitted if 0)
 //! ```
 //! Voters and past voters publish the roster that they follow, and so does a member that has just abandoned a group. All others
 //! publish a roster without seats. Release 0.1.1 reads the roster and ignores the rest. It skips a roster without seats as
@@ -17,6 +17,10 @@ use super::voter_trailer::StoreMark;
 use crate::time::Duration;
 
 const FORMAT: u8 = 1;
+
+// The flags, which earlier releases ignore.
+const RENAMED: u8 = 1;
+const LACKS_STORE: u8 = 2;
 
 /// How [`Roster::default`] is encoded.
 const NO_ROSTER: [u8; 3] = [0; 3];
@@ -44,6 +48,12 @@ pub struct Status {
     pub store: Option<StoreMark>,
     /// A digest of its option `quorum`, if that was edited since the seats last changed.
     pub edited_option: Option<u64>,
+    /// Its store has keys, and was written under another name.
+    #[serde(skip)]
+    pub is_renamed: bool,
+    /// It has a seat, but cannot use its `data_dir`, which may hold the keys.
+    #[serde(skip)]
+    pub lacks_store: bool,
 }
 
 /// Lets a member on the same machine find a run's process. The numbers prove nothing by themselves: a witness checks
@@ -109,7 +119,10 @@ impl Announcement {
         }
         let Some(status) = &self.status else { return bytes };
         bytes.push(FORMAT);
-        postcard::to_extend(status, bytes).expect("a vector takes any number of bytes")
+        let mut bytes = postcard::to_extend(status, bytes).expect("a vector takes any number of bytes");
+        let flags = (u8::from(status.is_renamed) * RENAMED) | (u8::from(status.lacks_store) * LACKS_STORE);
+        bytes.extend((flags != 0).then_some(flags));
+        bytes
     }
 
     /// A later version may add fields behind the status. A status in another format counts as absent.
@@ -122,7 +135,11 @@ impl Announcement {
             }
         };
         let status = match rest {
-            [FORMAT, status @ ..] => Some(postcard::take_from_bytes(status).map_err(|_| Malformed)?.0),
+            [FORMAT, status @ ..] => {
+                let (status, rest) = postcard::take_from_bytes(status).map_err(|_| Malformed)?;
+                let has = |flag: u8| rest.first().is_some_and(|flags| flags & flag != 0);
+                Some(Status { is_renamed: has(RENAMED), lacks_store: has(LACKS_STORE), ..status })
+            }
             _ => None,
         };
         Ok(Announcement { roster: roster.filter(|roster| roster.group.exists()), status })
@@ -153,6 +170,8 @@ mod tests {
                 abandoned: Some((group, grants)),
                 store: None,
                 edited_option: None,
+                is_renamed: false,
+                lacks_store: false,
             }),
         }
     }
@@ -164,6 +183,17 @@ mod tests {
             [Announcement { roster: None, ..whole.clone() }, Announcement { status: None, ..whole.clone() }, whole]
         {
             assert_eq!(Announcement::read(&one.write()), Ok(one));
+        }
+    }
+
+    #[test]
+    fn flags_only_append_to_the_released_format() {
+        let plain = announcement();
+        for (is_renamed, lacks_store, flags) in [(true, false, 1), (false, true, 2), (true, true, 3)] {
+            let status = plain.status.map(|it| Status { is_renamed, lacks_store, ..it });
+            let flagged = Announcement { status, ..plain.clone() };
+            assert_eq!(flagged.write(), [plain.write(), [flags].into()].concat());
+            assert_eq!(Announcement::read(&flagged.write()), Ok(flagged));
         }
     }
 

@@ -50,11 +50,32 @@ fn unusable_directories(seed: u64, mutant: Option<Mutant>) -> Check {
     broken.iter().for_each(|&i| cluster.join(i));
     cluster.world.run_for(secs(30));
     ensure(!broken.iter().any(|&i| cluster.world.engine(i).is_ready_voter()), "a voter without its store is ready")?;
+    if broken.len() > 1 {
+        cluster.world.call(CLIENT, |engine, now, out| engine.reset_voters(now, &["n3"], out)).map_err(|e| e.text)?;
+        cluster.until("a reset is refused", secs(20), |world| world.engine(CLIENT).reset_refusal().is_some())?;
+    }
     for i in broken {
         cluster.rejoin(&[i]);
         cluster.world.run_for(secs(rng.below(30)));
     }
     keeps_key(&mut cluster, CLIENT)
+}
+
+#[test]
+fn a_reset_succeeds_once_the_voters_without_a_store_are_stopped() {
+    let (mut cluster, _) = with_key(1, VOTERS, None).unwrap();
+    let reset = |cluster: &mut Cluster| {
+        cluster.world.run_for(secs(30));
+        cluster.world.call(2, |engine, now, out| engine.reset_voters(now, &["n2"], out)).unwrap();
+        cluster.world.run_for(secs(20));
+        cluster.world.engine(2).reset_refusal().map(|error| error.text)
+    };
+    (0..2).for_each(|i| cluster.restart_without_store(i));
+    (0..2).for_each(|i| cluster.join(i));
+    assert!(reset(&mut cluster).unwrap().contains("cannot use its data_dir"));
+    (0..2).for_each(|i| cluster.cut_power(i));
+    assert_eq!(reset(&mut cluster), None);
+    keeps_key(&mut cluster, CLIENT).unwrap();
 }
 
 /// Some or all voters run once on a failing mount. Then it is repaired, or the operator gives up on all stores but one.
@@ -151,7 +172,7 @@ fn renamed_voters(seed: u64, mutant: Option<Mutant>) -> Check {
     new.into_iter().for_each(|i| cluster.join(i));
     cluster.world.run_for(secs(30));
     if !was_sole {
-        let empty = cluster.add_durable("d", "a,b,c", &Disk::new(seed));
+        let empty = cluster.add_durable("d", if seed % 4 == 1 { "d,e,f" } else { "a,b,c" }, &Disk::new(seed));
         cluster.join(empty);
         cluster.world.run_for(secs(5));
         cluster.world.call(empty, |engine, now, out| engine.reset_voters(now, &["d"], out)).map_err(|e| e.text)?;

@@ -178,6 +178,8 @@ impl Engine {
             process: agreement.process,
             store,
             edited_option: agreement.option.edit(),
+            is_renamed: agreement.group.as_deref().is_some_and(Group::is_renamed),
+            lacks_store: agreement.abstention == Some(Abstention::UnusableStore) && agreement.has_seat(),
             ..roster.map_or_else(Status::default, |_| status)
         };
         let published = Some((roster.map(|roster| (roster.group, roster.change)), status));

@@ -13,7 +13,7 @@ use super::{clock, timing};
 use crate::consensus::durability::record::{FILE, OLD_FILE};
 use crate::consensus::durability::recovery::{Fault, Recovery};
 use crate::consensus::durability::store::{Flush, Flushed};
-use crate::consensus::group::Cx;
+use crate::consensus::group::{Cx, Group};
 use crate::consensus::machine::Machine;
 use crate::consensus::mutants::Mutant;
 use crate::engine::application::view::Warning;
@@ -46,6 +46,12 @@ impl Engine {
             "this voter could not read its Raft store, and has not reached a running quorum group",
             "repair the disk, and restart the node. If a majority of the stores is lost for good, run `bruit voters reset`",
         )))
+    }
+
+    /// Whether this member's store has the keys of a former name, and the cluster's voters have started without them.
+    pub fn has_stranded_keys(&self) -> bool {
+        let agreement = &self.agreement;
+        agreement.group.is_none() && !agreement.has_seat() && agreement.groups.suspended.iter().any(Group::is_renamed)
     }
 
     /// Those obstacles that a reset must not override.

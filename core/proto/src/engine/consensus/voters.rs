@@ -31,6 +31,8 @@ const ASKING_MAX: u32 = 30;
 const MAJORITY_LIVES: &str = "the voters still have a quorum; use set_voters instead; nothing changed";
 const OMITS_SURVIVOR: &str =
     "none of the new voters has the agreed keys, but a running voter does; include it; nothing changed";
+const UNUSABLE_STORE: &str = "a running voter cannot use its data_dir, which may hold the agreed keys (`bruit doctor` names it); \
+    repair and restart it, or stop it if its store is lost for good; nothing changed";
 
 /// The application's last call of [`Engine::reset_voters`].
 #[derive(Debug, Default)]
@@ -139,12 +141,19 @@ impl Engine {
         let has_log = |seat: &NodeName| status(seat).is_some_and(|status| status.role >= announcement::Role::Voter);
         // A renamed voter has a store, but neither a seat nor a vote.
         let has_store = |name: &NodeName| status(name).is_some_and(|status| status.store.is_some());
-        let mut unseated =
-            self.members.live().map(|(_, entry)| &entry.name).filter(|name| !self.roster().seats.contains(name));
+        // A member whose option names it has a store too, even if that is empty.
+        let is_renamed = |name: &NodeName| status(name).is_some_and(|status| status.is_renamed);
+        let omits = |has_keys: &dyn Fn(&NodeName) -> bool| {
+            let names = self.members.live().map(|(_, entry)| &entry.name);
+            !seats.iter().any(has_keys) && names.filter(|name| !self.roster().seats.contains(name)).any(has_keys)
+        };
         let omits_survivor = !seats.iter().any(has_log)
-            && (self.roster().seats.iter().any(has_log) || !seats.iter().any(has_store) && unseated.any(has_store));
+            && (self.roster().seats.iter().any(has_log) || omits(&has_store) || omits(&is_renamed));
+        let lacks_store = |run| self.published_status(run).is_some_and(|status| status.lacks_store);
         let cause = if self.agreement.is_any_working() {
             Some(MAJORITY_LIVES)
+        } else if self.members.live().any(|(_, entry)| entry.status == MemberState::Alive && lacks_store(entry.run)) {
+            Some(UNUSABLE_STORE)
         } else {
             omits_survivor.then_some(OMITS_SURVIVOR)
         };
