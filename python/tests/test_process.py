@@ -12,7 +12,7 @@ from pathlib import Path
 
 import bruit
 import pytest
-from conftest import WARNINGS, until
+from conftest import WARNINGS, alone, until
 
 NODE = """
     import os, signal, sys, threading, time
@@ -24,6 +24,51 @@ NODE = """
     def provoke(node):
         node.join(["127.0.0.1:1"], timeout=0)
 """
+
+
+# Descriptors.
+
+
+@pytest.mark.unix("dup2 over a socket")
+@pytest.mark.parametrize("transport", ["both", "tcp"])
+def test_a_node_writes_nothing_to_a_connection_that_has_taken_its_numbers(script, transport):
+    program = """
+    import contextlib, logging, select, socket, stat
+    logging.getLogger("bruit").addHandler(logging.NullHandler())
+    node = alone(seeds=sys.argv[1], transport=sys.argv[2]).start()
+    node.wait_for(2, 30)
+    node.pause()
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as near:
+        with listener.accept()[0] as far:
+            for number in range(3, listener.fileno()):
+                with contextlib.suppress(OSError):
+                    if stat.S_ISSOCK(os.fstat(number).st_mode):
+                        os.dup2(near.fileno(), number)
+            for size in 5, 5000:
+                with contextlib.suppress(bruit.BruitError):
+                    node.send("peer", bytes(size), reliable=size > 5)
+            while node.state != "failed":
+                time.sleep(0.01)
+            node.stop(timeout=30)
+            print(select.select([far], [], [], 0)[0])
+    """
+    with alone("peer", transport=transport) as peer, peer.messages():
+        assert script(NODE + program, peer.address, transport).succeed(60) == "[]\n"
+
+
+@pytest.mark.unix("closerange")
+def test_the_http_server_stops_after_its_descriptors_are_closed(script):
+    program = """
+    import logging
+    logging.getLogger("bruit").addHandler(logging.NullHandler())
+    node = alone(http="127.0.0.1:0").start()
+    node.settled(30)
+    os.closerange(3, 1024)
+    while node.state != "failed":
+        time.sleep(0.01)
+    node.stop(timeout=30)
+    """
+    script(NODE + program).succeed(60)
 
 
 # Exit.
@@ -430,6 +475,34 @@ def test_a_forked_child_may_leave_a_with_block(script):
     print(codes)
     """
     assert script(NODE + program).succeed(50) == "[0, 0, 0]\n"
+
+
+@pytest.mark.unix("fork")
+@pytest.mark.parametrize("stream", ['a.messages("t")', 'a.query(b"", topic="t", timeout=60)'], ids=["messages", "query"])
+def test_a_forked_child_leaves_the_wake_ups_of_its_parent_alone(script, stream):
+    """`asyncio.run` in the child cancels the inherited tasks, and polls the descriptors that it shares with the parent."""
+    program = f"""
+    import asyncio, select, bruit.aio
+    async def main():
+        async with bruit.aio.Node("a", bind="127.0.0.1:0") as a:
+            with bruit.Node("b", bind="127.0.0.1:0", seeds=[a.address]) as b:
+                requests = b.messages("t")
+                await a.wait_for(2, 20)
+                stream = {stream}
+                waiting = asyncio.ensure_future(stream.anext())
+                await asyncio.sleep(0)
+                if isinstance(stream, bruit.Query):
+                    requests.next(20).reply(b"hello")
+                else:
+                    b.send("a", b"hello", topic="t", reliable=True)
+                assert select.select([asyncio.get_running_loop()._selector], [], [], 20)[0]
+                if os.fork() == 0:
+                    sys.exit(0)
+                os.wait()
+                print((await waiting).data)
+    asyncio.run(main())
+    """
+    assert script(NODE + program).succeed(30) == "b'hello'\n"
 
 
 @pytest.mark.unix("fork")

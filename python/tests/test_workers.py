@@ -15,6 +15,7 @@ import bruit.aio
 import psutil
 import pytest
 from bruit._workers import servers as hooks
+from bruit._workers.files import FileLock
 from bruit._workers.slots import Slot
 from conftest import alone, until
 from servers import reserved_port
@@ -371,6 +372,16 @@ def test_an_address_file_that_is_closed_twice_spares_the_next_descriptor(tmp_pat
     with open(tmp_path / "other", "wb", buffering=0) as other:
         entry.close()
         assert other.write(b"x") == 1
+
+
+@pytest.mark.unix("dup2 over an open file")
+@pytest.mark.parametrize("make", [lambda at: bruit.SameMachine(at).enter("127.0.0.1:1"), lambda at: FileLock(at / "lock")])
+def test_a_lock_file_spares_the_file_that_has_taken_its_number(tmp_path, make):
+    lock = make(tmp_path)
+    number = lock._file.number()
+    with open(tmp_path / "other", "wb") as other, open(os.dup2(other.fileno(), number), "wb", buffering=0) as reused:
+        lock.close()
+        assert reused.write(b"x") == 1
 
 
 def test_a_running_worker_recovers_the_slot_of_a_killed_one(tmp_path):

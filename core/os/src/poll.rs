@@ -3,9 +3,24 @@
 use std::io;
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 pub use crate::sys::poller::{Events, Poller};
 pub use crate::sys::readiness::{Interest, Ready};
+
+/// How often a thread checks that the program has not closed its descriptors. It never waits for longer, because a wait on a
+/// descriptor that was closed meanwhile ends only with its timeout.
+pub const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Like [`Poller::wait`], but it also fails if the program closes the descriptors during the wait, which wakes nobody.
+pub fn wait_guarded(poller: &Poller, events: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
+    let timeout = timeout.map_or(LOOK_EVERY, |timeout| timeout.min(LOOK_EVERY));
+    poller.wait(events, Some(timeout))?;
+    if timeout.is_zero() || events.iter().next().is_some() || poller.is_ours() {
+        return Ok(());
+    }
+    Err(io::Error::other("the program has closed the poller's descriptor"))
+}
 
 /// Owns a poller and closes it on drop. Other threads hold a [`Weak`] to wake the waiter. That includes signal
 /// handlers, which must not close anything.
@@ -44,8 +59,6 @@ impl Drop for OwnPoller {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

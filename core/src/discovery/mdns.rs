@@ -30,7 +30,7 @@ use bruit_os::descriptors;
 use bruit_os::fork::Listed;
 use bruit_os::interfaces;
 use bruit_os::lock::Mutex;
-use bruit_os::poll::{Events, Interest, Poller};
+use bruit_os::poll::{Events, Interest, Poller, wait_guarded};
 use bruit_os::socket::{BINDS_TO_GROUPS, share_multicast_port};
 use bruit_proto::rng::Rng;
 use bruit_proto::sorted::SortedMap;
@@ -124,7 +124,7 @@ impl Link {
             talk.on_time(now, &here);
             let timeout = talk.deadline().map(|at| at.saturating_duration_since(Instant::now()));
             // An error means that the program has closed the descriptor.
-            if self.poller.wait(&mut events, timeout).is_err() {
+            if wait_guarded(&self.poller, &mut events, timeout).is_err() {
                 self.state.lock().has_ended = true;
                 return;
             }

@@ -32,7 +32,7 @@ use super::sockets::Sockets;
 use crate::delivery::callbacks::panic_text;
 use crate::net::tcp::{Links, Peers};
 use bruit_os::clock;
-use bruit_os::poll::Events;
+use bruit_os::poll::{Events, LOOK_EVERY};
 use bruit_os::process::ExitHandle;
 use bruit_os::udp::{Called, Receiver};
 use bruit_proto::engine::{Engine, Input};
@@ -48,10 +48,6 @@ const FLOOD: usize = datagrams::AT_ONCE;
 /// How much a round may read before it checks its timers.
 const DRAIN_MAX: usize = 1024;
 const DRAIN_TIME: Duration = Duration::from_millis(1);
-
-/// How often the driver checks whether its descriptors are still its own. It never waits for longer, because a wait on
-/// a descriptor that was closed meanwhile ends only with its timeout.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The text of the error that the application then gets.
 const ROBBED: &str = "the program has closed descriptors that belong to bruit; stop the node and make a new one";

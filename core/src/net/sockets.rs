@@ -148,6 +148,10 @@ impl Sockets {
             }
             return;
         }
+        // One of the program's connections may have its number by now, and would ignore the address. The driver fails the node.
+        if !udp.is_ours() {
+            return;
+        }
         let sent = udp.send(packets, Route { called, zone: self.zone.load(Relaxed) });
         tally.datagrams_out.fetch_add(sent.datagrams, Relaxed);
         tally.datagram_bytes_out.fetch_add(sent.bytes, Relaxed);

@@ -249,6 +249,11 @@ impl Link {
         }
     }
 
+    /// False if the program has closed the socket's descriptor.
+    pub(crate) fn is_ours(&self) -> bool {
+        !matches!(&self.connection, Connection::Made(socket) if !socket.is_ours())
+    }
+
     /// What the thread that makes the connection has a weak reference to.
     pub(crate) fn awaited(&self) -> Option<&Arc<()>> {
         match &self.connection {

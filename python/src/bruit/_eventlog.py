@@ -182,7 +182,7 @@ class EventLogBase:
         max_unacked: how many jobs of the whole group may be with consumers or waiting for a retry.
         concurrency: how many unsettled jobs this consumer may have.
         ordered: deliver an event only after the earlier ones of its topic are finished.
-        timeout: stop iterating after this long without a job, but at least 0.1 s. None waits forever.
+        timeout: stop iterating after this long without a job, but at least 0.1 s. None waits forever. See `Consumer` for stalls.
 
         Raises `RefusedError` if this member may not read all selected topics.
         """

@@ -172,7 +172,8 @@ class Stream(Generic[T]):
             if timer is not None:
                 timer.cancel()
             self._waiters.discard(waiter)
-            if not self._waiters:
+            # A forked child shares the loop's selector, so it would unregister its parent too.
+            if not self._waiters and self._pid == os.getpid():
                 self._unwatch(loop)
 
     def _watch(self, loop: asyncio.AbstractEventLoop, waiter: asyncio.Future[bool]) -> None:

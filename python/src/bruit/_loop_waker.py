@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import os
 import weakref
 from collections.abc import Iterator
 from typing import Any, Callable, Optional, TypeVar
@@ -31,8 +32,11 @@ class LoopWaker:
     Each waiter has a token and a callback. The callback receives the reply, or None if the waiter should poll again.
     """
 
+    is_inherited = False
+
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.native = _native.LoopWaker()
+        self._pid = os.getpid()
         self.waiting: dict[int, Callable[[Any], None]] = {}
         self._last = 0
         system.add_reader(loop, self.native.fileno(), self._dispatch)
@@ -42,11 +46,22 @@ class LoopWaker:
         return self._last
 
     def _dispatch(self) -> None:
+        # A wake-up is signalled once, so a child must leave it to the owner. Once that has exited, the child's loop would spin.
+        if self.is_inherited and _exists(self._pid):
+            return
         for token, answer in self.native.take():
             call = self.waiting.get(token)
             # A waiter that timed out or was cancelled is no longer in the table.
             if call is not None:
                 call(answer)
+
+
+def _exists(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return True
 
 
 def of(loop: asyncio.AbstractEventLoop) -> LoopWaker:
@@ -111,6 +126,8 @@ class _Poller:
 def _after_fork_in_child() -> None:
     """Drop every `LoopWaker`: an inherited event loop shares its file descriptors with the parent's."""
     global _lock, _of
+    for waker in _of.values():
+        waker.is_inherited = True
     _lock, _of = _threads.Lock(), weakref.WeakKeyDictionary()
 
 

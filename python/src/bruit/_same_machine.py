@@ -12,6 +12,7 @@ import secrets
 from typing import Union
 
 from bruit import _threads
+from bruit._descriptor import Descriptor
 from bruit._platform import system
 
 # Only files with this suffix are read or deleted.
@@ -60,19 +61,22 @@ class Entry:
 
     def __init__(self, path: str, address: str) -> None:
         self._path, self._closed = path, _threads.Lock()
-        self._descriptor = os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644)
-        self._is_locked = system.try_lock(self._descriptor)
-        os.write(self._descriptor, address.encode())
+        self._file = Descriptor(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644)
+        self._is_locked = False
+        if (number := self._file.number()) is not None:
+            self._is_locked = system.try_lock(number)
+            os.write(number, address.encode())
 
     @property
     def is_listed(self) -> bool:
         """False if another process took the file for stale, in the moment between its creation and its locking."""
-        return self._is_locked and os.fstat(self._descriptor).st_nlink > 0
+        number = self._file.number()
+        return self._is_locked and number is not None and os.fstat(number).st_nlink > 0
 
     def close(self) -> None:
         # Two threads may stop the node at once.
         if self._closed.acquire(blocking=False):
-            system.unlink_and_close(self._path, lambda: os.close(self._descriptor))
+            system.unlink_and_close(self._path, self._file.close)
 
 
 def _address(path: str) -> str:

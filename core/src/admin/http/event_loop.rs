@@ -13,7 +13,7 @@ use crate::net::tcp::{Unaccepted, unaccepted};
 use crate::net::tls::{Certificate, Wire};
 use bruit_os::clock;
 use bruit_os::fork::Listed;
-use bruit_os::poll::{Events, Interest, OwnPoller};
+use bruit_os::poll::{Events, Interest, OwnPoller, wait_guarded};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant};
 
@@ -61,9 +61,8 @@ impl EventLoop {
         while !server.is_over.load(Acquire) {
             let next = self.connections.values().map(|connection| connection.until).chain(self.rests).min();
             let timeout = next.map(|at| at.since(clock::mono()));
-            // An error means that the program has closed the poller's descriptor.
-            if self.poller.wait(&mut events, timeout).is_err() {
-                break;
+            if wait_guarded(&self.poller, &mut events, timeout).is_err() {
+                return;
             }
             for ready in events.iter() {
                 match ready.key {

@@ -492,6 +492,9 @@ impl<N: Driven> Driver<N> {
         if matches!(link.stage, Stage::Connecting { .. }) {
             return;
         }
+        if !link.is_ours() {
+            return self.on_stolen_link(id);
+        }
         let mut done = Written::default();
         let flow = link.write(&io.sockets.sealing(clock::now()), &mut done, |buf| self.outgoing.keep(buf));
         io.node.tally().records_out.fetch_add(done.records, Relaxed);
@@ -505,6 +508,14 @@ impl<N: Driven> Driver<N> {
                 self.set_write_interest(id, flow == Flow::Blocked);
             }
             Err(e) => self.broken(id, &e),
+        }
+    }
+
+    /// The number may be one of the program's sockets by now, and so may the poller's.
+    fn on_stolen_link(&mut self, id: usize) {
+        self.is_robbed = self.is_robbed || !self.channel.poller.is_ours();
+        if !self.is_robbed {
+            self.broken(id, &"the program has closed its descriptor");
         }
     }
 

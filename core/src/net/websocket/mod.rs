@@ -33,7 +33,7 @@ use crate::net::tls::{self, Certificate};
 use crate::stats::Tally;
 use bruit_os::fork::Listed;
 use bruit_os::lock::{Condvar, Mutex};
-use bruit_os::poll::{Events, Poller};
+use bruit_os::poll::{Events, Poller, wait_guarded};
 use bruit_os::{clock, spawn};
 use bruit_proto::config::websocket::{WebSocketUrl, allows_post, split};
 use bruit_proto::config::{Config, redact};
@@ -269,7 +269,7 @@ impl Thread {
         while end_at.is_none_or(|at| clock::mono() < at && self.has_links()) {
             let look_in = self.look_at.since(clock::mono());
             let timeout = if self.busy.is_empty() { look_in } else { Duration::ZERO };
-            if self.poller.wait(&mut events, Some(timeout)).is_err() {
+            if wait_guarded(&self.poller, &mut events, Some(timeout)).is_err() {
                 self.host.clone().log(level::ERROR, "the program has closed descriptors of the WebSockets".into());
                 return;
             }

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import io
 import os
 import pathlib
 import weakref
 
+from bruit._descriptor import Descriptor
 from bruit._platform import system
 
 _locks: weakref.WeakSet[FileLock] = weakref.WeakSet()
@@ -17,18 +17,20 @@ class FileLock:
 
     def __init__(self, path: pathlib.Path) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._file = io.FileIO(os.open(path, os.O_CREAT | os.O_RDWR, 0o600))
+        self._file = Descriptor(path, os.O_CREAT | os.O_RDWR, 0o600)
         self._is_held = False
+        weakref.finalize(self, self._file.close).atexit = False
         _locks.add(self)
 
     def try_acquire(self) -> bool:
-        self._is_held = self._is_held or system.try_lock(self._file.fileno())
+        number = self._file.number()
+        self._is_held = number is not None and (self._is_held or system.try_lock(number))
         return self._is_held
 
     def release(self) -> None:
-        if self._is_held:
-            self._is_held = False
-            system.unlock(self._file.fileno())
+        was_held, self._is_held = self._is_held, False
+        if was_held and (number := self._file.number()) is not None:
+            system.unlock(number)
 
     def close(self) -> None:
         """Release the lock for good. Idempotent."""
