@@ -118,11 +118,6 @@ impl<T> Slab<T> {
         value
     }
 
-    pub fn all(&self) -> impl Iterator<Item = Arc<T>> {
-        let slots = (0..SLOTS_MAX).map_while(|index| Some((index, self.find(self.token(index, 0))?.0)));
-        slots.filter_map(|(index, slot)| self.look(self.token(index, slot.state.load(Ordering::Relaxed) >> 32)))
-    }
-
     /// Invalidates the token. If several threads race to remove it, one of them gets the value.
     pub fn remove(&self, token: usize) -> Result<Arc<T>> {
         let (slot, generation) = self.find(token).ok_or_else(|| self.unknown(token))?;

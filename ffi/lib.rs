@@ -8,8 +8,6 @@
 #![allow(clippy::missing_safety_doc, reason = "each function's comment states its contract for C callers")]
 
 mod convert;
-/// cbindgen:ignore
-mod exit;
 mod filled;
 mod handle;
 

@@ -91,9 +91,6 @@ pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
         let handle = handle_of(node)?;
         handle.node.start()?;
         handle.started_by.here();
-        bruit_os::process_exit::set_hook(|| {
-            crate::exit::flush(NODES.all().filter(|it| !it.started_by.elsewhere()).map(|it| it.node.clone()));
-        });
         handle.forget_adopted();
         Ok(0)
     })

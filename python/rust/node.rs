@@ -90,7 +90,7 @@ impl Drop for Node {
         if self.owner.is_forked() {
             std::mem::forget(node);
         }
-        // Otherwise dropping the last handle releases the node, which never blocks.
+        // Otherwise `NodeBase.__del__` has released the node, so dropping it does not block.
     }
 }
 

@@ -2,14 +2,10 @@
 
 use std::net::SocketAddr;
 
-use crate::delivery::logging::level;
 use crate::node::Node;
-use crate::node::replicas::Member;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::executor::exiting;
 use bruit_proto::id::NodeName;
-use bruit_proto::time::Duration;
 
 impl Node {
     /// Opens the sockets, starts the threads and begins joining the seeds, which it retries indefinitely.
@@ -48,15 +44,7 @@ impl Node {
     /// Like `stop(Wait::Forever)`, but a running node first waits up to 2 s until another replica has its writes, and
     /// logs a warning if in-memory writes remain unconfirmed. Returns `E_DEADLOCK` in one of this node's callbacks.
     pub fn free(&self) -> Result<()> {
-        const FOR_PEERS: Duration = Duration::from_secs(2);
-        let shared = self.shared();
-        // A C++ node that is local to main() is freed before the flush at exit can see it.
-        if shared.check().is_ok() && self.state() == NodeState::Running && !shared.delivery.callbacks.inside() {
-            for writes in exiting::before_stop(&Member(shared), FOR_PEERS) {
-                let is_single = !writes.has_met_others && shared.config.lock().seeds.is_empty();
-                shared.log(if is_single { level::INFO } else { level::WARNING }, "bruit::node", || writes.text);
-            }
-        }
+        self.shared().await_copies();
         self.stop(Wait::Forever)
     }
 
@@ -107,15 +95,6 @@ impl Node {
 
     pub fn is_paused(&self) -> bool {
         self.shared().peek(|live| live.engine.is_paused()).unwrap_or(false)
-    }
-
-    /// For a process that is exiting: ends all callbacks, stores all changes, and waits at most `timeout` until another replica has
-    /// this node's writes and acknowledged jobs. Later writes are not stored. Prefer [`Node::leave`] and [`Node::stop`].
-    #[doc(hidden)]
-    pub fn flush_at_exit(&self, timeout: Duration) {
-        let shared = self.shared();
-        shared.delivery.callbacks.close();
-        exiting::flush(&Member(shared), timeout);
     }
 
     /// Whether other members could miss something if this node stopped without [`Node::leave`].

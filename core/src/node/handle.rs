@@ -6,8 +6,9 @@ use super::Shared;
 
 /// A member of a cluster, and the entry point of the API.
 ///
-/// Handles are cheap to clone, and dropping the last one calls [`Node::release`]. In handlers, capture a [`WeakNode`]:
-/// a `Node` there forms a reference cycle that keeps the node running.
+/// Handles are cheap to clone. Dropping the last one waits up to 2 s until another replica has the node's writes, and
+/// then calls [`Node::release`]. In handlers, capture a [`WeakNode`]: a `Node` there forms a reference cycle that keeps
+/// the node running.
 #[derive(Clone)]
 pub struct Node(Arc<Handle>);
 
@@ -22,6 +23,7 @@ impl Drop for Handle {
             // A forked child leaks the node, because it must not touch anything that other threads may have locked.
             std::mem::forget(shared);
         } else if let Some(shared) = shared {
+            shared.await_copies();
             shared.release();
         }
     }

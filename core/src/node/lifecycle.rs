@@ -84,6 +84,7 @@ impl Shared {
             Ok((name, opened))
         });
         let begun = self.begin(opened)?;
+        self.register_for_exit();
         websockets.into_iter().for_each(|listener| self.services.dialer.websockets.listen(self, listener));
         storage_warning.into_iter().chain(key_warning).for_each(|text| self.warn(text));
         if let Some(why) = begun.open_to_all {
@@ -180,6 +181,7 @@ impl Shared {
         self.await_warnings(deadline);
         self.begin_stop();
         if self.finish_stop(deadline) {
+            self.unregister_for_exit();
             Ok(())
         } else {
             Err(Error::new(Code::Timeout, "the node is still stopping; stop it again to wait for it"))
@@ -187,7 +189,7 @@ impl Shared {
     }
 
     /// A stop discards queued log lines, and the last ones may be the only report of lost writes.
-    fn await_warnings(&self, deadline: Option<Clock>) {
+    pub(super) fn await_warnings(&self, deadline: Option<Clock>) {
         if !self.delivery.is_manual && self.control.lock().phase == Phase::Live {
             let half = deadline.map(|at| at.saturating_duration_since(Clock::now()) / 2);
             self.delivery.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));

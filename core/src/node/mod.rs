@@ -16,6 +16,7 @@
 //! | `state` | the states, and the checks with which each call begins |
 //! | `lifecycle`, `open` | start, stop and failure; the sockets, envelope and engine that a start creates |
 //! | `leave`, `work` | the graceful leave; the application's work that delays a leave or a stop |
+//! | `exit` | the flush when the program ends without a leave |
 //! | `configure` | changes of the configuration at runtime |
 //! | `turn` | one turn of the engine: input under the lock, then sending and waking |
 //! | `output` | dispatches a turn's output to the router, the pending operations and the services |
@@ -29,6 +30,7 @@ pub(crate) mod admin;
 mod configure;
 mod deliver;
 mod dispatch;
+mod exit;
 pub(crate) mod handle;
 mod io;
 mod leave;

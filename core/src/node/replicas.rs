@@ -198,6 +198,12 @@ impl Replicas {
         self.collections.join(deadline) && self.logs.join(deadline)
     }
 
+    /// Like [`Replicas::join`], for a process that exits. It skips the application's own stores, which may never return.
+    pub fn await_last_flushes(&self, deadline: Clock) {
+        self.collections.join(Some(deadline));
+        self.logs.join_shared(deadline);
+    }
+
     /// The thread that parks collections and removes lingering sessions. It ends when nothing is left, or when the node leaves or stops.
     fn run_reaper(&self, node: &Arc<Shared>) {
         let host = Member(node);

@@ -2,13 +2,12 @@
 //! seeds and resolve host names.
 
 use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{channel, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{LIMIT, Witness, all_list, cluster, config, set};
+use crate::support::{LIMIT, Scratch, Witness, all_list, cluster, config, set};
 use bruit_core::config::Config;
 use bruit_core::error::Code;
 use bruit_core::runtime::{Node, Wait};
@@ -153,16 +152,7 @@ fn the_ipv6_address_of_a_name_is_preferred_on_request() {
     }
 }
 
-/// A directory that is deleted at the end of its test.
-struct Scratch(PathBuf);
-
 impl Scratch {
-    fn new(name: &str) -> Scratch {
-        let dir = std::env::temp_dir().join(format!("bruit-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        Scratch(dir)
-    }
-
     fn files(&self) -> Vec<String> {
         let name = |entry: std::io::Result<std::fs::DirEntry>| entry.unwrap().file_name().into_string().unwrap();
         let mut names: Vec<String> = std::fs::read_dir(&self.0).unwrap().map(name).collect();
@@ -171,15 +161,9 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 #[test]
 fn a_node_that_restarts_finds_its_cluster_without_seeds() {
-    let dir = Scratch::new("remembers");
+    let dir = Scratch::new();
     let file = dir.0.join("members");
     let mut own = config("a", &[]);
     set(&mut own, "remember", file.to_str().unwrap());
@@ -206,7 +190,7 @@ fn a_node_that_restarts_finds_its_cluster_without_seeds() {
 
 #[test]
 fn files_that_cannot_be_read_are_kept_aside_and_reported() {
-    let dir = Scratch::new("faults");
+    let dir = Scratch::new();
     let file = dir.0.join("members");
     let mut own = config("a", &[]);
     set(&mut own, "remember", file.to_str().unwrap());

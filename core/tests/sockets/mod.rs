@@ -15,6 +15,7 @@ mod discovery;
 mod endpoint;
 mod entering;
 mod event_log;
+mod exiting;
 mod http;
 mod identity;
 mod insight;

@@ -2,10 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::support::{LIMIT, Witness, calm, config, eventually, set};
+use crate::support::{LIMIT, Scratch, Witness, calm, config, eventually, set};
 use bruit_core::error::Code;
 use bruit_core::replication::peers::Copies;
 use bruit_core::runtime::{Collection, CollectionKind, LogNews, Wait};
@@ -13,18 +12,7 @@ use bruit_core::view::EventKind;
 
 const LONG: Wait = Wait::For(LIMIT);
 
-/// A directory that goes with its test.
-struct Scratch(PathBuf);
-
 impl Scratch {
-    fn new() -> Scratch {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("bruit-saved-{}-{}", std::process::id(), NEXT.fetch_add(1, Relaxed));
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).unwrap();
-        Scratch(path)
-    }
-
     /// The only file of a collection in the directory of a node.
     fn file(&self, node: &str) -> PathBuf {
         self.saved(node).expect("a collection was saved")
@@ -40,12 +28,6 @@ impl Scratch {
     fn saved(&self, node: &str) -> Option<PathBuf> {
         let files = fs::read_dir(self.0.join(node)).unwrap().map(|entry| entry.unwrap().path());
         files.into_iter().find(|path| path.extension().is_some_and(|e| e == "bruit"))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bruit_core::log::store::{Found, Store, StoreError, Stored};
 use bruit_core::rng::Rng;
@@ -14,26 +14,7 @@ use bruit_core::runtime::store::check;
 use bruit_core::runtime::store::memory::Memory;
 use bruit_core::runtime::store::segments::Segments;
 
-use crate::support::only;
-
-/// A directory that goes with its test.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new() -> Scratch {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("bruit-store-{}-{}", std::process::id(), NEXT.fetch_add(1, Relaxed));
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).unwrap();
-        Scratch(path)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
+use crate::support::{Scratch, only};
 
 fn read_all(store: &dyn Store) -> Vec<(u64, Vec<u8>)> {
     let mut all = Vec::new();

@@ -5,26 +5,20 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::logs::{self, LogLock};
-use super::{Host, OpenAt, SessionLock, Wake, all, closing, collections};
+use super::{Host, Open, OpenAt, SessionLock, Wake, all, closing, collections};
 use crate::replication::acks::{Acks, Goal};
 use crate::replication::peers::{Copies, Demand};
 use crate::session::{Home, Phase};
-use crate::time::Duration;
+use crate::time::{Duration, Instant};
 
 /// Stores all changes, and waits at most `timeout` until another replica has this node's writes and acknowledged jobs.
-pub fn flush(host: &impl Host, timeout: Duration) {
+pub fn flush<H: Host>(host: &H, timeout: Duration) {
     let until = host.now().mono + timeout;
     let mut open = live(host);
     // The application's own store may be gone already.
     open.retain(|open| open.session(|session| session.home() != Home::Application));
-    for one in &open {
-        if let super::Open::Log(log) = one {
-            logs::store_dead_letters(host, &**log);
-            log.lock(|log| log.session.replica.groups.leave(host.now().mono, until));
-            logs::tidy(host, &**log);
-        }
-    }
-    host.wake(Wake::Logs);
+    leave_groups(host, &open, until);
+    logs_of::<H>(&open).for_each(|log| logs::tidy(host, &**log));
     // A flush reports its own failure.
     let store =
         |is_last| host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, is_last));
@@ -39,9 +33,11 @@ pub struct Unconfirmed {
     pub has_met_others: bool,
 }
 
-/// Waits at most `timeout` until another replica has this node's writes. Returns what a stop may still lose.
+/// Waits at most `timeout` until another replica has this node's writes and acknowledged jobs. Returns the writes that a stop may
+/// still lose.
 pub fn before_stop(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
     let open = live(host);
+    leave_groups(host, &open, host.now().mono + timeout);
     await_copies(host, &open, timeout);
     let unconfirmed = |one: &_| {
         SessionLock::session(one, |session| {
@@ -57,6 +53,15 @@ pub fn before_stop(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
         })
     };
     open.iter().filter_map(unconfirmed).collect()
+}
+
+/// Closes all consumers, and begins to send their acknowledgements.
+fn leave_groups<H: Host>(host: &H, open: &[OpenAt<H>], until: Instant) {
+    for log in logs_of::<H>(open) {
+        logs::store_dead_letters(host, &**log);
+        log.lock(|log| log.session.replica.groups.leave(host.now().mono, until));
+    }
+    host.wake(Wake::Logs);
 }
 
 /// Sends this node's writes, and waits at most `timeout` until another replica has them and all handovers have ended.
@@ -80,6 +85,10 @@ fn await_copies<H: Host>(host: &H, open: &[OpenAt<H>], timeout: Duration) {
 
 fn is_copied(acks: &Acks, last_write: u64) -> bool {
     last_write == 0 || acks.is_confirmed(Goal::of_write(last_write, Copies::Others(1)))
+}
+
+fn logs_of<H: Host>(open: &[OpenAt<H>]) -> impl Iterator<Item = &H::Log> {
+    open.iter().filter_map(|one| if let Open::Log(log) = one { Some(log) } else { None })
 }
 
 fn live<H: Host>(host: &H) -> Vec<OpenAt<H>> {

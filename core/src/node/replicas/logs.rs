@@ -176,6 +176,14 @@ impl Logs {
         workers.iter().all(|(worker, _)| worker.join(deadline))
     }
 
+    /// Waits only for the worker that serves bruit's own stores.
+    pub(super) fn join_shared(&self, deadline: Clock) {
+        let shared = self.workers.lock().iter().find(|(_, is_shared)| *is_shared).cloned();
+        if let Some((worker, _)) = shared {
+            worker.join(Some(deadline));
+        }
+    }
+
     /// Runs under the engine's lock, and takes the messages for logs.
     #[inline]
     pub(super) fn note_turn(&self, node: &Shared, engine: &Engine, out: &mut Outbox) {

@@ -1,0 +1,94 @@
+//! A program that ends without `leave` keeps its writes and its acknowledgements of jobs.
+
+use std::env;
+use std::path::Path;
+
+use crate::support::{LIMIT, Scratch, calm, config, eventually, only, set};
+use bruit_core::runtime::{CollectionKind, ConsumerOptions, JobVerdict, Node, Wait};
+
+const LONG: Wait = Wait::For(LIMIT);
+const KEYS: usize = 100;
+
+#[test]
+fn a_dropped_node_delivers_its_writes_and_acknowledgements() {
+    check_delivery("drop the handles first");
+    check_delivery("drop");
+}
+
+#[test]
+fn a_freed_node_delivers_its_writes_and_acknowledgements() {
+    check_delivery("free");
+}
+
+#[test]
+#[cfg(unix)]
+fn an_exit_delivers_writes_and_acknowledgements() {
+    check_delivery("exit");
+}
+
+#[test]
+#[cfg(unix)]
+fn an_exit_saves_writes_whatever_the_state_of_the_node() {
+    for ending in ["exit", "drop", "release", "leave"] {
+        let scratch = Scratch::new();
+        run_program(ending, "", &scratch.0);
+        let node = start("program", "", &scratch.0);
+        assert_eq!(node.collection(CollectionKind::Map, "prices").unwrap().len(), KEYS, "{ending}");
+        node.free().unwrap();
+    }
+}
+
+fn check_delivery(ending: &str) {
+    let keeper = start("keeper", "", Path::new(""));
+    let (prices, jobs) = (keeper.collection(CollectionKind::Map, "prices").unwrap(), keeper.log("jobs").unwrap());
+    jobs.append("mail", b"7").unwrap();
+    run_program(ending, &keeper.address().unwrap().to_string(), Path::new(""));
+    let lags = || jobs.readers().unwrap().iter().map(|group| group.lag).collect::<Vec<_>>();
+    eventually(
+        ending,
+        || prices.len() == KEYS && lags() == [0],
+        || format!("{} keys, lags {:?}", prices.len(), lags()),
+    );
+    keeper.stop(LONG).unwrap();
+}
+
+fn run_program(ending: &str, seed: &str, data_dir: &Path) {
+    let mut program = only(module_path!(), "program");
+    let run = program.arg("--ignored").env("ENDING", ending).env("SEED", seed).env("DATA", data_dir).output().unwrap();
+    assert!(run.status.success(), "{ending}: {}", String::from_utf8_lossy(&run.stderr));
+}
+
+#[test]
+#[ignore = "run by run_program"]
+fn program() {
+    let [Ok(ending), Ok(seed), Ok(data_dir)] = ["ENDING", "SEED", "DATA"].map(env::var) else { return };
+    let node = start("program", &seed, Path::new(&data_dir));
+    let (prices, jobs) = (node.collection(CollectionKind::Map, "prices").unwrap(), node.log("jobs").unwrap());
+    let consumer = jobs.consume("mailers", ConsumerOptions::default()).unwrap();
+    if !seed.is_empty() {
+        let job = consumer.next(LONG).unwrap().expect("the keeper has a job");
+        consumer.settle(&job, JobVerdict::Ack).unwrap();
+    }
+    for key in 0..KEYS {
+        prices.put(&key.to_be_bytes(), b"4", None).unwrap();
+    }
+    match ending.as_str() {
+        "drop the handles first" => drop((consumer, jobs, prices, node)),
+        "drop" => drop(node),
+        "free" => node.free().unwrap(),
+        "release" => node.release(),
+        "leave" => node.leave(LONG).unwrap(),
+        _ => assert_eq!(ending, "exit"),
+    }
+    std::process::exit(0);
+}
+
+fn start(name: &str, seed: &str, data_dir: &Path) -> Node {
+    let mut config = config(name, Some(seed).filter(|seed| !seed.is_empty()).as_slice());
+    calm(&mut config);
+    set(&mut config, "data_dir", data_dir.to_str().unwrap());
+    let node = Node::new(&config, None).unwrap();
+    node.start().unwrap();
+    node.settled(LONG).unwrap();
+    node
+}
