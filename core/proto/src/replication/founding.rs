@@ -23,6 +23,9 @@ use crate::view::MemberState;
 /// After this many rounds of questions the witnesses that have answered are enough. Chosen.
 const ROUNDS_FOR_ALL: u32 = 3;
 
+/// The same if none of them is [`Standing::Rooted`]: about 12 s. Chosen: by then a silent witness has usually been declared dead.
+const ROUNDS_FOR_CHAIN: u32 = 20;
+
 /// How many holders a witness names. Chosen.
 pub const HOLDERS_NAMED: usize = 16;
 
@@ -174,10 +177,12 @@ impl Founding {
             // A node that is alone now has only its own experience.
             None => best.unwrap_or(seeds.standing),
         };
-        // A chain of single seeds can end at a member that has not reached its own.
+        // A chain of single seeds can end at a member that has not reached its own. That may be the witness that is still silent.
         let weakest = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).fold(anchor, Ord::min);
+        let has_heard_all = census.witnesses.iter().all(|witness| self.standing_of(witness).is_some());
+        let is_chain_known = has_heard_all || self.rounds >= ROUNDS_FOR_CHAIN;
         let is_rooted = [Some(seeds.standing), Some(anchor), best].contains(&Some(Standing::Rooted))
-            || seeds.standing.min(weakest) == Standing::Anchored && self.leading_seed().is_none();
+            || seeds.standing.min(weakest) == Standing::Anchored && is_chain_known && self.leading_seed().is_none();
         let is_refuted = !self.keepers.is_empty() || !self.co_writers.is_empty();
         is_rooted && !is_refuted && !seeds.is_calling && self.has_heard_enough(census)
     }
