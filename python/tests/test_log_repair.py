@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import random
 import subprocess
@@ -233,3 +234,110 @@ def test_verify_notices_a_loss_that_looks_like_compaction(tmp_path):
     with alone("a", data_dir=tmp_path, keep_of_topic=1) as node:
         node.log("orders").append(b"")
     assert not is_intact(tmp_path)
+
+
+@pytest.mark.parametrize("limits", [{}, {"keep_of_topic": 1}], ids=["plain", "compacted"])
+@pytest.mark.parametrize("earlier", [0, 10], ids=["first opening", "second opening"])
+@pytest.mark.parametrize("lost", [1, 2], ids=["first segment", "second segment"])
+@pytest.mark.parametrize("has_copy", [True, False], ids=["another copy", "the only copy"])
+@pytest.mark.slow
+def test_a_segment_lost_after_an_early_crash_is_noticed(bruit_cluster, script, tmp_path, caplog, limits, earlier, lost, has_copy):
+    program = """
+        import json, os, sys
+        import bruit
+
+        options = json.loads(sys.argv[1])
+        orders = bruit.Node("b", **options).start().log("orders")
+        for first in range(0, 1200, 100):
+            write = orders.append_all([(f"new {number}", bytes(1000)) for number in range(first, first + 100)])
+        write.wait(len(options["seeds"]), timeout=30)
+        os._exit(0)
+    """
+    nodes = bruit_cluster(1, **limits)
+    options = {**nodes.options, "seeds": nodes.seeds() if has_copy else [], "data_dir": str(tmp_path)}
+    nodes[0].log("orders")
+    topics = [f"old {number}" for number in range(earlier)]
+    if topics:
+        with bruit.Node("b", **options) as node:
+            node.log("orders").append_all([(topic, b"") for topic in topics]).wait(int(has_copy), timeout=30)
+    assert script(program, json.dumps(options)).process.wait(60) == 0
+    topics += [f"new {number}" for number in range(1200)]
+    sorted(path for path in tmp_path.glob("log-*/segment-*") if b"new " in path.read_bytes())[lost - 1].unlink()
+    for _ in range(2):
+        with bruit.Node("b", **options) as node:
+            events = list(node.log("orders").read(timeout=60))
+        if has_copy:
+            assert [(event.topic, event.missing) for event in events] == [(topic, 0) for topic in topics]
+        else:
+            # A compacted log cannot count what it has lost.
+            assert sum(event.missing for event in events) == (-1 if limits else len(topics) - len(events))
+            assert ("missed an unknown number" in caplog.text) == bool(limits)
+
+
+def test_the_last_segment_is_missed_after_a_crash(script, tmp_path):
+    program = """
+        import os, sys
+        import bruit
+
+        orders = bruit.Node("a", bind="127.0.0.1:0", data_dir=sys.argv[1]).start().log("orders")
+        for _ in range(30):
+            orders.append(bytes(40_000), topic="an order")
+        os._exit(0)
+    """
+    assert script(program, str(tmp_path)).process.wait(60) == 0
+    max(path for path in tmp_path.glob("log-*/segment-*") if b"an order" in path.read_bytes()).unlink()
+    assert not is_intact(tmp_path)
+    with alone("a", data_dir=tmp_path) as node, pytest.raises(bruit.LostError):
+        list(node.log("orders").read(timeout=30))
+
+
+@pytest.mark.parametrize(
+    "harm",
+    [HARMS["first segment"], lambda log: erase(log / "segment-00000001", 9000, 1)],
+    ids=["segment", "byte"],
+)
+@pytest.mark.parametrize("has_copy", [True, False], ids=["another copy", "the only copy"])
+@pytest.mark.slow
+def test_a_new_group_tells_loss_from_compaction(bruit_cluster, tmp_path, caplog, harm, has_copy):
+    nodes = bruit_cluster(1, keep_of_topic=1)
+    options = {**nodes.options, "seeds": nodes.seeds() if has_copy else [], "data_dir": tmp_path}
+    nodes[0].log("orders")
+    with bruit.Node("b", **options) as node:
+        for number in range(40):
+            node.log("orders").append(b"x" * 40_000, topic=str(min(number, 29))).wait(int(has_copy), timeout=30)
+        until(lambda: 0 < node.stats()["event_log_records"] < 40)
+    harm(*tmp_path.glob("log-*"))
+    with bruit.Node("b", **options) as node:
+        orders, topics = node.log("orders"), set()
+        with orders.consume("billing") as jobs:
+
+            def is_drained():
+                if job := jobs.next(0.1):
+                    topics.add(job.topic)
+                    job.ack()
+                return "29" in topics and not any(reader.lag for reader in orders.readers())
+
+            until(is_drained, 30)
+            if has_copy:
+                assert (len(topics), node.stats()["event_log_missed"]) == (30, 0)
+            else:
+                until(lambda: "skipped" in caplog.text and node.stats()["event_log_missed"] >= 30 - len(topics) > 0)
+
+
+def test_a_lost_tail_is_reported_at_once_and_to_a_group_that_starts_after_new_appends(script, tmp_path):
+    program = """
+        import sys, bruit
+
+        with bruit.Node("a", bind="127.0.0.1:0", data_dir=sys.argv[1]) as node:
+            node.log("orders").append_all([("", b"")] * int(sys.argv[2]))
+    """
+    script(program, str(tmp_path), "40").succeed(60)
+    for segment in tmp_path.glob("log-*/segment-*"):
+        segment.unlink()
+    for is_first in True, False:
+        *_, errors = script(program, str(tmp_path), "1").finish(60)
+        assert ("has lost its last 40 events" in errors) == is_first
+        with alone("a", data_dir=tmp_path) as node, node.log("orders").consume("render") as consumer:
+            job = consumer.next(30)
+            assert job.missing == (40 if is_first else 0)
+            job.ack()

@@ -138,3 +138,13 @@ def test_an_event_that_arrived_early_is_kept_for_its_late_position(bruit_cluster
     # The voter cuts off its first span, in which the other member has its own event.
     until(lambda: data_of(ours)[-1] == b"early" and a.stats()["event_log_records"] < 9000, 60)
     until(lambda: data_of(theirs) == data_of(ours), 60)
+
+
+def test_a_restart_keeps_the_limit_of_a_compacted_log_exact(tmp_path):
+    for count in range(0, 100, 20):
+        with bruit.Node("a", bind="127.0.0.1:0", profile="local", data_dir=tmp_path) as node:
+            log = node.log("orders", keep_events=12, keep_of_topic=5)
+            assert [int(event.data) for event in log.read(timeout=30)] == list(range(count))[-12:]
+            for number in range(count, count + 20):
+                log.append(b"%60000d" % number, topic=str(number % 3))
+            until(lambda: node.stats()["event_log_records"] < 20, 30)

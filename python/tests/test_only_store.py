@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -82,6 +83,27 @@ def test_a_group_waits_for_the_backlog_of_the_store(member, store, ending, caplo
         job.ack()
 
 
+def test_an_ordered_group_keeps_causal_order_across_a_hole(member, store, tmp_path):
+    store(20)
+    options = {"seeds": member.address, "data_dir": tmp_path / "copy", **OPTIONS}
+    with bruit.Node("copy", **options) as node:
+        log = node.log("jobs")
+        assert len(list(log.read(timeout=30))) == 20
+        for number in range(20, 40):
+            log.append(b"%1000d" % number).wait(1, timeout=30)
+    # The hole ends the events of one writer, so no jump in its numbers reveals them.
+    (segment,) = tmp_path.glob("copy/log-*/segment-00000001")
+    data = segment.read_bytes()
+    first, last = (data.index(b"%1000d" % number) for number in (15, 25))
+    segment.write_bytes(data[:first] + bytes(last - first) + data[last:])
+    with bruit.Node("copy", **options) as node:
+        consumer = node.log("jobs").consume("render", ordered=True)
+        for number in range(40):
+            job = consumer.next(30)
+            assert int(job.data) == number
+            job.ack()
+
+
 def test_a_member_that_has_left_with_the_log_blocks_a_new_majority_until_it_is_forgotten(member, store, caplog):
     end(store(1), member, "leave")
     appended = member.log("jobs").append(b"")
@@ -94,6 +116,31 @@ def test_a_member_that_has_left_with_the_log_blocks_a_new_majority_until_it_is_f
         member.forget("store")
         assert not keyed.result().is_duplicate
     appended.wait("majority", timeout=30)
+
+
+@pytest.mark.parametrize("remedy", ["start", "forget"])
+def test_a_copy_that_has_lost_its_tail_waits_for_a_holder(member, store, remedy, tmp_path, caplog):
+    process = store(40)
+    options = {"seeds": member.address, "data_dir": tmp_path / "copy", **OPTIONS}
+    with bruit.Node("copy", **options) as node:
+        # It retains less than the store, so it does not replace it.
+        log = node.log("jobs", keep_events=1000)
+        assert len(list(log.read(timeout=30))) == 40
+        member.send("store", b"", topic="leave")
+        assert process.finish(60)[0] == 0
+        node.wait_for(lambda members: len(members.alive) == 2, timeout=60)
+    (segment,) = tmp_path.glob("copy/log-*/segment-00000001")
+    os.truncate(segment, segment.read_bytes().index(b"%1000d" % 30))
+    with bruit.Node("copy", **options) as node:
+        log = node.log("jobs", keep_events=1000)
+        until(lambda: 'waits for "store"' in cli(node, "doctor"), 60)
+        assert not log.is_complete
+        if remedy == "start":
+            store()
+            assert [int(event.data) for event in log.read(timeout=30)] == list(range(40))
+        else:
+            node.forget("store")
+            until(lambda: log.is_complete and "a disk has lost the last events" in caplog.text, 30)
 
 
 @both_endings
@@ -242,7 +289,8 @@ def test_a_duplicate_is_not_confirmed_by_a_replica_without_the_original(member, 
 def test_the_only_full_copy_in_memory_goes_to_a_successor_or_is_reported(member, has_successor, caplog):
     member.log("jobs", keep_bytes="64KiB")
     with bruit.Node("new", seeds=member.address, **OPTIONS) as new, bruit.Node("old", seeds=new.address, **OPTIONS) as old:
-        old.log("jobs").append_all([("", bytes(1000))] * JOBS).wait(1, timeout=30)
+        old.log("jobs").append_all([("", bytes(1000))] * (JOBS - 1))
+        old.log("jobs").append(b"").wait(1, timeout=30)
         until(lambda: member.stats()["event_log_records"] < JOBS / 2 and len(old.members().alive) == 3, 30)
         if has_successor:
             new.log("jobs")
@@ -312,3 +360,17 @@ def test_skipped_jobs_reach_standard_error_without_any_logging_setup(script):
     """
     [line] = script(program).finish(60)[2].splitlines()
     assert "events that no member retains" in line
+
+
+def test_a_replica_that_has_expired_part_of_a_batch_does_not_confirm_it(member):
+    log = member.log("jobs")
+    with bruit.Node("small", seeds=member.address, **OPTIONS) as small:
+        assert not list(small.log("jobs", keep_events=10).read(timeout=30))
+        batch = log.append_all([("", bytes(30_000))] * 100)
+        until(lambda: 0 < small.stats()["event_log_records"] < 100, 30)
+        with pytest.raises(bruit.LostError, match="this node still has the event"):
+            batch.wait(1, timeout=30)
+        with bruit.Node("large", seeds=member.address, **OPTIONS) as large:
+            assert len(list(large.log("jobs").read(timeout=30))) == 100
+            large.log("jobs").append(b"").wait("all", timeout=30)
+            batch.wait(1, timeout=30)

@@ -254,7 +254,19 @@ pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> S
         None => store_holes(log).and_then(|()| batch.write(&**store)),
     };
     let intact_end = (result.is_err() && removed.is_none() && store.is_intact()).then(|| store.range().end);
-    step(host, log, |log, actions| log.end_write(host.now(), batch, &result, intact_end, actions));
+    let at = batch.at;
+    let has_jumped = step(host, log, |log, actions| {
+        let has_jumped = at != log.log().range().end;
+        log.end_write(host.now(), batch, &result, intact_end, actions);
+        has_jumped
+    });
+    if result.is_ok() && store.last_segment_start().is_some_and(|start| has_jumped || start >= at) {
+        // Without a checkpoint, the loss of this segment would look like the end of the log, or like part of an opening's jump.
+        log.serialize(Section::Checkpoint, || {
+            store_backlog(host, log);
+            step(host, log, |log, actions| log.checkpoint(host.now(), actions));
+        });
+    }
     result
 }
 
@@ -362,12 +374,16 @@ pub(super) fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 /// Stores the last checkpoint and the positions of readers. Only these can be lost: `E_IO`. A second call does nothing.
 pub fn finalize(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     log.serialize(Section::Checkpoint, || {
-        // After this checkpoint, only the backlog shows that a lost tail is still awaited.
-        if log.lock(|log| !log.is_final() && log.log().peers.catch_up.is_unsaved()) {
-            store_replica_set(host, log);
-        }
+        store_backlog(host, log);
         if step(host, log, |log, actions| log.finalize(host.now(), actions)) { store_places(log) } else { Ok(()) }
     })
+}
+
+/// Call it before a checkpoint, after which only the backlog shows that a lost tail is still awaited.
+fn store_backlog(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    if log.lock(|log| !log.is_final() && log.log().peers.catch_up.is_unsaved()) {
+        store_replica_set(host, log);
+    }
 }
 
 /// Also stores the progress of groups. The next call retries what fails.

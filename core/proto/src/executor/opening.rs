@@ -401,6 +401,12 @@ fn keep(options: &Config, home: Home) -> Keep {
 }
 
 fn warn_of_recovery(host: &impl Host, label: &str, log: &Log) {
+    // The outcome of the repair is reported later, perhaps after a short-lived process has gone.
+    if let count @ 1.. = log.counts().lost_at_end {
+        host.warn(format!(
+            "{label}: the disk has lost its last {count} events; they return only if another replica has them"
+        ));
+    }
     match (log.failure(), log.counts().rolled_back) {
         (Some(failure), _) => host.warn(format!("{label}: {failure}; appends fail until you reopen it")),
         (None, 0) => {}

@@ -5,6 +5,7 @@
 //! catch up try other members first.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -138,7 +139,21 @@ fn cut_off(index: &Index) -> u64 {
     index.floor().iter().map(|dot| dot.seq).fold(0, u64::saturating_add)
 }
 
-/// Whether a store without a checkpoint has lost its first records. Compaction keeps the event on which another one builds, so the
+/// Whether a compacted log has lost some of the records after its checkpoint. No census counts those, but compaction has not
+/// removed any either.
+pub(super) fn lacks_recent(store: &dyn Store, positions: &Positions, recent: Range<u64>) -> Stored<bool> {
+    if !positions.is_compacted || recent.is_empty() {
+        return Ok(false);
+    }
+    let mut unseen = positions.slots(recent.clone()).into_iter().flatten().peekable();
+    store.read(recent.start, &mut |position, _| {
+        unseen.next_if_eq(&position);
+        position < recent.end
+    })?;
+    Ok(unseen.peek().is_some())
+}
+
+/// Whether a store lacks first records that `floor` does not cover. Compaction keeps the event on which another one builds, so the
 /// first event can lack it only through retention or damage. `until`: where the committed records end.
 pub(super) fn lacks_head(store: &dyn Store, floor: &VersionVector, until: u64) -> Stored<bool> {
     let mut lacks = false;

@@ -81,6 +81,10 @@ impl DotSet {
         other.runs().for_each(|run| self.add(run));
     }
 
+    pub fn within(&self, vector: &VersionVector) -> DotSet {
+        self.runs().map(|(first, last)| (first, last.min(vector.get(first.writer)))).collect()
+    }
+
     pub fn without(&self, other: &DotSet) -> DotSet {
         let mut rest = DotSet::default();
         for (first, mut last) in self.runs() {

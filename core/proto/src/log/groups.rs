@@ -12,7 +12,7 @@
 //! | `consumers`, `dead_letters` | a member's jobs |
 //! | `election` | who coordinates |
 //! | `coordinator`, `window` | which member gets which event |
-//! | `backlog`, `scan` | finds the unfinished events |
+//! | `backlog`, `scan`, `search` | finds the unfinished events |
 //!
 //! The events that were purged are the progress of a group without a name, so they are replicated and stored in the same way.
 
@@ -27,6 +27,7 @@ mod messages;
 mod options;
 mod progress;
 mod scan;
+mod search;
 mod window;
 
 use alloc::boxed::Box;

@@ -120,13 +120,15 @@ impl Index {
         if self.stale.is_some() { store.set(INDEX, &self.bytes()) } else { Ok(()) }
     }
 
-    /// Reads the further records before `until`. Returns how far each writer has come.
+    /// Reads the further records before `until`. Returns how far each writer has come. `lacks_names`: events are gone that
+    /// neither the index nor the checkpoint names.
     pub(super) fn complete(
         &mut self,
         store: &dyn Store,
         until: u64,
         checkpoint: &Mark,
         positions: Option<&Positions>,
+        lacks_names: bool,
         settings: &Settings,
     ) -> Stored<VersionVector> {
         let (index, range) = (self, store.range());
@@ -140,6 +142,7 @@ impl Index {
         let is_compacted = settings.keep.removes_single() || positions.is_some_and(|positions| positions.is_compacted);
         // A lost segment looks like compaction. Its events must return to their own positions, not with the lost tail.
         let may_hide_damage = is_compacted && range.end < checkpoint.position && store.can_refill();
+        let lacks_metadata = checkpoint.position == 0 || positions.is_none() || lacks_names;
         // Many records of an ordered log are notes. Counted as events, unreadable ones would make others expire.
         let is_note = settings.is_ordered && settings.keep.events < u64::MAX;
         let lost = |hole: Range<u64>| match positions {
@@ -168,7 +171,7 @@ impl Index {
                     // What its writer had came before, also if it is damaged now. The checkpoint knows better: of the events that another
                     // member has compacted away, some may not have been counted here yet.
                     let is_named = position < checkpoint.position && checkpoint.position <= range.end;
-                    let is_inferred = checkpoint.position == 0 || is_damaged && !is_named || may_hide_damage;
+                    let is_inferred = lacks_metadata || is_damaged && !is_named || may_hide_damage;
                     let before = Dot { seq: event.dot.seq - 1, ..event.dot };
                     event.seen.iter().for_each(|&dot| index.implied.raise(dot));
                     for dot in event.seen.into_iter().chain([before]) {
@@ -471,6 +474,14 @@ impl Index {
         first.or_else(|| is_in_open().then_some(self.open.first)).map(|first| first.max(from))
     }
 
+    /// Whether `known` covers the last event of some writer in the span at this position.
+    pub fn knows_part_of_span(&self, known: &VersionVector, position: u64) -> bool {
+        match self.spans.get(self.spans.partition_point(|span| span.end <= position)) {
+            Some(span) => span.dots.iter().any(|&dot| known.covers(dot)),
+            None => self.writers.iter().any(|(&writer, &seq)| known.covers(Dot { writer, seq })),
+        }
+    }
+
     /// If a span begins at this position, the end of the one before it, or 0. Lost records can lie between the two.
     pub fn end_before(&self, position: u64) -> u64 {
         let at = self.spans.partition_point(|span| span.end <= position);
@@ -512,7 +523,7 @@ impl Index {
 
     /// What is beyond the limits before `until`. An untouched log has its span at 0.
     pub fn cutoff(&self, keep: &Keep, superseded: BTreeSet<u64>, now: Wall, until: u64) -> Cutoff {
-        let events = self.events().saturating_sub(superseded.len() as u64);
+        let events = self.events().saturating_sub(superseded.range(self.first().unwrap_or(0)..).count() as u64);
         let mut cutoff = Cutoff {
             events: events.saturating_sub(keep.events),
             bytes: self.size().1.saturating_sub(keep.bytes),

@@ -71,6 +71,8 @@ mutants! {
     KeepsLeasesOfDead,
     /// It skips the events that its own replica lacks.
     SeeksNoJobs,
+    /// In an ordered group, it takes such events as they come.
+    SeeksNoPredecessors,
     /// It does not count the events of a lost tail.
     OverlooksLostTail,
     /// Compaction removes an event through which later ones name their predecessors.

@@ -110,6 +110,8 @@ pub struct Counts {
     pub mended: u64,
     /// Uncommitted records that the opening discarded.
     pub rolled_back: u64,
+    /// Committed events that this opening was the first to miss at the end of the store.
+    pub lost_at_end: u64,
 }
 
 #[derive(Debug)]
@@ -247,7 +249,9 @@ impl Log {
     }
 
     pub(super) fn superseded(&self) -> u64 {
-        self.last_ones.superseded().count() as u64
+        // An opening also finds records that retention has cut off, which the index does not count.
+        let first = self.index.first().unwrap_or(0);
+        self.last_ones.superseded().filter(|&position| position >= first).count() as u64
     }
 
     /// What retention does not keep of the records before `until`.

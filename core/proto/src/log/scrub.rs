@@ -184,6 +184,17 @@ impl Log {
         paused.any(|repair| !self.scrub.lost.covers(&repair.damage.positions))
     }
 
+    /// Whether some records could not be repaired. `None` while that is undecided.
+    pub(super) fn has_lost_records(&self) -> Option<bool> {
+        let Scrub { lost, restoration, unverified, reported, .. } = &self.scrub;
+        let has_lost = self.loss.is_some() || !lost.0.is_empty();
+        // The scan finds the damage that a failed restoration has left.
+        let awaits_scan =
+            matches!(restoration, Restoration::Over) && unverified.start.max(self.positions.start()) < unverified.end;
+        let is_busy = self.is_restoring() || self.is_repairing() || !reported.is_empty();
+        (!is_busy && (has_lost || !awaits_scan)).then_some(has_lost)
+    }
+
     pub(super) fn is_repairing(&self) -> bool {
         self.scrub.repairs.values().any(|repair| !self.scrub.lost.covers(&repair.damage.positions))
     }

@@ -45,6 +45,12 @@ pub trait Store: Send + Sync {
         Ok(false)
     }
 
+    /// The first position of the last file, in a store that can lose whole files.
+    #[doc(hidden)]
+    fn last_segment_start(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether [`Store::refill`] works. Otherwise records that [`Store::mend`] does not recognize become a gap.
     #[doc(hidden)]
     fn can_refill(&self) -> bool {

@@ -12,6 +12,7 @@ mod leaving;
 mod reopening;
 mod retention;
 
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -59,6 +60,8 @@ pub struct Acks {
     /// The own events that each replica of a log has passed without a copy.
     missing: SortedMap<RunId, Missing>,
     settled: Settled,
+    /// The last and the first event of the latest own batches.
+    batches: VecDeque<(u64, u64)>,
     openings: Openings,
     /// What another replica has last asked for in vain, for example before it left.
     pub unmet: Frontier,
@@ -166,6 +169,7 @@ impl Acks {
             holes: Holes::default(),
             missing: SortedMap::new(),
             settled: Settled::default(),
+            batches: VecDeque::new(),
             openings: Openings::default(),
             unmet: Frontier::default(),
             copied: None,

@@ -79,9 +79,12 @@ impl Holes {
 }
 
 impl Missing {
-    /// An expired event is missed only if another member retains more.
-    pub fn includes(&self, seq: u64, is_exceeded: impl FnOnce() -> bool) -> bool {
-        seq <= self.expired && is_exceeded() || self.gaps.contains(seq) || self.superseded.contains(seq)
+    /// Whether it lacks part of a batch. An expired event, or a gap before the last one, is missed only if another member retains more.
+    pub fn includes(&self, first: u64, last: u64, is_exceeded: impl FnOnce() -> bool) -> bool {
+        let has_gap = self.gaps.first_from(first).is_some_and(|gap| gap <= last);
+        (first <= self.expired || has_gap) && is_exceeded()
+            || self.gaps.contains(last)
+            || self.superseded.contains(last)
     }
 
     pub fn merge(&mut self, other: Missing) {

@@ -288,6 +288,12 @@ impl LogSession {
         self.apply(now, actions, |log, out| log.tidy(now, out));
     }
 
+    pub fn checkpoint(&mut self, now: Now, actions: &mut Actions) {
+        if !self.is_final {
+            self.apply(now, actions, |log, out| log.checkpoint(out));
+        }
+    }
+
     /// Takes the last checkpoint. Returns false if an earlier call has.
     pub fn finalize(&mut self, now: Now, actions: &mut Actions) -> bool {
         let is_first = !core::mem::replace(&mut self.is_final, true);

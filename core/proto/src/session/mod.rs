@@ -442,11 +442,13 @@ impl<R: Replicated + ?Sized> Session<R> {
         if !acks.is_hopeless(goal) {
             return Ok(());
         }
+        let text = if acks.has_kept(goal) {
+            "this node still has the event, but retention has removed it or part of its batch at too many other replicas; open the log on a member that keeps more, and wait again"
+        } else {
+            "retention has removed this event or earlier ones before enough members had stored them; append them again, with new idempotency keys if they had any, and wait sooner or keep events longer"
+        };
         acks.on_failure(goal, last);
-        let text = format!(
-            "{label}: retention has removed this event or earlier ones before enough members had stored them; append them again, with new idempotency keys if they had any, and wait sooner or keep events longer"
-        );
-        Err(Error::new(Code::Lost, text))
+        Err(Error::new(Code::Lost, format!("{label}: {text}")))
     }
 
     pub fn complete(&mut self, confirmed: Vec<u64>) {

@@ -1,8 +1,8 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
 use bruit_sim::swarm::data::{
-    Fault, Mutant, Plan, Retention, check_damage_in_outage, check_last_copy, check_only_store, check_restarted_writer,
-    check_second_set, run,
+    Fault, Mutant, Plan, Retention, check_damage_in_outage, check_job_order, check_last_copy, check_only_store,
+    check_restarted_writer, check_second_set, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -49,6 +49,12 @@ fn newcomers_beside_a_closed_store_found_no_second_set() {
 #[ignore = "slow"]
 fn a_keeper_is_awaited_exactly_while_it_may_have_its_copy() {
     assert_check_passes(check_second_set, [196, 1412, 1474, 28_001_497, 2743, 3720, 3814, 33_000_466]);
+}
+
+/// The end of a chain of single seeds had not reached the keeper. A newcomer founded a set before that member had answered.
+#[test]
+fn a_chain_of_single_seeds_waits_for_every_witness() {
+    assert_check_passes(check_second_set, [52_000_839]);
 }
 
 /// A compacted log lost a segment and its tail. The segment's events returned after their cuts, so ordered readers skipped them.
@@ -459,11 +465,47 @@ fn an_ordered_log_stays_causal_after_a_hole_and_a_lost_tail() {
     assert_passes(&Plan::draw(39_001_345));
 }
 
+/// Damage to the values erased the floor but not the checkpoint, and expired events returned after their successors.
+#[test]
+#[ignore = "slow"]
+fn a_log_that_loses_its_floor_stays_causal() {
+    assert_passes(&Plan::draw(42_001_822));
+    assert_passes(&Plan::draw(42_002_212));
+}
+
+/// A replica with a short retention answered first, and its events did not name their predecessors.
+#[test]
+#[ignore = "slow"]
+fn an_ordered_group_asks_the_fullest_replica_first() {
+    assert_eq!(check_job_order(&Plan::draw(2890)), Ok(()));
+}
+
+/// The lost segment was newer than the last checkpoint, so the census did not count its records.
+#[test]
+#[ignore = "slow"]
+fn a_hole_after_the_checkpoint_is_no_compaction() {
+    assert_passes(&Plan::draw(44_003_263));
+}
+
+/// Under an authority, the members that had forgotten it ignored its pings, which renewed its penalty.
+#[test]
+#[ignore = "slow"]
+fn a_damped_member_returns_although_it_is_forgotten() {
+    assert_passes(&Plan::draw(45_001_517));
+}
+
 /// The only intact copy of some events has left with its member.
 #[test]
 #[ignore = "slow"]
 fn forgetting_a_holder_ends_a_stalled_repair() {
     assert_passes(&Plan::draw(39_002_756));
+}
+
+/// The same for a lost tail. A second member inherits the wait with its catch-up.
+#[test]
+#[ignore = "slow"]
+fn forgetting_a_holder_ends_the_wait_for_a_lost_tail() {
+    assert_passes(&Plan::draw(40_002_861));
 }
 
 /// A reader was among the events that a repair moved, and went back to one that had expired.

@@ -49,8 +49,8 @@ impl Cursor {
             self.fill()?;
         }
         let next = self.reader.pop();
-        if let Some((LogNews::Gap(_), _)) = next {
-            self.report_gap();
+        if let Some((LogNews::Gap(count), _)) = next {
+            self.report_gap(count.is_some());
         }
         Ok(next.map(|(news, place)| (news, Place::from(place))))
     }
@@ -60,12 +60,13 @@ impl Cursor {
         logs::fill(&Member(&node), &*self.log, &mut self.reader).map_err(|e| io(&e))
     }
 
-    fn report_gap(&mut self) {
+    fn report_gap(&mut self, is_counted: bool) {
         let (missed, now) = (self.reader.take_missed(), clock::mono());
         let Some(node) = self.node.upgrade().filter(|_| missed > 0) else { return };
         node.tally.event_log_missed.fetch_add(missed, Relaxed);
         if self.warned_at.is_none_or(|at| at + WARN_EVERY <= now) {
             self.warned_at = Some(now);
+            let missed = if is_counted { missed.to_string() } else { "an unknown number of".into() };
             node.warn(format!(
                 "log {:?}: a reader missed {missed} events, because retention removed them or no member has an intact copy; \
                  keep events longer, or read sooner",

@@ -384,6 +384,10 @@ impl Store for Segments {
         self.read_current(from, f)
     }
 
+    fn last_segment_start(&self) -> Option<u64> {
+        self.content().segments.last().map(|last| last.head.first)
+    }
+
     fn can_refill(&self) -> bool {
         true
     }

@@ -35,7 +35,7 @@ pub struct Coordinator {
 
 impl Coordinator {
     pub fn new(cx: &Cx<'_>, is_ordered: bool, ledger: &mut Ledger) -> Coordinator {
-        let (backlog, window) = (Backlog::new(cx.log, cx.purged, ledger), Window::new(is_ordered));
+        let (backlog, window) = (Backlog::new(cx.log, cx.purged, is_ordered, ledger), Window::new(is_ordered));
         Coordinator { backlog, window, purged: cx.purged.fingerprint(), last: None, has_more: false }
     }
 

@@ -85,6 +85,7 @@ impl Log {
             self.add_own(&mut batch, wall, (topic, payload), more, after, if more == 0 { tag } else { Tag::None });
         }
         self.queue.push_back(batch);
+        self.peers.acks.note_batch(self.own.last, events.len() as u64);
         self.taken.raise(Dot { writer: self.settings.writer, seq: self.own.last });
         self.own.last
     }

@@ -209,7 +209,9 @@ impl Log {
 
     fn lacks_copy(&self, dot: Dot) -> bool {
         let acks = &self.peers.acks;
-        acks.holes.of(dot.writer).is_some_and(|missing| missing.includes(dot.seq, || acks.replicas.has_wider_seat()))
+        acks.holes
+            .of(dot.writer)
+            .is_some_and(|missing| missing.includes(dot.seq, dot.seq, || acks.replicas.has_wider_seat()))
     }
 
     /// A replica that compacts would have removed these events too.

@@ -44,7 +44,20 @@ impl Log {
         let mut saved = Positions::load(store, &checkpoint, until)?;
         let is_all_cut = index.end().is_none() && !index.floor().is_empty() && checkpoint.lacking(index.floor()) == 0;
         saved.iter_mut().filter(|_| is_all_cut && store.range().is_empty()).for_each(|saved| saved.cut_all(end));
-        let known = index.complete(store, until, &checkpoint, saved.as_ref(), &settings)?;
+        // Damage to the values can erase the floor, or bring back an older one, and yet spare the checkpoint.
+        let lacks_floor =
+            saved.as_ref().is_none_or(|saved| !saved.is_compacted && saved.start() >= store.range().start)
+                && census::lacks_head(store, index.floor(), until)?;
+        // A cut can outlast a checkpoint that has failed.
+        let first_kept = if index.floor().is_empty() { 0 } else { index.first().unwrap_or(store.range().start) };
+        let lacks_recent = match &saved {
+            Some(saved) if checkpoint.position > 0 => {
+                census::lacks_recent(store, saved, checkpoint.position.max(first_kept)..until)?
+            }
+            _ => false,
+        };
+        let known =
+            index.complete(store, until, &checkpoint, saved.as_ref(), lacks_floor || lacks_recent, &settings)?;
         let mut positions = saved.map_or_else(|| Positions::rebuild(store, &index), Ok)?;
         positions.follow(&index);
         let census =
@@ -72,13 +85,16 @@ impl Log {
         let shows_lost_head = !settings.keep.removes_single() && positions.start() < store.range().start;
         let lacks_head =
             checkpoint.position == 0 && !shows_lost_head && census::lacks_head(store, index.floor(), until)?;
-        let has_lost = (is_short || lacks_head) && !rules.lack(Mutant::TakesNoCensus);
+        let has_lost = (is_short || lacks_recent || lacks_head || lacks_floor && !shows_lost_head)
+            && !rules.lack(Mutant::TakesNoCensus);
         let loss = if has_lost { Some(Mark::new(positions.end(), &known)) } else { census.loss };
         positions.is_changed |= has_lost;
         let mut peers = Peers::new(settings.id, settings.writer, settings.patience);
+        let mut lost_at_end = 0;
         if end < checkpoint.position {
             let committed = index.with_stale(&checkpoint);
             if positions.lose_tail(end, &committed, &known) && !rules.lack(Mutant::AwaitsNoTail) {
+                lost_at_end = committed.lacking(&known);
                 peers.catch_up.expect_lost(committed.dots().filter(|&dot| !known.covers(dot)));
             }
         }
@@ -130,7 +146,7 @@ impl Log {
             waiting_bytes: 0,
             repair: Repair::new(settings.writer),
             scrub: Scrub::new(settings.writer, store),
-            counts: Counts { rolled_back: rollback.records(), gaps: has_lost.into(), ..Counts::default() },
+            counts: Counts { rolled_back: rollback.records(), lost_at_end, gaps: has_lost.into(), ..Counts::default() },
             failure,
             is_stuck: false,
             is_observed: false,

@@ -1,6 +1,6 @@
 //! Waits among replicas that keep different events: a gap or an expired event is no copy.
 //!
-//! Each copy must have the awaited event itself. The writer's earlier events must be stored somewhere too, unless a wait has
+//! Each copy must have the awaited event itself, and the rest of its batch. The writer's earlier events must be stored somewhere too, unless a wait has
 //! confirmed them or has reported their loss. Events that no replica of the set would have kept are not missed.
 
 use alloc::vec::Vec;
@@ -10,6 +10,9 @@ use super::super::peers::{Copies, ReplicaPeer};
 use super::super::version_vector::{Dot, VersionVector};
 use super::reopening::Opening;
 use super::{Acks, Goal};
+
+/// A wait for an older batch checks only its last event. Not derived.
+const BATCHES_MAX: usize = 1024;
 
 /// The last event of a writer that a replica has passed, and those of which it has no copy. `None` before its answer.
 type Passed<'a> = Option<(u64, Option<&'a Missing>)>;
@@ -25,6 +28,20 @@ pub(super) struct Settled {
 }
 
 impl Acks {
+    /// This node has appended `count` events atomically, up to `last`.
+    pub fn note_batch(&mut self, last: u64, count: u64) {
+        if count > 1 {
+            if self.batches.len() == BATCHES_MAX {
+                self.batches.pop_front();
+            }
+            self.batches.push_back((last, last + 1 - count));
+        }
+    }
+
+    fn first_of_batch(&self, last: u64) -> u64 {
+        self.batches.binary_search_by_key(&last, |&(last, _)| last).map_or(last, |at| self.batches[at].1)
+    }
+
     /// Another replica has confirmed the goal.
     pub(super) fn settle(&mut self, goal: Goal) {
         self.settled.upto = self.settled.upto.max(goal.seq);
@@ -85,16 +102,23 @@ impl Acks {
                 || self.is_short_of_events(goal) && have_all_answered())
     }
 
+    /// Whether this node still has the events of a hopeless goal, so that a replica that retains more could yet confirm it.
+    pub fn has_kept(&self, goal: Goal) -> bool {
+        !goal.is_for_all
+            && self.has_earlier(goal)
+            && self.holes.expired.get(self.writer) < self.first_of_batch(goal.seq)
+            && !self.missing.values().any(|missing| missing.superseded.contains(goal.seq))
+    }
+
     /// Whether only gaps and expired events keep the goal from being reached.
     pub(super) fn is_short_of_events(&self, goal: Goal) -> bool {
         !self.is_confirmed(goal) && self.is_confirmed(Goal { needs_events: false, ..goal })
     }
 
     pub(super) fn has_event(&self, peer: &ReplicaPeer, Goal { seq, needs_events, is_for_all, .. }: Goal) -> bool {
-        self.missing
-            .get(&peer.run)
-            .filter(|_| needs_events && !is_for_all)
-            .is_none_or(|missing| !missing.includes(seq, || self.replicas.is_exceeded(&peer.name)))
+        self.missing.get(&peer.run).filter(|_| needs_events && !is_for_all).is_none_or(|missing| {
+            !missing.includes(self.first_of_batch(seq), seq, || self.replicas.is_exceeded(&peer.name))
+        })
     }
 
     pub(super) fn has_earlier(&self, goal: Goal) -> bool {

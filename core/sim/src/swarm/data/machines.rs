@@ -14,7 +14,6 @@ use crate::disk::Disk;
 use crate::world::identities::certify;
 use crate::world::{Lockers, address};
 use bruit_proto::config::{Authorship, Config};
-use bruit_proto::log::replica::Log;
 use bruit_proto::replication::version_vector::VersionVector;
 use bruit_proto::session::Phase;
 use bruit_proto::sorted::SortedMap;
@@ -180,15 +179,17 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// The operator forgets the members that have left without reaching everybody, and the holders that a stalled repair waits for.
+    /// The operator forgets the members that have left without reaching everybody. After disk damage, that includes the holders
+    /// that `catch_up_stalled` names. Any other wait for a holder remains a failure.
     pub(super) fn forget_departed(&mut self) {
         for gone in (0..self.machines.len()).filter(|&i| self.machines[i].state == State::Gone) {
             let name = self.world.name(gone).clone();
             for i in self.running() {
                 let misses =
                     |id| self.world.session(i, id).is_some_and(|s| s.acks().replicas.missing().contains(&name));
-                let stalls = |log: &Log| log.is_repair_stalled() && log.peers.acks.replicas.holders().contains(&name);
-                if (self.ids.into_iter().any(misses) || self.world.event_log(i, self.ids[LOG]).is_some_and(stalls))
+                let stall = self.world.session(i, self.ids[LOG]).and_then(|session| session.catch_up_stall());
+                let is_named = stall.is_some_and(|(cause, _)| cause.contains(&format!("{:?}", name.as_str())));
+                if (self.ids.into_iter().any(misses) || is_named && self.has_damage())
                     && self.world.call(i, |engine, now, out| engine.forget(now, &name, out)).is_err()
                 {
                     self.world.forget_replica(i, &name);

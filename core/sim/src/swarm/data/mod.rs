@@ -20,7 +20,7 @@
 //! | `readers` | checks that readers get every event or a gap, and that retention is exact |
 //! | `repairs` | checks that damage to one copy of the log costs nothing |
 //! | `order` | checks the total order |
-//! | `consumers`, `queue` | check consumer groups: no job is lost, and none is delivered twice without a cause |
+//! | `consumers`, `queue`, `job_order` | check consumer groups: no job is lost, and none is delivered twice or out of order without a cause |
 
 mod acknowledgements;
 mod authorship;
@@ -31,6 +31,7 @@ mod consumers;
 mod events;
 mod faults;
 mod founding;
+mod job_order;
 mod last_copy;
 mod ledger;
 mod machines;
@@ -51,6 +52,7 @@ pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
 use self::faults::Round;
 pub use self::founding::check_second_set;
+pub use self::job_order::check as check_job_order;
 pub use self::last_copy::check_last_copy;
 use self::machines::{Machine, State};
 pub use self::only_store::check_only_store;
@@ -162,6 +164,7 @@ impl Trial<'_> {
     fn run(&mut self) -> Checked {
         if self.plan.has_group {
             queue::check(self.plan)?;
+            job_order::check(self.plan)?;
             self.count("work queue");
         }
         if self.plan.is_signed {

@@ -29,7 +29,7 @@ type Scenario = fn(&mut Run<'_>) -> Checked;
 
 /// An error describes a broken invariant.
 pub fn check_only_store(plan: &Plan) -> Checked {
-    let scenarios: [Scenario; 11] = [
+    let scenarios: [Scenario; 12] = [
         check_backlog,
         check_founding,
         check_confirmations,
@@ -41,6 +41,7 @@ pub fn check_only_store(plan: &Plan) -> Checked {
         check_first_job,
         check_brief_store,
         check_reopened_writer,
+        check_batch,
     ];
     let mut rng = Rng::new(plan.seed);
     for scenario in scenarios {
@@ -207,6 +208,24 @@ fn check_confirmations(run: &mut Run<'_>) -> Checked {
     run.is_confirmed(1, next.seq, Copies::Others(1), SETTLING)
         .then_some(())
         .ok_or("later events are not confirmed".into())
+}
+
+/// A replica that has expired part of a batch does not confirm it. One that retains more does, because the writer still has it.
+fn check_batch(run: &mut Run<'_>) -> Checked {
+    let compacts = run.open(1, true)?;
+    run.world.run_for(SETTLING);
+    let last = run.append(STORE)?;
+    run.world.run_for(SETTLING);
+    let is_stored = compacts || run.stored(1).count() == EVENTS;
+    if run.is_confirmed(STORE, last.seq, Copies::Others(1), SETTLING) != is_stored {
+        return Err(format!("the wait for a batch disagrees with the replica, which has {:?}", run.stored(1)));
+    }
+    run.add(2, STORE);
+    run.open(2, false)?;
+    run.world.run_for(SETTLING);
+    run.is_confirmed(STORE, last.seq, Copies::Others(1), SETTLING)
+        .then_some(())
+        .ok_or("a full copy confirms nothing".into())
 }
 
 /// A newcomer that retains everything gets everything, whichever replica it asks first.

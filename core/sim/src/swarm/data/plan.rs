@@ -278,6 +278,7 @@ impl Mutant {
                 Log::SkipsSurvey
                 | Log::KeepsLeasesOfDead
                 | Log::SeeksNoJobs
+                | Log::SeeksNoPredecessors
                 | Log::IgnoresTopicOrder
                 | Log::DropsDeadLetters
                 | Log::ForgetsGroups,
