@@ -130,8 +130,9 @@ def test_a_limit_holds_back_the_next_job(node, limit):
 def test_a_consumer_gets_events_that_only_another_replica_retains(bruit_cluster):
     keeper, forgetful = bruit_cluster(2)
     jobs = forgetful.log("jobs", keep_events=10)
-    fill(keeper.log("jobs"), *range(9000)).wait(1, 30)
-    until(lambda: forgetful.stats()["event_log_records"] < 5000)
+    # `wait` would race with retention: a replica that has expired part of a batch does not confirm it.
+    fill(keeper.log("jobs"), *range(9000))
+    until(lambda: jobs.is_complete and len(jobs) == 10 and forgetful.stats()["event_log_records"] < 5000, 60)
     consumer = jobs.consume("g")
     assert sorted(drain(consumer.next(30) for _ in range(9000))) == list(range(9000))
 

@@ -117,8 +117,8 @@ fn each_state_refuses_what_it_cannot_do() {
 
 #[test]
 fn a_start_that_fails_leaves_the_node_new() {
-    let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap();
+    let address = free_address();
+    let taken = UdpSocket::bind(address).unwrap();
     let mut config = config("a", &[]);
     set(&mut config, "bind", &address.to_string());
     let node = Node::new(&config, None).unwrap();
@@ -130,7 +130,7 @@ fn a_start_that_fails_leaves_the_node_new() {
     );
     assert_eq!(node.state(), NodeState::New);
     drop(taken);
-    // A connection of another test may still use the port for TCP.
+    // A child that another test has just forked may still have the socket.
     until("the port is free", || node.start().is_ok());
     assert_eq!(node.address().unwrap(), address);
 }
