@@ -13,7 +13,8 @@ from conftest import alone, until
 
 ITEMS = 2000
 LIMIT = 60
-OPTIONS = {"compressor": "deflate", "compress_min": 256}
+# With the default window, the source could spend its whole budget on replaying broadcasts, and crash before its first page.
+OPTIONS = {"compressor": "deflate", "compress_min": 256, "broadcast_window": "128KiB"}
 
 # A compressor sees every page, so the source can crash at a known point of the catch-up.
 SOURCE = f"""
@@ -203,3 +204,30 @@ def test_an_empty_copy_warns_of_a_replica_that_is_down(node, kind, tmp_path, cap
     assert settled_size(getattr(node, kind)("data")) == 0
     assert node.stats()["catch_ups_incomplete"] == 1
     until(lambda: "may lack data" in caplog.text, LIMIT)
+
+
+@pytest.mark.slow
+def test_later_openings_and_copies_of_an_empty_copy_warn_too(script, source, keeper, kind, tmp_path):
+    options = {"data_dir": str(tmp_path / "source"), "seeds": [keeper.address]}
+    with alone("source", data_dir=options["data_dir"]) as writer:
+        data = getattr(writer, kind)("data")
+        data.append(b"value") if kind == "log" else data.put("key", b"value")
+    process = script(SOURCE, kind, "serve", json.dumps({**OPTIONS, **options}))
+    process.expect("at", LIMIT)
+    keeper.wait_for(2, timeout=LIMIT)
+    process.kill()
+    until(lambda: keeper.member("source").state == "dead", LIMIT)
+
+    def size_and_warnings(node):
+        return settled_size(getattr(node, kind)("data")), node.stats()["catch_ups_incomplete"]
+
+    with reader("first", keeper.address, data_dir=tmp_path / "first") as first:
+        assert size_and_warnings(first) == (0, 1)
+    with reader("first", keeper.address, data_dir=tmp_path / "first") as first:
+        assert size_and_warnings(first) == (0, 1)
+        with reader("second", keeper.address) as second:
+            assert size_and_warnings(second) == (0, 1)
+        source("serve", **options)
+        until(lambda: settled_size(getattr(first, kind)("data")) == 1, LIMIT)
+        with reader("third", first.address) as third:
+            assert size_and_warnings(third) == (1, 0)

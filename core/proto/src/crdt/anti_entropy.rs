@@ -263,6 +263,9 @@ impl Replica {
             let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
             return self.start_pull(now, from, None, out);
         }
+        if let (Stage::Idle, Some(from)) = (&self.repair.stage, self.peers.unasked_source()) {
+            self.start_pull(now, from, None, out);
+        }
         if self.has_unsent() {
             return;
         }
@@ -511,9 +514,14 @@ impl Replica {
             self.repair.stage = Stage::Idle;
             self.known.settle();
             if !self.repair.is_complete {
-                self.peers.catch_up.on_last_page(name, !is_from_newcomer, self.known.common());
-            } else if pulled.1 > 0 {
-                self.peers.follow_ups.on_repaired(from);
+                self.peers.catch_up.on_last_page(name, !is_from_newcomer, page.backlog, self.known.common());
+            } else {
+                if !is_from_newcomer {
+                    self.peers.catch_up.on_later_fetch(name, page.backlog);
+                }
+                if pulled.1 > 0 {
+                    self.peers.follow_ups.on_repaired(from);
+                }
             }
             self.after_repair(now, out);
             self.repair.expect_news(now.mono + self.settings.compare_soon);
@@ -541,6 +549,7 @@ impl Replica {
             true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
             false => Next::Complete,
         };
+        let next = if self.repair.is_complete { next } else { next.or_ask(self.peers.unasked_source()) };
         match next {
             Next::Complete if self.repair.is_complete || self.peers.may_complete(self.known.common()) => {
                 (self.repair.is_complete, self.repair.newcomers) = (true, Newcomers::default());

@@ -362,6 +362,8 @@ impl Replica {
         self.review_owners(now, out);
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
+        } else if self.peers.unasked_source().is_some() {
+            self.repair.expect_news(now.mono);
         }
         self.end_step(now, None, out);
     }

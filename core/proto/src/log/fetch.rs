@@ -251,6 +251,9 @@ impl Log {
             let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
             return self.start_fetch(now, from, Vec::new(), false, out);
         }
+        if let (Stage::Idle, Some(from)) = (&self.repair.stage, self.peers.unasked_source()) {
+            self.fetch_from(now, from, out);
+        }
         let known = Outline::short(&self.stored);
         self.send_compare(to, known, Wants::Recent, out);
     }
@@ -552,7 +555,8 @@ impl Log {
             false => Next::Complete,
         };
         if !self.repair.is_complete {
-            self.peers.catch_up.on_last_page(name, !page.is_of_newcomer, &self.taken);
+            self.peers.catch_up.on_last_page(name, !page.is_of_newcomer, page.backlog, &self.taken);
+            next = next.or_ask(self.peers.unasked_source());
             if next == Next::Complete && !self.peers.may_complete(&self.taken) {
                 next = Next::Pause;
             }
@@ -564,6 +568,10 @@ impl Log {
         }
         self.take_all_waiting(now);
         self.note_history(from, page);
+        // Pages are served from the store, so the earlier events count only once they are there.
+        if self.repair.is_complete && !page.is_of_newcomer && (page.lacks_history || !self.lacks_history()) {
+            self.peers.catch_up.on_later_fetch(name, page.backlog);
+        }
         if !page.is_of_newcomer || self.peers.live().count() == 1 {
             self.replace_holders(now);
         }

@@ -577,6 +577,8 @@ impl Log {
         self.groups.wake_all();
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
+        } else if self.peers.unasked_source().is_some() {
+            self.repair.expect_news(now.mono);
         }
         self.review_holders(now, out);
     }

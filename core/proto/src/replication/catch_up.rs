@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ack_messages::{self, Frontier};
 use super::enrollment::{Enrollment, Mutant};
+use super::unreached::Unreached;
 use super::version_vector::{Dot, VersionVector};
-use crate::id::NodeName;
+use crate::id::{NodeName, RunId};
 use crate::sorted::SortedSet;
 
 /// Further sources are not awaited. Chosen.
@@ -38,11 +39,27 @@ const WRITERS_MAX: usize = 64 << 10;
 const RETRIES: u32 = 4;
 
 /// What a replica lacks, as it is sent and stored. An empty part follows if a disk has lost some of it.
+/// If it is [empty](Backlog::is_empty), its sources are those of [`Unreached`].
 #[derive(Debug, Serialize, Deserialize)]
 struct Backlog {
     sources: Vec<String>,
     writes: Frontier,
     is_unmeasured: bool,
+}
+
+impl Backlog {
+    fn is_empty(&self) -> bool {
+        self.writes.is_empty() && !self.is_unmeasured
+    }
+
+    fn names(&self) -> impl Iterator<Item = NodeName> {
+        self.sources.iter().filter_map(|name| NodeName::new(name).ok())
+    }
+}
+
+fn unreached_in(backlog: &[u8]) -> Vec<NodeName> {
+    let backlog = ack_messages::read(backlog).ok().flatten().filter(Backlog::is_empty);
+    backlog.iter().flat_map(Backlog::names).collect()
 }
 
 /// Whether a disk has lost some of this backlog.
@@ -67,7 +84,7 @@ pub enum Shortfall {
     Interrupted(Vec<NodeName>),
     /// Its disk, or that of its source, has lost writes that no replica has.
     Lost,
-    /// It began empty and has reached no complete replica, while these are down.
+    /// It began empty, and neither it nor its sources have reached a complete replica, while these are down.
     Unreached(Vec<NodeName>),
 }
 
@@ -85,6 +102,7 @@ pub struct CatchUp {
     /// This opening or an earlier one has been complete. Such a copy is merely stale, so it does not wait for the sources of others.
     was_whole: bool,
     has_met_complete: bool,
+    unreached: Unreached,
     retries: u32,
     shortfall: Option<Shortfall>,
     has_given_up: bool,
@@ -128,7 +146,10 @@ impl CatchUp {
     }
 
     /// Call it once the last page is applied.
-    pub fn on_last_page(&mut self, from: &NodeName, is_complete: bool, known: &VersionVector) {
+    pub fn on_last_page(&mut self, from: &NodeName, is_complete: bool, backlog: &[u8], known: &VersionVector) {
+        let unreached = unreached_in(backlog);
+        let is_complete = is_complete && unreached.is_empty();
+        self.unreached.on_fetched(from, is_complete, unreached);
         if let Some((_, mut offered)) = self.fetch.take_if(|(source, _)| source == from) {
             // A collection's first page can be ahead of its last one. A log's events may still be on their way to the store.
             offered.meet(known);
@@ -136,6 +157,32 @@ impl CatchUp {
         }
         self.has_met_complete |= is_complete;
         self.is_unmeasured &= !is_complete && !self.sources.contains(from);
+    }
+
+    /// The same for a fetch after the first catch-up, from a complete replica.
+    pub fn on_later_fetch(&mut self, from: &NodeName, backlog: &[u8]) {
+        if !self.unreached.is_empty() {
+            self.unreached.on_fetched(from, true, unreached_in(backlog));
+            self.is_unsaved |= self.unreached.is_empty();
+        }
+    }
+
+    /// A silent replica must not hold up the first catch-up.
+    pub(super) fn on_silence(&mut self, name: &NodeName) {
+        if !self.was_whole && !self.unreached.is_empty() {
+            self.unreached.skip(name);
+        }
+    }
+
+    pub(super) fn review_unreached(&mut self, replicas: &Enrollment) {
+        if !self.unreached.is_empty() {
+            self.unreached.review(replicas);
+            self.is_unsaved |= self.unreached.is_empty();
+        }
+    }
+
+    pub(super) fn unasked_source(&self, replicas: &Enrollment) -> Option<RunId> {
+        self.unreached.next_source(replicas)
     }
 
     /// Takes the backlog of a replica whose data this one copies.
@@ -150,7 +197,11 @@ impl CatchUp {
         self.has_lost |= shows_loss(bytes);
         self.was_whole &= !self.has_lost;
         if !self.was_whole {
-            backlog.sources.iter().filter_map(|name| NodeName::new(name).ok()).for_each(|name| self.add_source(name));
+            if backlog.is_empty() {
+                self.unreached.inherit(backlog.names());
+            } else {
+                backlog.names().for_each(|name| self.add_source(name));
+            }
             self.is_stored = true;
             self.is_unsaved |= before != (self.expected.fingerprint(), self.sources.len(), true);
         }
@@ -189,13 +240,16 @@ impl CatchUp {
             self.has_given_up = true;
             let interrupted = Shortfall::Interrupted(self.sources.iter().cloned().collect());
             self.shortfall = Some(if self.has_lost { Shortfall::Lost } else { interrupted });
-        } else if !(self.has_reported
-            || self.has_met_complete
-            || self.was_whole
-            || self.has_lost
-            || replicas.absent().next().is_none())
-        {
-            self.shortfall = Some(Shortfall::Unreached(replicas.absent().cloned().collect()));
+        } else if !(self.has_reported || self.has_met_complete || self.was_whole || self.has_lost) {
+            self.review_unreached(replicas);
+            if self.unreached.is_empty() {
+                self.unreached.begin(replicas);
+            }
+            let down = Vec::from_iter(self.unreached.names().cloned());
+            self.shortfall = (!down.is_empty()).then_some(Shortfall::Unreached(down));
+        }
+        if replicas.rules.lack(Mutant::ForgetsUnreached) {
+            self.unreached = Unreached::default();
         }
         self.shortfall.take_if(|_| replicas.rules.lack(Mutant::HidesShortfall));
         self.has_reported |= self.shortfall.is_some();
@@ -208,13 +262,16 @@ impl CatchUp {
 
     /// The replica is complete, and its store has the data no later than it drops the backlog.
     pub fn end(&mut self) {
-        *self = CatchUp { is_unsaved: self.is_stored || self.is_unsaved, was_whole: true, ..CatchUp::default() };
+        let mut unreached = core::mem::take(&mut self.unreached);
+        unreached.ask_again();
+        let is_unsaved = self.is_stored || self.is_unsaved || !unreached.is_empty();
+        *self = CatchUp { is_unsaved, was_whole: true, unreached, ..CatchUp::default() };
     }
 
-    /// The backlog for a page. Empty if `known` covers it.
+    /// The backlog for a page. Empty if `known` covers it and no replica is unreached.
     pub fn to_send(&self, known: &VersionVector) -> Vec<u8> {
         let backlog = self.backlog(known, SENT_WRITERS_MAX);
-        let is_done = backlog.writes.is_empty() && !backlog.is_unmeasured;
+        let is_done = backlog.is_empty() && backlog.sources.is_empty();
         if is_done { Vec::new() } else { self.append(Vec::new(), &backlog) }
     }
 
@@ -240,7 +297,7 @@ impl CatchUp {
     /// Appends the backlog to a record for the store. Even an empty one shows that the catch-up has not ended.
     pub(super) fn store(&mut self, record: Vec<u8>) -> Vec<u8> {
         (self.is_stored, self.is_unsaved) = (self.is_stored || !self.was_whole, false);
-        match self.is_stored {
+        match self.is_stored || !self.unreached.is_empty() {
             true => self.append(record, &self.backlog(&VersionVector::default(), WRITERS_MAX)),
             false => record,
         }
@@ -248,16 +305,22 @@ impl CatchUp {
 
     fn append(&self, bytes: Vec<u8>, backlog: &Backlog) -> Vec<u8> {
         let bytes = ack_messages::append(bytes, backlog);
-        if self.has_lost { ack_messages::append(bytes, &()) } else { bytes }
+        if self.has_lost && !backlog.is_empty() { ack_messages::append(bytes, &()) } else { bytes }
     }
 
     fn backlog(&self, known: &VersionVector, writers_max: usize) -> Backlog {
         let offered = self.fetch.iter().flat_map(|(_, offered)| offered.iter());
-        Backlog {
-            sources: self.sources().map(|name| name.as_str().into()).collect(),
+        let backlog = Backlog {
+            sources: Vec::new(),
             writes: self.expected.iter().chain(offered).filter(|&dot| !known.covers(dot)).take(writers_max).collect(),
             is_unmeasured: self.is_unmeasured || self.fetch.as_ref().is_some_and(|(_, offered)| offered.is_empty()),
-        }
+        };
+        let text = |name: &NodeName| name.as_str().into();
+        let sources = match backlog.is_empty() {
+            true => self.unreached.names().map(text).collect(),
+            false => self.sources().map(text).collect(),
+        };
+        Backlog { sources, ..backlog }
     }
 
     fn sources(&self) -> impl Iterator<Item = &NodeName> {

@@ -87,6 +87,8 @@ mutants! {
     SendsNoBacklog,
     /// A parked copy that has received no page passes for complete.
     ParksWithoutBacklog,
+    /// A copy that has settled while the earlier replicas were down passes for a whole one.
+    ForgetsUnreached,
     /// Writes that a broadcast and one comparison have missed wait for the next `sync_interval`.
     NeverFollowsUp,
     /// A member that has left with a stored copy is forgotten.

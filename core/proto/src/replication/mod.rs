@@ -6,7 +6,7 @@
 //! | [`version_vector`] | dots and version vectors |
 //! | [`peers`] | the other members that have the data open |
 //! | [`partners`], [`newcomers`], [`follow_ups`] | which peer is asked next |
-//! | [`catch_up`] | what an interrupted first catch-up still lacks |
+//! | [`catch_up`], `unreached` | what a first catch-up still lacks, and which replicas were down |
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`holdings`], [`holes`] | what each member stores and retains, and which events a replica lacks |
 //! | [`audience`] | the members that may have a restricted write |
@@ -40,4 +40,5 @@ pub mod partners;
 pub mod peers;
 pub mod replica_set;
 pub mod store_names;
+mod unreached;
 pub mod version_vector;

@@ -126,6 +126,11 @@ impl Peers {
         self.catch_up.may_complete(&self.acks.replicas, known)
     }
 
+    /// A live replica to fetch from, because this copy has not reached the earlier replicas.
+    pub fn unasked_source(&self) -> Option<RunId> {
+        self.catch_up.unasked_source(&self.acks.replicas)
+    }
+
     /// See [`CatchUp::to_send`].
     pub fn backlog(&self, known: &VersionVector) -> Vec<u8> {
         if self.acks.replicas.rules.lack(Mutant::SendsNoBacklog) { Vec::new() } else { self.catch_up.to_send(known) }
@@ -170,6 +175,7 @@ impl Peers {
 
     /// The partner of a comparison that is due, and the pause before the next. `is_blocked`: writes wait for their dependencies.
     pub fn plan_comparison(&mut self, rng: &mut Rng, every: Duration, is_blocked: bool) -> Option<(RunId, Duration)> {
+        self.catch_up.review_unreached(&self.acks.replicas);
         let live = self.acks.replicas.live();
         let draw =
             |others: &[RunId]| self.partners.choose(rng, live.clone().filter(|peer| !others.contains(&peer.run)));
@@ -183,7 +189,9 @@ impl Peers {
     /// The members in the order of their names. The first call says that they are known. Returns the waits that are over.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
         self.partners.retain(&peers);
-        self.acks.set_peers(now, peers)
+        let confirmed = self.acks.set_peers(now, peers);
+        self.catch_up.review_unreached(&self.acks.replicas);
+        confirmed
     }
 
     // --- exchanges ---
@@ -249,6 +257,7 @@ impl Peers {
     pub fn is_silent(&mut self, now: Now, from: RunId, (began, count): (Instant, u64), ended: &mut Vec<Ended>) {
         self.partners.was_silent(from);
         let peer = self.acks.replicas.peers().iter().find(|peer| peer.run == from);
+        peer.iter().for_each(|peer| self.catch_up.on_silence(&peer.name));
         let broken = Some(if self.is_live(from) { Broken::Silent } else { Broken::Gone });
         ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, count), broken)));
         self.exchanges.give_up(now.mono, from, broken, ended);

@@ -2,7 +2,7 @@
 
 use bruit_sim::swarm::data::{
     Fault, Mutant, Plan, Retention, check_damage_in_outage, check_job_order, check_last_copy, check_only_store,
-    check_restarted_writer, check_second_set, run,
+    check_restarted_writer, check_second_set, check_unreached_source, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -36,6 +36,11 @@ fn the_last_replica_leaves_and_reports_what_it_drops() {
 #[test]
 fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
+}
+
+#[test]
+fn every_copy_that_has_missed_the_only_store_warns() {
+    assert_check_passes(check_unreached_source, crate::seeds(4));
 }
 
 #[test]

@@ -140,6 +140,20 @@ impl Enrollment {
         self.holders.iter().chain(self.missing.iter().filter(|name| self.is_store(name)))
     }
 
+    /// Whether that name may belong to another member with a copy, open or not.
+    pub fn may_have_copy(&self, name: &NodeName) -> bool {
+        let Some(census) = self.census() else { return !self.has_peers() || self.names().any(|other| other == name) };
+        // A collection's set has no seats for holders.
+        let is_unseated = || {
+            census.holders_of(self.store_key).any(|(holder, _)| holder == name)
+                || census.get(name).is_some_and(|listed| listed.has_closed(self.store_key, self.peers()))
+        };
+        *name != census.me.name
+            && (!self.knows_absent()
+                || self.names().chain(&self.holders).any(|other| other == name)
+                || self.retention.is_none() && is_unseated())
+    }
+
     pub fn is_store(&self, name: &NodeName) -> bool {
         self.set.retention(name).is_some_and(|it| it.is_durable())
     }

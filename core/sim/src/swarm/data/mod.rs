@@ -50,6 +50,7 @@ use alloc::vec::Vec;
 
 pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
+pub use self::catch_up::unreached::check as check_unreached_source;
 use self::faults::Round;
 pub use self::founding::check_second_set;
 pub use self::job_order::check as check_job_order;

@@ -210,6 +210,7 @@ impl Mutant {
                 | Set::HidesShortfall
                 | Set::ForgetsBacklog
                 | Set::SendsNoBacklog
+                | Set::ForgetsUnreached
                 | Set::ParksWithoutBacklog,
             ) => plan.has(Fault::Joiner) && plan.has(Fault::Kill),
             Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),

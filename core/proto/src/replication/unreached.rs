@@ -1,0 +1,79 @@
+//! Remembers that a new copy has settled while all earlier replicas were down.
+//!
+//! Such a copy serves reads, but may lack everything. Its pages and its store name those replicas, so that its own copies and its
+//! later openings warn too. The doubt ends when it has fetched from them or from a complete replica without doubts, or when none
+//! of them can return with a copy.
+
+use alloc::vec::Vec;
+
+use super::enrollment::Enrollment;
+use crate::id::{NodeName, RunId};
+use crate::sorted::{SortedSet, sort_by_key};
+
+/// How many replicas are remembered, and how many live ones are asked besides those. Chosen.
+const NAMES_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Unreached {
+    names: SortedSet<NodeName>,
+    /// The live replicas that need not be asked again.
+    asked: SortedSet<NodeName>,
+}
+
+impl Unreached {
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &NodeName> {
+        self.names.iter()
+    }
+
+    /// Starts with the replicas that are down, preferring those with a stored copy.
+    pub fn begin(&mut self, replicas: &Enrollment) {
+        let mut absent = Vec::from_iter(replicas.absent());
+        sort_by_key(&mut absent, |&name| !replicas.absent_stores().any(|store| store == name));
+        self.names = absent.into_iter().take(NAMES_MAX).cloned().collect();
+    }
+
+    /// Adds the replicas that this copy's source has not reached.
+    pub fn inherit(&mut self, names: impl IntoIterator<Item = NodeName>) {
+        let room = NAMES_MAX - self.names.len();
+        self.names.extend(names.into_iter().filter(|name| !self.asked.contains(name)).take(room));
+    }
+
+    /// This copy has everything that `from` has. `theirs`: whom that one has not reached.
+    pub fn on_fetched(&mut self, from: &NodeName, is_complete: bool, theirs: Vec<NodeName>) {
+        self.skip(from);
+        if is_complete && theirs.is_empty() {
+            self.names.clear();
+        } else if self.names.remove(from) {
+            self.inherit(theirs);
+        }
+    }
+
+    pub fn skip(&mut self, name: &NodeName) {
+        self.asked.insert(name.clone());
+    }
+
+    /// The replicas that were incomplete or silent during the first catch-up are worth another try.
+    pub fn ask_again(&mut self) {
+        self.asked.clear();
+    }
+
+    /// Drops the replicas that are gone for good.
+    pub fn review(&mut self, replicas: &Enrollment) {
+        self.names.retain(|name| replicas.may_have_copy(name));
+        self.asked.retain(|name| replicas.live().any(|peer| peer.name == *name));
+    }
+
+    /// A live replica that may end the doubt. A store can return under another name, so any of them may.
+    pub fn next_source(&self, replicas: &Enrollment) -> Option<RunId> {
+        if self.is_empty() {
+            return None;
+        }
+        let mut unasked = replicas.live().filter(|peer| !self.asked.contains(&peer.name));
+        let returned = unasked.clone().find(|peer| self.names.contains(&peer.name));
+        Some(returned.or_else(|| unasked.next().filter(|_| self.asked.len() < NAMES_MAX))?.run)
+    }
+}
