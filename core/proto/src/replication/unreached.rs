@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::enrollment::Enrollment;
 use crate::id::{NodeName, RunId};
-use crate::sorted::{SortedSet, sort_by_key};
+use crate::sorted::SortedSet;
 
 /// How many replicas are remembered, and how many live ones are asked besides those. Chosen.
 const NAMES_MAX: usize = 16;
@@ -31,9 +31,11 @@ impl Unreached {
 
     /// Starts with the replicas that are down, preferring those with a stored copy.
     pub fn begin(&mut self, replicas: &Enrollment) {
-        let mut absent = Vec::from_iter(replicas.absent());
-        sort_by_key(&mut absent, |&name| !replicas.absent_stores().any(|store| store == name));
-        self.names = absent.into_iter().take(NAMES_MAX).cloned().collect();
+        for name in replicas.absent_stores().chain(replicas.unseated_closers()).chain(replicas.absent()) {
+            if self.names.len() < NAMES_MAX {
+                self.names.insert(name.clone());
+            }
+        }
     }
 
     /// Adds the replicas that this copy's source has not reached.

@@ -144,14 +144,15 @@ impl Enrollment {
     pub fn may_have_copy(&self, name: &NodeName) -> bool {
         let Some(census) = self.census() else { return !self.has_peers() || self.names().any(|other| other == name) };
         // A collection's set has no seats for holders.
-        let is_unseated = || {
-            census.holders_of(self.store_key).any(|(holder, _)| holder == name)
-                || census.get(name).is_some_and(|listed| listed.has_closed(self.store_key, self.peers()))
-        };
-        *name != census.me.name
-            && (!self.knows_absent()
-                || self.names().chain(&self.holders).any(|other| other == name)
-                || self.retention.is_none() && is_unseated())
+        let unseated = census.holders_of(self.store_key).map(|(holder, _)| holder).filter(|_| self.retention.is_none());
+        let mut all = self.names().chain(&self.holders).chain(unseated).chain(self.unseated_closers());
+        *name != census.me.name && (!self.knows_absent() || all.any(|other| other == name))
+    }
+
+    /// The running members that have closed their stored copies of this collection. Only its founder lists them as holders.
+    pub fn unseated_closers(&self) -> impl Iterator<Item = &NodeName> {
+        let members = self.census().filter(|_| self.retention.is_none()).into_iter().flat_map(|census| &census.members);
+        members.filter(|one| one.has_closed(self.store_key, self.peers())).map(|one| &one.name)
     }
 
     pub fn is_store(&self, name: &NodeName) -> bool {

@@ -33,10 +33,16 @@ fn play(run: &mut Run<'_>, rng: &mut Rng, story: &mut Vec<&'static str>) -> Chec
     }
     run.world.run_for(OUTAGE);
     run.open(FIRST)?;
+    if rng.chance(1, 2) {
+        story.push("two open together");
+        run.world.run_for(Duration::from_micros(1 << rng.below(20)));
+        let second = if rng.chance(1, 2) { join(run)? } else { run.open(FIRST + 1).map(|()| FIRST + 1)? };
+        expect(run, second, 0, true)?;
+    }
     expect(run, FIRST, 0, true)?;
     let mut latest = FIRST;
     for _ in 0..=rng.index(3) {
-        run.world.run_for(Duration::from_millis(rng.below(5_000)));
+        run.world.run_for(Duration::from_millis(1 << rng.below(13)));
         if rng.chance(1, 2) {
             story.push("restart");
             run.restart(latest)?;
