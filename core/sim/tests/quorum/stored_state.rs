@@ -184,6 +184,20 @@ fn renamed_voters(seed: u64, mutant: Option<Mutant>) -> Check {
     keeps_key(&mut cluster, new[2])
 }
 
+#[test]
+fn a_reset_must_include_a_renamed_sole_voter() {
+    let (mut cluster, _) = with_key(1, "n0", None).unwrap();
+    (0..4).for_each(|i| cluster.cut_power(i));
+    let renamed = cluster.add_durable("a", "n0", &cluster.disks[0].clone());
+    let empty = cluster.add_durable("b", "n0", &Disk::new(1));
+    [renamed, empty].into_iter().for_each(|i| cluster.join(i));
+    cluster.world.run_for(secs(30));
+    cluster.world.call(empty, |engine, now, out| engine.reset_voters(now, &["b"], out)).unwrap();
+    cluster.until("it is refused", secs(20), |world| world.engine(empty).reset_refusal().is_some()).unwrap();
+    cluster.world.call(empty, |engine, now, out| engine.reset_voters(now, &["a", "b"], out)).unwrap();
+    keeps_key(&mut cluster, empty).unwrap();
+}
+
 /// The caller may or may not know yet that the voter is down.
 fn dead_new_voter(seed: u64, mutant: Option<Mutant>) -> Check {
     let (mut cluster, mut rng) = with_key(seed, VOTERS, mutant)?;

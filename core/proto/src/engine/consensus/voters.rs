@@ -131,18 +131,16 @@ impl Engine {
     /// What gossip says against a reset that is asking the voters. It may be stale, so the reset waits before it gives up.
     pub(super) fn reset_obstacle(&self) -> Option<&'static str> {
         let Reset::Asking { seats, .. } = &self.agreement.reset else { return None };
-        let status = |seat: &NodeName| {
+        let published = |seat: &NodeName| {
             let entry = self.members.find_name(seat).and_then(|peer| self.members.get(peer));
-            let status = entry
-                .filter(|entry| entry.status == MemberState::Alive)
-                .and_then(|entry| self.published_status(entry.run));
-            status.filter(|status| status.grants.top > 0)
+            self.published_status(entry.filter(|entry| entry.status == MemberState::Alive)?.run)
         };
+        let status = |seat: &NodeName| published(seat).filter(|status| status.grants.top > 0);
         let has_log = |seat: &NodeName| status(seat).is_some_and(|status| status.role >= announcement::Role::Voter);
         // A renamed voter has a store, but neither a seat nor a vote.
         let has_store = |name: &NodeName| status(name).is_some_and(|status| status.store.is_some());
-        // A member whose option names it has a store too, even if that is empty.
-        let is_renamed = |name: &NodeName| status(name).is_some_and(|status| status.is_renamed);
+        // A member whose option names it has a store too, even if that is empty. A renamed sole voter publishes no grants.
+        let is_renamed = |name: &NodeName| published(name).is_some_and(|status| status.is_renamed);
         let omits = |has_keys: &dyn Fn(&NodeName) -> bool| {
             let names = self.members.live().map(|(_, entry)| &entry.name);
             !seats.iter().any(has_keys) && names.filter(|name| !self.roster().seats.contains(name)).any(has_keys)
