@@ -96,10 +96,11 @@ impl Replicas {
         executor::all(&Member(node)).iter().any(is_volatile) || self.logs.all().iter().any(has_progress)
     }
 
-    /// Whether it has written or consumed anything, or may have the last copy of something.
+    /// Whether it has written or consumed anything, or has a copy in memory. Other members would wait even for an empty one.
     pub fn has_data_to_hand_over(&self, node: &Arc<Shared>) -> bool {
+        let has_company = node.peek(|live| live.engine.live() > 1) == Some(true);
         let has_data = |open: &Replicated| {
-            open.session(|it| it.has_written() || it.home() == Home::Memory && it.replica.has_data())
+            open.session(|it| it.has_written() || it.home() == Home::Memory && (has_company || it.replica.has_data()))
         };
         executor::all(&Member(node)).iter().any(has_data)
             || self.logs.all().iter().any(|log| log.read(|log| log.groups.has_contributed))
