@@ -374,3 +374,44 @@ def test_a_replica_that_has_expired_part_of_a_batch_does_not_confirm_it(member):
             assert len(list(large.log("jobs").read(timeout=30))) == 100
             large.log("jobs").append(b"").wait("all", timeout=30)
             batch.wait(1, timeout=30)
+
+
+def test_an_outdated_copy_does_not_hide_that_the_store_is_down(member, store, tmp_path):
+    process, options = store(1), {**OPTIONS, "seeds": member.address, "data_dir": tmp_path / "reader"}
+    with bruit.Node("reader", **options) as reader:
+        assert len(list(reader.log("jobs").read(timeout=30))) == 1
+    member.wait_for(lambda members: len(members.alive) == 2, timeout=60)
+    end(process, member, "kill")
+    with bruit.Node("reader", **options) as reader:
+        assert len(list(reader.log("jobs").read(timeout=30))) == 1
+        until(lambda: 'check="holder_down"} 1' in reader.metrics(), 30)
+        store()
+        until(lambda: 'check="holder_down"} 0' in reader.metrics(), 30)
+
+
+def test_a_map_that_is_parked_on_its_store_does_not_pass_for_the_stored_copy(tmp_path):
+    with bruit.Node("store", data_dir=tmp_path, **OPTIONS) as store:
+        store.map("prices").put("stored", "")
+    with bruit.Node("store", data_dir=tmp_path, **OPTIONS) as store:
+
+        def visit(name):
+            with bruit.Node(name, seeds=store.address, **OPTIONS) as node:
+                prices = node.map("prices").settled(30)
+                prices.put(name, "")
+                return "stored" in prices, node.stats()["catch_ups_incomplete"]
+
+        assert [visit("a"), visit("b")] == [(False, 1)] * 2
+        assert store.stats()["collections_parked"] == 1
+        store.map("prices").settled(30)
+        assert visit("c") == (True, 0)
+
+
+def test_a_script_that_has_read_an_empty_log_blocks_no_later_majority(member, script):
+    code = f"""
+        import sys, bruit
+        node = bruit.Node("script", seeds=sys.argv[1], **{OPTIONS}).start()
+        list(node.log("jobs").read(timeout=30))
+    """
+    assert script(code, member.address).finish(60)[0] == 0
+    member.log("jobs").append(b"").wait("majority", timeout=30)
+    assert member.stats()["catch_ups_incomplete"] == 0

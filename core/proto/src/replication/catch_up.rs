@@ -176,7 +176,7 @@ impl CatchUp {
 
     pub(super) fn review_unreached(&mut self, replicas: &Enrollment) {
         if !self.unreached.is_empty() {
-            self.unreached.review(replicas);
+            self.unreached.review(replicas, self.was_whole);
             self.is_unsaved |= self.unreached.is_empty();
         }
     }
@@ -261,11 +261,12 @@ impl CatchUp {
     }
 
     /// The replica is complete, and its store has the data no later than it drops the backlog.
-    pub fn end(&mut self) {
+    pub(super) fn end(&mut self, replicas: &Enrollment) {
         let mut unreached = core::mem::take(&mut self.unreached);
         unreached.ask_again();
         let is_unsaved = self.is_stored || self.is_unsaved || !unreached.is_empty();
         *self = CatchUp { is_unsaved, was_whole: true, unreached, ..CatchUp::default() };
+        self.review_unreached(replicas);
     }
 
     /// The backlog for a page. Empty if `known` covers it and no replica is unreached.

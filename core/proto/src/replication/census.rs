@@ -135,11 +135,14 @@ impl Listed {
             && self.holdings.state_of(key).is_some_and(|state| state != CopyState::Idle)
     }
 
-    /// Whether it runs without that stored copy. A member whose directory is unknown may have anything.
+    /// Whether it runs without that stored copy.
     pub fn lacks_stored(&self, key: StoreKey) -> bool {
-        self.is_live()
-            && self.holdings.state_of(key).is_none()
-            && !(self.is_resumed && self.holdings.stores().next().is_none())
+        self.is_live() && !self.may_have_stored(key)
+    }
+
+    /// A member whose directory is unknown may have anything.
+    pub fn may_have_stored(&self, key: StoreKey) -> bool {
+        self.holdings.state_of(key).is_some() || self.is_resumed && self.holdings.stores().next().is_none()
     }
 
     pub fn has_refused_since(&self, since: Instant) -> bool {

@@ -126,6 +126,10 @@ impl Peers {
         self.catch_up.may_complete(&self.acks.replicas, known)
     }
 
+    pub fn end_catch_up(&mut self) {
+        self.catch_up.end(&self.acks.replicas);
+    }
+
     /// A live replica to fetch from, because this copy has not reached the earlier replicas.
     pub fn unasked_source(&self) -> Option<RunId> {
         self.catch_up.unasked_source(&self.acks.replicas)

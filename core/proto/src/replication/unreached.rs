@@ -18,6 +18,8 @@ pub(super) struct Unreached {
     names: SortedSet<NodeName>,
     /// The live replicas that need not be asked again.
     asked: SortedSet<NodeName>,
+    /// A digest of the live openings under `names`. It changes when such a member replaces a parked copy with its stored one.
+    openings: u64,
 }
 
 impl Unreached {
@@ -44,12 +46,12 @@ impl Unreached {
         self.names.extend(names.into_iter().filter(|name| !self.asked.contains(name)).take(room));
     }
 
-    /// This copy has everything that `from` has. `theirs`: whom that one has not reached.
+    /// This copy has everything that `from` has. `theirs`: whom that one has not reached, which can include its own stored copy.
     pub fn on_fetched(&mut self, from: &NodeName, is_complete: bool, theirs: Vec<NodeName>) {
         self.skip(from);
         if is_complete && theirs.is_empty() {
             self.names.clear();
-        } else if self.names.remove(from) {
+        } else if !theirs.contains(from) && self.names.remove(from) {
             self.inherit(theirs);
         }
     }
@@ -63,9 +65,15 @@ impl Unreached {
         self.asked.clear();
     }
 
-    /// Drops the replicas that are gone for good.
-    pub fn review(&mut self, replicas: &Enrollment) {
-        self.names.retain(|name| replicas.may_have_copy(name));
+    /// Drops the replicas that are gone for good. If this opening lacks its member's copy, that name stays until an application is told.
+    pub fn review(&mut self, replicas: &Enrollment, is_told: bool) {
+        let keeps_own = !is_told && !replicas.is_resumed();
+        self.names.retain(|name| replicas.may_have_copy(name) || keeps_own && replicas.is_own(name));
+        let named = replicas.live().filter(|peer| self.names.contains(&peer.name));
+        let openings = named.fold(0, |digest, peer| digest ^ peer.writer.get());
+        if core::mem::replace(&mut self.openings, openings) != openings {
+            self.asked.retain(|name| !self.names.contains(name));
+        }
         self.asked.retain(|name| replicas.live().any(|peer| peer.name == *name));
     }
 

@@ -54,7 +54,7 @@ impl Replicated for Replica {
     }
 
     fn on_complete(&mut self) {
-        self.peers.catch_up.end();
+        self.peers.end_catch_up();
         self.save_replica_set();
     }
 

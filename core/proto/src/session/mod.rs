@@ -74,7 +74,7 @@ pub trait Replicated {
     fn last_write(&self) -> u64;
     fn is_complete(&self) -> bool;
     fn on_complete(&mut self) {
-        self.peers_mut().catch_up.end();
+        self.peers_mut().end_catch_up();
     }
     /// The next two are about damaged records, which only logs repair.
     fn is_repair_stalled(&self) -> bool {

@@ -47,6 +47,14 @@ impl<R: Replicated + ?Sized> Session<R> {
                 );
                 (text, Severity::Error)
             }
+            Shortfall::Unreached(down)
+                if self.parked.is_none() && down.iter().all(|name| self.acks().replicas.is_own(name)) =>
+            {
+                let text = format!(
+                    "{label} may lack data: this member had the last copy, and has restarted without it; check its data_dir"
+                );
+                (text, Severity::Warning)
+            }
             Shortfall::Unreached(down) => {
                 let down = list(down.iter()).unwrap_or_default();
                 let text = format!(

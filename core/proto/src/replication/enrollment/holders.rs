@@ -18,13 +18,16 @@ impl Enrollment {
         &self.holders
     }
 
-    /// The holders that are not running, other than those that a live replica is about to replace.
+    /// The holders that are not running, other than those that a live replica is about to replace. That includes a member of
+    /// the set that went down with the only stored copy: the copies that have appeared since may be stale or empty.
     pub fn holders_down(&self) -> impl Iterator<Item = &NodeName> {
         let is_live = |name| self.census().and_then(|census| census.get(name)).is_some_and(|listed| listed.is_live());
         let live = self.live().filter_map(|peer| self.set.retention(&peer.name)).filter(|it| it.is_durable());
         let is_replaced =
             move |name| self.set.retention(name).is_some_and(|it| live.clone().any(|other| !it.exceeds(other)));
-        self.holders.iter().filter(move |&name| !is_live(name) && !is_replaced(name))
+        let departed = self.census().into_iter().flat_map(|census| census.holders_of(self.store_key));
+        let seated = departed.map(|(name, _)| name).filter(|name| self.missing.contains(name));
+        self.holders.iter().filter(move |&name| !is_replaced(name)).chain(seated).filter(move |&name| !is_live(name))
     }
 
     /// The missing members of the set, and the holders.
@@ -143,10 +146,20 @@ impl Enrollment {
     /// Whether that name may belong to another member with a copy, open or not.
     pub fn may_have_copy(&self, name: &NodeName) -> bool {
         let Some(census) = self.census() else { return !self.has_peers() || self.names().any(|other| other == name) };
+        let is_holder = census.holders_of(self.store_key).any(|(holder, _)| holder == name);
+        let has_exited = |one: &Listed| !one.is_live() && !census.may_be_running(one);
+        let is_lost = census.get(name).is_some_and(|one| has_exited(one) && !one.may_have_stored(self.store_key));
+        if self.is_own(name) || is_lost && !is_holder && !self.is_store(name) {
+            return false;
+        }
         // A collection's set has no seats for holders.
-        let unseated = census.holders_of(self.store_key).map(|(holder, _)| holder).filter(|_| self.retention.is_none());
-        let mut all = self.names().chain(&self.holders).chain(unseated).chain(self.unseated_closers());
-        *name != census.me.name && (!self.knows_absent() || all.any(|other| other == name))
+        is_holder && self.retention.is_none()
+            || !self.knows_absent()
+            || self.names().chain(&self.holders).chain(self.unseated_closers()).any(|other| other == name)
+    }
+
+    pub fn is_own(&self, name: &NodeName) -> bool {
+        self.census().is_some_and(|census| census.me.name == *name)
     }
 
     /// The running members that have closed their stored copies of this collection. Only its founder lists them as holders.

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::{CONVERGENCE, Checked, FIRST, ITEMS, OUTAGE, Plan, Run, SOURCE};
 use crate::NodeIndex;
+use crate::disk::Disk;
 use bruit_proto::config::Config;
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
@@ -55,6 +56,12 @@ fn play(run: &mut Run<'_>, rng: &mut Rng, story: &mut Vec<&'static str>) -> Chec
     let items = if way != "closes" && rng.chance(1, 3) {
         story.push("forget");
         run.forget_source();
+        0
+    } else if way != "closes" && rng.chance(1, 3) {
+        story.push("return without the disk");
+        run.disks[SOURCE] = Disk::new(run.plan.seed);
+        run.restart(SOURCE)?;
+        expect(run, SOURCE, 0, true)?;
         0
     } else {
         story.push("return");
