@@ -12,7 +12,8 @@ import bruit
 import pytest
 from conftest import until
 
-OPTIONS = {"bind": "127.0.0.1:0", "profile": "local", "cluster": "only-store"}
+# With the default window, a member that joins could still get expired events as broadcasts.
+OPTIONS = {"bind": "127.0.0.1:0", "profile": "local", "cluster": "only-store", "broadcast_window": "128KiB"}
 JOBS = 400
 
 # It appends the given number of events, and leaves at the message "leave".
@@ -317,10 +318,11 @@ def test_a_store_reports_lost_events_even_if_it_exits_at_once(member, store, scr
 
 def test_a_pending_coroutine_learns_that_its_event_is_lost(member):
     async def main():
-        async with bruit.aio.Node("writer", seeds=member.address, **OPTIONS) as writer:
+        async with bruit.aio.Node("writer", **OPTIONS) as writer:
             log = writer.log("jobs", keep_bytes="64KiB")
             first, _ = await log.append(b""), await log.append_all([("", bytes(1000))] * JOBS)
             await asyncio.to_thread(until, lambda: writer.stats()["event_log_records"] < JOBS / 2, 30)
+            await writer.join([member.address], timeout=30)
             asyncio.get_running_loop().call_soon(member.log, "jobs")
             with pytest.raises(bruit.LostError):
                 await first.wait(1, timeout=30)
