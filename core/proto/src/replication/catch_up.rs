@@ -261,7 +261,10 @@ impl CatchUp {
     }
 
     /// The replica is complete, and its store has the data no later than it drops the backlog.
-    pub(super) fn end(&mut self, replicas: &Enrollment) {
+    pub(super) fn end(&mut self, replicas: &mut Enrollment) {
+        if !self.has_met_complete {
+            replicas.note_unheard();
+        }
         let mut unreached = core::mem::take(&mut self.unreached);
         unreached.ask_again();
         let is_unsaved = self.is_stored || self.is_unsaved || !unreached.is_empty();

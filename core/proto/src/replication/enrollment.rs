@@ -123,6 +123,8 @@ pub struct Enrollment {
     /// The members of the set that are not live peers.
     missing: Vec<NodeName>,
     holders: Vec<NodeName>,
+    /// The missing stores that were down when this opening settled without a complete replica.
+    unheard: Vec<NodeName>,
     /// Under which a member would have stored this collection or log.
     pub store_key: StoreKey,
     /// `None` for a collection.
@@ -202,6 +204,7 @@ impl Enrollment {
             set: ReplicaSet::default(),
             missing: Vec::new(),
             holders: Vec::new(),
+            unheard: Vec::new(),
             store_key: StoreKey::default(),
             retention: None,
             needed: None,
@@ -677,6 +680,7 @@ impl Enrollment {
             self.set.observe(now, peers, census, self.retention.is_some());
         }
         self.missing = self.set.missing(peers);
+        self.unheard.retain(|name| self.missing.contains(name));
         self.review_awaited();
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
             founding.observe(census, self.store_key, self.peers.as_deref().unwrap_or_default());

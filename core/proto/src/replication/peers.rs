@@ -127,7 +127,7 @@ impl Peers {
     }
 
     pub fn end_catch_up(&mut self) {
-        self.catch_up.end(&self.acks.replicas);
+        self.catch_up.end(&mut self.acks.replicas);
     }
 
     /// A live replica to fetch from, because this copy has not reached the earlier replicas.

@@ -26,8 +26,16 @@ impl Enrollment {
         let is_replaced =
             move |name| self.set.retention(name).is_some_and(|it| live.clone().any(|other| !it.exceeds(other)));
         let departed = self.census().into_iter().flat_map(|census| census.holders_of(self.store_key));
-        let seated = departed.map(|(name, _)| name).filter(|name| self.missing.contains(name));
+        let seated = departed.map(|(name, _)| name).filter(|name| self.missing.contains(name)).chain(&self.unheard);
         self.holders.iter().filter(move |&name| !is_replaced(name)).chain(seated).filter(move |&name| !is_live(name))
+    }
+
+    /// This opening has settled without a complete replica. If it began before a store's crash was detected, other members have
+    /// taken it for a second copy, and do not report that store.
+    pub(in crate::replication) fn note_unheard(&mut self) {
+        let is_stored =
+            |name| self.census().and_then(|census| census.get(name)?.holdings.state_of(self.store_key)).is_some();
+        self.unheard = self.missing.iter().filter(|&name| is_stored(name)).cloned().collect();
     }
 
     /// The missing members of the set, and the holders.
