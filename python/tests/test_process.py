@@ -488,6 +488,7 @@ def test_a_forked_child_leaves_the_wake_ups_of_its_parent_alone(script, stream):
             with bruit.Node("b", bind="127.0.0.1:0", seeds=[a.address]) as b:
                 requests = b.messages("t")
                 await a.wait_for(2, 20)
+                b.wait_for(2, 20)
                 stream = {stream}
                 waiting = asyncio.ensure_future(stream.anext())
                 await asyncio.sleep(0)
