@@ -41,6 +41,9 @@ const WHILE_ABSENT: u32 = 25;
 const LEARNING_MAX: u32 = 16;
 const POLL: u32 = 4;
 
+/// Comparisons for an absent seat back off to this interval while the peers do not change. Chosen.
+const ABSENT_BACKOFF_MAX: Duration = Duration::from_secs(10);
+
 /// After a partition members return one by one. For this long, the first ones do not expire the seats of the rest. Chosen.
 const HEALING: Duration = Duration::from_secs(30);
 
@@ -115,6 +118,7 @@ pub struct Enrollment {
     patience: Duration,
     /// The members that are listed with the collection open, sorted by name. `None` until the first view is complete.
     peers: Option<Vec<ReplicaPeer>>,
+    peers_changed_at: Instant,
     /// `None` if the driver has no membership layer. Then the peers are the whole set.
     census: Option<Arc<Census>>,
     /// Its members or seeds differ from those of the census before it.
@@ -199,6 +203,7 @@ impl Enrollment {
             writer,
             patience,
             peers: None,
+            peers_changed_at: Instant::ZERO,
             census: None,
             is_view_new: false,
             set: ReplicaSet::default(),
@@ -519,6 +524,9 @@ impl Enrollment {
         let earlier = self.crashed.as_ref().filter(|&name| peers.is_empty() && !has_left(name));
         self.crashed = peers.iter().find(|peer| !peer.is_live).map(|peer| &peer.name).or(earlier).cloned();
         self.peers = Some(peers);
+        if has_changed {
+            self.peers_changed_at = now;
+        }
         self.refresh(now);
         // A refused question causes a census too. Asking again at once would never end.
         let may_learn = matches!(self.stage, Stage::Newcomer(_)) && (has_changed || self.is_view_new);
@@ -660,8 +668,13 @@ impl Enrollment {
     fn compare(&mut self, now: Instant, errands: &mut Vec<Errand>) {
         let Some(at) = self.turn().checked_rem(self.live().count() as u64) else { return };
         errands.extend(self.live().nth(at as usize).map(|peer| Errand::Ask(peer.run)));
+        self.ask_again_if_absent(now);
+    }
+
+    fn ask_again_if_absent(&mut self, now: Instant) {
         if self.absent().next().is_some() {
-            self.ask_by(now + self.patience * WHILE_ABSENT);
+            let backoff = (now.since(self.peers_changed_at) / 4).min(ABSENT_BACKOFF_MAX);
+            self.ask_by(now + backoff.max(self.patience * WHILE_ABSENT));
         }
     }
 
@@ -686,9 +699,7 @@ impl Enrollment {
             founding.observe(census, self.store_key, self.peers.as_deref().unwrap_or_default());
         }
         self.holders = self.find_holders();
-        if self.absent().next().is_some() {
-            self.ask_by(now + self.patience * WHILE_ABSENT);
-        }
+        self.ask_again_if_absent(now);
         self.found_if_allowed(now);
         self.majority_since = self.is_majority(self.live().count()).then(|| self.majority_since.unwrap_or(now));
         let due = self.expiry();

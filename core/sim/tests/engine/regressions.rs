@@ -636,3 +636,11 @@ fn a_replaced_run_does_not_stay_alive_for_some_members_and_dead_for_others() {
         panic!("{violation}");
     }
 }
+
+/// While a crashed replica kept its seat, the others compared their replica sets without backoff.
+#[test]
+fn a_cluster_with_a_missing_replica_becomes_idle() {
+    if let Some(violation) = swarm::run(&Plan::draw(55_000_844)).violation {
+        panic!("{violation}");
+    }
+}
