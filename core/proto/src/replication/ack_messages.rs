@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::census::Standing;
+use super::holes::Missing;
 use super::replica_set::Record;
 use super::version_vector::{Dot, VersionVector, Writer};
 use crate::rng::mix;
@@ -16,6 +17,9 @@ use crate::wire::cursor::{Malformed, Read};
 
 /// docs/reference/abi.md names the commit that introduced each version.
 const VERSION: u8 = 1;
+
+/// Ends the HAVE of a newcomer that may be cut off from the cluster. No part has this version, so earlier releases skip it.
+pub const UNANCHORED: u8 = 0;
 
 /// How many writers a question names, so that it fits into one message. The asker's own writes are always covered.
 const WRITERS_MAX: usize = 32 << 10;
@@ -67,7 +71,7 @@ impl Frontier {
     }
 }
 
-/// Follows a HAVE. A log's [`Missing`](super::holes::Missing) events may follow it.
+/// Follows a HAVE. A log's [`Missing`] events may follow it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Answer {
     /// The opening that has the writes.
@@ -127,6 +131,13 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<T>> {
 pub fn read_both<T: DeserializeOwned, U: DeserializeOwned>(bytes: &[u8]) -> Read<(Option<T>, Option<U>)> {
     let Some((first, rest)) = split(bytes)? else { return Ok((None, None)) };
     Ok((Some(first), read(rest)?))
+}
+
+/// The parts of a HAVE, and whether it ends with [`UNANCHORED`].
+pub fn read_have(bytes: &[u8]) -> Read<(Option<Answer>, Option<Missing>, bool)> {
+    let Some((answer, rest)) = split(bytes)? else { return Ok((None, None, false)) };
+    let (missing, after) = split(rest)?.unzip();
+    Ok((Some(answer), missing, after.unwrap_or(rest).first() == Some(&UNANCHORED)))
 }
 
 /// Also returns what follows the part.

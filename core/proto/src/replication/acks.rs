@@ -543,7 +543,7 @@ impl Acks {
             Some(AckMessage::Ask(dot, rest)) => {
                 should_fetch = self.on_ask(now, from, dot, ack_messages::read(rest)?, known, outgoing);
             }
-            Some(AckMessage::Have(dot, rest)) => self.on_have(now, from, dot, ack_messages::read_both(rest)?, outgoing),
+            Some(AckMessage::Have(dot, rest)) => self.on_have(now, from, dot, ack_messages::read_have(rest)?, outgoing),
             Some(AckMessage::Listed(rest)) => {
                 if let (Some(testimony), holders) = ack_messages::read_both(rest)? {
                     self.on_testimony(now.mono, from, testimony, holders.unwrap_or_default());
@@ -569,7 +569,7 @@ impl Acks {
         now: Now,
         from: RunId,
         dot: Dot,
-        (mut answer, missing): (Option<Answer>, Option<Missing>),
+        (mut answer, missing, is_unanchored): (Option<Answer>, Option<Missing>, bool),
         outgoing: &mut Vec<Outgoing>,
     ) {
         let Some(peer) = self.replicas.peers().iter().find(|peer| peer.run == from) else { return };
@@ -592,6 +592,7 @@ impl Acks {
             self.confirmed_upto = upto;
         }
         self.hand_over.iter_mut().for_each(|hand_over| hand_over.is_answered |= stays);
+        self.replicas.set_unanchored(from, is_unanchored);
         let mut errands = Vec::new();
         if let Some((set, digest)) = answer.as_mut().and_then(|answer| Some((answer.set.take()?, answer.digest))) {
             self.replicas.merge(now.mono, set);

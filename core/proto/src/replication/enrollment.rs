@@ -347,6 +347,11 @@ impl Enrollment {
         }
     }
 
+    /// Whether this is a newcomer whose chain of seeds may end outside the cluster.
+    pub fn is_unanchored(&self) -> bool {
+        self.founding().is_some_and(|founding| self.census().is_none_or(|census| founding.is_unanchored(census)))
+    }
+
     pub fn is_resumed(&self) -> bool {
         self.is_resumed
     }
@@ -557,6 +562,14 @@ impl Enrollment {
     pub fn on_resumed_peer(&mut self) {
         if let Stage::Newcomer(founding) = &mut self.stage {
             founding.co_writers.clear();
+        }
+    }
+
+    /// Records a peer's [`Enrollment::is_unanchored`]. Call it before the rest of its answer can lead to founding.
+    pub fn set_unanchored(&mut self, peer: RunId, is_unanchored: bool) {
+        if let Stage::Newcomer(founding) = &mut self.stage {
+            founding.unanchored.remove(&peer);
+            founding.unanchored.extend(is_unanchored.then_some(peer));
         }
     }
 

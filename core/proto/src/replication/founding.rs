@@ -29,6 +29,9 @@ const ROUNDS_FOR_CHAIN: u32 = 20;
 /// How many holders a witness names. Chosen.
 pub const HOLDERS_NAMED: usize = 16;
 
+/// How many weak witnesses are remembered. One is enough to prevent founding. Chosen.
+const WEAK_MAX: usize = 16;
+
 #[derive(Debug, Default)]
 pub struct Founding {
     answers: SortedMap<RunId, Standing>,
@@ -37,6 +40,10 @@ pub struct Founding {
     seed: Option<Seed>,
     /// A witness has had a seed's address. Until then any may be a seed, which need not advertise the address that was called.
     knows_seed: bool,
+    /// The witnesses that had reached too few of their seeds when they last answered. A crash does not withdraw that answer.
+    weak: SortedMap<NodeName, RunId>,
+    /// The live peers that were [unanchored](Founding::is_unanchored) when they last answered.
+    pub unanchored: SortedSet<RunId>,
     /// The witnesses that have a stored copy and have not opened it.
     pub keepers: SortedSet<NodeName>,
     /// The other members whose writes this replica has loaded without a replica set.
@@ -53,31 +60,33 @@ struct Seed {
     name: NodeName,
     run: RunId,
     answer: Option<Standing>,
-    /// It is an older member that has the data open. It is nearer to the start of the chain of seeds, so it is the one to found.
-    goes_first: bool,
+    is_older: bool,
+    /// It has the data open.
+    is_peer: bool,
 }
 
 impl Founding {
     /// Call it after each census and each answer.
     pub fn observe(&mut self, census: &Census, key: StoreKey, peers: &[ReplicaPeer]) {
         self.since.get_or_insert(census.taken_at);
+        self.unanchored.retain(|run| peers.iter().any(|peer| peer.is_live && peer.run == *run));
         let has_left = |name: &NodeName| census.get(name).is_some_and(|listed| listed.state == MemberState::Left);
         // An operator may have forgotten it at another member.
         let is_dismissed = |name: &NodeName| {
             self.awaited.is_exempt(name) && *name != census.me.name && !census.get(name).is_some_and(Listed::is_live)
         };
         // Only witnesses are asked again.
-        let has_changed = |one: &Listed| {
-            (one.lacks_stored(key) || one.has_closed(key, peers)) && census.witnesses.iter().all(|it| it.run != one.run)
-        };
+        let is_unasked = |one: &Listed| one.is_live() && census.witnesses.iter().all(|it| it.run != one.run);
+        let has_changed = |one: &Listed| (one.lacks_stored(key) || one.has_closed(key, peers)) && is_unasked(one);
         self.keepers.retain(|name| !is_dismissed(name) && !census.get(name).is_some_and(has_changed));
         for (_, named) in self.named.iter_mut().filter(|(run, _)| census.witnesses.iter().all(|it| it.run != **run)) {
             named.retain(|name| !census.get(name).is_some_and(|holder| holder.lacks_stored(key)));
         }
-        let is_gone =
-            |seed: &Seed| has_left(&seed.name) || is_dismissed(&seed.name) || census.forgotten.contains(&seed.run);
+        let is_gone = |name: &NodeName, run| has_left(name) || is_dismissed(name) || census.forgotten.contains(&run);
+        self.weak.retain(|name, run| !is_gone(name, *run) && !census.get(name).is_some_and(is_unasked));
+        let is_seed_gone = self.seed.as_ref().is_some_and(|seed| is_gone(&seed.name, seed.run));
         let knows_seed = self.knows_seed || census.witnesses.iter().any(|witness| witness.is_seed);
-        if self.seed.as_ref().is_some_and(is_gone) || !census.seeds.has_any || knows_seed != self.knows_seed {
+        if is_seed_gone || !census.seeds.has_any || knows_seed != self.knows_seed {
             (self.seed, self.knows_seed) = (None, knows_seed);
         }
         for witness in census.witnesses.iter().filter(|witness| census.seeds.has_any && witness.is_seed == knows_seed) {
@@ -85,8 +94,8 @@ impl Founding {
             let answer = self.standing_of(witness);
             if self.seed.as_ref().is_none_or(|best| best.answer <= answer) {
                 let is_older = (listed.epoch, listed.run) < (census.me.epoch, census.me.run);
-                let goes_first = is_older && peers.iter().any(|peer| peer.run == listed.run);
-                self.seed = Some(Seed { name: listed.name.clone(), run: listed.run, answer, goes_first });
+                let is_peer = peers.iter().any(|peer| peer.run == listed.run);
+                self.seed = Some(Seed { name: listed.name.clone(), run: listed.run, answer, is_older, is_peer });
             }
         }
     }
@@ -96,18 +105,24 @@ impl Founding {
         self.seed.as_ref().filter(|seed| seed.answer.is_none()).map(|seed| &seed.name)
     }
 
-    /// The only seed, if this replica leaves the founding to it.
+    /// The only seed, if this replica leaves the founding to it, as the one nearer to the start of the chain of seeds.
+    ///
+    /// In a ring somebody must go first, so a younger seed does not lead, unless a peer reports that the chain may be broken.
     pub fn leading_seed(&self) -> Option<&NodeName> {
-        let seed = self.seed.as_ref().filter(|seed| seed.goes_first && seed.answer == Some(Standing::Anchored));
-        seed.map(|seed| &seed.name)
+        let seed = self.seed.as_ref().filter(|seed| seed.is_peer && seed.answer == Some(Standing::Anchored))?;
+        (seed.is_older || self.knows_seed && !self.unanchored.is_empty()).then_some(&seed.name)
+    }
+
+    /// Whether this node or its seed may be cut off. What peers report does not count, or a ring would wait for itself.
+    pub fn is_unanchored(&self, census: &Census) -> bool {
+        census.seeds.standing < Standing::Anchored
+            || self.seed.as_ref().is_some_and(|seed| seed.answer < Some(Standing::Anchored))
     }
 
     /// The seed or another witness, if it has reached too few of its own seeds.
-    pub fn weak_witness<'a>(&'a self, census: &'a Census) -> Option<&'a NodeName> {
-        let is_weak = |answer: Option<Standing>| answer.is_some_and(|standing| standing < Standing::Anchored);
-        let seed = self.seed.as_ref().filter(|seed| is_weak(seed.answer)).map(|seed| &seed.name);
-        let witness = census.witnesses.iter().find(|witness| is_weak(self.standing_of(witness)));
-        seed.or_else(|| witness.and_then(|one| census.members.iter().find(|it| it.run == one.run)).map(|it| &it.name))
+    pub fn weak_witness(&self) -> Option<&NodeName> {
+        let seed = self.seed.as_ref().filter(|seed| seed.answer.is_some_and(|standing| standing < Standing::Anchored));
+        seed.map(|seed| &seed.name).or_else(|| self.weak.keys().next())
     }
 
     /// Starts a round of questions. Returns the witnesses to ask.
@@ -132,6 +147,10 @@ impl Founding {
         } else {
             self.keepers.remove(&listed.name);
         }
+        self.weak.remove(&listed.name);
+        if standing < Standing::Anchored && self.weak.len() < WEAK_MAX {
+            self.weak.insert(listed.name.clone(), from);
+        }
         // A keeper's answer carries no weight, so it is asked again in each round.
         self.answers.insert(from, if is_keeper { Standing::Unjoined } else { standing });
     }
@@ -150,7 +169,11 @@ impl Founding {
             self.awaited.exempt(name);
         }
         let is_seed = self.seed.take_if(|seed| seed.name == *name).is_some();
-        is_holder | is_seed | self.keepers.remove(name) | self.co_writers.remove(name)
+        is_holder
+            | is_seed
+            | self.weak.remove(name).is_some()
+            | self.keepers.remove(name)
+            | self.co_writers.remove(name)
     }
 
     /// Whether enough witnesses have answered, whatever their answers are worth.
@@ -180,7 +203,7 @@ impl Founding {
         // A chain of single seeds can end at a member that has not reached its own. That may be the witness that is still silent.
         let weakest = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).fold(anchor, Ord::min);
         let has_heard_all = census.witnesses.iter().all(|witness| self.standing_of(witness).is_some());
-        let is_chain_known = has_heard_all || self.rounds >= ROUNDS_FOR_CHAIN;
+        let is_chain_known = self.weak.is_empty() && (has_heard_all || self.rounds >= ROUNDS_FOR_CHAIN);
         let is_rooted = [Some(seeds.standing), Some(anchor), best].contains(&Some(Standing::Rooted))
             || seeds.standing.min(weakest) == Standing::Anchored && is_chain_known && self.leading_seed().is_none();
         let is_refuted = !self.keepers.is_empty() || !self.co_writers.is_empty();

@@ -690,3 +690,23 @@ fn a_leave_succeeds_whenever_the_only_other_replica_has_crashed() {
     }
     assert_eq!(failed, []);
 }
+
+/// Each member's only seed is the next one, so they must not all defer to their seeds.
+#[test]
+fn a_ring_of_single_seeds_founds_a_set() {
+    for seed in crate::seeds(12) {
+        let (mut cluster, size) = (Cluster::new(seed, None), 2 + seed as usize % 6);
+        for i in 0..size {
+            cluster.replica(&[(i + 1) % size]);
+            cluster.world.run_for(Duration::from_millis(seed % 5 * 100));
+        }
+        if seed % 12 >= 6 {
+            cluster.restart(0);
+        }
+        cluster.world.run_for(A_WHILE);
+        for i in 0..size {
+            let others = cluster.world.session(i, *MAP).unwrap().acks().replicas.others();
+            assert_eq!(others, Some(size - 1), "seed {seed}, member {i}");
+        }
+    }
+}

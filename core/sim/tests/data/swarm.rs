@@ -1,8 +1,8 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
 use bruit_sim::swarm::data::{
-    Fault, Mutant, Plan, Retention, check_damage_in_outage, check_job_order, check_last_copy, check_only_store,
-    check_restarted_writer, check_second_set, check_unreached_source, run,
+    Fault, Mutant, Plan, Retention, check_broken_chain, check_damage_in_outage, check_job_order, check_last_copy,
+    check_only_store, check_restarted_writer, check_second_set, check_unreached_source, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -56,10 +56,17 @@ fn a_keeper_is_awaited_exactly_while_it_may_have_its_copy() {
     assert_check_passes(check_second_set, [196, 1412, 1474, 28_001_497, 2743, 3720, 3814, 33_000_466]);
 }
 
-/// The end of a chain of single seeds had not reached the keeper. A newcomer founded a set before that member had answered.
+/// The end of a chain of single seeds had not reached the keeper. A newcomer founded a set before that member had answered,
+/// or as soon as it had crashed.
 #[test]
 fn a_chain_of_single_seeds_waits_for_every_witness() {
-    assert_check_passes(check_second_set, [52_000_839]);
+    assert_check_passes(check_second_set, [52_000_839, 55_003_979]);
+}
+
+/// In the listed seeds, a newcomer stopped deferring to its seed because that had restarted, and was now the younger member.
+#[test]
+fn nobody_founds_in_a_chain_whose_first_seed_is_down() {
+    assert_check_passes(check_broken_chain, crate::seeds(2).chain([47, 50, 114]));
 }
 
 /// A compacted log lost a segment and its tail. The segment's events returned after their cuts, so ordered readers skipped them.

@@ -170,7 +170,8 @@ impl Acks {
         let (writer, is_resumed) = (self.writer.get(), self.replicas.is_resumed());
         let answer = Answer { writer, digest, set, is_settled, is_leaving, covers, is_resumed, is_durable };
         let missing = self.holes.of(known.writer).filter(|_| !self.replicas.rules.lack(Mutant::AcksGaps));
-        let bytes = missing.iter().fold(ack_messages::append(bytes, &answer), ack_messages::append);
+        let mut bytes = missing.iter().fold(ack_messages::append(bytes, &answer), ack_messages::append);
+        bytes.extend(self.replicas.is_unanchored().then_some(ack_messages::UNANCHORED));
         Some(Outgoing { to, bytes, may_be_lost })
     }
 }

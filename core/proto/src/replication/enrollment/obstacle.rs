@@ -41,10 +41,10 @@ impl Enrollment {
             return None;
         } else if census.seeds.standing != Standing::Anchored {
             ("because too few seeds have answered".into(), "start them, or correct the option seeds")
-        } else if let Some(member) = founding.weak_witness(census) {
+        } else if let Some(member) = founding.weak_witness() {
             (
                 format!("because too few seeds have answered {member}"),
-                "start them, or correct the option seeds of that member",
+                "start them, or correct the option seeds of that member; forget it if it is gone for good",
             )
         } else {
             (

@@ -35,7 +35,16 @@ struct Run<'a> {
 
 /// An error describes a broken invariant.
 pub fn check_second_set(plan: &Plan) -> Checked {
-    [Run::play, Run::check_hearsay].into_iter().try_for_each(|scenario| {
+    check_scenarios(plan, &[Run::play, Run::check_hearsay])
+}
+
+/// The keeper is down from the start. The first newcomer has it as its only seed, and each later one joins an earlier one.
+pub fn check_broken_chain(plan: &Plan) -> Checked {
+    check_scenarios(plan, &[Run::play_broken_chain])
+}
+
+fn check_scenarios<'a>(plan: &'a Plan, scenarios: &[fn(&mut Run<'a>) -> Checked]) -> Checked {
+    scenarios.iter().try_for_each(|scenario| {
         let (world, mut rng) = (World::new(plan.seed), Rng::new(plan.seed));
         let mut run = Run { plan, world, is_log: rng.chance(1, 2), rng, disks: Vec::new(), story: Vec::new() };
         run.isolate_keeper()?;
@@ -74,39 +83,56 @@ impl Run<'_> {
     }
 
     fn play(&mut self) -> Checked {
+        self.take_steps(Run::step)?;
+        if self.rng.chance(1, 2) { self.check_release() } else { self.check_deletion() }
+    }
+
+    fn play_broken_chain(&mut self) -> Checked {
+        [KEEPER, BYSTANDER].into_iter().for_each(|i| self.world.kill(i));
+        self.take_steps(|run, newcomer| {
+            let restarts = run.rng.index(2) == 0;
+            run.start_newcomer(newcomer, restarts)
+        })
+    }
+
+    /// Each step gets a random newcomer, if there is one.
+    fn take_steps(&mut self, step: fn(&mut Self, Option<NodeIndex>) -> Checked) -> Checked {
         if self.rng.chance(1, 3) {
             self.world.set_network(Network::lossy(0.1)).map_err(text)?;
         }
         for _ in 0..3 + self.rng.index(6) {
-            self.step()?;
+            let newcomer = self.newcomers().nth(self.rng.index(self.newcomers().len().max(1)));
+            step(self, newcomer)?;
             let pause = Duration::from_millis(1 << self.rng.below(16));
             self.check_nobody_founds(pause)?;
         }
-        self.check_nobody_founds(SETTLING)?;
-        if self.rng.chance(1, 2) { self.check_release() } else { self.check_deletion() }
+        self.check_nobody_founds(SETTLING)
     }
 
-    fn step(&mut self) -> Checked {
-        let newcomer = self.newcomers().nth(self.rng.index(self.newcomers().len().max(1)));
+    fn step(&mut self, newcomer: Option<NodeIndex>) -> Checked {
         match (self.rng.index(5), newcomer) {
             (0, Some(_)) if self.world.is_up(KEEPER) => {
                 self.story.push("the keeper is killed".into());
                 self.world.kill(KEEPER);
             }
             (0, Some(_)) => self.restart(KEEPER),
-            (1, Some(i)) if self.disks[i].is_some() => {
-                self.restart(i);
-                self.open(i)?;
-            }
-            _ => {
-                let (i, is_durable) = (self.disks.len(), self.rng.chance(3, 4));
-                let seed = if self.rng.chance(1, 2) { BYSTANDER } else { newcomer.unwrap_or(KEEPER) };
-                self.story.push(format!("n{i} joins n{seed}, durable: {is_durable}"));
-                self.add(seed, is_durable);
-                self.open(i)?;
-            }
+            (choice, _) => self.start_newcomer(newcomer, choice == 1)?,
         }
         Ok(())
+    }
+
+    /// Restarts that newcomer if it is durable and `restarts` is set. Otherwise adds another.
+    fn start_newcomer(&mut self, newcomer: Option<NodeIndex>, restarts: bool) -> Checked {
+        if let Some(i) = newcomer.filter(|&i| restarts && self.disks[i].is_some()) {
+            self.restart(i);
+            return self.open(i);
+        }
+        let (i, is_durable) = (self.disks.len(), self.rng.chance(3, 4));
+        let joins_bystander = self.world.is_up(BYSTANDER) && self.rng.chance(1, 2);
+        let seed = if joins_bystander { BYSTANDER } else { newcomer.unwrap_or(KEEPER) };
+        self.story.push(format!("n{i} joins n{seed}, durable: {is_durable}"));
+        self.add(seed, is_durable);
+        self.open(i)
     }
 
     fn check_nobody_founds(&mut self, time: Duration) -> Checked {

@@ -52,7 +52,7 @@ pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
 pub use self::catch_up::unreached::check as check_unreached_source;
 use self::faults::Round;
-pub use self::founding::check_second_set;
+pub use self::founding::{check_broken_chain, check_second_set};
 pub use self::job_order::check as check_job_order;
 pub use self::last_copy::check_last_copy;
 use self::machines::{Machine, State};
