@@ -58,6 +58,7 @@ def monitored(node):
     """A second member, and the items of a monitor of the topic `t` at `node`. The monitor blocks while they are not read."""
     words = command(node, "monitor --format json --topic t --topic ready")
     with alone("b", seeds=node.address) as b, subprocess.Popen(words, stdout=subprocess.PIPE) as tool:
+        b.wait_for(2, 20)
         first_line = threading.Thread(target=tool.stdout.peek)
         first_line.start()
 
