@@ -231,7 +231,7 @@ pub extern "C" fn bruit_node_wait(node: *mut bruit_node, timeout_ms: c_int) -> c
 
 /// Interrupts bruit_node_wait() on another thread or, if no thread is waiting, the next such call. It also makes the
 /// event descriptor readable until the next bruit_node_dispatch(), and interrupts bruit_node_recv() in either
-/// dispatch mode.
+/// dispatch mode. A dispatch that begins before the next wait consumes the wakeup, so pair it with a flag.
 ///
 /// This is the only async-signal-safe function, so it never sets bruit_last_error(). A SIGTERM handler that runs
 /// `stop = 1; bruit_node_wakeup(node);` ends this loop without a race:

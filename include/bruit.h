@@ -1297,7 +1297,7 @@ int bruit_node_wait(bruit_node *node, int timeout_ms);
 /**
  * Interrupts bruit_node_wait() on another thread or, if no thread is waiting, the next such call. It also makes the
  * event descriptor readable until the next bruit_node_dispatch(), and interrupts bruit_node_recv() in either
- * dispatch mode.
+ * dispatch mode. A dispatch that begins before the next wait consumes the wakeup, so pair it with a flag.
  *
  * This is the only async-signal-safe function, so it never sets bruit_last_error(). A SIGTERM handler that runs
  * `stop = 1; bruit_node_wakeup(node);` ends this loop without a race:

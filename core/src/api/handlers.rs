@@ -80,7 +80,7 @@ impl Node {
     }
 
     /// Interrupts the current or next [`Node::wait`], and makes the descriptor readable until the next
-    /// [`Node::dispatch`]. Async-signal-safe.
+    /// [`Node::dispatch`], which consumes a pending wakeup. Async-signal-safe.
     pub fn wakeup(&self) -> Result<()> {
         let shared = self.shared();
         shared.check_manual()?;

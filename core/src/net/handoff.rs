@@ -425,6 +425,15 @@ mod tests {
         }
     }
 
+    /// Ends [`serve`]. The wakeup is repeated, because a dispatch that begins after it consumes it.
+    fn interrupt(node: &Node, server: thread::ScopedJoinHandle<'_, Result<bool>>) -> Result<bool> {
+        while !server.is_finished() {
+            node.wakeup().unwrap();
+            thread::yield_now();
+        }
+        server.join().unwrap()
+    }
+
     fn has_guest(node: &Node) -> bool {
         node.threads().is_some_and(|threads| threads.handoff.has_guest())
     }
@@ -448,8 +457,7 @@ mod tests {
         thread::scope(|scope| {
             let server = scope.spawn(|| serve(&b));
             request_until_it_has_the_loop(&a, &b);
-            b.wakeup().unwrap();
-            assert_eq!(server.join().unwrap(), Ok(false));
+            assert_eq!(interrupt(&b, server), Ok(false));
         });
         // No thread waits any more, and the node still works.
         let receipts = a.queue(EventKind::Receipt.bit(), 10).unwrap();
@@ -503,8 +511,7 @@ mod tests {
                     break;
                 }
             }
-            b.wakeup().unwrap();
-            assert_eq!(server.join().unwrap(), Ok(false));
+            assert_eq!(interrupt(&b, server), Ok(false));
         });
     }
 
