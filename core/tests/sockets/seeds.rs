@@ -85,6 +85,8 @@ fn the_lowest_priority_value_is_contacted_first() {
     let mut own = seeker("a", server.address, "srv+_shop._tcp.shop.test");
     // Later it would look for other parts of its cluster, and find the far one.
     set(&mut own, "heal_interval", "1h");
+    // The next priority follows after two gossip intervals.
+    set(&mut own, "gossip_interval", "1s");
     let a = Witness::start(&own);
     a.until("it joins", |a| a.alive() == 2);
     assert!(a.view().find("near").is_some() && far.alive() == 1);
