@@ -533,3 +533,10 @@ fn a_repair_can_repeat_events_but_not_reorder_a_writer() {
 fn a_restarted_member_without_seeds_is_found_again() {
     assert_passes(&Plan::draw(18_005_834));
 }
+
+/// Only the restored voter and one that is down had the last cuts. With its old Raft store it would form a majority with the third.
+#[test]
+#[ignore = "slow"]
+fn a_restore_during_an_outage_of_the_voters_keeps_the_order() {
+    assert_passes(&Plan::draw(56_002_109));
+}

@@ -32,6 +32,11 @@ pub(super) struct Round {
     voter: NodeIndex,
 }
 
+pub(super) fn remove_voter_store(disk: &Disk) {
+    let of_voter = disk.list().into_iter().filter(|(name, _)| name.starts_with("raft"));
+    of_voter.for_each(|(name, _)| _ = disk.directory().remove(&name));
+}
+
 impl Trial<'_> {
     pub(super) fn run_round(&mut self) -> Checked {
         self.round = Round { set: self.running().into_iter().collect(), voter: self.rng.index(3), ..Round::default() };
@@ -161,6 +166,10 @@ impl Trial<'_> {
             (Fault::RestoredBackup, Some(_)) => {
                 self.kill(i);
                 if let Some(backup) = self.machines[i].backup.take() {
+                    // A voter that is down cannot witness the rollback, so only the documented restore is safe.
+                    if self.plan.has_voters() && (0..3).any(|j| j != i && self.machines[j].state == State::Down) {
+                        remove_voter_store(&backup);
+                    }
                     self.swap_disk(i, backup);
                     self.machines[i].journals.is_unknown = [true; LOG];
                 }

@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use super::faults::remove_voter_store;
 use super::{Checked, LOG, Trial};
 use crate::NodeIndex;
 use bruit_proto::replication::version_vector::Dot;
@@ -40,10 +41,7 @@ impl Trial<'_> {
         let Some(sequencer) = self.order_marker(sequencer)? else { return Ok(()) };
         self.read_all(sequencer)?;
         all.iter().for_each(|&i| self.cut_power(i));
-        for disk in self.machines.iter().filter_map(|machine| machine.disk.as_ref()) {
-            let of_voter = disk.list().into_iter().filter(|(name, _)| name.starts_with("raft"));
-            of_voter.for_each(|(name, _)| _ = disk.directory().remove(&name));
-        }
+        self.machines.iter().filter_map(|machine| machine.disk.as_ref()).for_each(remove_voter_store);
         self.claims = super::Claims::new(false);
         self.pass(Duration::from_secs(5))?;
         self.world.heal();
