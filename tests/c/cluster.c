@@ -418,8 +418,6 @@ void test_unheard(void) {
     CHECK(kill(child, SIGSTOP) == 0);
     EQ(waitpid(child, &status, WUNTRACED), child);
     CHECK(WIFSTOPPED(status));
-    /* The peer's last ACK may still be unread, and would count for the farewell. */
-    EQ(bruit_node_ping(node, "peer", 200, NULL), BRUIT_E_TIMEOUT);
     EQ(bruit_node_leave(node, 50), BRUIT_E_TIMEOUT);
     EVENTUALLY(bruit_node_state(node) == BRUIT_NODE_LEFT); /* the node has left nevertheless */
     OK(bruit_node_leave(node, 50));

@@ -229,8 +229,6 @@ fn a_leave_ends_as_soon_as_its_node_does() {
         thread::scope(|scope| {
             // The peer is silent while its engine is locked. A stopped one would refuse connections, which ends the leave.
             let leaving = b.shared().peek(|_| {
-                // Its last ACK may still be unread, and would count for the farewell.
-                assert_eq!(failed(a.ping("b", Wait::For(Duration::from_millis(200)))), Code::Timeout);
                 let leaving = scope.spawn(|| failed(a.leave(Wait::Forever)));
                 until(|| a.shared().peek(|live| live.pending.membership.count() > 0).unwrap());
                 way.end(&a);

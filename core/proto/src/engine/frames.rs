@@ -542,7 +542,7 @@ impl Engine {
             self.detection.on_sign_of_link(by);
         }
         let reminded = self.on_contact(now, out);
-        self.on_farewell_answer(answer.run);
+        self.on_farewell_answer(answer.run, seq);
         let Some(peer) = self.members.find(answer.run) else { return };
         self.detection.reprobes.end(peer);
         // An ACK through a relay counts for a listed member. A run with this node's own name is not listed, and has to

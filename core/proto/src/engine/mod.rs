@@ -146,10 +146,12 @@ pub struct Engine {
 enum Life {
     New,
     Member,
-    /// The node is announcing its leave. `acknowledged` lists the members that have answered a ping since.
+    /// The node is announcing its leave. `acknowledged` lists the members that have answered a ping sent since
+    /// then, whose sequence number is at least `first_ping`.
     Leaving {
         until: Instant,
         again: Instant,
+        first_ping: u64,
         acknowledged: Vec<RunId>,
     },
     /// The node has left, or lost its name to a higher epoch. It sends nothing any more.

@@ -373,6 +373,11 @@ impl Probe {
         self.ping_fields = Some((beat, fingerprint));
     }
 
+    /// The sequence number of the next full ping. All earlier pings, short ones included, have lower numbers.
+    pub fn next_seq(&self) -> u64 {
+        self.seq + 1
+    }
+
     fn ping_frame(&self, seq: u64, now: Instant, members: &Members) -> Frame<'static> {
         let (beat, fingerprint) = self.ping_fields.unwrap_or_else(|| (self.beat(now), members.fingerprint()));
         Frame::Ping { seq, beat, fingerprint }

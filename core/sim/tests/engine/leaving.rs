@@ -9,6 +9,7 @@ use bruit_proto::error::Code;
 use bruit_proto::message::{Body, Chunk, Manner};
 use bruit_proto::outbox::{Completion, Streamed};
 use bruit_proto::view::{EventKind, MemberState};
+use bruit_proto::wire::frame::Frame;
 use bruit_sim::{Loss, Network, World};
 
 fn secs(s: u64) -> Duration {
@@ -91,6 +92,22 @@ fn a_member_that_leaves_is_reported_as_left_and_never_as_dead_even_if_many_leave
                 }
             }
         }
+    }
+}
+
+#[test]
+fn an_ack_of_an_earlier_ping_does_not_confirm_a_leave() {
+    let ack = Frame::Ack { seq: 0, beat: 0, fingerprint: 0 }.kind();
+    for seed in 0..20 {
+        let (mut world, nodes) = formed(seed, 2);
+        let (a, b) = (nodes[0], nodes[1]);
+        world.run_for(secs(10));
+        let is_answered = |w: &mut World| w.pending_packets().iter().any(|p| p.from == b && p.kind == ack);
+        world.run_until(secs(10), is_answered).expect("a probes b");
+        world.pause(b);
+        world.call(a, |e, now, out| e.leave(now, Duration::from_millis(50), out)).unwrap();
+        world.run_for(Duration::from_millis(60));
+        assert_eq!((end(&world, a), world.state(b, a)), (Some(false), Some(MemberState::Alive)), "seed {seed}");
     }
 }
 

@@ -263,7 +263,8 @@ impl Engine {
         }
         self.joining.contacts.abandon(out);
         self.broadcasts.overlay.disband(cx!(self, now, out), &self.members);
-        self.life = Life::Leaving { until: end, again: now.mono, acknowledged: Vec::new() };
+        let first_ping = self.detection.probe.next_seq();
+        self.life = Life::Leaving { until: end, again: now.mono, first_ping, acknowledged: Vec::new() };
         if self.unconfirmed_broadcasts(now, out).is_empty() {
             self.spread(now, me, Aspect::Status);
         }
@@ -341,9 +342,9 @@ impl Engine {
         now.mono.since(self.members.local().since)
     }
 
-    pub(in crate::engine) fn on_farewell_answer(&mut self, run: RunId) {
-        if let Life::Leaving { acknowledged, .. } = &mut self.life {
-            if !acknowledged.contains(&run) {
+    pub(in crate::engine) fn on_farewell_answer(&mut self, run: RunId, seq: u64) {
+        if let Life::Leaving { first_ping, acknowledged, .. } = &mut self.life {
+            if seq >= *first_ping && !acknowledged.contains(&run) {
                 acknowledged.push(run);
             }
         }
