@@ -118,6 +118,31 @@ def test_stop_flushes_after_a_disk_error_or_says_that_it_cannot(tmp_path: Path, 
         assert "map-prices-" in said and "File too large" in said and keys == ["early"]
 
 
+LITTLE_ROOM = """
+import bruit, os, resource, sys, time
+node = bruit.Node(bind="127.0.0.1:0", data_dir=sys.argv[1]).start()
+prices = node.map("prices")
+prices.put("large", bytes(100_000)).wait(0, durable=True, timeout=30)
+[file] = [entry.path for entry in os.scandir(sys.argv[1]) if entry.name.endswith(".bruit")]
+resource.setrlimit(resource.RLIMIT_FSIZE, (os.path.getsize(file) + 100, resource.RLIM_INFINITY))
+# No new file can be created, which stands for the lack of room for one.
+os.mkdir(file.removesuffix(".bruit") + ".new")
+written = prices.put("late", bytes(1000))
+while not node.stats()["collections_unsaved"]:
+    time.sleep(0.01)
+resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
+written.wait(0, durable=True, timeout=30)
+os._exit(0)
+"""
+
+
+@pytest.mark.unix("setrlimit")
+def test_a_failed_write_is_repeated_without_a_new_file(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-c", LITTLE_ROOM, str(tmp_path)], capture_output=True, check=True, timeout=90)
+    with alone(data_dir=tmp_path) as node:
+        assert sorted(node.map("prices")) == ["large", "late"]
+
+
 @pytest.mark.native("the deletion of open files")
 def test_close_and_the_end_of_a_with_block_raise_if_changes_are_lost(tmp_path: Path) -> None:
     with pytest.raises(bruit.IoError, match="set-tags"), alone(data_dir=tmp_path / "data") as node:

@@ -1,5 +1,6 @@
 //! The records of journals: reloading, damage, and files of format 1. The data swarm covers the files themselves.
 
+mod full_disk;
 mod records;
 
 use std::collections::BTreeSet;

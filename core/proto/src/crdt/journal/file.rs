@@ -1,8 +1,8 @@
 //! The file of a collection: a header, then the records of its [`Journal`].
 //!
 //! A flush appends one transaction and syncs it. When [compaction](super::compaction) is due, the flush writes a new file while the
-//! collection stays in use, and renames it over the old one. After a disk error the collection continues in memory, and later
-//! flushes retry with a new file.
+//! collection stays in use, and renames it over the old one. After a disk error the collection continues in memory. Later flushes
+//! repeat a failed write, which needs little room on a full disk. If that fails again, or an fsync has failed, they write a new file.
 
 use alloc::format;
 use alloc::string::String;
@@ -39,12 +39,21 @@ pub struct JournalFile {
     journal: Journal,
     /// `None` if nothing can be appended, so a new file must replace it.
     file: Option<RecordFile>,
+    /// What a failed write has left to append to that file.
+    unwritten: Option<Unwritten>,
     /// The replica has handed out changes that are not synced yet.
     has_unsynced: bool,
     /// Something was written since the collection was opened.
     has_written: bool,
-    /// After an error: when to create a file again, and the length of that backoff.
+    /// After an error: when to try again, and the length of that backoff.
     retry: Option<(Instant, Duration)>,
+}
+
+/// Records that the journal has produced. It cannot produce them again.
+struct Unwritten {
+    records: Vec<Vec<u8>>,
+    /// `None` if the transaction has further records.
+    commit: Option<Vec<u8>>,
 }
 
 /// A replica that others keep using during a flush.
@@ -86,6 +95,7 @@ impl JournalFile {
             compaction: Compaction::new(slack),
             journal: Journal { rules, ..Journal::default() },
             file: None,
+            unwritten: None,
             has_unsynced: false,
             has_written: false,
             retry: None,
@@ -96,7 +106,7 @@ impl JournalFile {
 
     /// Whether the replica's changes cannot be appended at present.
     pub fn is_failing(&self) -> bool {
-        self.file.is_none()
+        self.file.is_none() || self.unwritten.is_some()
     }
 
     /// The writes that survive a power cut. `None` unless the last flush has left the file synced.
@@ -118,7 +128,7 @@ impl JournalFile {
             // After failed compactions, a failed append is news.
             let is_repeated = is_retry && was_failing == self.is_failing();
             let has_lost_changes = is_last && self.has_unsynced;
-            let consequence = match (has_lost_changes, self.file.is_some() || is_last) {
+            let consequence = match (has_lost_changes, !self.is_failing() || is_last) {
                 (true, _) => "the collection's latest changes are not on disk; other members may still have them",
                 (false, true) => "the file keeps all changes, but cannot be compacted",
                 (false, false) => "the collection continues in memory, and is saved when the disk works again",
@@ -128,7 +138,7 @@ impl JournalFile {
             Failure { error: Error { text, ..error }, is_repeated, has_lost_changes }
         });
         // Without a final empty transaction, damage to the last real one would look like a crash, and the loader would drop all of it.
-        if let JournalFile { journal, file: Some(file), has_written: true, .. } = self
+        if let JournalFile { journal, file: Some(file), unwritten: None, has_written: true, .. } = self
             && is_last
         {
             let _ = write_transaction(file, source, &mut |replica, now, records| journal.write(replica, now, records));
@@ -137,11 +147,15 @@ impl JournalFile {
     }
 
     fn try_flush(&mut self, source: &Source<'_>, is_last: bool) -> Stored<()> {
-        let before = self.file.as_ref().map(RecordFile::size);
-        if let Err(error) = self.append(source) {
-            // The end of the file is unknown now, so the next attempt writes a new one.
-            self.file = None;
-            if !is_last {
+        let may_back_off = !is_last || self.journal.rules.lack(Mutant::BacksOffAtStop);
+        let is_backing_off = may_back_off && self.retry.is_some_and(|(at, _)| (source.clock)().mono < at);
+        let (before, is_repeated) = (self.file.as_ref().map(RecordFile::size), self.unwritten.is_some());
+        if !(is_repeated && is_backing_off)
+            && let Err(error) = self.append(source)
+        {
+            // After a failed fsync the contents of the file are unknown.
+            self.file.take_if(|_| self.unwritten.is_none());
+            if !is_last && !is_repeated {
                 return Err(error);
             }
         }
@@ -151,13 +165,10 @@ impl JournalFile {
             (self.file, self.has_unsynced) = (None, true);
         }
         let (now, live) = ((source.clock)().mono, self.measure(source));
-        let is_due = self
-            .file
-            .as_ref()
-            .is_none_or(|file| self.compaction.is_due(now, file.size(), live, is_last) && self.files.exists());
+        let is_large = |file: &RecordFile| self.compaction.is_due(now, file.size(), live, is_last);
+        let is_due = self.is_failing() || self.file.as_ref().is_some_and(is_large) && self.files.exists();
         self.retry.take_if(|_| !is_due);
-        let may_back_off = !is_last || self.journal.rules.lack(Mutant::BacksOffAtStop);
-        if !is_due || may_back_off && self.retry.is_some_and(|(at, _)| now < at) {
+        if !is_due || is_backing_off {
             return Ok(());
         }
         let new_name = format!("{}.new", self.stem);
@@ -181,9 +192,12 @@ impl JournalFile {
         live
     }
 
-    /// Appends one transaction, if there is a file and the replica has changed.
+    /// Completes an interrupted transaction. Then appends another, if there is a file and the replica has changed.
     fn append(&mut self, source: &Source<'_>) -> Stored<()> {
-        let JournalFile { journal, file: Some(file), has_unsynced, has_written, .. } = self else { return Ok(()) };
+        if self.unwritten.is_some() {
+            self.commit(source)?;
+        }
+        let JournalFile { journal, file: Some(_), has_unsynced, has_written, .. } = self else { return Ok(()) };
         let mut is_awaited = false;
         (source.lock)(&mut |replica| {
             (*has_unsynced, is_awaited) = (journal.is_behind(replica), replica.acks().awaits_sync())
@@ -192,27 +206,37 @@ impl JournalFile {
         if !*has_unsynced && (*has_written || !is_awaited) {
             return Ok(());
         }
-        let (start, mut commit) = (file.size(), None);
-        write_transaction(file, source, &mut |replica, now, records| {
-            let progress = journal.write(replica, now, records);
-            if progress == Progress::Committed {
-                commit = records.pop();
+        self.commit(source)
+    }
+
+    /// Appends one transaction, or its rest. A failed write leaves its records in `unwritten`.
+    fn commit(&mut self, source: &Source<'_>) -> Stored<()> {
+        let mut resumed = self.unwritten.take();
+        let JournalFile { journal, file: Some(file), unwritten, .. } = self else { return Ok(()) };
+        let (start, is_resumed) = (file.size(), resumed.is_some());
+        let commit = loop {
+            let Some(next) = resumed.take().or_else(|| Unwritten::next(journal, source)) else {
+                self.file = None;
+                return Ok(());
+            };
+            if let Err(error) = file.append(&next.records) {
+                *unwritten = Some(next);
+                return Err(error);
             }
-            progress
-        })?;
-        match commit {
-            // The list of changed keys has overflowed.
-            None => self.file = None,
-            Some(commit) => {
-                // A disk reorders unsynced writes, and the loader takes a hole before a commit for damage.
-                if file.size() > start && !journal.rules.lack(Mutant::CommitsUnsynced) {
-                    file.sync()?;
-                }
-                file.append(&[commit])?;
-                file.sync()?;
-                (self.has_unsynced, self.has_written) = (false, true);
+            if let Some(commit) = next.commit {
+                break commit;
             }
+        };
+        // A disk reorders unsynced writes, and the loader takes a hole before a commit for damage.
+        if (is_resumed || file.size() > start) && !journal.rules.lack(Mutant::CommitsUnsynced) {
+            file.sync()?;
         }
+        if let Err(error) = file.append(core::slice::from_ref(&commit)) {
+            *unwritten = Some(Unwritten { records: Vec::new(), commit: Some(commit) });
+            return Err(error);
+        }
+        file.sync()?;
+        (self.has_unsynced, self.has_written) = (false, true);
         Ok(())
     }
 
@@ -220,6 +244,7 @@ impl JournalFile {
     fn rewrite(&mut self, source: &Source<'_>, new_name: &str) -> Stored<()> {
         let mut journal = Journal::default();
         (source.lock)(&mut |replica| {
+            self.file.take_if(|_| replica.entries.changes().is_none());
             journal = if self.file.is_some() {
                 Journal::rewrite(replica)
             } else {
@@ -243,7 +268,7 @@ impl JournalFile {
         file.sync()?;
         self.file = None;
         self.files.rename(new_name, &self.name())?;
-        (self.journal, self.file) = (journal, Some(file));
+        (self.journal, self.file, self.unwritten) = (journal, Some(file), None);
         (self.has_unsynced, self.has_written, self.retry) = (false, true, None);
         Ok(())
     }
@@ -318,6 +343,16 @@ impl JournalFile {
 
     fn path(&self) -> String {
         format!("{}/{}", self.files.location(), self.name())
+    }
+}
+
+impl Unwritten {
+    /// Builds the next records under the session's lock. `None` if the list of changed keys has overflowed.
+    fn next(journal: &mut Journal, source: &Source<'_>) -> Option<Unwritten> {
+        let (mut records, mut progress) = (Vec::new(), Progress::Partial);
+        (source.lock)(&mut |replica| progress = journal.write(replica, (source.clock)(), &mut records));
+        let commit = records.pop_if(|_| progress == Progress::Committed);
+        (progress != Progress::Overflow).then_some(Unwritten { records, commit })
     }
 }
 

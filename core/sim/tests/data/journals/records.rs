@@ -14,7 +14,7 @@ use bruit_proto::time::Now;
 
 /// What has to survive a restart. Each value has its stamp, its member, and whether it has a TTL.
 #[derive(Debug, Default, PartialEq)]
-struct State {
+pub struct State {
     values: BTreeMap<(Vec<u8>, Dot), Kept>,
     known: Knowledge,
     attachment: Vec<u8>,
@@ -24,7 +24,7 @@ struct State {
 type Kept = (Value, Stamp, Option<NodeName>, bool);
 
 impl State {
-    fn of(replica: &Replica) -> State {
+    pub fn of(replica: &Replica) -> State {
         let kept = |s: &Sibling| (s.value.clone(), s.stamp, replica.name(s.dot).cloned(), s.until < FOREVER);
         let entries = replica.entries().after(None);
         State {
