@@ -174,7 +174,8 @@ pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> 
 
 /// Stops the node abruptly, which other members detect as a failure; to avoid that, call bruit_node_leave() first.
 /// The call is idempotent. A stopped node cannot be restarted, but you can still read its last member list.
-/// Pending completion callbacks are the only ones that still run; see bruit_done_fn.
+/// Pending completion callbacks are the only ones that still run; see bruit_done_fn. With a nonzero timeout, a running
+/// node first waits up to 200 ms until another replica has its in-memory writes, and logs a warning if none has.
 ///
 /// \param timeout_ms 0 starts the shutdown and returns, which is safe anywhere, including in callbacks. -1 blocks
 ///         until the node has stopped.

@@ -50,8 +50,8 @@ def fixed_address():
         yield f"127.0.0.1:{reserved_port(stack)}"
 
 
-def write(node, kind):
-    return node.map("data").put("key", "") if kind == "map" else node.log("data").append(b"")
+def write(node, kind, key="key"):
+    return node.map("data").put(key, "") if kind == "map" else node.log("data").append(b"")
 
 
 def loss_report(caplog, node):
@@ -61,6 +61,28 @@ def loss_report(caplog, node):
     until(reports)
     [report] = reports()
     return report
+
+
+@both_kinds
+def test_stop_delivers_the_last_write_or_warns(kind, caplog):
+    with alone(**OPTIONS) as keeper:
+        data = getattr(keeper, kind)("data")
+        for count in range(1, 6):
+            with alone(f"writer-{count}", seeds=[keeper.address], **OPTIONS) as writer:
+                writer.settled(timeout=20)
+                write(writer, kind, str(count))
+                writer.stop()
+            until(lambda count=count: len(data) == count or "has confirmed this node's last writes" in caplog.text)
+
+
+@both_kinds
+def test_stop_warns_of_a_write_that_no_replica_confirms(peer, kind, caplog):
+    with alone(**OPTIONS) as node:
+        getattr(node, kind)("data")
+        peer(kind, node.address).pause()
+        write(node, kind)
+        node.stop()
+        assert loss_report(caplog, node).levelno == logging.WARNING
 
 
 @both_kinds

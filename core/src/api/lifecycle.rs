@@ -1,6 +1,7 @@
 //! Starting, stopping and pausing a node.
 
 use std::net::SocketAddr;
+use std::time::Instant as Clock;
 
 use crate::node::Node;
 use crate::types::{NodeState, Wait};
@@ -23,7 +24,10 @@ impl Node {
         })
     }
 
-    /// Stops the node immediately, without notifying the cluster. You can call it more than once.
+    /// Stops the node without notifying the cluster. You can call it more than once.
+    ///
+    /// Unless `wait` is `Wait::Now`, a running node first waits up to 200 ms until another replica has its in-memory
+    /// writes, and logs a warning if they remain unconfirmed.
     ///
     /// After `Ok`, no callback is running, all callbacks are dropped and the threads have exited. `Wait::Now` only
     /// initiates the shutdown and is safe in any context; it returns `E_TIMEOUT` if the shutdown is still in progress.
@@ -31,6 +35,15 @@ impl Node {
     /// With `data_dir`, it flushes collections and logs and unlocks the directory. `E_IO`, returned once, means that
     /// the node has stopped but the file named in the message lacks the latest changes.
     pub fn stop(&self, wait: Wait) -> Result<()> {
+        if wait == Wait::Now {
+            return self.shut_down(wait);
+        }
+        let deadline = wait.deadline();
+        self.shared().await_copies_briefly(deadline);
+        self.shut_down(deadline.map_or(Wait::Forever, |at| Wait::For(at.saturating_duration_since(Clock::now()))))
+    }
+
+    fn shut_down(&self, wait: Wait) -> Result<()> {
         let (shared, deadline) = (self.shared(), wait.deadline());
         shared.stop(wait)?;
         if !shared.services.admin.join_http(deadline) || !shared.services.keyring.join(deadline) {
@@ -45,7 +58,7 @@ impl Node {
     /// logs a warning if in-memory writes remain unconfirmed. Returns `E_DEADLOCK` in one of this node's callbacks.
     pub fn free(&self) -> Result<()> {
         self.shared().await_copies();
-        self.stop(Wait::Forever)
+        self.shut_down(Wait::Forever)
     }
 
     /// Initiates shutdown without blocking. No further callback starts. Safe in any context.

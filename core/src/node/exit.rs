@@ -1,4 +1,5 @@
-//! Saves a node's writes when the program ends without `leave`: by calling `exit`, by returning from `main`, or by dropping the node.
+//! Saves a node's writes when the program ends without `leave`: by calling `exit`, by returning from `main`, or by stopping
+//! or dropping the node.
 
 use std::iter::successors;
 use std::sync::{Arc, OnceLock, Weak};
@@ -12,11 +13,14 @@ use bruit_os::event_count::EventCount;
 use bruit_os::fork::Born;
 use bruit_os::lock::Mutex;
 use bruit_os::{process_exit, spawn};
-use bruit_proto::executor::exiting;
+use bruit_proto::executor::exiting::{self, Unconfirmed};
 
 /// How long a flush waits for other members, and how long the exit waits for all flushes. Neither is derived.
 const FOR_PEERS: Duration = Duration::from_secs(2);
 const IN_ALL: Duration = Duration::from_secs(5);
+
+/// How long `stop` waits for other members. Chosen: several round trips.
+const AT_STOP: Duration = Duration::from_millis(200);
 
 static REGISTRY: OnceLock<Box<Registry>> = OnceLock::new();
 
@@ -46,16 +50,26 @@ impl Shared {
     /// Waits until another replica has this node's writes, and warns of those that a stop may still lose. A node that is local to
     /// `main` needs this, because it stops before the process exits.
     pub fn await_copies(self: &Arc<Self>) {
+        self.flush_and_warn(None, |member| exiting::before_free(member, FOR_PEERS));
+    }
+
+    /// The same for in-memory writes alone, in at most half of the time until the deadline.
+    pub fn await_copies_briefly(self: &Arc<Self>, deadline: Option<Clock>) {
+        let timeout = deadline.map_or(AT_STOP, |at| AT_STOP.min(at.saturating_duration_since(Clock::now()) / 2));
+        self.flush_and_warn(deadline, |member| exiting::before_stop(member, timeout));
+    }
+
+    fn flush_and_warn(self: &Arc<Self>, deadline: Option<Clock>, flush: impl FnOnce(&Member<'_>) -> Vec<Unconfirmed>) {
         if self.is_forked() || self.state() != NodeState::Running || self.delivery.callbacks.inside() {
             return;
         }
-        let unconfirmed = exiting::before_stop(&Member(self), FOR_PEERS);
+        let unconfirmed = flush(&Member(self));
         for writes in &unconfirmed {
             let is_single = !writes.has_met_others && self.config.lock().seeds.is_empty();
             self.log(if is_single { level::INFO } else { level::WARNING }, "bruit::node", || writes.text.clone());
         }
         if !unconfirmed.is_empty() {
-            self.await_warnings(None);
+            self.await_warnings(deadline);
         }
     }
 

@@ -38,6 +38,27 @@ fn an_exit_saves_writes_whatever_the_state_of_the_node() {
     }
 }
 
+/// The program's first sync may ask any of the ended members, and its timeouts would outlast the exit.
+#[test]
+#[cfg(unix)]
+#[ignore = "slow"]
+fn an_exit_delivers_a_delete_just_after_other_replicas_have_ended() {
+    let keeper = start("keeper", "", Path::new(""));
+    let (prices, seed) = (keeper.collection(CollectionKind::Map, "prices").unwrap(), keeper.address().unwrap());
+    let is_delivered = |round: &u32| {
+        prices.put(b"old", b"3", None).unwrap();
+        let others = [1, 2, 3, 4, 5].map(|n| start(&format!("ended-{round}-{n}"), &seed.to_string(), Path::new("")));
+        let maps = others.each_ref().map(|node| node.collection(CollectionKind::Map, "prices").unwrap());
+        eventually("all have the key", || maps.iter().all(|map| map.len() == 1), String::new);
+        others.iter().for_each(|node| node.stop(LONG).unwrap());
+        run_program("delete", &seed.to_string(), Path::new(""));
+        prices.is_empty()
+    };
+    // The exit is bounded, so a stalled machine can spoil one round.
+    assert!((0..3).filter(is_delivered).count() >= 2);
+    keeper.stop(LONG).unwrap();
+}
+
 fn check_delivery(ending: &str) {
     let keeper = start("keeper", "", Path::new(""));
     let (prices, jobs) = (keeper.collection(CollectionKind::Map, "prices").unwrap(), keeper.log("jobs").unwrap());
@@ -62,6 +83,17 @@ fn run_program(ending: &str, seed: &str, data_dir: &Path) {
 #[ignore = "run by run_program"]
 fn program() {
     let [Ok(ending), Ok(seed), Ok(data_dir)] = ["ENDING", "SEED", "DATA"].map(env::var) else { return };
+    if ending == "delete" {
+        let mut config = config(&format!("program-{}", std::process::id()), &[&seed]);
+        calm(&mut config);
+        set(&mut config, "gossip_interval", "1s");
+        let node = Node::new(&config, None).unwrap();
+        node.start().unwrap();
+        node.settled(LONG).unwrap();
+        let prices = node.collection(CollectionKind::Map, "prices").unwrap();
+        prices.delete(b"old").unwrap();
+        std::process::exit(0);
+    }
     let node = start("program", &seed, Path::new(&data_dir));
     let (prices, jobs) = (node.collection(CollectionKind::Map, "prices").unwrap(), node.log("jobs").unwrap());
     let consumer = jobs.consume("mailers", ConsumerOptions::default()).unwrap();

@@ -216,6 +216,7 @@ class Node(NodeBase):
     def stop(self, timeout: Optional[Duration] = 5.0) -> None:
         """Stop the node without notifying other members, which detect it as a failure. Call `leave` first to avoid that.
 
+        A running node first waits up to 200 ms until another replica has its in-memory writes, and logs a warning if none has.
         When the call returns, no callback is running and none will start. It is idempotent.
 
         timeout: 0 begins stopping and returns immediately, which is allowed anywhere.

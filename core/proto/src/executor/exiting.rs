@@ -1,11 +1,13 @@
-//! The flush at a normal exit of a process whose node is still running. Other threads may be using the node, so it neither leaves nor stops.
+//! The flush of a running node that ends without `leave`: at a normal exit of its process, or before it is freed or stopped. Other
+//! threads may be using the node, so the flush neither leaves nor stops.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::collections::CollectionLock;
 use super::logs::{self, LogLock};
-use super::{Host, Open, OpenAt, SessionLock, Wake, all, closing, collections};
+use super::{Host, Open, OpenAt, SessionLock, Wake, all, closing, collections, send_writes};
 use crate::replication::acks::{Acks, Goal};
 use crate::replication::peers::{Copies, Demand};
 use crate::session::{Home, Phase};
@@ -35,17 +37,31 @@ pub struct Unconfirmed {
 
 /// Waits at most `timeout` until another replica has this node's writes and acknowledged jobs. Returns the writes that a stop may
 /// still lose.
-pub fn before_stop(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
+pub fn before_free(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
     let open = live(host);
     leave_groups(host, &open, host.now().mono + timeout);
     await_copies(host, &open, timeout);
+    unconfirmed(&open)
+}
+
+/// The same for in-memory writes alone. Consumers end as in a crash.
+pub fn before_stop(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
+    let mut open = live(host);
+    open.retain(|one| one.session(|session| session.home() == Home::Memory && session.has_written()));
+    if !open.is_empty() {
+        await_copies(host, &open, timeout);
+    }
+    unconfirmed(&open)
+}
+
+fn unconfirmed(open: &[impl SessionLock]) -> Vec<Unconfirmed> {
     let unconfirmed = |one: &_| {
         SessionLock::session(one, |session| {
             let (acks, last) = (session.acks(), session.replica.last_write());
             (session.home() == Home::Memory && !is_copied(acks, last)).then(|| Unconfirmed {
                 text: format!(
                     "{}: no other member has confirmed this node's last writes, and they may be lost; \
-                     call leave before you free the node, or set data_dir",
+                     call leave before you stop the node, or set data_dir",
                     session.label()
                 ),
                 has_met_others: acks.replicas.has_met_others(),
@@ -80,7 +96,28 @@ fn await_copies<H: Host>(host: &H, open: &[OpenAt<H>], timeout: Duration) {
             (has_no_peer || is_copied(acks, last)) && !acks.is_handing_over() && !session.replica.is_flushing()
         })
     };
-    host.wait(until.since(host.now().mono), || is_alone || open.iter().all(is_flushed));
+    let wait = |until: Instant| host.wait(until.since(host.now().mono), || is_alone || open.iter().all(is_flushed));
+    if !wait(until - timeout / 2) {
+        open.iter().for_each(|one| hurry(host, one));
+        wait(until);
+    }
+}
+
+/// A new collection holds its writes back, and its deletes take effect with the first sync. That sync may be asking a process that
+/// has just exited, and would time out too late. The oldest replica is the least likely to be one.
+fn hurry<H: Host>(host: &H, open: &OpenAt<H>) {
+    let Open::Collection(collection) = open else { return };
+    let source = collection.lock(|session| {
+        session.replica.choose_id();
+        let oldest = session.acks().replicas.by_seniority().first().map(|peer| peer.name.clone());
+        oldest.filter(|_| session.has_written() && !session.replica.is_complete())
+    });
+    send_writes(host, open);
+    if source.is_some() {
+        // After an error the writes remain unconfirmed.
+        let _ = open.step(host, |session, now, actions| session.exchange(now, source, actions));
+    }
+    host.wake(Wake::CollectionTimer);
 }
 
 fn is_copied(acks: &Acks, last_write: u64) -> bool {
