@@ -62,6 +62,16 @@ fn unusable_directories(seed: u64, mutant: Option<Mutant>) -> Check {
 }
 
 #[test]
+fn a_member_without_a_store_warns_when_it_replaces_durable_voters() {
+    let (mut cluster, _) = with_key(1, VOTERS, None).unwrap();
+    let warned = |cluster: &Cluster| Vec::from_iter((0..4).filter(|&i| cluster.has_warned(i, "has no data_dir")));
+    assert!(warned(&cluster).is_empty());
+    cluster.world.call(0, |engine, now, out| engine.set_voters(now, &["n3"], out)).unwrap();
+    keeps_key(&mut cluster, CLIENT).unwrap();
+    assert_eq!(warned(&cluster), [CLIENT]);
+}
+
+#[test]
 fn a_reset_succeeds_once_the_voters_without_a_store_are_stopped() {
     let (mut cluster, _) = with_key(1, VOTERS, None).unwrap();
     let reset = |cluster: &mut Cluster| {

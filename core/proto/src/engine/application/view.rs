@@ -53,6 +53,8 @@ pub(in crate::engine) enum Warning {
     RolledBack,
     /// It withholds its vote to protect its store.
     Abstention,
+    /// It is volatile among durable voters.
+    NoStore,
     /// A join handler has not seen all metadata.
     Admission,
     /// They wait for `reset_voters`.

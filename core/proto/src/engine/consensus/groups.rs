@@ -58,6 +58,7 @@ pub(super) struct Groups {
     is_ancestor_working: bool,
     /// Marks the store of a suspended voter, so that a restart does not revive its group.
     pub defeat: Option<Box<Flush>>,
+    has_warned_of_no_store: bool,
     /// What this member has published.
     published: Option<(Option<(Generation, u64)>, Status)>,
 }
@@ -123,7 +124,20 @@ impl Engine {
         if let Some((cause, remedy)) = self.voter_obstacle().filter(|_| self.agreement.has_seat()) {
             self.views.warn(now, Warning::Abstention, || format!("{cause}; {remedy}"), out);
         }
+        self.warn_of_no_store(now, &others, out);
         self.review_option(now, &before, out);
+    }
+
+    /// After `set_voters`, this member can be all that is left of a durable group.
+    fn warn_of_no_store(&mut self, now: Now, others: &[Sighting], out: &mut Outbox) {
+        let Agreement { group, groups, is_durable, .. } = &mut self.agreement;
+        let has_store = |other: &Sighting| other.status.is_some_and(|status| status.store.is_some());
+        if group.is_some() && !*is_durable && !groups.has_warned_of_no_store && others.iter().any(has_store) {
+            groups.has_warned_of_no_store = true;
+            let text =
+                "this voter has no data_dir, unlike other voters, so restarts can lose agreed keys; set data_dir";
+            self.views.warn(now, Warning::NoStore, || text.into(), out);
+        }
     }
 
     fn sightings(&mut self) -> Vec<Sighting> {
