@@ -146,6 +146,24 @@ fn copies_keep_permissions_and_never_overwrite() {
 }
 
 #[test]
+fn a_restore_keeps_the_current_keys_and_revocations() {
+    let folder = filled();
+    let read = |file: &str| fs::read_to_string(folder.0.join("data").join(file)).unwrap();
+    folder.file("data/keyring", "retired");
+    folder.file("data/revocations", "aa\n");
+    run(&folder, "backup data copy", 0);
+    folder.file("data/keyring", "current");
+    folder.file("data/revocations", "bb\n");
+    refuses(&folder, "restore copy data", 1, "except for keyring and revocations");
+    for store in [LOG, MAP] {
+        fs::rename(folder.0.join("data").join(store), folder.0.join(store)).unwrap();
+    }
+    run(&folder, "restore copy data", 0);
+    assert_eq!(read("keyring"), "current");
+    assert_eq!(Vec::from_iter(read("revocations").split_whitespace()), ["aa", "bb"]);
+}
+
+#[test]
 fn the_raft_store_is_restored_only_on_request() {
     let folder = Folder::new();
     let node = start(&folder, "data", &VOTER);

@@ -1,15 +1,20 @@
 //! Backs up a `data_dir` while its node runs, and restores a backup into an empty one.
 
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 
 use super::data_dir::Ownership;
 use super::inventory::{self, Entry, LOCK, io_error};
+use super::revocations::FILE as REVOCATIONS;
 use super::staging::{LOST_AND_FOUND, Staging, cannot, copy_access, sync};
 use bruit_os::{clock, durable};
 use bruit_proto::consensus::durability::record::FILE as RAFT;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_store::segments::listing::names;
+
+/// An agent's rotated keys.
+const KEYRING: &str = "keyring";
 
 /// Whether to restore a voter's Raft store. An old one has forgotten votes and acknowledged writes, which is unsafe in a living group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +49,8 @@ pub fn save(data_dir: &Path, to: &Path) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// Returns the inventory of what it has restored.
+/// Returns the inventory of what it has restored. A keyring and revocations in `data_dir` stay, because older ones would readmit
+/// retired keys and revoked identities.
 ///
 /// `E_CORRUPT` if the backup is damaged; `E_BUSY` if `data_dir` is in use; `E_STATE` if it is not empty; `E_INVALID`. Nothing has
 /// changed then. After `E_IO`, `data_dir` may have some of the stores, each of them complete.
@@ -78,11 +84,22 @@ pub fn restore(backup: &Path, data_dir: &str, raft: RaftStore) -> Result<Vec<Ent
     // This also renews the lock's change time, so the node inherits no writer ID from the directory's earlier contents.
     let lock = if backup.join(LOCK).exists() { backup } else { to }.join(LOCK);
     copy_access(&lock, &to.join(LOCK))?;
-    for name in names(&staging.0).map_err(io_error)?.iter().filter(|name| *name != LOCK) {
+    merge_revocations(&to.join(REVOCATIONS), &staging.0.join(REVOCATIONS))?;
+    let stays = |name: &str| name == LOCK || name == KEYRING && to.join(name).exists();
+    for name in names(&staging.0).map_err(io_error)?.iter().filter(|name| !stays(name)) {
         fs::rename(staging.0.join(name), to.join(name)).map_err(cannot("write", to))?;
     }
     drop(staging);
     sync(to).map(|()| entries)
+}
+
+fn merge_revocations(current: &Path, restored: &Path) -> Result<()> {
+    if !current.exists() || !restored.exists() {
+        return Ok(());
+    }
+    let lines = fs::read(current).map_err(cannot("read", current))?;
+    let mut file = fs::OpenOptions::new().append(true).open(restored).map_err(cannot("write", restored))?;
+    file.write_all(&[b"\n", &lines[..]].concat()).and_then(|()| file.sync_all()).map_err(cannot("write", restored))
 }
 
 fn require_absent(path: &Path) -> Result<()> {
@@ -93,9 +110,13 @@ fn require_absent(path: &Path) -> Result<()> {
 }
 
 fn require_empty(path: &Path) -> Result<()> {
-    match names(path).map_err(io_error)?.iter().find(|name| *name != LOCK && *name != LOST_AND_FOUND) {
+    let may_stay = [LOCK, LOST_AND_FOUND, KEYRING, REVOCATIONS];
+    match names(path).map_err(io_error)?.iter().find(|name| !may_stay.contains(&name.as_str())) {
         Some(name) => {
-            let text = format!("{} is not empty: it has {name}; move its contents away first", path.display());
+            let text = format!(
+                "{} is not empty: it has {name}; move its contents away first, except for {KEYRING} and {REVOCATIONS}",
+                path.display()
+            );
             Err(Error::new(Code::State, text))
         }
         None => Ok(()),

@@ -15,6 +15,8 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::hex::{hex, unhex};
 use bruit_proto::wire::certificate::Revocation;
 
+pub(super) const FILE: &str = "revocations";
+
 #[derive(Clone, Default)]
 pub(crate) struct RevocationFile(Arc<Mutex<State>>);
 
@@ -30,7 +32,7 @@ struct State {
 impl RevocationFile {
     /// Reads both places, because the node may have had no `data_dir` before. It fails rather than readmit a revoked member.
     pub fn load(&self, config: &Config) -> Result<Vec<Revocation>> {
-        let in_data_dir = (!config.data_dir.is_empty()).then(|| Path::new(&config.data_dir).join("revocations"));
+        let in_data_dir = (!config.data_dir.is_empty()).then(|| Path::new(&config.data_dir).join(FILE));
         let (mut all, mut paths) = (Vec::new(), Vec::new());
         for path in [PathBuf::from(format!("{}.revocations", config.identity))].into_iter().chain(in_data_dir) {
             let failed = |e| Error::io(format!("cannot read {}", path.display()), &e);

@@ -90,10 +90,13 @@ impl Entry {
                 (Defect::LaterFormat(_), _) => "upgrade bruit".into(),
                 (Defect::Unreadable(_), _) => "check the permissions and the disk".into(),
                 (_, "raft") => {
-                    "restart the voter, which rejoins as a learner; if no voter has the keys, restore a snapshot".into()
+                    "if the voter is running, first run `bruit snapshot save`, because it still has the keys in memory. \
+                     Then restart it; it rejoins as a learner. If no other voter has the keys, restore the snapshot"
+                        .into()
                 }
                 _ => format!(
-                    "restart the node, which fetches lost data from other replicas; if the damage remains, \
+                    "if the only replica is running, first open the data on a second member, which copies what is left. \
+                     Then restart the node, which fetches lost data from other replicas; if the damage remains, \
                      stop it and move {} away. Without another replica, restore a backup",
                     self.file
                 ),
