@@ -327,6 +327,24 @@ def test_three_machines_keep_granting_locks_without_one_of_them(tmp_path):
         assert before < fence(c) < fence(second)
 
 
+@pytest.mark.parametrize("ending", ["leave", "stop"])
+def test_replica_sets_drop_the_names_of_a_single_machine_once_machines_are_named(tmp_path, ending):
+    key = bruit.generate_key()
+    with contextlib.ExitStack() as stack:
+        nodes = [stack.enter_context(worker(tmp_path, keys=key)) for _ in range(2)]
+        for node in nodes:
+            node.log("orders").append(b"").wait("all", timeout=30)
+        for node in nodes:
+            getattr(node, ending)()
+            node.stop()
+    with contextlib.ExitStack() as stack:
+        options = {"machines": {"web": f"127.0.0.1:{reserved_port(stack)}"}, "machine": "web", "keys": key}
+        nodes = [stack.enter_context(worker(tmp_path, **options)) for _ in range(2)]
+        for node in nodes:
+            node.log("orders").append(b"").wait("all", timeout=30)
+        assert len(nodes[-1].log("orders")) == 4
+
+
 def test_a_cancelled_asyncio_worker_frees_its_slot(tmp_path):
     async def main():
         starting = asyncio.ensure_future(bruit.aio.worker(tmp_path).start())

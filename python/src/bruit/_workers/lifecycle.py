@@ -85,6 +85,10 @@ class WorkerBase(NodeBase):
         if is_first := self._slot.is_only_one_in_use():
             for number in self._slot.rivals():
                 recovery.copy([number])
+        if self._settings.is_alone:
+            self._slot.record_name(self.name)
+        else:
+            self._slot.forget_former_names(self)
         self._slot.mark_in_use()
         recovery.watch(is_first=is_first)
         self._exit_gate()

@@ -43,6 +43,8 @@ class Recovery:
             for slot, name in started:
                 self._catalog.copy_from(name, _COPY)
                 slot.mark_recovered()
+        if numbers and not self._settings.is_alone:
+            self._slot.forget_former_names(self._worker)
 
     def watch(self, *, is_first: bool) -> None:
         """Keep copying in the background, until the catalog closes. `is_first`: the worker has started alone."""

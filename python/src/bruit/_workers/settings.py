@@ -34,7 +34,7 @@ class Settings:
         self.arguments = {**given, **{key: value for key, value in named.items() if value is not None}}
         self.seeds = [*_convert.addresses(given.pop("seeds", ()), "seeds"), *(machines or {}).values()]
         _check(given, bool(machines), bool(self.seeds))
-        is_alone = not machines and "quorum" not in given
+        is_alone = self.is_alone = not machines and "quorum" not in given
         self.machine = machine or ("worker" if is_alone else socket.gethostname())
         self.needs_key = is_alone and "keys" not in given
         self.voter: Optional[dict[str, str]] = None

@@ -12,8 +12,10 @@ import math
 import pathlib
 from typing import Optional
 
+from bruit._node_base import NodeBase
 from bruit._platform import system
 from bruit._workers.files import FileLock, write_atomically
+from bruit.errors import NotFoundError, StateError
 
 
 class Slot:
@@ -44,6 +46,18 @@ class Slot:
         self._mark_crashed()
         system.retry_in_use(lambda: (self.path / "departure").unlink(missing_ok=True))
         self.mark_recovered()
+
+    def record_name(self, name: str) -> None:
+        """Call it on a single machine only: a copy of another directory could record a name that is still in use."""
+        if _recorded_name(self.path) != name:
+            write_atomically(self.path / "name", name, scratch=self.scratch)
+
+    def forget_former_names(self, node: NodeBase) -> None:
+        """Adding machines renames the workers, and replica sets would wait for the old names. Orphans must be copied first."""
+        for number in sorted(_departures(self.path.parent).keys() - self.orphans()):
+            if name := _recorded_name(self.path.with_name(str(number))):
+                with contextlib.suppress(NotFoundError, StateError):
+                    node.forget(name)
 
     def orphans(self) -> list[int]:
         """Return the other slots whose workers have ended without a handover. Each may have data that no running worker has."""
@@ -85,6 +99,13 @@ class Slot:
         # Departures are numbered, because the clock can step.
         last = max(filter(math.isfinite, _departures(slot.parent).values()), default=0)
         write_atomically(slot / "departure", str(last + 1), scratch=self.scratch.with_suffix(".mark"))
+
+
+def _recorded_name(slot: pathlib.Path) -> str:
+    try:
+        return (slot / "name").read_text(encoding="utf-8")
+    except FileNotFoundError:
+        return ""
 
 
 def _departures(slots: pathlib.Path) -> dict[int, float]:
