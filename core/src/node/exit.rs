@@ -13,11 +13,18 @@ use bruit_os::event_count::EventCount;
 use bruit_os::fork::Born;
 use bruit_os::lock::Mutex;
 use bruit_os::{process_exit, spawn};
+use bruit_proto::engine::Engine;
 use bruit_proto::executor::exiting::{self, Unconfirmed};
+use bruit_proto::executor::{self, Host, SessionLock};
+use bruit_proto::session::{Home, Replicated, Session};
 
-/// How long a flush waits for other members, and how long the exit waits for all flushes. Neither is derived.
+/// The longest waits of a flush, for the first join and then for other members, and of the exit for all flushes. None is derived.
+const FOR_JOIN: Duration = Duration::from_secs(10);
 const FOR_PEERS: Duration = Duration::from_secs(2);
-const IN_ALL: Duration = Duration::from_secs(5);
+const IN_ALL: Duration = Duration::from_secs(15);
+
+/// Nothing signals that a join has failed, so a flush checks this often.
+const JOIN_POLL: Duration = Duration::from_millis(20);
 
 /// How long `stop` waits for other members. Chosen: several round trips.
 const AT_STOP: Duration = Duration::from_millis(200);
@@ -50,7 +57,10 @@ impl Shared {
     /// Waits until another replica has this node's writes, and warns of those that a stop may still lose. A node that is local to
     /// `main` needs this, because it stops before the process exits.
     pub fn await_copies(self: &Arc<Self>) {
-        self.flush_and_warn(None, |member| exiting::before_free(member, FOR_PEERS));
+        self.flush_and_warn(None, |member| {
+            await_join(member);
+            exiting::before_free(member, FOR_PEERS)
+        });
     }
 
     /// The same for in-memory writes alone, in at most half of the time until the deadline.
@@ -82,7 +92,19 @@ impl Shared {
             NodeState::New | NodeState::Failed => return,
         };
         self.delivery.callbacks.close();
+        await_join(&Member(self));
         exiting::flush(&Member(self), for_peers);
+    }
+}
+
+/// Waits for the first join, if in-memory writes depend on it. It takes seconds after a predecessor has ended without `leave`,
+/// because the seed first probes the name's holder.
+fn await_join(member: &Member<'_>) {
+    let until = Clock::now() + FOR_JOIN.min(member.0.config.lock().join_timeout);
+    let is_at_stake = |session: &mut Session<dyn Replicated>| session.home() == Home::Memory && session.has_written();
+    if executor::all(member).iter().any(|open| open.session(is_at_stake)) {
+        let is_joining = |engine: &mut Engine| engine.is_staying() && engine.live() == 1 && !engine.has_first_view();
+        while !member.wait(JOIN_POLL, || member.peek(is_joining) != Some(true)) && Clock::now() < until {}
     }
 }
 

@@ -59,6 +59,26 @@ fn an_exit_delivers_a_delete_just_after_other_replicas_have_ended() {
     keeper.stop(LONG).unwrap();
 }
 
+/// The seed admits each run only after it has probed the one before, which outlasts the wait for a copy.
+#[test]
+#[cfg(unix)]
+#[ignore = "slow"]
+fn an_exit_waits_for_a_join_that_a_predecessor_delays() {
+    let mut config = config("keeper", &[]);
+    calm(&mut config);
+    for (key, value) in [("probe_interval", "30s"), ("probe_timeout", "1200ms"), ("probe_indirect_timeout", "1200ms")] {
+        set(&mut config, key, value);
+    }
+    set(&mut config, "probe_timeout_min", "1200ms");
+    let keeper = Node::new(&config, None).unwrap();
+    keeper.start().unwrap();
+    let (prices, seed) = (keeper.collection(CollectionKind::Map, "prices").unwrap(), keeper.address().unwrap());
+    start("program", &seed.to_string(), Path::new("")).stop(LONG).unwrap();
+    run_program("put at once", &seed.to_string(), Path::new(""));
+    eventually("the put arrives", || prices.len() == 1, String::new);
+    keeper.stop(LONG).unwrap();
+}
+
 fn check_delivery(ending: &str) {
     let keeper = start("keeper", "", Path::new(""));
     let (prices, jobs) = (keeper.collection(CollectionKind::Map, "prices").unwrap(), keeper.log("jobs").unwrap());
@@ -83,16 +103,10 @@ fn run_program(ending: &str, seed: &str, data_dir: &Path) {
 #[ignore = "run by run_program"]
 fn program() {
     let [Ok(ending), Ok(seed), Ok(data_dir)] = ["ENDING", "SEED", "DATA"].map(env::var) else { return };
-    if ending == "delete" {
-        let mut config = config(&format!("program-{}", std::process::id()), &[&seed]);
-        calm(&mut config);
-        set(&mut config, "gossip_interval", "1s");
-        let node = Node::new(&config, None).unwrap();
-        node.start().unwrap();
-        node.settled(LONG).unwrap();
-        let prices = node.collection(CollectionKind::Map, "prices").unwrap();
-        prices.delete(b"old").unwrap();
-        std::process::exit(0);
+    match ending.as_str() {
+        "delete" => write_and_exit(&format!("program-{}", std::process::id()), &seed, true),
+        "put at once" => write_and_exit("program", &seed, false),
+        _ => {}
     }
     let node = start("program", &seed, Path::new(&data_dir));
     let (prices, jobs) = (node.collection(CollectionKind::Map, "prices").unwrap(), node.log("jobs").unwrap());
@@ -113,6 +127,24 @@ fn program() {
         _ => assert_eq!(ending, "exit"),
     }
     std::process::exit(0);
+}
+
+fn write_and_exit(name: &str, seed: &str, deletes: bool) -> ! {
+    let mut config = config(name, &[seed]);
+    calm(&mut config);
+    set(&mut config, "gossip_interval", if deletes { "1s" } else { "20ms" });
+    let node = Node::new(&config, None).unwrap();
+    node.start().unwrap();
+    if deletes {
+        node.settled(LONG).unwrap();
+    }
+    let prices = node.collection(CollectionKind::Map, "prices").unwrap();
+    if deletes {
+        prices.delete(b"old").unwrap();
+    } else {
+        prices.put(b"new", b"4", None).unwrap();
+    }
+    std::process::exit(0)
 }
 
 fn start(name: &str, seed: &str, data_dir: &Path) -> Node {
