@@ -61,7 +61,8 @@ pub fn restore(backup: &Path, data_dir: &str, raft: RaftStore) -> Result<Vec<Ent
     if let Some(problem) = entries.iter().flat_map(Entry::problems).next() {
         let (file, cause) = (backup.join(problem.file), problem.cause);
         let text = format!(
-            "{}: {cause}; nothing was restored. Use another backup, or move that store out of this one",
+            "{}: {cause}; nothing was restored. Use another backup, or salvage this one: copy it with `cp -an`, \
+             and delete raft from the copy. Its stores open without the damaged records",
             file.display()
         );
         return Err(Error::new(Code::Corrupt, text));

@@ -96,8 +96,9 @@ impl Entry {
                 }
                 _ => format!(
                     "if the only replica is running, first open the data on a second member, which copies what is left. \
-                     Then restart the node, which fetches lost data from other replicas; if the damage remains, \
-                     stop it and move {} away. Without another replica, restore a backup",
+                     Then restart the node, which fetches lost data from other replicas; if the damage remains \
+                     and another replica has the data, stop the node and move {} away. Otherwise keep it: it opens \
+                     without the damaged records",
                     self.file
                 ),
             };
