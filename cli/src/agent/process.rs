@@ -66,8 +66,10 @@ impl Run<'_> {
     }
 
     fn supervise(&self, mut command: Command) -> Result<()> {
-        let (mut child, group) = ProcessTree::spawn(&mut command)?;
-        let ended = group.tether().and_then(|_tether| self.wait(&mut child, &group)).inspect_err(|_| group.kill());
+        let (mut child, group) = ProcessTree::spawn_tethered(&mut command)?;
+        let ended = self.wait(&mut child, &group).inspect_err(|_| group.kill());
+        // Once the child is reaped, another group can get its ID.
+        drop(group);
         match (ended, child.wait()?) {
             (Err(e), _) => Err(e.into()),
             (Ok(()), status) if status.success() => Ok(()),

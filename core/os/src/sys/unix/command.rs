@@ -1,6 +1,7 @@
 //! Shell commands, each in its own process group.
 
-use std::io;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -10,10 +11,13 @@ use super::signals::Signals;
 pub const SHELL: &str = "/bin/sh";
 
 /// A child and its descendants. It is valid until the child is reaped.
-pub struct ProcessTree(libc::pid_t);
+pub struct ProcessTree {
+    leader: libc::pid_t,
+    _tether: Option<Tether>,
+}
 
-/// A shell that waits for the end of a pipe from this process.
-pub struct Tether(Child);
+/// A shell that reads a process group from a pipe, and kills the group when the pipe ends.
+struct Tether(Child);
 
 impl Drop for Tether {
     fn drop(&mut self) {
@@ -27,25 +31,38 @@ impl ProcessTree {
     pub fn spawn(command: &mut Command) -> io::Result<(Child, ProcessTree)> {
         Signals::unblock_all_in(command);
         let child = command.process_group(0).spawn()?;
-        let tree = ProcessTree(child.id() as libc::pid_t);
+        let tree = ProcessTree { leader: child.id() as libc::pid_t, _tether: None };
         Ok((child, tree))
+    }
+
+    /// While the tree's handle lives, the tree is killed if this process dies, even of SIGKILL. Spawn `command` only once.
+    pub fn spawn_tethered(command: &mut Command) -> io::Result<(Child, ProcessTree)> {
+        let mut watcher = shell("read group && { read _; kill -s KILL -- -$group; }");
+        watcher.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+        let tether = Tether(watcher.spawn()?);
+        let pipe = tether.0.stdin.as_ref().expect("it is piped").as_raw_fd();
+        // The child registers itself, so it never runs untethered.
+        let register = move || {
+            let mut line = io::Cursor::new([0; 16]);
+            writeln!(line, "{}", std::process::id())?;
+            // SAFETY: the buffer has that many bytes.
+            let written = unsafe { libc::write(pipe, line.get_ref().as_ptr().cast(), line.position() as usize) };
+            if written < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+        };
+        // SAFETY: the closure allocates nothing, and makes only async-signal-safe calls.
+        let (child, tree) = ProcessTree::spawn(unsafe { command.pre_exec(register) })?;
+        Ok((child, ProcessTree { _tether: Some(tether), ..tree }))
     }
 
     /// Asks the processes to exit.
     pub fn terminate(&self) {
         // SAFETY: as in `kill`.
-        unsafe { libc::kill(-self.0, libc::SIGTERM) };
-    }
-
-    /// While the result lives, the tree is killed if this process dies, even of SIGKILL.
-    pub fn tether(&self) -> io::Result<Tether> {
-        let mut watcher = shell(&format!("read _; kill -s KILL -- -{}", self.0));
-        watcher.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0).spawn().map(Tether)
+        unsafe { libc::kill(-self.leader, libc::SIGTERM) };
     }
 
     pub fn kill(&self) {
         // SAFETY: it takes two numbers. An error says that the group has ended.
-        unsafe { libc::kill(-self.0, libc::SIGKILL) };
+        unsafe { libc::kill(-self.leader, libc::SIGKILL) };
     }
 }
 

@@ -53,8 +53,8 @@ impl ProcessTree {
     }
 
     /// The job object already ends with this process.
-    pub fn tether(&self) -> io::Result<&ProcessTree> {
-        Ok(self)
+    pub fn spawn_tethered(command: &mut Command) -> io::Result<(Child, ProcessTree)> {
+        ProcessTree::spawn(command)
     }
 
     pub fn kill(&self) {
