@@ -144,7 +144,7 @@ impl Batching {
 
     /// Whether the writes made since the last broadcast was built wait for their own deadline.
     pub fn is_holding_back(&self) -> bool {
-        !self.burst.is_zero() && self.due != Due::Overdue
+        (matches!(self.policy, Policy::Rate(_)) || !self.burst.is_zero()) && self.due != Due::Overdue
     }
 
     pub fn is_due(&self, now: Instant) -> bool {
