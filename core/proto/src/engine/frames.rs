@@ -10,7 +10,7 @@ use crate::config::Membership;
 use crate::cx::Cx;
 use crate::id::{Epoch, NodeName, Peer, RunId, Version};
 use crate::link::observed;
-use crate::membership::name_conflict::HolderStatus;
+use crate::membership::name_conflict::{HolderStatus, holder_patience};
 use crate::membership::suspicion::DurationInputs;
 use crate::membership::table::Arrival;
 use crate::outbox::{Destination, Outbox, ToolNews, Via};
@@ -460,7 +460,8 @@ impl Engine {
                 known = entry.epoch;
             } else {
                 let (holder, at, epoch) = (entry.run, entry.to(), entry.epoch);
-                match self.dispute_name(now, holder, at, self.detection.probe.longest(&self.config), out) {
+                let patience = holder_patience(&self.config, self.detection.probe.longest(&self.config));
+                match self.dispute_name(now, holder, at, patience, out) {
                     HolderStatus::Ping | HolderStatus::Waiting => return,
                     HolderStatus::Answered => return self.refuse_name(now, by, peer, out),
                     HolderStatus::Silent => known = epoch,

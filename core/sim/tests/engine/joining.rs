@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use bruit_proto::config::{Config, Membership};
 use bruit_proto::error::Code;
+use bruit_proto::membership::name_conflict::joiner_patience;
 use bruit_proto::outbox::Completion;
 use bruit_proto::view::EventKind;
 use bruit_sim::world::address;
@@ -152,6 +153,27 @@ fn a_node_that_was_refused_is_settled_once_it_is_accepted_and_has_the_table() {
     world.call(nodes[3], |e, now, out| e.leave(now, secs(5), out)).unwrap();
     world.run_until(secs(90), |w| settled(w, guest) == Some(Ok(()))).expect("its holder has left");
     assert_eq!((world.engine(guest).live(), world.engine(guest).refusal()), (6, None));
+}
+
+/// The seed's local health gets worse with each predecessor, because it has no relay that could clear its own link.
+#[test]
+fn short_runs_under_one_name_are_admitted_while_they_still_wait() {
+    for (profile, is_silent) in ["lan", "wan", "local"].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut config = Config::new();
+        config.set("profile", profile).unwrap();
+        let mut world = World::new(8);
+        let seed = world.add("seed", config.clone());
+        config.seeds = vec![world.address(seed).to_string()];
+        for run in 0..20 {
+            let job = world.add("job", config.clone());
+            let admitted = world.run_until(joiner_patience(&config), |w| w.engine(job).live() == 2);
+            assert!(admitted.is_some(), "{profile}, run {run}, silent: {is_silent}");
+            if is_silent {
+                world.part(&[job], &[seed]);
+            }
+            world.kill(job);
+        }
+    }
 }
 
 // ---- seeds that do not answer
