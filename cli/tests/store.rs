@@ -150,17 +150,26 @@ fn a_restore_keeps_the_current_keys_and_revocations() {
     let folder = filled();
     let read = |file: &str| fs::read_to_string(folder.0.join("data").join(file)).unwrap();
     folder.file("data/keyring", "retired");
-    folder.file("data/revocations", "aa\n");
+    let [earlier, later] = ["aa", "bb"].map(|byte| byte.repeat(128));
+    folder.file("data/revocations", &earlier);
     run(&folder, "backup data copy", 0);
     folder.file("data/keyring", "current");
-    folder.file("data/revocations", "bb\n");
+    folder.file("data/revocations", &later);
     refuses(&folder, "restore copy data", 1, "except for keyring and revocations");
     for store in [LOG, MAP] {
         fs::rename(folder.0.join("data").join(store), folder.0.join(store)).unwrap();
     }
     run(&folder, "restore copy data", 0);
     assert_eq!(read("keyring"), "current");
-    assert_eq!(Vec::from_iter(read("revocations").split_whitespace()), ["aa", "bb"]);
+    assert_eq!(Vec::from_iter(read("revocations").split_whitespace()), [earlier, later]);
+}
+
+#[test]
+fn damaged_revocations_are_reported_and_not_restored() {
+    let folder = filled();
+    folder.file("data/revocations", &format!("{}\n\n{}\n", "aa".repeat(128), "aA".repeat(128)));
+    assert_eq!(run(&folder, "verify data", 1)["problems"][0]["cause"], "line 3 is damaged");
+    refuses(&folder, "restore data new", 1, "copy the file from another member");
 }
 
 #[test]

@@ -107,6 +107,23 @@ def test_only_an_authority_revokes(realm):
         realm.start("b", "member")
 
 
+def test_a_flipped_digit_in_a_stored_revocation_is_noticed(realm, caplog):
+    a = realm.start("a", "admin")
+    realm.certify("victim", "member")
+    a.revoke(realm.revocation("victim"))
+    a.stop()
+    file = realm.directory / "a.revocations"
+    line = file.read_text()
+    damaged = ("1" if line[0] == "0" else "0") + line[1:]
+    file.write_text(damaged)
+    with pytest.raises(bruit.CorruptError, match="line 1: the revocation is damaged"):
+        realm.start("a")
+    # Earlier releases wrote no checksum.
+    file.write_text(line.lower() + damaged.lower())
+    realm.start("a")
+    until(lambda: "line 2: the revocation is damaged or for another cluster label" in caplog.text, 30)
+
+
 def test_a_run_that_starts_after_the_expiry_is_refused_whoever_calls(realm):
     a = realm.start("a", "admin")
     realm.certify("old", "admin", lifetime=1)

@@ -60,11 +60,12 @@ pub fn restore(backup: &Path, data_dir: &str, raft: RaftStore) -> Result<Vec<Ent
     entries.retain(|entry| !skipped.contains(&entry.file.as_str()));
     if let Some(problem) = entries.iter().flat_map(Entry::problems).next() {
         let (file, cause) = (backup.join(problem.file), problem.cause);
-        let text = format!(
-            "{}: {cause}; nothing was restored. Use another backup, or salvage this one: copy it with `cp -an`, \
-             and delete raft from the copy. Its stores open without the damaged records",
-            file.display()
-        );
+        let remedy = if file.ends_with(REVOCATIONS) {
+            &problem.remedy
+        } else {
+            "salvage this one: copy it with `cp -an`, and delete raft from the copy. Its stores open without the damaged records"
+        };
+        let text = format!("{}: {cause}; nothing was restored. Use another backup, or {remedy}", file.display());
         return Err(Error::new(Code::Corrupt, text));
     }
     let to = Path::new(data_dir);

@@ -1,9 +1,15 @@
 //! The revocations that a node has learned, one per line in hexadecimal. The file is `revocations` in `data_dir`. A second copy,
 //! `IDENTITY.revocations` beside the identity file, outlasts a restore of that directory.
+//!
+//! The case of a line's letters is its checksum, as in Ethereum's EIP-55, because release 0.1.2 refuses any other addition. A
+//! signature is no substitute: it needs the cluster label, which may have changed and which an offline check does not know.
 
+use std::io;
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
+
+use ring::digest::{SHA256, digest};
 
 use super::data_dir::Ownership;
 use super::identity::replace_private;
@@ -16,6 +22,15 @@ use bruit_proto::hex::{hex, unhex};
 use bruit_proto::wire::certificate::Revocation;
 
 pub(super) const FILE: &str = "revocations";
+
+pub(super) const REMEDY: &str = "copy the file from another member, or delete that line and revoke the identity again";
+
+enum Line {
+    Checked(Revocation),
+    /// All in one case: from an earlier release, or added by hand.
+    Unchecked(Revocation),
+    Damaged,
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct RevocationFile(Arc<Mutex<State>>);
@@ -31,33 +46,36 @@ struct State {
 
 impl RevocationFile {
     /// Reads both places, because the node may have had no `data_dir` before. It fails rather than readmit a revoked member.
-    pub fn load(&self, config: &Config) -> Result<Vec<Revocation>> {
+    /// Also returns a warning.
+    pub fn load(&self, config: &Config) -> Result<(Vec<Revocation>, Option<String>)> {
         let in_data_dir = (!config.data_dir.is_empty()).then(|| Path::new(&config.data_dir).join(FILE));
-        let (mut all, mut paths) = (Vec::new(), Vec::new());
+        let (mut all, mut paths, mut warning) = (Vec::new(), Vec::new(), None);
         for path in [PathBuf::from(format!("{}.revocations", config.identity))].into_iter().chain(in_data_dir) {
             let failed = |e| Error::io(format!("cannot read {}", path.display()), &e);
-            let text = match std::fs::read_to_string(&path) {
+            let lines = match read(&path) {
                 Err(e) if matches!(e.kind(), NotFound | NotADirectory) || config.identity_authority.is_empty() => {
-                    String::new()
+                    Vec::new()
                 }
                 read => read.map_err(failed)?,
             };
-            for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()) {
-                let text = || {
-                    format!(
-                        "{}, line {number}: the revocation is damaged; copy the file from another member",
-                        path.display()
-                    )
-                };
-                all.push(Revocation(unhex(line.trim()).ok_or_else(|| Error::new(Code::Corrupt, text()))?));
+            for (number, line) in lines {
+                let text = |fault| format!("{}, line {number}: the revocation is {fault}; {REMEDY}", path.display());
+                all.push(match line {
+                    Line::Damaged => return Err(Error::new(Code::Corrupt, text("damaged"))),
+                    Line::Unchecked(revocation) if !revocation.is_signed_for(&config.cluster) => {
+                        warning.get_or_insert_with(|| text("damaged or for another cluster label"));
+                        revocation
+                    }
+                    Line::Checked(revocation) | Line::Unchecked(revocation) => revocation,
+                });
             }
             paths.push(absolute(&path).map_err(failed)?);
         }
-        if !all.is_empty() && !paths[0].exists() {
+        if !all.is_empty() && warning.is_none() && !paths[0].exists() {
             let _ = write(&paths[0], &all);
         }
         self.0.lock().paths = paths;
-        Ok(all)
+        Ok((all, warning))
     }
 
     /// Also retries what an earlier call could not store.
@@ -88,8 +106,57 @@ impl RevocationFile {
     }
 }
 
+/// The number of the file's first damaged line.
+pub(super) fn find_damage(path: &Path) -> io::Result<Option<usize>> {
+    Ok(read(path)?.iter().find(|(_, line)| matches!(line, Line::Damaged)).map(|&(number, _)| number))
+}
+
+/// The lines that are not blank, with their numbers.
+fn read(path: &Path) -> io::Result<Vec<(usize, Line)>> {
+    let bytes = std::fs::read(path)?;
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty());
+    Ok(lines.map(|(number, line)| (number, parse(line))).collect())
+}
+
+fn parse(line: &str) -> Line {
+    let is_mixed = line.contains(char::is_lowercase) && line.contains(char::is_uppercase);
+    match unhex(line).map(Revocation) {
+        Some(revocation) if !is_mixed => Line::Unchecked(revocation),
+        Some(revocation) if line == with_checksum(&revocation) => Line::Checked(revocation),
+        _ => Line::Damaged,
+    }
+}
+
+/// Digit `i` is upper case if bit `i` of the hash is set.
+fn with_checksum(revocation: &Revocation) -> String {
+    let hash = digest(&SHA256, &revocation.0);
+    let is_upper = |i: usize| hash.as_ref()[i / 8] >> (i % 8) & 1 == 1;
+    hex(&revocation.0).char_indices().map(|(i, c)| if is_upper(i) { c.to_ascii_uppercase() } else { c }).collect()
+}
+
 fn write(path: &Path, all: &[Revocation]) -> Result<()> {
-    let text: String = all.iter().map(|revocation| hex(&revocation.0) + "\n").collect();
+    let text: String = all.iter().map(|revocation| with_checksum(revocation) + "\n").collect();
     let what = "the revocations apply, but need a writable data_dir to survive a restart";
     replace_private(path, &text).map_err(|e| Error::io(format!("{what}: cannot write {}", path.display()), &e))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_flipped_bit_in_a_line_is_detected() {
+        let revocation = Revocation(std::array::from_fn(|i| (i * 37) as u8));
+        let line = with_checksum(&revocation);
+        assert!(matches!(parse(&line), Line::Checked(read) if read == revocation));
+        for bit in 0..line.len() * 8 {
+            let mut bytes = line.clone().into_bytes();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(matches!(parse(&String::from_utf8_lossy(&bytes)), Line::Damaged), "bit {bit}");
+        }
+        for line in [line.to_lowercase(), line.to_uppercase()] {
+            assert!(matches!(parse(&line), Line::Unchecked(read) if read == revocation));
+        }
+    }
 }

@@ -67,13 +67,13 @@ impl Shared {
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.
         let needs_new_name = config.name.is_empty() && std::process::id() != self.creator;
-        let (mut websockets, mut storage_warning, mut key_warning) = (None, None, None);
+        let (mut websockets, mut storage_warning, mut warnings) = (None, None, Vec::new());
         let name = if needs_new_name { automatic_name() } else { Ok(self.first_name.clone()) };
         let opened = name.and_then(|name| {
             storage_warning = self.services.data_dir.lock_at_start(&config.data_dir)?;
             let keys = self.keys.lock().clone();
             let mut opened = open::open(self, &config, keys, self.adopt, &name)?;
-            key_warning = opened.key_warning.take();
+            warnings = std::mem::take(&mut opened.warnings);
             if !config.data_dir.is_empty() && storage_warning.is_none() {
                 let owner = self.services.data_dir.share()?;
                 storage_warning = self.services.voter.open(&owner, &config.data_dir, &name, &mut opened.engine)?;
@@ -86,7 +86,7 @@ impl Shared {
         let begun = self.begin(opened)?;
         self.register_for_exit();
         websockets.into_iter().for_each(|listener| self.services.dialer.websockets.listen(self, listener));
-        storage_warning.into_iter().chain(key_warning).for_each(|text| self.warn(text));
+        storage_warning.into_iter().chain(warnings).for_each(|text| self.warn(text));
         if let Some(why) = begun.open_to_all {
             let text =
                 format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");

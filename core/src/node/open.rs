@@ -39,7 +39,7 @@ pub(super) struct Opened {
     /// On the heap, because each move of its 9 kB would touch further pages of the caller's stack.
     pub engine: Box<Engine>,
     pub address: SocketAddr,
-    pub key_warning: Option<String>,
+    pub warnings: Vec<String>,
     /// Why the cluster is unauthenticated, if it is.
     pub open_to_all: Option<&'static str>,
 }
@@ -101,6 +101,7 @@ pub(super) fn open(
     let mut envelope = Envelope::new(&config.cluster, &[], run, random()?, limits);
     envelope.select_cipher(config, has_aes());
     let (keyring, key_warning) = node.services.keyring.load(config, keys)?;
+    let mut warnings = Vec::from_iter(key_warning);
     envelope.set_keyring(keyring);
     if identity.is_some() {
         envelope.begin_pairs(*secret);
@@ -150,12 +151,14 @@ pub(super) fn open(
         engine.prove_identity(identity, start, &proof);
         engine.trust(authorities);
         engine.set_baseline(baseline::load(&config.authorship_baseline)?);
-        engine.restore_revocations(node.services.revocations.load(config)?);
+        let (revocations, warning) = node.services.revocations.load(config)?;
+        engine.restore_revocations(revocations);
+        warnings.extend(warning);
         if config.seats().any(|seat| seat == *name) {
             engine.require(Role::Voter, "be named in the option quorum")?;
         }
     }
-    Ok(Opened { sockets, engine, address, open_to_all: openness, key_warning })
+    Ok(Opened { sockets, engine, address, open_to_all: openness, warnings })
 }
 
 fn has_aes() -> bool {

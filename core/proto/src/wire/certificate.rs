@@ -158,9 +158,16 @@ impl Revocation {
     }
 
     pub fn is_from(&self, authorities: &[PublicKey], label: &str) -> bool {
-        let authority = &self.0.as_chunks().0[1];
-        authorities.contains(authority)
-            && is_signed(authority, &message("bruit revoke", label, "", self.public()), &self.0[64..])
+        authorities.contains(self.signer()) && self.is_signed_for(label)
+    }
+
+    /// Whether the key that it names has signed it. That key need not be trusted.
+    pub fn is_signed_for(&self, label: &str) -> bool {
+        is_signed(self.signer(), &message("bruit revoke", label, "", self.public()), &self.0[64..])
+    }
+
+    fn signer(&self) -> &PublicKey {
+        &self.0.as_chunks().0[1]
     }
 }
 

@@ -11,10 +11,11 @@ mod record_files;
 use std::fs;
 use std::path::Path;
 
+use super::revocations;
 use bruit_proto::consensus::durability::record::FILE as RAFT;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::replication::store_names::{JOURNAL_SUFFIX, LOG_PREFIX};
-use bruit_proto::storage::StoreError;
+use bruit_proto::storage::{StoreError, Stored};
 use bruit_store::segments::audit::Defect;
 use bruit_store::segments::listing::names;
 
@@ -82,6 +83,7 @@ impl Entry {
                 Defect::Header => "the header is damaged, or belongs to another store".into(),
                 Defect::Records => "records are damaged or missing".into(),
                 Defect::Truncated => "the last committed records are damaged or missing".into(),
+                Defect::Line(number) => format!("line {number} is damaged"),
                 Defect::Missing => "missing".into(),
                 Defect::LaterFormat(format) => format!("written by a later release, in format {format}"),
                 Defect::Unreadable(error) => error.clone(),
@@ -89,6 +91,7 @@ impl Entry {
             let remedy = match (defect, self.kind) {
                 (Defect::LaterFormat(_), _) => "upgrade bruit".into(),
                 (Defect::Unreadable(_), _) => "check the permissions and the disk".into(),
+                (Defect::Line(_), _) => revocations::REMEDY.into(),
                 (_, "raft") => {
                     "if the voter is running, first run `bruit snapshot save`, because it still has the keys in memory. \
                      Then restart it; it rejoins as a learner. If no other voter has the keys, restore the snapshot"
@@ -113,10 +116,17 @@ impl Entry {
             Role::Log => log::read(&path, &mut entry),
             Role::Journal => record_files::read_journal(&path, &mut entry),
             Role::Raft => record_files::read_raft(&path, &mut entry),
+            Role::Other if file == revocations::FILE => entry.read_revocations(&path),
             Role::Other => Ok(()),
         };
         read.unwrap_or_else(|e| entry.report(Defect::Unreadable(e.0)));
         entry
+    }
+
+    fn read_revocations(&mut self, path: &Path) -> Stored<()> {
+        let line = revocations::find_damage(path).map_err(|e| StoreError(e.to_string()))?;
+        line.into_iter().for_each(|number| self.report(Defect::Line(number)));
+        Ok(())
     }
 
     fn report(&mut self, defect: Defect) {

@@ -21,6 +21,7 @@ pub enum Defect {
     Header,
     Records,
     Truncated,
+    Line(usize),
     Missing,
     LaterFormat(u32),
     Unreadable(String),
