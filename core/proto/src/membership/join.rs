@@ -648,6 +648,10 @@ impl Contacts {
         call.tries += 1;
         // Retry after one probe timeout, then after two: each stage must survive a loss rate of one third.
         call.again = now + cx.config.probe_timeout * call.tries.min(2);
+        if matches!(call.stage, Stage::Join { .. }) {
+            // A seed that checks this name's holder answers only the next JOIN after its decision.
+            call.again = call.again.min(now + super::name_conflict::joiner_patience(cx.config) / 5);
+        }
         // Every second attempt uses a stream, in case datagrams are dropped. After records were lost, the first one
         // does.
         let by_stream = call.tries.is_multiple_of(2) != matches!(call.stage, Stage::Pull { again: true, .. });

@@ -158,16 +158,19 @@ fn a_node_that_was_refused_is_settled_once_it_is_accepted_and_has_the_table() {
 /// The seed's local health gets worse with each predecessor, because it has no relay that could clear its own link.
 #[test]
 fn short_runs_under_one_name_are_admitted_while_they_still_wait() {
-    for (profile, is_silent) in ["lan", "wan", "local"].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+    let profiles = [("lan", "300ms"), ("lan", "3s"), ("wan", "1500ms"), ("wan", "4s"), ("local", "100ms")];
+    for ((profile, timeout), is_silent) in profiles.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut config = Config::new();
-        config.set("profile", profile).unwrap();
+        for (key, value) in [("profile", profile), ("probe_interval", "5s"), ("probe_timeout", timeout)] {
+            config.set(key, value).unwrap();
+        }
         let mut world = World::new(8);
         let seed = world.add("seed", config.clone());
         config.seeds = vec![world.address(seed).to_string()];
         for run in 0..20 {
             let job = world.add("job", config.clone());
             let admitted = world.run_until(joiner_patience(&config), |w| w.engine(job).live() == 2);
-            assert!(admitted.is_some(), "{profile}, run {run}, silent: {is_silent}");
+            assert!(admitted.is_some(), "{profile}, {timeout}, run {run}, silent: {is_silent}");
             if is_silent {
                 world.part(&[job], &[seed]);
             }
