@@ -76,12 +76,14 @@ def test_stop_delivers_the_last_write_or_warns(kind, caplog):
 
 
 @both_kinds
-def test_stop_warns_of_a_write_that_no_replica_confirms(peer, kind, caplog):
+@pytest.mark.parametrize("timeout", [None, 0.001])
+def test_stop_warns_of_a_write_that_no_replica_confirms(peer, kind, timeout, caplog):
     with alone(**OPTIONS) as node:
         getattr(node, kind)("data")
         peer(kind, node.address).pause()
         write(node, kind)
-        node.stop()
+        with contextlib.suppress(bruit.TimeoutError):
+            node.stop(timeout)
         assert loss_report(caplog, node).levelno == logging.WARNING
 
 

@@ -26,7 +26,7 @@ const IN_ALL: Duration = Duration::from_secs(15);
 /// Nothing signals that a join has failed, so a flush checks this often.
 const JOIN_POLL: Duration = Duration::from_millis(20);
 
-/// How long `stop` waits for other members. Chosen: several round trips.
+/// How long `stop` waits for other members, and at least for the log sink after a loss. Chosen: several round trips.
 const AT_STOP: Duration = Duration::from_millis(200);
 
 static REGISTRY: OnceLock<Box<Registry>> = OnceLock::new();
@@ -79,7 +79,8 @@ impl Shared {
             self.log(if is_single { level::INFO } else { level::WARNING }, "bruit::node", || writes.text.clone());
         }
         if !unconfirmed.is_empty() {
-            self.await_warnings(deadline);
+            // The wait takes half of the time that is left. A short timeout must not discard the only report of a loss.
+            self.await_warnings(deadline.map(|at| at.max(Clock::now() + AT_STOP * 2)));
         }
     }
 
