@@ -119,9 +119,17 @@ def test_a_flipped_digit_in_a_stored_revocation_is_noticed(realm, caplog):
     with pytest.raises(bruit.CorruptError, match="line 1: the revocation is damaged"):
         realm.start("a")
     # Earlier releases wrote no checksum.
-    file.write_text(line.lower() + damaged.lower())
+    file.write_text(damaged.lower())
+    for other in ("x", "y"):
+        caplog.clear()
+        a = realm.start("a")
+        until(lambda: "the revocation is damaged or for another cluster label" in caplog.text, 30)
+        # This rewrites the file.
+        a.revoke(realm.revocation(other))
+        a.stop()
+    file.write_text("")
     realm.start("a")
-    until(lambda: "line 2: the revocation is damaged or for another cluster label" in caplog.text, 30)
+    until(lambda: "a.revocations is empty" in caplog.text, 30)
 
 
 def test_a_run_that_starts_after_the_expiry_is_refused_whoever_calls(realm):

@@ -42,6 +42,8 @@ struct State {
     /// The most that this run has tried to store, and why that failed.
     all: Vec<Revocation>,
     failure: Option<Error>,
+    /// Loaded without a checksum or a valid signature. A checksum would hide their damage, so they never get one. Sorted.
+    doubtful: Vec<Revocation>,
 }
 
 impl RevocationFile {
@@ -50,11 +52,17 @@ impl RevocationFile {
     pub fn load(&self, config: &Config) -> Result<(Vec<Revocation>, Option<String>)> {
         let in_data_dir = (!config.data_dir.is_empty()).then(|| Path::new(&config.data_dir).join(FILE));
         let (mut all, mut paths, mut warning) = (Vec::new(), Vec::new(), None);
+        let mut doubtful = Vec::new();
         for path in [PathBuf::from(format!("{}.revocations", config.identity))].into_iter().chain(in_data_dir) {
             let failed = |e| Error::io(format!("cannot read {}", path.display()), &e);
             let lines = match read(&path) {
                 Err(e) if matches!(e.kind(), NotFound | NotADirectory) || config.identity_authority.is_empty() => {
                     Vec::new()
+                }
+                Ok(lines) if lines.is_empty() => {
+                    let remedy = "if identities were revoked, copy the file from another member; otherwise delete it";
+                    warning.get_or_insert_with(|| format!("{} is empty: {remedy}", path.display()));
+                    lines
                 }
                 read => read.map_err(failed)?,
             };
@@ -64,6 +72,7 @@ impl RevocationFile {
                     Line::Damaged => return Err(Error::new(Code::Corrupt, text("damaged"))),
                     Line::Unchecked(revocation) if !revocation.is_signed_for(&config.cluster) => {
                         warning.get_or_insert_with(|| text("damaged or for another cluster label"));
+                        doubtful.push(revocation);
                         revocation
                     }
                     Line::Checked(revocation) | Line::Unchecked(revocation) => revocation,
@@ -71,10 +80,12 @@ impl RevocationFile {
             }
             paths.push(absolute(&path).map_err(failed)?);
         }
-        if !all.is_empty() && warning.is_none() && !paths[0].exists() {
-            let _ = write(&paths[0], &all);
+        doubtful.sort_unstable_by_key(|it| it.0);
+        if !all.is_empty() && doubtful.is_empty() && !paths[0].exists() {
+            let _ = write(&paths[0], &all, &[]);
         }
-        self.0.lock().paths = paths;
+        let state = &mut *self.0.lock();
+        (state.paths, state.doubtful) = (paths, doubtful);
         Ok((all, warning))
     }
 
@@ -88,7 +99,7 @@ impl RevocationFile {
             return Ok(());
         }
         for path in &state.paths {
-            state.failure = write(path, &state.all).err();
+            state.failure = write(path, &state.all, &state.doubtful).err();
         }
         state.failure.clone().map_or(Ok(()), Err)
     }
@@ -135,8 +146,10 @@ fn with_checksum(revocation: &Revocation) -> String {
     hex(&revocation.0).char_indices().map(|(i, c)| if is_upper(i) { c.to_ascii_uppercase() } else { c }).collect()
 }
 
-fn write(path: &Path, all: &[Revocation]) -> Result<()> {
-    let text: String = all.iter().map(|revocation| with_checksum(revocation) + "\n").collect();
+fn write(path: &Path, all: &[Revocation], doubtful: &[Revocation]) -> Result<()> {
+    let is_doubtful = |revocation: &Revocation| doubtful.binary_search_by_key(&revocation.0, |it| it.0).is_ok();
+    let text: String =
+        all.iter().map(|it| if is_doubtful(it) { hex(&it.0) } else { with_checksum(it) } + "\n").collect();
     let what = "the revocations apply, but need a writable data_dir to survive a restart";
     replace_private(path, &text).map_err(|e| Error::io(format!("{what}: cannot write {}", path.display()), &e))
 }
