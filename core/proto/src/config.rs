@@ -43,6 +43,7 @@ use core::ops::{Deref, DerefMut};
 use crate::error::{Code, Error, Result};
 use crate::id::NodeName;
 use crate::key_memory::{KeyMemory, KeyVec};
+use crate::time::Duration;
 use line::Habits;
 use options::{ACCESS, DESCS};
 use zeroize::{Zeroize, Zeroizing};
@@ -328,6 +329,12 @@ impl Default for Config {
 pub const SEATS_MAX: usize = 9;
 
 impl Config {
+    /// How long a joiner can be expected to wait for its admission. A program that exits gives up then.
+    #[doc(hidden)]
+    pub fn joiner_patience(&self) -> Duration {
+        self.join_timeout.min(Duration::from_secs(10))
+    }
+
     /// The members that `quorum` names.
     #[doc(hidden)]
     pub fn seats(&self) -> impl Iterator<Item = NodeName> + '_ {

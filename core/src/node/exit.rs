@@ -16,7 +16,6 @@ use bruit_os::{process_exit, spawn};
 use bruit_proto::engine::Engine;
 use bruit_proto::executor::exiting::{self, Unconfirmed};
 use bruit_proto::executor::{self, Host, SessionLock};
-use bruit_proto::membership::name_conflict::joiner_patience;
 use bruit_proto::session::{Home, Replicated, Session};
 
 /// The longest waits of a flush for other members, and of the exit for all flushes with their joins. Neither is derived.
@@ -101,7 +100,7 @@ impl Shared {
 /// Waits for the first join, if in-memory writes depend on it. It takes seconds after a predecessor has ended without `leave`,
 /// because the seed first probes the name's holder.
 fn await_join(member: &Member<'_>) {
-    let until = Clock::now() + joiner_patience(&member.0.config.lock());
+    let until = Clock::now() + member.0.config.lock().joiner_patience();
     let is_at_stake = |session: &mut Session<dyn Replicated>| session.home() == Home::Memory && session.has_written();
     if executor::all(member).iter().any(|open| open.session(is_at_stake)) {
         let is_joining = |engine: &mut Engine| engine.is_staying() && engine.live() == 1 && !engine.has_first_view();

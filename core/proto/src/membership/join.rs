@@ -650,7 +650,7 @@ impl Contacts {
         call.again = now + cx.config.probe_timeout * call.tries.min(2);
         if matches!(call.stage, Stage::Join { .. }) {
             // A seed that checks this name's holder answers only the next JOIN after its decision.
-            call.again = call.again.min(now + super::name_conflict::joiner_patience(cx.config) / 5);
+            call.again = call.again.min(now + cx.config.joiner_patience() / 5);
         }
         // Every second attempt uses a stream, in case datagrams are dropped. After records were lost, the first one
         // does.

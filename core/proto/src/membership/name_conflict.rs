@@ -14,15 +14,10 @@ use crate::time::{Duration, Instant};
 /// The maximum number of open conflicts. Further joiners must retry.
 pub const CONFLICTS_MAX: usize = 64;
 
-/// How long a joiner can be expected to wait for its admission. A program that exits gives up then.
-pub fn joiner_patience(config: &Config) -> Duration {
-    config.join_timeout.min(Duration::from_secs(10))
-}
-
 /// How long a name's holder has to answer a joiner's claim, if a failed probe now takes `probe`. Local health extends that time, but
 /// only while the joiner still waits: a seed without relays worsens its own health with each predecessor that it probes in vain.
 pub fn holder_patience(config: &Config, probe: Duration) -> Duration {
-    probe.min(joiner_patience(config) / 2).max(config.probe_timeout + config.probe_indirect_timeout)
+    probe.min(config.joiner_patience() / 2).max(config.probe_timeout + config.probe_indirect_timeout)
 }
 
 #[derive(Debug, Default)]

@@ -4,7 +4,6 @@ use core::time::Duration;
 
 use bruit_proto::config::{Config, Membership};
 use bruit_proto::error::Code;
-use bruit_proto::membership::name_conflict::joiner_patience;
 use bruit_proto::outbox::Completion;
 use bruit_proto::view::EventKind;
 use bruit_sim::world::address;
@@ -169,7 +168,7 @@ fn short_runs_under_one_name_are_admitted_while_they_still_wait() {
         config.seeds = vec![world.address(seed).to_string()];
         for run in 0..20 {
             let job = world.add("job", config.clone());
-            let admitted = world.run_until(joiner_patience(&config), |w| w.engine(job).live() == 2);
+            let admitted = world.run_until(config.joiner_patience(), |w| w.engine(job).live() == 2);
             assert!(admitted.is_some(), "{profile}, {timeout}, run {run}, silent: {is_silent}");
             if is_silent {
                 world.part(&[job], &[seed]);
