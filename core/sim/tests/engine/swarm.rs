@@ -62,6 +62,12 @@ fn a_member_that_is_about_to_leave_does_not_count_as_healed() {
     assert_eq!(run_with(&Plan::draw(200_001_575), None).violation.map(|v| v.to_string()), None);
 }
 
+/// A namesake replaced a member that was cut off, and the others dropped the receipts that they owed it. It then got its name back.
+#[test]
+fn a_member_that_regains_its_name_gets_its_receipts() {
+    assert_eq!(run(&Plan::draw(64_002_529)).violation.map(|v| v.to_string()), None);
+}
+
 /// With `transport = tcp`, a newcomer asked a crashed replica again after each refused connection, thousands of times a second.
 #[test]
 #[ignore = "slow"]

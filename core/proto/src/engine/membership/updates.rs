@@ -203,8 +203,8 @@ impl Engine {
         if before.as_ref().is_some_and(|member| member.state < MemberState::Dead) {
             self.note_departure(peer);
         }
+        // Its receipts stay until they expire: the old run may be alive, and get its name back.
         self.messaging.lanes.forget(old);
-        self.messaging.queries.receipts.forget(old);
         self.detection.probe.reliability.forget(old);
         self.dissemination.pulls.remove(&peer);
         self.change(peer, |e| e.begin(&record, now.mono));

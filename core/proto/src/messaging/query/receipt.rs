@@ -101,13 +101,6 @@ impl Receipts {
         }
     }
 
-    /// Drops the receipts for a run that has ended.
-    pub fn forget(&mut self, run: RunId) {
-        for (at, receipt) in self.all_for(run).collect::<Vec<_>>() {
-            self.remove(at, receipt);
-        }
-    }
-
     /// The pending receipts for that run, and when each is due.
     fn all_for(&self, run: RunId) -> impl Iterator<Item = (Instant, Receipt)> {
         let pending = self.of.range((run, 0)..=(run, u64::MAX));
@@ -175,14 +168,11 @@ mod tests {
     }
 
     #[test]
-    fn a_receipt_leaves_once_and_none_goes_to_a_run_that_is_over() {
+    fn a_receipt_leaves_once() {
         let mut receipts = Receipts::default();
-        for (to, id) in [(1, 1), (1, 2), (2, 1)] {
-            assert!(planned(&mut receipts, 2, to, id, Duration::ZERO));
-        }
+        assert!(planned(&mut receipts, 2, 2, 1, Duration::ZERO));
         assert!(!planned(&mut receipts, 2, 2, 1, Duration::ZERO), "it is planned already");
         receipts.refuse(run(2), 1, 19);
-        receipts.forget(run(1));
         let at = receipts.deadline().unwrap();
         assert_eq!(receipts.on_deadline(at), Some(Receipt { to: run(2), id: 1, status: 19, tries: 0 }));
         assert!(receipts.on_deadline(at).is_none() && receipts.is_empty() && receipts.due.is_empty());
