@@ -41,6 +41,14 @@ impl Claims {
         self.highest.iter().any(|&fence| fence > 0)
     }
 
+    /// The number of members whose current run has made a claim and not released it.
+    pub fn claimants(&self, world: &World) -> usize {
+        self.made
+            .iter()
+            .filter(|&(&i, (run, made))| world.is_up(i) && world.run_id(i) == *run && !made.is_empty())
+            .count()
+    }
+
     /// Claims a lock, and gives back what the member has held for long enough.
     pub fn claim(&mut self, world: &mut World, i: NodeIndex, hold: Duration) {
         let (now, run) = (world.now().mono, world.run_id(i));

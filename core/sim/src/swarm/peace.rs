@@ -201,16 +201,12 @@ impl Swarm<'_> {
         // With partial membership each neighbour is probed, and some change. Seeds are called although all is well.
         let links = config.active_view as f64 * 6.0 * PEACE.as_secs_f64() / config.probe_interval.as_secs_f64();
         let a_node = a_node + if self.plan.is_partial() { links + 4.0 * each(config.heal_interval) } else { 0.0 };
-        // The voters speak to each other, and holders renew their sessions.
-        let agreement = 12.0 * PEACE.as_secs_f64() / config.quorum_heartbeat.as_secs_f64();
-        // A renewal is a question, an answer, and what the voters say to each other. Members that wait for a lock renew every fifth
-        // heartbeat.
-        let renewal = if self.claims.is_any_granted() { config.quorum_heartbeat * 5 } else { config.quorum_lease };
-        let agreement = if config.quorum.is_empty() {
-            0.0
-        } else {
-            agreement + n as f64 * (10.0 * each(config.quorum_lease)).max(6.0 * each(renewal))
-        };
+        let voters = 12.0 * PEACE.as_secs_f64() / config.quorum_heartbeat.as_secs_f64();
+        // A member with a claim renews four times per lease, and at least every fifth heartbeat while it waits. A renewal is a request,
+        // a reply, and a round trip from the leader to each of its two followers. Members without claims send nothing.
+        let interval = (config.quorum_lease / 4).min(config.quorum_heartbeat * 5);
+        let renewals = self.claims.claimants(&self.world) as f64 * 6.0 * each(interval);
+        let agreement = if config.quorum.is_empty() { 0.0 } else { voters + renewals };
         (a_node * n as f64 + agreement) as u64
     }
 }

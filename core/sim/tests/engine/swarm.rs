@@ -68,6 +68,13 @@ fn a_member_that_regains_its_name_gets_its_receipts() {
     assert_eq!(run(&Plan::draw(64_002_529)).violation.map(|v| v.to_string()), None);
 }
 
+/// With `profile = wan` and a lease of 2 s, the lease rather than the heartbeat sets the rate of renewals.
+#[test]
+#[ignore = "slow"]
+fn many_claims_with_a_short_lease_cost_only_their_renewals() {
+    assert_eq!(run(&Plan::draw(65_003_557)).violation.map(|v| v.to_string()), None);
+}
+
 /// With `transport = tcp`, a newcomer asked a crashed replica again after each refused connection, thousands of times a second.
 #[test]
 #[ignore = "slow"]
