@@ -194,6 +194,27 @@ def test_damaged_metadata_is_rebuilt(tmp_path, caplog):
         until(lambda: "metadata was damaged" in caplog.text)
 
 
+def test_an_outdated_index_brings_no_expired_event_back(bruit_cluster, tmp_path):
+    nodes = bruit_cluster(2)
+    options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path, "keep_events": 3}
+    busy, quiet = (node.log("orders") for node in nodes)
+
+    def topics():
+        return [event.topic for event in node.log("orders").read(timeout=30)]
+
+    with bruit.Node("b", **options) as node:
+        assert topics() == []
+        for count in 12, 40:
+            quiet.append(b"", topic="expired").wait(2, timeout=30)
+            busy.append_all([(str(number), bytes(100_000)) for number in range(count)])
+            until(lambda last=str(count - 1): last in topics() and node.stats()["event_log_records"] < 12, 30)
+    (values,) = tmp_path.glob("log-*/values")
+    # The file has two copies of each value.
+    os.truncate(values, len(values.read_bytes().rsplit(b"index", 2)[0]))
+    with bruit.Node("b", **options) as node:
+        assert topics() == ["37", "38", "39"]
+
+
 @pytest.mark.unix("setrlimit")
 @pytest.mark.parametrize("written", [0, 4], ids=["nothing written", "a part written"])
 def test_an_append_without_a_free_descriptor_fails_alone(script, tmp_path, written):

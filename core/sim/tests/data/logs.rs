@@ -4,6 +4,7 @@ mod batches;
 mod cluster;
 mod interleaving;
 mod messages;
+mod metadata;
 mod readers;
 
 use std::cmp::Ordering;

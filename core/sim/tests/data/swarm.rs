@@ -485,6 +485,13 @@ fn a_log_that_loses_its_floor_stays_causal() {
     assert_passes(&Plan::draw(42_002_212));
 }
 
+/// The same, but the damage brought back the index from before the last cut.
+#[test]
+#[ignore = "slow"]
+fn a_log_with_an_outdated_index_stays_causal() {
+    assert_passes(&Plan::draw(66_003_646));
+}
+
 /// A replica with a short retention answered first, and its events did not name their predecessors.
 #[test]
 #[ignore = "slow"]

@@ -31,9 +31,9 @@ pub fn settings(id: u64) -> Settings {
 }
 
 /// A log with its store. Its broadcasts reach nobody unless the test passes them on.
-struct Replica {
-    log: Log,
-    store: Arc<FaultyStore>,
+pub struct Replica<S = FaultyStore> {
+    pub log: Log,
+    pub store: Arc<S>,
     /// The events that an observer was told of, and the member that each came from.
     observed: Vec<(Dot, Option<NodeName>)>,
     /// It does not know withheld events.
@@ -41,17 +41,24 @@ struct Replica {
 }
 
 impl Replica {
-    fn new(id: u64) -> Replica {
+    pub fn new(id: u64) -> Replica {
         Replica::open(id, Rules::default(), Arc::default())
     }
 
     fn open(id: u64, rules: Rules, store: Arc<FaultyStore>) -> Replica {
-        let log = Log::open_under(rules, settings(id), &*store, id << 40, id).unwrap();
+        Replica::with(settings(id), rules, store)
+    }
+}
+
+impl<S: Store> Replica<S> {
+    pub fn with(settings: Settings, rules: Rules, store: Arc<S>) -> Self {
+        let id = settings.writer.get();
+        let log = Log::open_under(rules, settings, &*store, id << 40, id).unwrap();
         Replica { log, store, observed: Vec::new(), is_old: false }
     }
 
     /// Makes a call, and does the storage work that follows from it.
-    fn call(&mut self, now: Now, call: impl FnOnce(&mut Log, &mut Outcome)) -> Output {
+    pub fn call(&mut self, now: Now, call: impl FnOnce(&mut Log, &mut Outcome)) -> Output {
         let mut out = Outcome::default();
         call(&mut self.log, &mut out);
         while let Some(batch) = self.log.next_batch() {
@@ -70,7 +77,7 @@ impl Replica {
     }
 
     /// Appends a batch. Returns its broadcasts, as the only peer would get them.
-    fn append(&mut self, topics: &[&str]) -> Vec<Vec<u8>> {
+    pub fn append(&mut self, topics: &[&str]) -> Vec<Vec<u8>> {
         let events: Vec<(&str, &[u8])> = topics.iter().map(|&topic| (topic, &[7; 16][..])).collect();
         self.call(START, |log, _| _ = log.append_all(START.wall, &events));
         let next = || {
@@ -87,7 +94,7 @@ impl Replica {
     }
 }
 
-impl Party for Replica {
+impl<S: Store> Party for Replica<S> {
     fn id(&self) -> u64 {
         self.log.writer().get()
     }
