@@ -254,7 +254,7 @@ def test_a_program_that_ends_with_readers_and_handlers_ends_well(script):
         orders = node.log("orders")
         seen = threading.Event()
         orders.on_event(lambda event: seen.set())
-        threading.Thread(target=lambda: list(orders.follow()), daemon=True).start()
+        threading.Thread(target=list, args=[orders.follow()], daemon=True).start()
         orders.append(b"1")
         print(seen.wait(20))
     """
