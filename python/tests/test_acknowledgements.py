@@ -394,7 +394,7 @@ def test_a_log_that_has_lost_its_replica_set_is_no_majority_by_itself(lost, caus
             write_to_log(other).wait(1, timeout=20)
             write_to_log(node).wait(1, timeout=20)
             node.stop()
-    for name in lost:
+    for name in "values.backup", *lost:
         (path,) = tmp_path.glob(f"log-*/{name}")
         path.unlink()
     with alone("first", data_dir=tmp_path, **OPTIONS) as node:

@@ -321,7 +321,8 @@ def test_a_missing_segment_file_is_not_taken_for_compaction(bruit_cluster, tmp_p
     sorted(tmp_path.glob("log-*/segment-*"))[0].unlink()
     if not keep:
         # Earlier releases keep no values for a log of this size.
-        next(tmp_path.glob("log-*/values*")).unlink()
+        for values in list(tmp_path.glob("log-*/values*")):
+            values.unlink()
     nodes = bruit_cluster(1)
     with bruit.Node("b", seeds=nodes.seeds(), data_dir=tmp_path, **nodes.options) as node:
         ours = node.log("orders", **keep)

@@ -82,7 +82,8 @@ def test_last_gets_a_gap_only_if_it_reaches_a_lost_head(tmp_path):
         for at in range(0, 600, 10):
             log.append_all([("", b"%3000d" % i) for i in range(at, at + 10)])
         until(lambda: 0 < node.stats()["event_log_records"] < 200, 30)
-    next(tmp_path.glob("log*/values")).unlink()
+    for values in list(tmp_path.glob("log*/values*")):
+        values.unlink()
     with alone("n0", data_dir=tmp_path) as node:
         assert read(node.log("log"), last=5) == list(range(595, 600))
         assert next(node.log("log").read(last=600, timeout=60)).missing

@@ -194,13 +194,19 @@ def test_damaged_metadata_is_rebuilt(tmp_path, caplog):
         until(lambda: "metadata was damaged" in caplog.text)
 
 
-def test_an_outdated_index_brings_no_expired_event_back(bruit_cluster, tmp_path):
+@pytest.mark.parametrize("damage", ["last index", "all values", "backup, then all values"])
+def test_damaged_metadata_brings_no_expired_event_back(bruit_cluster, tmp_path, caplog, damage):
     nodes = bruit_cluster(2)
     options = {**nodes.options, "seeds": nodes.seeds(), "data_dir": tmp_path, "keep_events": 3}
     busy, quiet = (node.log("orders") for node in nodes)
 
     def topics():
         return [event.topic for event in node.log("orders").read(timeout=30)]
+
+    def check_reopened():
+        with bruit.Node("b", **options) as node:
+            events = [(event.topic, event.missing) for event in node.log("orders").read(timeout=30)]
+            assert events == [("37", 0), ("38", 0), ("39", 0)]
 
     with bruit.Node("b", **options) as node:
         assert topics() == []
@@ -209,10 +215,33 @@ def test_an_outdated_index_brings_no_expired_event_back(bruit_cluster, tmp_path)
             busy.append_all([(str(number), bytes(100_000)) for number in range(count)])
             until(lambda last=str(count - 1): last in topics() and node.stats()["event_log_records"] < 12, 30)
     (values,) = tmp_path.glob("log-*/values")
+    if damage.startswith("backup"):
+        values.with_suffix(".backup").unlink()
+        check_reopened()
     # The file has two copies of each value.
-    os.truncate(values, len(values.read_bytes().rsplit(b"index", 2)[0]))
-    with bruit.Node("b", **options) as node:
-        assert topics() == ["37", "38", "39"]
+    os.truncate(values, len(values.read_bytes().rsplit(b"index", 2)[0]) if damage == "last index" else 0)
+    check_reopened()
+    until(lambda: "metadata was damaged" in caplog.text)
+    check_reopened()
+
+
+@pytest.mark.parametrize("damage", ["deleted", "truncated", "older copy"])
+def test_a_named_reader_keeps_its_position_and_its_gap_after_damage_to_the_metadata(tmp_path, damage):
+    with alone("a", data_dir=tmp_path, keep_events=10) as node:
+        orders = node.log("orders")
+        orders.append_all([("", b"read")] * 5)
+        (values,) = tmp_path.glob("log-*/values")
+        older = values.read_bytes()
+        with orders.follow("billing") as reader:
+            for _ in range(5):
+                reader.next(20).done()
+        orders.append_all([("", b"unread")] * 55)
+    if damage == "deleted":
+        values.unlink()
+    else:
+        values.write_bytes(older[:48] if damage == "truncated" else older)
+    with alone("a", data_dir=tmp_path, keep_events=10) as node:
+        assert node.log("orders").follow("billing").next(20).missing == 45
 
 
 @pytest.mark.unix("setrlimit")

@@ -153,6 +153,11 @@ impl Disk {
         self.content().error = Some(changes);
     }
 
+    /// Whether that error has occurred.
+    pub fn has_failed(&self) -> bool {
+        self.content().error.is_none()
+    }
+
     /// One in `of` syncs does nothing, and says that all went well.
     pub fn lie(&self, of: u64) {
         self.content().lies = Some(of);

@@ -149,7 +149,8 @@ pub(super) fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actio
     let Storage { name, store, page, .. } = log.storage();
     let mut jobs = VecDeque::from(core::mem::take(&mut actions.jobs));
     while let Some(job) = jobs.pop_front() {
-        let holes = if matches!(job, Job::KeepIndex(_)) { store_holes(log) } else { Ok(()) };
+        let holes =
+            if matches!(job, Job::KeepIndex(_) | Job::Cut { before: 0, .. }) { store_holes(log) } else { Ok(()) };
         match holes.and_then(|()| job.run(log.id(), *page, &**store)) {
             Ok(done) => log.lock(|log| log.on_job_done(host.now(), done, &mut actions)),
             // The store of a closed log refuses changes.

@@ -344,8 +344,10 @@ pub fn open_log(
         }
     };
     let label = format!("log {name:?}");
-    if storage.store.salvage_values(PLACES).map_err(unreadable)? {
-        host.warn(format!("{label}: its metadata was damaged, and is rebuilt; named readers may get events again"));
+    let was_damaged = storage.store.salvage_values(PLACES).map_err(unreadable)?;
+    if was_damaged {
+        let effect = "named readers and groups may get events again, or start as new ones";
+        host.warn(format!("{label}: its metadata was damaged, and is rebuilt; {effect}"));
     }
     // Far above the numbers of a total order, and with room for the jumps of later openings.
     let first = at >> 2 | 1 << 62;
@@ -356,7 +358,9 @@ pub fn open_log(
     log.peers.acks.replicas.rules = tuning.enrollment_rules;
     log.peers.acks.replicas.store_key = store_names::key(&store_names::log_directory(name));
     let stored = match (storage.store.get(REPLICA_SET).map_err(unreadable)?, &storage.files) {
-        (None, Some(files)) => read_backup(&**files).map_err(unreadable)?,
+        (stored, Some(files)) if was_damaged || stored.is_none() => {
+            read_backup(&**files).map_err(unreadable)?.or(stored)
+        }
         (stored, _) => stored,
     };
     if !log.resume_replica_set(&stored.unwrap_or_default()) {

@@ -745,7 +745,8 @@ impl Log {
     fn start_after(&mut self, missing: &[(Dot, u64)], out: &mut Outcome) {
         let floor = &mut VersionVector::default();
         missing.iter().for_each(|&(first, seq)| floor.raise(Dot { seq, ..first }));
-        out.jobs.push(Job::KeepIndex(self.index.start_at(floor)));
+        // This cut deletes nothing, but it lets the store protect the floor from damage.
+        out.jobs.push(Job::Cut { before: 0, index: self.index.start_at(floor) });
         missing.iter().for_each(|&(first, last)| self.peers.acks.holes.add_gap(first, last));
         self.taken.join(floor);
         self.stored.join(floor);

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use super::index::Index;
 use super::mutants::{Mutant, Rules};
-use super::positions::Positions;
 use super::record::Record;
 use super::store::{Found, Store, StoreError, Stored};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
@@ -141,53 +140,6 @@ pub(super) fn may_need_tail(
     })?;
     let may_be_in_hole = |dot: Dot| !known.covers(dot) && last_positions.get(&dot.writer).copied() < after_hole;
     Ok(index.with_stale(checkpoint).dots().any(may_be_in_hole))
-}
-
-/// The floor that retention had reached, if the records show it. Damage to the values can bring back an index from before the last
-/// cut. But unless there is a hole, whatever is named and not retained has expired. `until`: where the committed records end.
-pub(super) fn derive_floor(
-    store: &dyn Store,
-    positions: &Positions,
-    checkpoint: &Mark,
-    until: u64,
-) -> Stored<Option<VersionVector>> {
-    let start = positions.start();
-    if start == 0 || positions.is_compacted || !store.can_refill() {
-        return Ok(None);
-    }
-    let (mut named, mut retained) = (VersionVector::default(), SortedMap::<Writer, u64>::new());
-    if checkpoint.position <= store.range().end && !positions.has_lost_until(checkpoint) {
-        checkpoint.dots().for_each(|dot| named.raise(dot));
-    }
-    let mut unseen = positions.slots(start..until).into_iter().flatten().peekable();
-    // A predecessor can also be absent because another member has compacted it, or because a hole after the checkpoint looks like a jump.
-    let (mut has_predecessors, mut next) = (positions.is_dense, start.max(checkpoint.position));
-    store.read(0, &mut |position, found| {
-        let Found::Record(bytes) = found else { return position < start };
-        has_predecessors &= position <= next;
-        next = next.max(position + 1);
-        let runs = match Record::read(bytes) {
-            _ if position >= until => return false,
-            Ok(Record::Event(event) | Record::Withheld(event)) => {
-                event.seen.iter().filter(|_| has_predecessors).for_each(|&dot| named.raise(dot));
-                Vec::from([(event.dot, event.dot.seq)])
-            }
-            Ok(Record::Gap(runs) | Record::Removed(runs)) => runs,
-            _ => Vec::new(),
-        };
-        for (first, last) in runs {
-            named.raise(Dot { seq: last, ..first });
-            if position >= start {
-                let expired = if has_predecessors { first.seq.saturating_sub(1) } else { 0 };
-                let floor = retained.entry(first.writer).or_insert(expired);
-                *floor = first.seq.saturating_sub(1).min(*floor);
-            }
-        }
-        unseen.next_if_eq(&position);
-        true
-    })?;
-    retained.into_iter().for_each(|(writer, seq)| named.set(Dot { writer, seq }));
-    Ok(unseen.peek().is_none().then_some(named))
 }
 
 /// Records that the append of these events at `position` has failed. Returns the error, with what became of them.

@@ -87,7 +87,7 @@ pub trait Store: Send + Sync {
     /// Returns the value of a name, or `None` if it has none.
     fn get(&self, name: &str) -> Stored<Option<Vec<u8>>>;
 
-    /// Deletes the values that damage may have left outdated, except those whose name has this prefix. Returns whether there was damage.
+    /// After damage, resets the values to a consistent earlier state, except those whose name has this prefix. Returns whether there was damage.
     #[doc(hidden)]
     fn salvage_values(&self, _prefix: &str) -> Stored<bool> {
         Ok(false)

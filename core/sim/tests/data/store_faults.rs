@@ -244,8 +244,11 @@ fn after_an_error_of_the_disk_nothing_is_added_and_nothing_acknowledged_is_lost(
         for _ in 0..5 {
             let store = open(&disk).unwrap();
             model.compare(&store);
-            disk.fail_after(rng.below(100));
             while model.interrupted.is_none() {
+                // Again if the error has hit the backup of the values, which the store retries by itself.
+                if disk.has_failed() {
+                    disk.fail_after(rng.below(100));
+                }
                 let call = draw(&mut rng, &model);
                 if matches!(call, Call::Remove(_)) {
                     // One that has failed may be undone by the next loss of power.
@@ -265,7 +268,6 @@ fn after_an_error_of_the_disk_nothing_is_added_and_nothing_acknowledged_is_lost(
                             Ok(()) => {
                                 assert!(matches!(call, Call::Set(..) | Call::Cut(_)));
                                 model.apply(call, &store);
-                                disk.fail_after(rng.below(100));
                                 continue;
                             }
                         }

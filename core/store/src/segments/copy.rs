@@ -16,7 +16,7 @@ use super::format::{FILE_HEAD, Opened};
 use super::frozen::Frozen;
 use super::listing::{ATTEMPTS, Listing, too_busy};
 use super::walk::Item;
-use super::{open, patches, segment, values};
+use super::{backup, open, patches, segment, values};
 use crate::directory::failed;
 use bruit_proto::log::store::Stored;
 
@@ -36,9 +36,9 @@ pub fn copy(from: &Path, to: &Path) -> Stored<()> {
     Err(too_busy(from))
 }
 
-/// Whether [`copy`] is responsible for the file of this name.
+/// Whether [`copy`] is responsible for the file of this name. It omits the backup of the values, which the next opening writes.
 pub fn covers(name: &str) -> bool {
-    name == values::NAME
+    [values::NAME, backup::NAME].contains(&name)
         || segment::parse_name(name).is_some()
         || patches::parse_name(name).is_some()
         || open::is_half_made(name)

@@ -14,7 +14,7 @@
 //! | `segment` | reads a file and rewrites individual records |
 //! | `patches` | records that replace lost ones |
 //! | `reading` | merges segments and patches for a reader |
-//! | `values` | small values by name |
+//! | `values`, `backup` | small values by name, and their second copy |
 //! | `frozen`, `listing` | read-only access to a store that is in use |
 //! | `audit` | verifies such a store |
 //! | `copy` | copies it |
@@ -24,6 +24,7 @@
 mod appender;
 #[doc(hidden)]
 pub mod audit;
+mod backup;
 mod blocks;
 #[doc(hidden)]
 pub mod copy;
@@ -432,6 +433,7 @@ impl Store for Segments {
             // The first write to the last segment may have failed. Then only the one before it says where the store ends.
             writing.check()?;
         }
+        self.values.back_up();
         self.remove_segments(before)?;
         self.find_first()?;
         let range = self.range();
@@ -446,6 +448,7 @@ impl Store for Segments {
 
     fn remove(&self, positions: &[u64]) -> Stored<()> {
         let mut writing = self.writing.lock();
+        self.values.back_up();
         let positions: BTreeSet<u64> = positions.iter().copied().collect();
         let patches = std::iter::successors(self.patches.next(0), |patch| self.patches.next(patch.end));
         let patches = Vec::from_iter(patches.filter(|patch| positions.range(patch.clone()).next().is_some()));

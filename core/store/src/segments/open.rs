@@ -45,7 +45,7 @@ pub(super) fn open(files: &Arc<dyn Files>) -> Stored<Found> {
         files.remove(name)?;
     }
     let of_values = listed.iter().find(|file| file.segment.is_none()).and_then(|file| file.head);
-    let values = Values::open(files.clone(), salt, of_values)?;
+    let values = Values::open(files.clone(), salt, of_values, &names)?;
 
     listed.retain(|file| file.segment.is_some());
     sort_by_key(&mut listed, |file| file.segment);

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 
 use super::appender::Tail;
+use super::backup::{self, Backup};
 use super::format::{self, FILE_HEAD, FileHead, Link};
+use super::segment;
 use super::walk::{Item, Walk};
 use bruit_os::lock::Mutex;
 use bruit_proto::log::store::{StoreError, Stored};
@@ -15,7 +17,7 @@ use bruit_proto::sorted::{SortedMap, SortedSet, sort};
 use bruit_proto::storage::files::Files;
 
 pub(super) const NAME: &str = "values";
-const HALF_MADE: &str = "values.new";
+pub(super) const HALF_MADE: &str = "values.new";
 
 /// The length of the file: at least this, and this many times what is in it.
 const LEAST: u64 = 16 << 10;
@@ -33,11 +35,17 @@ pub(super) struct Values {
     /// `None` once the store is closed.
     writing: Mutex<Option<Writing>>,
     known: Mutex<Known>,
+    /// The opening has found the file outdated or absent.
+    was_lost: bool,
 }
 
 struct Writing {
     tail: Tail,
     failure: Option<StoreError>,
+    /// Where the file ended at the last backup.
+    backed_up: Option<u64>,
+    /// The next change writes a backup.
+    is_backup_due: bool,
 }
 
 #[derive(Clone, Default)]
@@ -49,18 +57,15 @@ struct Known {
 }
 
 impl Values {
-    /// `head` is missing if it is damaged, or if there is no file yet.
-    pub fn open(files: Arc<dyn Files>, salt: u32, head: Option<FileHead>) -> Stored<Values> {
+    /// `head` is missing if it is damaged, or if there is no file yet. `names`: the files of the store.
+    pub fn open(files: Arc<dyn Files>, salt: u32, head: Option<FileHead>, names: &[String]) -> Stored<Values> {
         let mut known = Known::default();
         let recovered = match files.open(NAME)? {
             Some(file) => Tail::recover(file, salt, head)?,
             None => None,
         };
-        let create = |end, known: &mut Known| {
-            let tail = write_all(&*files, salt, end, known)?;
-            files.rename(HALF_MADE, NAME).map(|()| tail)
-        };
-        let tail = match recovered {
+        let mut was_lost = recovered.is_none() && names.iter().any(|name| segment::parse_name(name).is_some());
+        let (mut end, mut intact) = match recovered {
             Some((tail, found, _)) => {
                 let walk = Walk {
                     file: &*tail.file,
@@ -89,24 +94,35 @@ impl Values {
                 })?;
                 let both = unreadable.iter().rfind(|&position| unreadable.contains(&(position ^ 1)));
                 known.damage = known.damage.max(both.copied());
-                if unreadable.is_empty() && tail.end.position % 2 == 0 {
-                    tail
-                } else {
-                    let end = tail.end;
-                    drop(tail);
-                    create(end, &mut known)?
-                }
+                (tail.end, Some(tail).filter(|tail| unreadable.is_empty() && tail.end.position % 2 == 0))
             }
-            None => create(Link::START, &mut known)?,
+            None => (Link::START, None),
         };
-        Ok(Values { files, salt, writing: Mutex::new(Some(Writing { tail, failure: None })), known: Mutex::new(known) })
+        // An audit's view does not list the backup, which may be newer than the files that it has pinned.
+        let is_listed = names.iter().any(|name| name == backup::NAME);
+        let backup = is_listed.then(|| Backup::read(&*files, salt).ok()?).flatten();
+        let backed_up = backup.as_ref().map(|backup| backup.end.position);
+        let is_outdated = Some(end.position) < backed_up || Some(end.position) == backed_up && known.damage.is_some();
+        if let Some(backup) = backup.filter(|_| is_outdated) {
+            (known, end, intact, was_lost) = (Known::from(&backup), backup.end, None, true);
+        }
+        let is_backup_due = !known.values.is_empty() && (backed_up.is_none() || intact.is_none());
+        let tail = match intact {
+            Some(tail) => tail,
+            None => {
+                let tail = write_all(&*files, salt, end, &mut known)?;
+                files.rename(HALF_MADE, NAME).map(|()| tail)?
+            }
+        };
+        let writing = Mutex::new(Some(Writing { tail, failure: None, backed_up, is_backup_due }));
+        Ok(Values { files, salt, writing, known: Mutex::new(known), was_lost })
     }
 
     pub fn set(&self, values: &[(&str, &[u8])]) -> Stored<()> {
         let Some((name, _)) = values.first() else { return Ok(()) };
         let mut writing = self.writing.lock();
         let writing = writing.as_mut().ok_or_else(|| self.closed())?;
-        let Writing { tail, failure } = writing;
+        let Writing { tail, failure, .. } = writing;
         if let Some(StoreError(failure)) = failure {
             return Err(StoreError(format!("an earlier write has failed ({failure}); {name:?} is unchanged")));
         }
@@ -125,13 +141,33 @@ impl Values {
                 return Err(e);
             }
             apply(&mut self.known.lock());
-            return Ok(());
+        } else {
+            let mut known = self.known.lock().clone();
+            apply(&mut known);
+            self.replace(writing, &mut known)?;
+            *self.known.lock() = known;
         }
-        let mut known = self.known.lock().clone();
-        apply(&mut known);
-        self.replace(writing, &mut known)?;
-        *self.known.lock() = known;
+        if writing.is_backup_due {
+            self.write_backup(writing);
+        }
         Ok(())
+    }
+
+    /// Never fails, because the deletion that follows may be what makes room on a full disk. The next change retries.
+    pub fn back_up(&self) {
+        self.writing.lock().iter_mut().for_each(|writing| self.write_backup(writing));
+    }
+
+    fn write_backup(&self, writing: &mut Writing) {
+        let (end, known) = (writing.tail.end, self.known.lock().clone());
+        if writing.failure.is_some() || known.damage.is_some() || writing.backed_up.unwrap_or(0) == end.position {
+            return;
+        }
+        let values = known.values.iter().filter(|(_, (_, value))| !value.is_empty());
+        let records = values.map(|(name, (_, value))| encode(name, value)).collect::<Stored<_>>();
+        let written = records.and_then(|records| Backup { end, records }.write(&*self.files, self.salt));
+        writing.is_backup_due = written.is_err();
+        writing.backed_up = written.map_or(writing.backed_up, |()| Some(end.position));
     }
 
     pub fn is_intact(&self) -> bool {
@@ -140,7 +176,7 @@ impl Values {
 
     /// Closes the file. The values can still be read.
     pub fn close(&self) {
-        *self.writing.lock() = None;
+        self.writing.lock().take().iter_mut().for_each(|writing| self.write_backup(writing));
     }
 
     fn closed(&self) -> StoreError {
@@ -149,12 +185,21 @@ impl Values {
 
     /// See `Store::salvage_values`.
     pub fn salvage(&self, prefix: &str) -> Stored<bool> {
-        let (mut writing, mut known) = (self.writing.lock(), self.known.lock());
-        let Some(damage) = known.damage else { return Ok(false) };
-        let mut kept = Known { values: known.values.clone(), damage: None };
-        kept.values.retain(|name, (position, _)| *position > damage || name.starts_with(prefix));
-        self.replace(writing.as_mut().ok_or_else(|| self.closed())?, &mut kept)?;
-        *known = kept;
+        let mut writing = self.writing.lock();
+        let Known { values, damage } = self.known.lock().clone();
+        let Some(damage) = damage else { return Ok(self.was_lost) };
+        let writing = writing.as_mut().ok_or_else(|| self.closed())?;
+        // The other values depend on each other, so those of the backup must not be mixed with newer ones.
+        let backup = Backup::read(&*self.files, self.salt).ok().flatten();
+        let mut kept = backup.as_ref().map(Known::from).unwrap_or_default();
+        for (name, (position, value)) in values {
+            if backup.is_none() && position > damage || name.starts_with(prefix) {
+                kept.values.insert(name, (position, value));
+            }
+        }
+        self.replace(writing, &mut kept)?;
+        *self.known.lock() = kept;
+        self.write_backup(writing);
         Ok(true)
     }
 
@@ -182,7 +227,7 @@ impl Values {
             }
             return Err(e);
         }
-        writing.tail = new;
+        (writing.tail, writing.is_backup_due) = (new, true);
         Ok(())
     }
 }
@@ -207,6 +252,14 @@ impl Known {
             Record::Lost => self.damage = Some(position),
             Record::Value(name, value) => _ = self.values.insert(name.into(), (position, value.into())),
         }
+    }
+}
+
+impl From<&Backup> for Known {
+    fn from(backup: &Backup) -> Known {
+        let mut known = Known::default();
+        backup.records.iter().filter_map(|record| decode(record)).for_each(|record| known.take(0, record));
+        known
     }
 }
 

@@ -42,12 +42,6 @@ impl Log {
         let end = store.range().end;
         let until = rollback.first().unwrap_or(end);
         let mut saved = Positions::load(store, &checkpoint, until)?;
-        if let Some(saved) = saved.as_ref().filter(|saved| index.end() <= Some(saved.start()))
-            && let Some(floor) = recovery::derive_floor(store, saved, &checkpoint, until)?
-        {
-            index.cut(saved.start());
-            index.start_at(&floor);
-        }
         let is_all_cut = index.end().is_none() && !index.floor().is_empty() && checkpoint.lacking(index.floor()) == 0;
         saved.iter_mut().filter(|_| is_all_cut && store.range().is_empty()).for_each(|saved| saved.cut_all(end));
         // Damage to the values can erase the floor, or bring back an older one, and yet spare the checkpoint.

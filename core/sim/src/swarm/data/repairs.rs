@@ -36,6 +36,8 @@ impl Trial<'_> {
         let (Some(disk), Some(before)) = (self.machines[i].disk.clone(), self.read_whole(i, None)?) else {
             return Ok(());
         };
+        let mut remembered = None;
+        let known = self.world.event_log(i, self.ids[LOG]).map(|log| log.known().clone()).unwrap_or_default();
         self.stop(i);
         for round in 0..if is_relay { 0 } else { 1 + self.rng.index(3) } {
             // Without its metadata, a copy cannot tell what else it has lost.
@@ -52,6 +54,7 @@ impl Trial<'_> {
             }
             self.note(i, &format!("{name} has damage of kind {how} at {at}"));
             if kind == "/values" {
+                remembered = Some(&known);
                 break;
             }
         }
@@ -61,6 +64,11 @@ impl Trial<'_> {
         self.machines[i].is_damaged = true;
         self.restart(i);
         self.open_all(i)?;
+        if let Some((known, log)) = remembered.zip(self.world.event_log(i, self.ids[LOG]))
+            && let Some(dot) = known.iter().find(|&dot| !log.known().covers(dot))
+        {
+            return Err(format!("after damage to its metadata, n{i} has forgotten {dot:?}"));
+        }
         // Without seeds, the repair may have to wait for minutes.
         if self.plan.retention.truncates() && !(self.plan.has_root && i == 0) {
             self.check_retained(i, before.len())?;
