@@ -244,6 +244,35 @@ def test_a_named_reader_keeps_its_position_and_its_gap_after_damage_to_the_metad
         assert node.log("orders").follow("billing").next(20).missing == 45
 
 
+def test_a_new_reader_survives_a_crash_and_damage_to_the_metadata(script, tmp_path):
+    program = """
+        import pathlib, shutil, sys, threading, time
+        import bruit
+
+        orders = bruit.Node("a", bind="127.0.0.1:0", data_dir=sys.argv[1]).start().log("orders")
+        orders.append(b"skipped")
+        (values,) = pathlib.Path(sys.argv[1]).glob("log-*/values")
+        shutil.copy(values, values.with_suffix(".older"))
+        reader = orders.follow("billing", start="end")
+        orders.append(b"read")
+        reader.next(20).done()
+        while b"billing" not in values.with_suffix(".backup").read_bytes():
+            time.sleep(0.01)
+        orders.append(b"unread")
+        print("stored", flush=True)
+        threading.Event().wait()
+    """
+    writer = script(program, str(tmp_path))
+    writer.expect("stored", 60)
+    writer.process.kill()
+    writer.process.wait()
+    (older,) = tmp_path.glob("log-*/values.older")
+    older.replace(older.with_suffix(""))
+    with alone("a", data_dir=tmp_path) as node:
+        reader = node.log("orders").follow("billing", start="end")
+        assert reader.next(20).data in (b"read", b"unread")
+
+
 @pytest.mark.unix("setrlimit")
 @pytest.mark.parametrize("written", [0, 4], ids=["nothing written", "a part written"])
 def test_an_append_without_a_free_descriptor_fails_alone(script, tmp_path, written):

@@ -346,7 +346,7 @@ pub fn open_log(
     let label = format!("log {name:?}");
     let was_damaged = storage.store.salvage_values(PLACES).map_err(unreadable)?;
     if was_damaged {
-        let effect = "named readers and groups may get events again, or start as new ones";
+        let effect = "named readers and groups may get events again, or start as new ones and miss some";
         host.warn(format!("{label}: its metadata was damaged, and is rebuilt; {effect}"));
     }
     // Far above the numbers of a total order, and with room for the jumps of later openings.

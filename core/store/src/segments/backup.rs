@@ -2,7 +2,7 @@
 //!
 //! If the file `values` loses its end, it looks like an older one. A log would then forget the events that it has deleted since,
 //! and fetch them again after their successors. So the backup is written before records are deleted. It is also written when
-//! `values` is rewritten or closed, which limits how far readers' positions can fall back.
+//! `values` gains a name, is rewritten or is closed, which limits how far readers' positions can fall back.
 
 use super::appender::Tail;
 use super::blocks;

@@ -26,6 +26,9 @@ const SPARE: u64 = 4;
 /// The longest value. All of them are in memory.
 const VALUE_MAX: usize = 16 << 20;
 
+/// Up to this many names, each new one is backed up at once. That takes quadratic time.
+const EAGER_NAMES_MAX: usize = 1024;
+
 /// Stands for records that could not be read any more. No name is so long.
 const LOST: [u8; 2] = [0xff; 2];
 
@@ -122,6 +125,7 @@ impl Values {
         let Some((name, _)) = values.first() else { return Ok(()) };
         let mut writing = self.writing.lock();
         let writing = writing.as_mut().ok_or_else(|| self.closed())?;
+        writing.is_backup_due |= self.known.lock().gains_name(values);
         let Writing { tail, failure, .. } = writing;
         if let Some(StoreError(failure)) = failure {
             return Err(StoreError(format!("an earlier write has failed ({failure}); {name:?} is unchanged")));
@@ -247,6 +251,12 @@ enum Record<'a> {
 }
 
 impl Known {
+    /// A value that the backup lacks could vanish unnoticed, whereas an outdated one only repeats work.
+    fn gains_name(&self, values: &[(&str, &[u8])]) -> bool {
+        let is_absent = |name: &str| self.values.get(name).is_none_or(|(_, value)| value.is_empty());
+        self.values.len() < EAGER_NAMES_MAX && values.iter().any(|(name, value)| !value.is_empty() && is_absent(name))
+    }
+
     fn take(&mut self, position: u64, record: Record<'_>) {
         match record {
             Record::Lost => self.damage = Some(position),
