@@ -208,7 +208,7 @@ impl Program {
     pub fn reach(settings: &Settings) -> Result<Program> {
         let mut failed = None;
         for address in &settings.addresses {
-            match TcpStream::connect_timeout(address, PATIENCE) {
+            match bruit_os::socket::connect(*address, PATIENCE) {
                 Ok(stream) => {
                     let mut program = Program::greet(settings, *address, stream)?;
                     return program.log_in(settings).map(|()| program);

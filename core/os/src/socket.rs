@@ -1,13 +1,16 @@
 //! Stream and multicast sockets, where platforms differ.
 
 use std::io;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
+use socket2::Domain;
 pub use socket2::{Socket, Type};
 
 use crate::sys::net;
 pub use crate::sys::net::{
-    BINDS_TO_GROUPS, CONNECTING, NO_SIGPIPE, NOT_A_SOCKET, claim_tcp_port, is_known_to_block, is_passing, is_shortage,
-    share_multicast_port,
+    BINDS_TO_GROUPS, CONNECTING, NO_SIGPIPE, NOT_A_SOCKET, claim_tcp_port, hasten_refusal, is_known_to_block,
+    is_passing, is_shortage, share_multicast_port,
 };
 
 /// Two connected, non-blocking stream sockets.
@@ -16,6 +19,15 @@ pub fn pair() -> io::Result<(Socket, Socket)> {
     one.set_nonblocking(true)?;
     other.set_nonblocking(true)?;
     Ok((one, other))
+}
+
+/// Like [`TcpStream::connect_timeout`], with [`hasten_refusal`].
+pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    crate::descriptors::fill_standard();
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+    hasten_refusal(&socket, to);
+    socket.connect_timeout(&to.into(), timeout)?;
+    Ok(socket.into())
 }
 
 /// Prepares a connection of any origin for the event loop. Sends with [`NO_SIGPIPE`] then neither wait nor raise a signal.

@@ -36,10 +36,18 @@ pub struct Udp {
     socket: Listed<Socket>,
     /// Whether it sends to IPv4 addresses as ::ffff:a.b.c.d.
     is_v6: bool,
-    /// For an application's socket: the options that were changed, each as level, option and old value.
-    before: Option<Vec<(c_int, c_int, c_int)>>,
+    /// For an application's socket: the options that were changed.
+    changed: Option<Vec<Changed>>,
     reports: Mutex<Reports>,
     has_reports: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Changed {
+    level: c_int,
+    option: c_int,
+    old: c_int,
+    new: c_int,
 }
 
 /// The kernel's reports about earlier datagrams, which wait for the driver.
@@ -99,12 +107,12 @@ impl Udp {
     }
 
     /// The socket also works without the options that a kernel refuses.
-    fn new(socket: Socket, before: Option<Vec<(c_int, c_int, c_int)>>) -> io::Result<Udp> {
+    fn new(socket: Socket, changed: Option<Vec<Changed>>) -> io::Result<Udp> {
         let bound = local(&socket)?;
         net::enable_dont_wait(&socket)?;
         let is_v6 = bound.is_ipv6();
         let (reports, has_reports) = (Mutex::default(), AtomicBool::new(false));
-        let mut udp = Udp { socket: Listed::new(socket), is_v6, before, reports, has_reports };
+        let mut udp = Udp { socket: Listed::new(socket), is_v6, changed, reports, has_reports };
         sys::udp::options(bound, |level, option, value| udp.set(level, option, value));
         if let Some((level, option, value)) = net::LASTING_SOURCE.filter(|_| is_v6) {
             udp.set(level, option, value);
@@ -113,18 +121,24 @@ impl Udp {
     }
 
     pub fn set_recv_buffer(&mut self, size: usize) -> io::Result<()> {
-        if let Some(before) = &mut self.before {
-            let old = self.socket.recv_buffer_size()? / net::BUFFER_SCALE;
-            before.push((net::SOL_SOCKET, net::SO_RCVBUF, old as c_int));
-        }
+        let old = (self.socket.recv_buffer_size()? / net::BUFFER_SCALE) as c_int;
         // Linux reduces a size above its limit. The BSDs refuse it.
         let mut size = size;
         loop {
             match self.socket.set_recv_buffer_size(size) {
                 Err(e) if net::is_shortage(&e) && size > DATAGRAM_MAX => size /= 2,
-                set => return set,
+                set => break set?,
             }
         }
+        if let Some(changed) = &mut self.changed {
+            changed.push(Changed { level: net::SOL_SOCKET, option: net::SO_RCVBUF, old, new: size as c_int });
+        }
+        Ok(())
+    }
+
+    /// Sets an adopted socket's options again. In a hot restart, the old process restores the original ones when it stops.
+    pub fn renew_options(&self) {
+        self.changed.iter().flatten().for_each(|it| net::set_option(&*self.socket, it.level, it.option, it.new));
     }
 
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -141,8 +155,9 @@ impl Udp {
     }
 
     fn set(&mut self, level: c_int, option: c_int, value: c_int) {
-        if let Some(before) = &mut self.before {
-            before.extend(net::get_option(&*self.socket, level, option).map(|old| (level, option, old)));
+        if let Some(changed) = &mut self.changed {
+            let old = net::get_option(&*self.socket, level, option);
+            changed.extend(old.map(|old| Changed { level, option, old, new: value }));
         }
         net::set_option(&*self.socket, level, option, value);
     }
@@ -246,8 +261,8 @@ impl Udp {
 
 impl Drop for Udp {
     fn drop(&mut self) {
-        for (level, option, old) in self.before.take().into_iter().flatten() {
-            net::set_option(&*self.socket, level, option, old);
+        if self.changed.is_some() && self.is_ours() {
+            self.changed.iter().flatten().for_each(|it| net::set_option(&*self.socket, it.level, it.option, it.old));
         }
     }
 }

@@ -4,7 +4,7 @@
 //! includes their addresses.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use domain::base::iana::Rcode;
@@ -197,7 +197,7 @@ fn exchange(
 /// The answer is too long for a datagram. RFC 1035 §4.2.2: two bytes with the length stand before each message.
 fn by_stream(question: &Message<Vec<u8>>, server: SocketAddr) -> io::Result<Message<Vec<u8>>> {
     bruit_os::descriptors::fill_standard();
-    let mut stream = TcpStream::connect_timeout(&server, PATIENCE)?;
+    let mut stream = bruit_os::socket::connect(server, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
     let len = question.as_slice().len() as u16;

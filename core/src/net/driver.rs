@@ -323,7 +323,7 @@ impl<N: Driven> Driver<N> {
     }
 
     /// A program that closes all descriptors above 2 also closes ours. If it opens others with the same numbers, no
-    /// call of ours fails.
+    /// call of ours fails. Likewise, another process can change the options of a shared socket.
     fn look_for_theft(&mut self, now: Instant) {
         if self.is_over() || now.since(self.looked) < LOOK_EVERY {
             return;
@@ -331,8 +331,13 @@ impl<N: Driven> Driver<N> {
         self.looked = now;
         self.is_robbed = !self.channel.poller.is_ours();
         if !self.is_robbed {
-            let robbed = self.nodes.iter().flatten().filter(|io| !io.sockets.is_ours());
-            robbed.for_each(|io| io.node.driver_failed(ROBBED));
+            for io in self.nodes.iter().flatten() {
+                if !io.sockets.is_ours() {
+                    io.node.driver_failed(ROBBED);
+                } else if let Some(udp) = &io.sockets.udp {
+                    udp.renew_options();
+                }
+            }
         }
     }
 

@@ -232,6 +232,13 @@ impl Link {
     /// `None` if no connection waits.
     pub(crate) fn accept(node: usize, listener: &Socket, now: Instant, until: Instant) -> io::Result<Option<Link>> {
         bruit_os::descriptors::fill_standard();
+        // The process that this one replaces in a hot restart makes a shared listener blocking again, at any moment.
+        if socket::is_known_to_block(listener)? {
+            listener.set_nonblocking(true)?;
+        }
+        if !bruit_os::descriptors::wait_readable(listener, std::time::Duration::ZERO).unwrap_or(true) {
+            return Ok(None);
+        }
         let (socket, peer) = match listener.accept() {
             Ok(accepted) => accepted,
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(None),
@@ -345,6 +352,7 @@ pub(crate) fn begin_to_connect(to: SocketAddr) -> io::Result<Socket> {
     bruit_os::descriptors::fill_standard();
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket::prepare(&socket)?;
+    socket::hasten_refusal(&socket, to);
     match socket.connect(&to.into()) {
         Ok(()) => {}
         Err(e) if e.raw_os_error() == Some(socket::CONNECTING) => {}
@@ -423,7 +431,9 @@ impl Lent {
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        let _ = self.0.set_nonblocking(false);
+        if self.0.is_ours() {
+            let _ = self.0.set_nonblocking(false);
+        }
     }
 }
 

@@ -62,6 +62,9 @@ pub fn claim_tcp_port(socket: &Socket) -> io::Result<()> {
     socket.set_reuse_address(true)
 }
 
+/// A refused connection fails at once.
+pub fn hasten_refusal(_socket: &Socket, _to: SocketAddr) {}
+
 /// A UDP port is exclusive by default.
 pub fn claim_udp_port(_socket: &Socket) {}
 

@@ -80,6 +80,25 @@ pub fn claim_tcp_port(_socket: &Socket) -> io::Result<()> {
     Ok(())
 }
 
+/// Call it before `connect`. Windows answers a reset by resending the SYN, so a refusal takes about 2 s. The same count limits the
+/// retransmissions of a lost SYN, so one remains for other machines; the caller dials again if both are lost.
+pub fn hasten_refusal(socket: &Socket, to: SocketAddr) {
+    let limit = |retransmissions: u8| {
+        // TCP_INITIAL_RTO_UNSPECIFIED_RTT keeps the administrator's setting.
+        let parameters = ws::TCP_INITIAL_RTO_PARAMETERS { Rtt: u16::MAX, MaxSynRetransmissions: retransmissions };
+        let (input, len, null) =
+            ((&raw const parameters).cast(), size_of_val(&parameters) as u32, std::ptr::null_mut());
+        // SAFETY: the input has that length, and the call is synchronous and has no output.
+        unsafe {
+            ws::WSAIoctl(handle(socket), ws::SIO_TCP_INITIAL_RTO, input, len, null, 0, &mut 0, null.cast(), None) == 0
+        }
+    };
+    // Older systems refuse the first value. If they refuse both, only the delay remains.
+    if !(to.ip().to_canonical().is_loopback() && limit(ws::TCP_INITIAL_RTO_NO_SYN_RETRANSMISSIONS as u8)) {
+        limit(1);
+    }
+}
+
 /// Otherwise a socket with a more specific address could bind the same port, and take its datagrams.
 pub fn claim_udp_port(socket: &Socket) {
     set_option(socket, SOL_SOCKET, ws::SO_EXCLUSIVEADDRUSE, 1);
