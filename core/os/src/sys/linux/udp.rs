@@ -1,4 +1,4 @@
-//! Batched UDP with sendmmsg(2) and recvmmsg(2).
+//! Batched UDP with sendmmsg(2) and recvmmsg(2), or one datagram per call where a seccomp filter forbids those.
 //!
 //! The kernel provides three diagnostics for free. The socket's error queue holds ICMP errors for earlier datagrams,
 //! each with its destination. `SO_RXQ_OVFL` counts the datagrams dropped by a full receive buffer. `IP_PKTINFO` gives
@@ -7,7 +7,8 @@
 use std::io;
 use std::mem::{self, MaybeUninit};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use libc::c_int;
 use socket2::{SockAddr, Socket};
@@ -70,21 +71,14 @@ pub fn send_batch(
     while at < batch.len() {
         // SAFETY: the heads at..len were written above. Names, parts, sources and packets exist during the call,
         // and are only read.
-        let n = unsafe {
-            libc::sendmmsg(
-                socket.as_raw_fd(),
-                heads[at].as_mut_ptr(),
-                (batch.len() - at) as libc::c_uint,
-                (libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) as _,
-            )
-        };
-        if n > 0 {
-            let done = &batch[at..at + n as usize];
+        let result = unsafe { send_many(socket, heads[at..].as_mut_ptr().cast(), batch.len() - at) };
+        if let Ok(n) = result {
+            let done = &batch[at..at + n];
             sent.datagrams += done.len() as u64;
             sent.bytes += done.iter().map(|p| p.buf.len() as u64).sum::<u64>();
             at += done.len();
             failures = Failures::default();
-        } else if !retry(&io::Error::last_os_error(), &mut failures) {
+        } else if result.is_err_and(|e| !retry(&e, &mut failures)) {
             // SAFETY: this head was written above.
             let head = unsafe { heads[at].assume_init_mut() };
             if head.msg_hdr.msg_controllen == 0 {
@@ -96,6 +90,65 @@ pub fn send_batch(
             failures = Failures::default();
         }
     }
+}
+
+/// # Safety
+/// `heads` points to `count` valid messages, and `count` is not 0.
+unsafe fn send_many(socket: &Socket, heads: *mut libc::mmsghdr, count: usize) -> io::Result<usize> {
+    static IS_FILTERED: AtomicBool = AtomicBool::new(false);
+    let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+    // SAFETY: as promised.
+    let batched = |fd| unsafe { libc::sendmmsg(fd, heads, count as libc::c_uint, flags as _) };
+    unless_filtered(&IS_FILTERED, socket, batched).unwrap_or_else(|| {
+        // SAFETY: as promised.
+        checked(unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const (*heads).msg_hdr, flags) }).map(|_| 1)
+    })
+}
+
+/// # Safety
+/// `heads` points to `count` messages with writable buffers.
+unsafe fn receive_many(socket: &Socket, heads: *mut libc::mmsghdr, count: usize) -> io::Result<usize> {
+    static IS_FILTERED: AtomicBool = AtomicBool::new(false);
+    let (flags, no_timeout) = (libc::MSG_DONTWAIT, std::ptr::null_mut());
+    // SAFETY: as promised.
+    let batched = |fd| unsafe { libc::recvmmsg(fd, heads, count as libc::c_uint, flags as _, no_timeout) };
+    unless_filtered(&IS_FILTERED, socket, batched).unwrap_or_else(|| {
+        for at in 0..count {
+            // SAFETY: as promised.
+            let head = unsafe { &mut *heads.add(at) };
+            // SAFETY: as promised.
+            match checked(unsafe { libc::recvmsg(socket.as_raw_fd(), &mut head.msg_hdr, flags) }) {
+                Ok(len) => head.msg_len = len as libc::c_uint,
+                Err(e) if at == 0 => return Err(e),
+                Err(_) => return Ok(at),
+            }
+        }
+        Ok(count)
+    })
+}
+
+/// Makes a system call, or returns `None` if a filter forbids it. A filter chooses its own error number, so the test is whether an
+/// invalid descriptor fails as it should.
+#[inline]
+fn unless_filtered(
+    is_filtered: &AtomicBool,
+    socket: &Socket,
+    call: impl Fn(RawFd) -> c_int,
+) -> Option<io::Result<usize>> {
+    if is_filtered.load(Relaxed) {
+        return None;
+    }
+    let result = checked(call(socket.as_raw_fd()) as isize);
+    let is_allowed = || checked(call(-1) as isize).is_err_and(|e| e.raw_os_error() == Some(libc::EBADF));
+    if result.as_ref().is_err_and(|e| e.kind() != io::ErrorKind::WouldBlock && !is_allowed()) {
+        is_filtered.store(true, Relaxed);
+        return None;
+    }
+    Some(result)
+}
+
+fn checked(result: isize) -> io::Result<usize> {
+    usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
 /// Sets a datagram's source address.
@@ -216,19 +269,8 @@ impl Reader {
         }
         // SAFETY: the first `asked` heads were written. They point into `self`, `data` and `parts` with the given
         // lengths.
-        let n = unsafe {
-            libc::recvmmsg(
-                socket.as_raw_fd(),
-                heads.as_mut_ptr().cast(),
-                asked as libc::c_uint,
-                libc::MSG_DONTWAIT as _,
-                std::ptr::null_mut(),
-            )
-        };
-        if n < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        for (i, head) in heads.iter().enumerate().take(n as usize) {
+        let n = unsafe { receive_many(socket, heads.as_mut_ptr().cast(), asked) }?;
+        for (i, head) in heads.iter().enumerate().take(n) {
             // SAFETY: this head was written above, and the kernel has filled it.
             let head = unsafe { head.assume_init_ref() };
             let truncated = head.msg_hdr.msg_flags & libc::MSG_TRUNC != 0;
@@ -238,7 +280,7 @@ impl Reader {
                 len: (!truncated).then_some(head.msg_len as usize),
             };
         }
-        Ok(n as usize)
+        Ok(n)
     }
 }
 
