@@ -5,6 +5,8 @@
 //! written. So whoever gets the lock has the kernel's proof that the slot is final.
 
 use std::fs::File;
+use std::marker::PhantomData;
+use std::mem::offset_of;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -37,12 +39,14 @@ struct Table {
 
 /// Each delta is its length in bytes, followed by its words.
 #[repr(C)]
+#[derive(Debug)]
 struct List {
     used: AtomicU64,
     words: [AtomicU64; LIST_WORDS],
 }
 
 #[repr(C)]
+#[derive(Debug)]
 struct Slot {
     key: AtomicU64,
     claimed_at: AtomicU64,
@@ -53,11 +57,22 @@ struct Slot {
 
 #[derive(Debug)]
 struct Claim {
-    address: usize,
-    index: usize,
+    /// The bucket, and the claimed slot's place in it.
+    slots: Mapping<Slot>,
+    way: usize,
+    lists: Option<Mapping<List>>,
     buffers_key: u64,
+}
+
+/// Some elements of the table. Mapping all of it for each collection would exhaust a limited address space.
+#[derive(Debug)]
+struct Mapping<T> {
+    pages: Range<usize>,
+    /// The elements end with `pages`.
+    count: usize,
     /// A forked child has neither the mapping nor the lock.
     process: u32,
+    elements: PhantomData<fn() -> T>,
 }
 
 impl Claim {
@@ -68,35 +83,27 @@ impl Claim {
         Some(claim)
     }
 
-    fn among(slots: Range<usize>, key: u64) -> Option<Claim> {
+    fn among(bucket: Range<usize>, key: u64) -> Option<Claim> {
         let file = open()?;
-        let (protection, size) = (libc::PROT_READ | libc::PROT_WRITE, size_of::<Table>());
-        // SAFETY: a new mapping, of which only allocated parts are accessed.
-        let address =
-            unsafe { libc::mmap(std::ptr::null_mut(), size, protection, libc::MAP_SHARED, file.as_raw_fd(), 0) };
-        if address == libc::MAP_FAILED {
-            return None;
-        }
-        let mut claim =
-            Claim { address: address.expose_provenance(), index: 0, buffers_key: 0, process: std::process::id() };
-        // SAFETY: that mapping. After a failure a child merely keeps the slot locked.
-        unsafe { libc::madvise(address, size, libc::MADV_DONTFORK) };
+        let slots = Mapping::<Slot>::new(&file, bucket.start * size_of::<Slot>(), bucket.len())?;
         let rank =
-            |index| Some((claim.slot(index).key.load(SeqCst) != key, claim.slot(index).claimed_at.load(SeqCst), index));
-        let mut bucket: Vec<_> = slots.map(rank).collect();
-        let best_first = std::iter::from_fn(|| bucket.iter_mut().filter(|way| way.is_some()).min()?.take());
-        let index = best_first.map(|(.., index)| index).find(|&index| try_lock(&file, index))?;
-        if let Some(at) = index.checked_sub(BUFFERED.start) {
-            let size = size_of::<[List; 2]>();
-            allocate(&file, std::mem::offset_of!(Table, lists) + at * size, size)?;
+            |(way, slot): (usize, &Slot)| Some((slot.key.load(SeqCst) != key, slot.claimed_at.load(SeqCst), way));
+        let mut ways: Vec<_> = slots.get().iter().enumerate().map(rank).collect();
+        let best_first = std::iter::from_fn(|| ways.iter_mut().filter(|way| way.is_some()).min()?.take());
+        let way = best_first.map(|(.., way)| way).find(|&way| try_lock(&file, bucket.start + way))?;
+        let mut lists = None;
+        if bucket == BUFFERED {
+            let offset = offset_of!(Table, lists) + way * size_of::<[List; 2]>();
+            allocate(&file, offset, size_of::<[List; 2]>())?;
+            lists = Some(Mapping::new(&file, offset, 2)?);
         }
         drop(file);
         // A sandbox that imitates Linux might release the lock with the descriptor.
-        if try_lock(&open()?, index) {
+        if try_lock(&open()?, bucket.start + way) {
             return None;
         }
-        claim.index = index;
-        let slot = claim.slot(claim.index);
+        let claim = Claim { slots, way, lists, buffers_key: 0 };
+        let slot = claim.slot();
         if slot.key.load(SeqCst) != key {
             claim.lists().iter().for_each(List::clear);
             slot.writer.store(0, SeqCst);
@@ -106,15 +113,12 @@ impl Claim {
         Some(claim)
     }
 
-    fn slot(&self, index: usize) -> &Slot {
-        // SAFETY: the mapping lives as long as `self`, and any bytes are valid atomics.
-        unsafe { &(*std::ptr::with_exposed_provenance::<Table>(self.address)).slots[index] }
+    fn slot(&self) -> &Slot {
+        &self.slots.get()[self.way]
     }
 
     fn lists(&self) -> &[List] {
-        let Some(at) = self.index.checked_sub(BUFFERED.start) else { return &[] };
-        // SAFETY: as above, and the claim has allocated them.
-        unsafe { &(*std::ptr::with_exposed_provenance::<Table>(self.address)).lists[at] }
+        self.lists.as_ref().map_or(&[], Mapping::get)
     }
 }
 
@@ -153,12 +157,12 @@ impl Buffers for Claim {
 
 impl Locker for Claim {
     fn load(&self) -> Option<Dot> {
-        let slot = self.slot(self.index);
+        let slot = self.slot();
         Some(Dot { writer: Writer::new(slot.writer.load(SeqCst))?, seq: slot.seq.load(SeqCst) })
     }
 
     fn store(&mut self, last: Option<Dot>) {
-        let (slot, (writer, seq)) = (self.slot(self.index), last.map_or((0, 0), |last| (last.writer.get(), last.seq)));
+        let (slot, (writer, seq)) = (self.slot(), last.map_or((0, 0), |last| (last.writer.get(), last.seq)));
         // The process can be killed between any two stores.
         if slot.writer.load(SeqCst) != writer {
             slot.writer.store(0, SeqCst);
@@ -174,10 +178,42 @@ impl Locker for Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if self.process == std::process::id() {
+        if self.slots.process == std::process::id() {
             self.lists().iter().for_each(List::clear);
-            // SAFETY: this claim's own mapping, which nothing borrows any more.
-            unsafe { libc::munmap(std::ptr::with_exposed_provenance_mut(self.address), size_of::<Table>()) };
+        }
+    }
+}
+
+impl<T> Mapping<T> {
+    /// The caller has allocated these elements.
+    fn new(file: &File, offset: usize, count: usize) -> Option<Mapping<T>> {
+        // SAFETY: no pointers.
+        let start = offset - offset % unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let (size, access) = (offset - start + count * size_of::<T>(), libc::PROT_READ | libc::PROT_WRITE);
+        // SAFETY: a new mapping at an address that the kernel chooses.
+        let address =
+            unsafe { libc::mmap(std::ptr::null_mut(), size, access, libc::MAP_SHARED, file.as_raw_fd(), start as _) };
+        if address == libc::MAP_FAILED {
+            return None;
+        }
+        // SAFETY: that mapping. After a failure a child merely keeps the slot locked.
+        unsafe { libc::madvise(address, size, libc::MADV_DONTFORK) };
+        let pages = address.expose_provenance()..address.addr() + size;
+        Some(Mapping { pages, count, process: std::process::id(), elements: PhantomData })
+    }
+
+    fn get(&self) -> &[T] {
+        let first = std::ptr::with_exposed_provenance(self.pages.end - self.count * size_of::<T>());
+        // SAFETY: the mapping lives as long as `self`, and slots and lists consist of atomics, for which any bytes are valid.
+        unsafe { std::slice::from_raw_parts(first, self.count) }
+    }
+}
+
+impl<T> Drop for Mapping<T> {
+    fn drop(&mut self) {
+        if self.process == std::process::id() {
+            // SAFETY: this value's own mapping, which nothing borrows any more.
+            unsafe { libc::munmap(std::ptr::with_exposed_provenance_mut(self.pages.start), self.pages.len()) };
         }
     }
 }
@@ -195,7 +231,7 @@ fn open() -> Option<File> {
         let mut system: libc::statfs = std::mem::zeroed();
         libc::fstatfs(file.as_raw_fd(), &mut system) == 0 && i128::from(system.f_type) == i128::from(libc::TMPFS_MAGIC)
     };
-    is_usable.then_some(file).filter(|file| allocate(file, 0, std::mem::offset_of!(Table, lists)).is_some())
+    is_usable.then_some(file).filter(|file| allocate(file, 0, offset_of!(Table, lists)).is_some())
 }
 
 /// Allocates pages ahead, so that no store can fault.
