@@ -6,12 +6,17 @@ use std::thread::{Builder, JoinHandle};
 
 use crate::sys::thread;
 
-/// The size is given, because std would otherwise read it from the environment. Only the pages that are used take
-/// memory.
+/// Without an explicit size, std would read one from the environment. Only the pages that are used take memory.
 const STACK: usize = 2 << 20;
 
 pub fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    thread::as_library(|| Builder::new().name(name.into()).stack_size(STACK).spawn(f))
+    let builder = Builder::new().name(name.into()).stack_size(STACK + thread::stack_overhead());
+    thread::as_library(|| {
+        builder.spawn(|| {
+            thread::mark_as_ours();
+            f();
+        })
+    })
 }
 
 /// Waits for a thread, and returns false if it has panicked. Unlike `JoinHandle::join`, it works in destructors that run late.

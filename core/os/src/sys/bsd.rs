@@ -30,6 +30,10 @@ pub fn unix_address(path: &str) -> io::Result<SocketAddr> {
 
 pub fn reserve_descriptors() {}
 
+pub fn stack_overhead() -> usize {
+    0
+}
+
 pub fn event_number(_fd: RawFd) -> io::Result<Option<u64>> {
     Ok(None)
 }

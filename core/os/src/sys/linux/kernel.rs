@@ -78,6 +78,39 @@ pub fn reserve_descriptors() {
     }
 }
 
+/// The size of the program's thread-local storage, which glibc takes out of each thread's stack.
+#[cfg(target_env = "gnu")]
+pub fn stack_overhead() -> usize {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    unsafe extern "C" fn add(object: *mut libc::dl_phdr_info, _: usize, sum: *mut libc::c_void) -> c_int {
+        // SAFETY: the loader passes a valid object with that many headers, and `sum` is the caller's number.
+        unsafe {
+            for header in (0..(*object).dlpi_phnum).map(|at| &*(*object).dlpi_phdr.add(at.into())) {
+                if header.p_type == libc::PT_TLS {
+                    *sum.cast::<usize>() += (header.p_memsz + header.p_align) as usize;
+                }
+            }
+        }
+        0
+    }
+
+    // It is fixed when the program starts. Measuring it takes the loader's lock, which a forked child may have inherited locked.
+    static SIZE: AtomicUsize = AtomicUsize::new(0);
+    let mut size = SIZE.load(Relaxed);
+    if size == 0 {
+        // SAFETY: `add` expects this argument.
+        unsafe { libc::dl_iterate_phdr(Some(add), (&raw mut size).cast()) };
+        SIZE.store(size, Relaxed);
+    }
+    size
+}
+
+#[cfg(not(target_env = "gnu"))]
+pub fn stack_overhead() -> usize {
+    0
+}
+
 /// `None` if the descriptor is no eventfd, or if the kernel has no numbers for them. An error means that the number
 /// cannot be read.
 pub fn event_number(fd: RawFd) -> io::Result<Option<u64>> {

@@ -13,10 +13,16 @@ impl Signals<'_> {
         // SAFETY: changing the signal mask is allowed between fork and exec.
         unsafe {
             command.pre_exec(|| {
-                libc::pthread_sigmask(libc::SIG_SETMASK, &Signals(&[]).set(), std::ptr::null_mut());
+                Signals::unblock_all();
                 Ok(())
             })
         };
+    }
+
+    /// It is async-signal-safe.
+    pub fn unblock_all() {
+        // SAFETY: the call reads the set.
+        unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &Signals(&[]).set(), std::ptr::null_mut()) };
     }
 
     pub fn block(self) {

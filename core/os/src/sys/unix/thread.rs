@@ -1,8 +1,14 @@
-//! Thread ids, and the signal mask of new threads.
+//! Thread ids, and the stack and signal mask of new threads.
 
+use std::cell::Cell;
 use std::mem::MaybeUninit;
 use std::os::unix::thread::JoinHandleExt;
 use std::thread::JoinHandle;
+
+use super::signals::Signals;
+pub use crate::sys::kernel::stack_overhead;
+
+thread_local!(static IS_OURS: Cell<bool> = const { Cell::new(false) });
 
 /// Runs `spawn` so that its thread does not interfere with the host application.
 pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
@@ -10,6 +16,17 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
     let thread = spawn();
     restore_signals(&old);
     thread
+}
+
+pub fn mark_as_ours() {
+    IS_OURS.set(true);
+}
+
+/// For the child of a fork. A program that a callback executes would otherwise inherit bruit's mask, and ignore SIGTERM.
+pub fn unblock_signals_if_ours() {
+    if IS_OURS.replace(false) {
+        Signals::unblock_all();
+    }
 }
 
 pub fn join(thread: JoinHandle<()>) -> bool {

@@ -24,6 +24,12 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
     spawn()
 }
 
+pub fn mark_as_ours() {}
+
+pub fn stack_overhead() -> usize {
+    0
+}
+
 /// No thread can exit while the caller holds the loader lock, as it does in a thread-local destructor. It then suffices that the
 /// thread's function has returned.
 pub fn join(thread: JoinHandle<()>) -> bool {
