@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::delivery::callbacks::Callbacks;
@@ -21,6 +22,9 @@ pub(crate) type ResolvedFn = Box<dyn FnOnce(io::Result<Vec<SocketAddr>>) + Send>
 pub(crate) trait Context: Send + Sync + Sized + 'static {
     /// Returns the current configuration, which has fingerprints in place of the keys.
     fn config(&self) -> Arc<Config>;
+
+    /// Interprets a configured path as at the start.
+    fn locate(&self, path: &str) -> PathBuf;
 
     fn tally(&self) -> &Tally;
 

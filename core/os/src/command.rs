@@ -3,6 +3,7 @@
 //! The system shell runs each command in its own process group, so that a whole pipeline is killed together.
 
 use std::io::{self, Read};
+use std::path::Path;
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,9 +30,14 @@ struct State {
 
 impl Commands {
     /// Runs a command and returns its stdout. Its stderr is discarded, because it may repeat a secret.
-    pub fn run(&self, command: &str, limit: Duration) -> Result<Vec<u8>, String> {
+    ///
+    /// It runs in `directory`, or in the current one if that is empty or inaccessible.
+    pub fn run(&self, command: &str, directory: &Path, limit: Duration) -> Result<Vec<u8>, String> {
         let deadline = Instant::now() + limit;
         let mut shell = shell(command);
+        if directory.is_dir() {
+            shell.current_dir(directory);
+        }
         shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         let (mut child, group) = ProcessTree::spawn(&mut shell).map_err(|e| format!("cannot start {SHELL}: {e}"))?;
         let group = Arc::new(group);
@@ -130,7 +136,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     fn run(command: &str) -> Result<String, String> {
-        Commands::default().run(command, LONG).map(|output| String::from_utf8(output).unwrap())
+        Commands::default().run(command, Path::new(""), LONG).map(|output| String::from_utf8(output).unwrap())
     }
 
     #[test]
@@ -151,7 +157,7 @@ mod tests {
     fn a_command_without_end_is_ended_with_all_its_processes() {
         assert_eq!(run("yes"), Err("it wrote more than 64 KiB".into()));
         for command in ["sleep 600 | sleep 600", "exec >&- 2>&-; exec sleep 600", "sleep 600 & exit 0"] {
-            let late = Commands::default().run(command, Duration::from_millis(50));
+            let late = Commands::default().run(command, Path::new(""), Duration::from_millis(50));
             assert_eq!(late, Err("it ran for more than 50ms".into()), "{command}");
         }
     }
@@ -161,13 +167,13 @@ mod tests {
     fn the_end_of_the_node_ends_its_commands() {
         let commands = Arc::new(Commands::default());
         let other = commands.clone();
-        let running = std::thread::spawn(move || other.run("sleep 600", LONG));
+        let running = std::thread::spawn(move || other.run("sleep 600", Path::new(""), LONG));
         while commands.0.lock().groups.is_empty() {
             std::thread::yield_now();
         }
         commands.end();
         assert_eq!(running.join().unwrap(), Err("ended by signal 9".into()));
-        assert_eq!(commands.run("sleep 600", LONG), Err("ended by signal 9".into()));
+        assert_eq!(commands.run("sleep 600", Path::new(""), LONG), Err("ended by signal 9".into()));
     }
 
     #[test]
@@ -185,8 +191,11 @@ mod tests {
         let repeat = |command: &str| format!("cmd /c for /l %i in (1,1,2000000000) do @{command}");
         assert_eq!(run(&repeat(&format!("echo {}", "x".repeat(200)))), Err("it wrote more than 64 KiB".into()));
         let commands = Commands::default();
-        assert_eq!(commands.run(&repeat("cd ."), Duration::from_millis(500)), Err("it ran for more than 500ms".into()));
+        assert_eq!(
+            commands.run(&repeat("cd ."), Path::new(""), Duration::from_millis(500)),
+            Err("it ran for more than 500ms".into())
+        );
         commands.end();
-        assert_eq!(commands.run(&repeat("cd ."), LONG), Err("exit code 137".into()));
+        assert_eq!(commands.run(&repeat("cd ."), Path::new(""), LONG), Err("exit code 137".into()));
     }
 }

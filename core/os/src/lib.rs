@@ -23,6 +23,7 @@
 //! | `random` | random bytes |
 //! | `private` | files and directories that only their owner can access |
 //! | `durable` | directories and renames that survive a power failure |
+//! | `anchor` | paths that survive `chdir` and `chroot` |
 //! | `file_lock` | an exclusive lock on a directory |
 //! | `file` | I/O at an offset, and a file's identity |
 //! | `descriptors` | the sockets that applications pass in and out |
@@ -36,6 +37,7 @@
 
 pub mod address;
 pub mod advertise;
+pub mod anchor;
 pub mod clock;
 pub mod command;
 pub mod descriptors;

@@ -30,7 +30,8 @@ impl Node {
         self.shared().check()?;
         let mut config = config.clone();
         let keys = config.take_keys();
-        let identity = IdentityFile::open_existing(config.identity.as_ref()).ok().map(|file| file.identity());
+        let identity =
+            IdentityFile::open_existing(&self.shared().locate(&config.identity)).ok().map(|file| file.identity());
         let mut later = self.shared().reconfigure(config, keys)?;
         let is_current = identity.and_then(|identity| self.shared().peek(|live| live.engine.has_identity(&identity)));
         if is_current == Some(false) && !later.contains(&"identity") {

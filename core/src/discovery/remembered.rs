@@ -18,6 +18,7 @@ use std::time::Instant as Clock;
 
 use crate::context::Context;
 use crate::delivery::finders::PeerStore;
+use bruit_os::anchor::Anchor;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::{clock, durable, private, spawn};
 use bruit_proto::config::{Config, REMEMBERED};
@@ -65,7 +66,7 @@ enum Storage {
 }
 
 struct MembersFile {
-    path: PathBuf,
+    path: Anchor,
     cluster: String,
 }
 
@@ -198,9 +199,9 @@ impl Storage {
 
     fn save(&self, node: Option<&impl Context>, addresses: &[SocketAddr]) -> Result<(), String> {
         match self {
-            Storage::File(file) => {
-                file.write(addresses).map_err(|e| format!("remember = {}: cannot write: {e}", file.path.display()))
-            }
+            Storage::File(file) => file
+                .write(addresses)
+                .map_err(|e| format!("remember = {}: cannot write: {e}", file.path.name().display())),
             Storage::Application(store) => call(node, || store.save(addresses))
                 .and_then(|saved| saved)
                 .map_err(|e| format!("the peer store cannot save: {e}")),
@@ -234,8 +235,8 @@ fn choose(view: &View) -> Vec<SocketAddr> {
 impl MembersFile {
     /// Returns `None` if the option `remember` is not set.
     fn of(config: &Config) -> Option<MembersFile> {
-        let path = PathBuf::from(&config.remember);
-        (!config.remember.is_empty()).then(|| MembersFile { path, cluster: config.cluster.clone() })
+        let path = &config.remember;
+        (!path.is_empty()).then(|| MembersFile { path: Anchor::new(path), cluster: config.cluster.clone() })
     }
 
     fn head(&self) -> Vec<u8> {
@@ -244,18 +245,18 @@ impl MembersFile {
 
     /// Returns the addresses in the file, and a warning if it is faulty.
     fn read(&self) -> (Vec<SocketAddr>, Option<String>) {
-        let (mut head, mut found) = (None, Vec::new());
+        let (path, mut head, mut found) = (self.path.name(), None, Vec::new());
         let each = |record: &[u8]| match &head {
             None => head = Some(record.to_vec()),
             Some(_) if found.len() == ADDRESSES_MAX => {}
             Some(_) => found.extend(std::str::from_utf8(record).ok().and_then(|text| text.parse::<SocketAddr>().ok())),
         };
         bruit_os::descriptors::fill_standard();
-        let file = File::options().read(true).write(true).open(&self.path).or_else(|_| File::open(&self.path));
+        let file = File::options().read(true).write(true).open(path).or_else(|_| File::open(path));
         let damage = match file.and_then(|mut file| record_file::scan(|_, buf| file.read(buf), each)) {
             Ok((_, damage)) => damage,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return (Vec::new(), None),
-            Err(e) => return (Vec::new(), Some(format!("remember = {}: cannot read: {e}", self.path.display()))),
+            Err(e) => return (Vec::new(), Some(format!("remember = {}: cannot read: {e}", path.display()))),
         };
         let problem = match head {
             Some(head) if head == self.head() && damage == Damage::default() => return (found, None),
@@ -277,14 +278,14 @@ impl MembersFile {
             Ok(aside) => format!("it is kept as {}", aside.display()),
             Err(e) => format!("it cannot be renamed ({e}) and will be replaced"),
         };
-        (found, Some(format!("remember = {}: {problem}; {kept}", self.path.display())))
+        (found, Some(format!("remember = {}: {problem}; {kept}", path.display())))
     }
 
     /// Renames the file to a name that is not in use.
     fn keep_aside(&self) -> io::Result<PathBuf> {
-        let aside = (1..).map(|n| with_suffix(&self.path, &format!(".aside{n}"))).find(|path| !path.exists());
+        let aside = (1..).map(|n| with_suffix(self.path.name(), &format!(".aside{n}"))).find(|path| !path.exists());
         let aside = aside.expect("there are more numbers than files");
-        durable::rename(&self.path, &aside).map(|()| aside)
+        durable::rename(self.path.name(), &aside).map(|()| aside)
     }
 
     /// Replaces the file. After a crash there is either the old one or the new one.
@@ -292,11 +293,12 @@ impl MembersFile {
         let mut bytes = Vec::new();
         record_file::push(&mut bytes, &[&self.head()]);
         addresses.iter().for_each(|address| record_file::push(&mut bytes, &[address.to_string().as_bytes()]));
-        let new = with_suffix(&self.path, ".new");
+        let path = self.path.resolve()?;
+        let new = with_suffix(&path, ".new");
         let mut file = private::create(new.as_ref())?;
         file.write_all(&bytes)?;
         file.sync_all()?;
-        durable::rename(&new, &self.path)
+        durable::rename(&new, &path)
     }
 }
 

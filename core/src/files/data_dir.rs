@@ -14,10 +14,11 @@ use std::io::{
 };
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant as Clock;
 
 use crate::context::Context;
+use bruit_os::anchor::Anchor;
 use bruit_os::durable;
 use bruit_os::file_lock::{FileLock, LockError};
 use bruit_os::lock::Mutex;
@@ -47,8 +48,9 @@ pub(crate) struct DataDir {
 
 #[derive(Default)]
 pub(crate) struct Ownership {
-    /// The absolute path, so that the program may change its working directory.
-    locked: Mutex<Option<(PathBuf, FileLock)>>,
+    locked: Mutex<Option<(Anchor, FileLock)>>,
+    /// Where the start looked for the directory. The program may have moved on before a later attempt.
+    wanted: OnceLock<Anchor>,
     /// The stores of the open logs, by the logs' names.
     stores: Mutex<SortedMap<String, Weak<Segments>>>,
     is_locked: AtomicBool,
@@ -138,16 +140,16 @@ impl Ownership {
 
     fn try_lock(&self, data_dir: &str) -> std::result::Result<PathBuf, LockError> {
         let mut locked = self.locked.lock();
-        if let Some((path, _)) = &*locked {
-            return Ok(path.clone());
+        if let Some((anchor, _)) = &*locked {
+            return anchor.resolve().map_err(LockError::Io);
         }
-        let path = std::path::absolute(data_dir).map_err(LockError::Io)?;
+        let path = self.wanted.get_or_init(|| Anchor::new(data_dir)).resolve().map_err(LockError::Io)?;
         durable::create_dir_all(&path).map_err(LockError::Io)?;
         let lock = lock_after_handover(&path)?;
         if has_foreign_log(&path) {
             return Err(LockError::HeldByOtherProcess);
         }
-        *locked = Some((path.clone(), lock));
+        *locked = Some((Anchor::new(&path), lock));
         self.is_locked.store(true, SeqCst);
         Ok(path)
     }
@@ -200,6 +202,7 @@ fn error(data_dir: &str, cause: LockError) -> Error {
     let owner = match cause {
         LockError::HeldByOtherProcess => "another process",
         LockError::HeldByThisProcess => "another node of this process",
+        LockError::Io(e) if e.kind() == io::ErrorKind::Other => return Error::io(format!("data_dir {data_dir}"), &e),
         LockError::Io(e) => {
             let error = Error::io(format!("data_dir {data_dir} cannot be created or locked"), &e);
             return Error { text: format!("{}; make it a writable directory", error.text), ..error };

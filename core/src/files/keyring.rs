@@ -5,7 +5,7 @@
 //! that rotation. A file that already is a JSON list, as Serf writes it, stays one and always wins.
 
 use std::io::ErrorKind::{NotADirectory, NotFound};
-use std::path::{Path, PathBuf, absolute};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant as Clock};
@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use super::identity::replace_private;
 use crate::context::Context;
 use crate::net::sockets::Sockets;
+use bruit_os::anchor::Anchor;
 use bruit_os::event_count::EventCount;
 use bruit_os::lock::Mutex;
 use bruit_os::spawn;
@@ -44,7 +45,7 @@ pub(crate) struct KeyringFile {
 
 #[derive(Default)]
 struct State {
-    path: PathBuf,
+    path: Anchor,
     is_json: bool,
     configured: String,
     /// The digests of the primary keys that rotations have replaced.
@@ -72,8 +73,8 @@ impl KeyringFile {
         if config.keyring_file.is_empty() {
             return Ok((ring, None));
         }
-        let path = absolute(&config.keyring_file).map_err(|e| Error::io("keyring_file", &e))?;
-        let saved = SavedKeys::read(&path)?.filter(|_| !ring.keys.is_empty());
+        let path = Anchor::new(&config.keyring_file);
+        let saved = SavedKeys::read(path.name())?.filter(|_| !ring.keys.is_empty());
         let mut state = State {
             path,
             configured: identify(config.keys.as_flattened()),
@@ -86,7 +87,7 @@ impl KeyringFile {
             (state.is_json, state.superseded, state.ring) = (saved.is_json, saved.superseded, Some(saved.ring.clone()));
             let is_edited = saved.configured.is_some_and(|before| before != state.configured);
             if saved.ring.keys.is_empty() {
-                warning = Some(format!("{} is empty; using the configured keys", state.path.display()));
+                warning = Some(format!("{} is empty; using the configured keys", state.path.name().display()));
             } else if !(is_edited && state.yields_to(config, &ring.keys, &mut warning)) {
                 ring = saved.ring;
             }
@@ -157,8 +158,8 @@ fn write_next(state: &Mutex<Option<State>>, node: &Arc<impl Context>) -> Option<
         state.is_writing = state.unwritten.is_some();
         (state.path.clone(), state.unwritten.take()?)
     };
-    let failure =
-        replace_private(&path, &text).err().map(|e| format!("cannot save the keys in {}: {e}", path.display()));
+    let saved = path.resolve().and_then(|path| replace_private(&path, &text));
+    let failure = saved.err().map(|e| format!("cannot save the keys in {}: {e}", path.name().display()));
     let before =
         std::mem::replace(&mut state.lock().as_mut()?.failure, failure.clone().map(|text| (text, Clock::now())));
     if let (None, Some(text)) = (before, failure) {
@@ -169,7 +170,7 @@ fn write_next(state: &Mutex<Option<State>>, node: &Arc<impl Context>) -> Option<
 
 impl State {
     fn yields_to(&mut self, config: &Config, keys: &[[u8; 32]], warning: &mut Option<String>) -> bool {
-        let (present, path) = (self.ring.as_ref().map_or(&[][..], |ring| &ring.keys[..]), self.path.display());
+        let (present, path) = (self.ring.as_ref().map_or(&[][..], |ring| &ring.keys[..]), self.path.name().display());
         let is_superseded = |key: &[u8; 32]| self.superseded.contains(&identify(key)) && present.first() != Some(key);
         if keys.first().is_some_and(is_superseded) && keys.iter().all(|key| is_superseded(key) || present.contains(key))
         {

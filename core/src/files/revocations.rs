@@ -6,7 +6,7 @@
 
 use std::io;
 use std::io::ErrorKind::{NotADirectory, NotFound};
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
@@ -14,6 +14,7 @@ use ring::digest::{SHA256, digest};
 use super::data_dir::Ownership;
 use super::identity::replace_private;
 use crate::context::Context;
+use bruit_os::anchor::Anchor;
 use bruit_os::lock::Mutex;
 use bruit_os::spawn;
 use bruit_proto::config::Config;
@@ -38,7 +39,7 @@ pub(crate) struct RevocationFile(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     /// Only the last must be writable, because an identity is often mounted read-only.
-    paths: Vec<PathBuf>,
+    paths: Vec<Anchor>,
     /// The most that this run has tried to store, and why that failed.
     all: Vec<Revocation>,
     failure: Option<Error>,
@@ -78,10 +79,10 @@ impl RevocationFile {
                     Line::Checked(revocation) | Line::Unchecked(revocation) => revocation,
                 });
             }
-            paths.push(absolute(&path).map_err(failed)?);
+            paths.push(Anchor::new(&path));
         }
         doubtful.sort_unstable_by_key(|it| it.0);
-        if !all.is_empty() && doubtful.is_empty() && !paths[0].exists() {
+        if !all.is_empty() && doubtful.is_empty() && !paths[0].name().exists() {
             let _ = write(&paths[0], &all, &[]);
         }
         let state = &mut *self.0.lock();
@@ -146,12 +147,13 @@ fn with_checksum(revocation: &Revocation) -> String {
     hex(&revocation.0).char_indices().map(|(i, c)| if is_upper(i) { c.to_ascii_uppercase() } else { c }).collect()
 }
 
-fn write(path: &Path, all: &[Revocation], doubtful: &[Revocation]) -> Result<()> {
+fn write(path: &Anchor, all: &[Revocation], doubtful: &[Revocation]) -> Result<()> {
     let is_doubtful = |revocation: &Revocation| doubtful.binary_search_by_key(&revocation.0, |it| it.0).is_ok();
     let text: String =
         all.iter().map(|it| if is_doubtful(it) { hex(&it.0) } else { with_checksum(it) } + "\n").collect();
     let what = "the revocations apply, but need a writable data_dir to survive a restart";
-    replace_private(path, &text).map_err(|e| Error::io(format!("{what}: cannot write {}", path.display()), &e))
+    let written = path.resolve().and_then(|path| replace_private(&path, &text));
+    written.map_err(|e| Error::io(format!("{what}: cannot write {}", path.name().display()), &e))
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ use rustls::{
 use socket2::Socket;
 use zeroize::Zeroizing;
 
+use bruit_os::anchor::Anchor;
+
 /// The maximum size of a PEM file. Not derived: many times a system's whole trust store.
 const PEM_MAX: u64 = 4 << 20;
 
@@ -27,8 +29,8 @@ const HTTP_1: &[u8] = b"http/1.1";
 pub(crate) struct Certificate {
     /// The listener's option, which is the prefix of those for the files.
     listener: &'static str,
-    chain: String,
-    key: String,
+    /// The chain and the key.
+    files: [Anchor; 2],
     read: [Option<Version>; 2],
     config: Arc<ServerConfig>,
 }
@@ -40,19 +42,24 @@ impl Certificate {
     /// Reads the files. The error says which option is wrong, and why.
     pub(crate) fn read(listener: &'static str, chain: &str, key: &str) -> Result<Certificate, String> {
         let read = [version(chain), version(key)];
-        Ok(Certificate { listener, chain: chain.into(), key: key.into(), read, config: server(listener, chain, key)? })
+        Ok(Certificate { listener, files: [chain, key].map(Anchor::new), read, config: server(listener, chain, key)? })
     }
 
     /// After an error the old certificate stays in use, and the files are read again when they change once more.
     pub(crate) fn refresh(&mut self) -> Result<(), String> {
-        let found = [version(&self.chain), version(&self.key)];
+        let [chain, key] = self.files.each_ref().map(current_path);
+        let found = [version(&chain), version(&key)];
         if found != self.read {
             self.read = found;
-            self.config = server(self.listener, &self.chain, &self.key)
+            self.config = server(self.listener, &chain, &key)
                 .map_err(|why| format!("{why}; the old certificate stays in use"))?;
         }
         Ok(())
     }
+}
+
+pub(crate) fn current_path(file: &Anchor) -> String {
+    file.resolve_or_name().to_string_lossy().into()
 }
 
 fn version(file: &str) -> Option<Version> {

@@ -70,6 +70,7 @@ use crate::net::throughput::Throughput;
 use crate::pending::Pending;
 use crate::stats::Tally;
 use crate::types::{Adopt, NodeState};
+use bruit_os::anchor::Anchor;
 use bruit_os::descriptors;
 use bruit_os::fork::{self, Born, forked};
 use bruit_os::lock::{Condvar, Mutex};
@@ -104,6 +105,8 @@ pub(crate) struct Shared {
     creator: u32,
     born: Born,
     started: OnceLock<Started>,
+    /// The working directory at the start.
+    directory: Mutex<Anchor>,
     state: AtomicI32,
     control: Mutex<Control>,
     changed: Condvar,
@@ -194,6 +197,7 @@ impl Shared {
             creator: std::process::id(),
             born: Born::default(),
             started: OnceLock::new(),
+            directory: Mutex::default(),
             state: AtomicI32::new(NodeState::New as i32),
             control: Mutex::default(),
             changed: Condvar::new(),

@@ -7,6 +7,7 @@
 //! ```
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 
@@ -89,6 +90,11 @@ impl Shared {
 
     pub fn name(&self) -> NodeName {
         self.started.get().map_or(&self.first_name, |s| &s.name).clone()
+    }
+
+    /// Interprets a configured path as at the start, although the program may have changed its working directory since.
+    pub fn locate(&self, path: &str) -> PathBuf {
+        if path.is_empty() { PathBuf::new() } else { self.directory.lock().resolve().unwrap_or_default().join(path) }
     }
 
     /// Returns the advertised address, or `None` before the start.

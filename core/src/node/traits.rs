@@ -33,6 +33,10 @@ impl Context for Shared {
         self.config.lock().clone()
     }
 
+    fn locate(&self, path: &str) -> std::path::PathBuf {
+        Shared::locate(self, path)
+    }
+
     fn tally(&self) -> &Tally {
         &self.tally
     }

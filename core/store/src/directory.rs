@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use bruit_os::anchor::Anchor;
 use bruit_os::file::{FileExt, StoredFile, id_at, id_of};
 use bruit_os::file_lock::{FileLock, LockError};
 use bruit_os::{durable, private, spawn};
@@ -18,13 +19,15 @@ const ZEROS: usize = 1 << 20;
 const ZEROS_PER_SYNC: u64 = 2 * ZEROS as u64;
 
 pub struct Directory {
-    path: PathBuf,
+    anchor: Arc<Anchor>,
     lock: Lock,
 }
 
 struct OpenFile {
     file: StoredFile,
+    /// For messages.
     path: PathBuf,
+    directory: Arc<Anchor>,
     lock: Lock,
 }
 
@@ -62,37 +65,47 @@ impl Directory {
         })?;
         // A process that was killed may have left new names that are not on disk yet.
         durable::sync_parent(&path.join("lock")).map_err(|e| failed("sync", &path, &e))?;
-        Ok(Directory { path, lock: Lock(Arc::new(RwLock::new(Some(Some(lock))))) })
+        Ok(Directory { anchor: Arc::new(Anchor::new(path)), lock: Lock(Arc::new(RwLock::new(Some(Some(lock))))) })
     }
 
     /// An existing directory that the caller has locked, and keeps locked while it changes files.
     #[doc(hidden)]
     pub fn of_owner(path: PathBuf) -> Directory {
-        Directory { path, lock: Lock(Arc::new(RwLock::new(Some(None)))) }
+        Directory { anchor: Arc::new(Anchor::new(path)), lock: Lock(Arc::new(RwLock::new(Some(None)))) }
+    }
+
+    fn path(&self, what: &str, name: &str) -> Stored<PathBuf> {
+        Ok(self.anchor.resolve().map_err(|e| failed(what, &self.anchor.name().join(name), &e))?.join(name))
     }
 
     fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
-        Arc::new(OpenFile { file: StoredFile::new(file), path, lock: self.lock.clone() })
+        Arc::new(OpenFile {
+            file: StoredFile::new(file),
+            path,
+            directory: self.anchor.clone(),
+            lock: self.lock.clone(),
+        })
     }
 }
 
 impl Files for Directory {
     fn location(&self) -> String {
-        self.path.display().to_string()
+        self.anchor.name().display().to_string()
     }
 
     fn exists(&self) -> bool {
-        !matches!(self.path.try_exists(), Ok(false))
+        let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
+        !(is_missing(self.anchor.name()) && self.anchor.resolve().is_ok_and(|path| is_missing(&path)))
     }
 
     fn names(&self) -> Stored<Vec<String>> {
-        let all = fs::read_dir(&self.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let all = all.map_err(|e| failed("list", &self.path, &e))?;
+        let all = self.anchor.resolve().and_then(fs::read_dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let all = all.map_err(|e| failed("list", self.anchor.name(), &e))?;
         Ok(all.into_iter().filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
 
     fn open(&self, name: &str) -> Stored<Option<Arc<dyn File>>> {
-        let path = self.path.join(name);
+        let path = self.path("open", name)?;
         bruit_os::descriptors::fill_standard();
         match OpenOptions::new().read(true).write(true).open(&path) {
             Ok(file) => Ok(Some(self.file(file, path))),
@@ -102,7 +115,7 @@ impl Files for Directory {
     }
 
     fn create(&self, name: &str, len: u64) -> Stored<Arc<dyn File>> {
-        let path = self.path.join(name);
+        let path = self.path("make", name)?;
         let make = || {
             let file = private::create(&path)?;
             let zeros = vec![0; len.min(ZEROS as u64) as usize];
@@ -125,18 +138,18 @@ impl Files for Directory {
     }
 
     fn create_empty(&self, name: &str) -> Stored<Arc<dyn File>> {
-        let path = self.path.join(name);
+        let path = self.path("make", name)?;
         let make = || private::create(&path);
         Ok(self.file(self.lock.change("make", &path, make)?, path))
     }
 
     fn rename(&self, from: &str, to: &str) -> Stored<()> {
-        let path = self.path.join(from);
-        self.lock.change("rename", &path, || durable::rename(&path, &self.path.join(to)))
+        let path = self.path("rename", from)?;
+        self.lock.change("rename", &path, || durable::rename(&path, &path.with_file_name(to)))
     }
 
     fn remove(&self, name: &str) -> Stored<()> {
-        let path = self.path.join(name);
+        let path = self.path("remove", name)?;
         self.lock.change("remove", &path, || durable::remove(&path))
     }
 
@@ -187,7 +200,9 @@ impl File for OpenFile {
     fn has_name(&self, name: &str) -> bool {
         // The next write reports a closed descriptor.
         let Ok(file) = self.file() else { return true };
-        match [id_of(file), id_at(&self.path.with_file_name(name))].map(|id| id.map_err(|e| e.kind())) {
+        match [id_of(file), self.directory.resolve().and_then(|path| id_at(&path.join(name)))]
+            .map(|id| id.map_err(|e| e.kind()))
+        {
             [Ok(own), Ok(there)] => own == there,
             ids => !ids.contains(&Err(ErrorKind::NotFound)),
         }

@@ -30,7 +30,9 @@ pub(super) fn answer(node: &Arc<Shared>, job: &mut Job) -> Result<()> {
         audit_log(&log, &mut audit, job)?;
         audited.push(log.session(|session| session.acks().replicas.store_key));
     }
-    for entry in std::fs::read_dir(&config.data_dir).into_iter().flatten().flatten().map(|entry| entry.file_name()) {
+    for entry in
+        std::fs::read_dir(node.locate(&config.data_dir)).into_iter().flatten().flatten().map(|entry| entry.file_name())
+    {
         if entry.to_str().and_then(key_of_entry).is_some_and(|key| !audited.contains(&key)) {
             job.item(&json!({ "problem": format!("{entry:?} in data_dir is not open; add it to the option `open`, or delete it") }))?;
         }

@@ -85,7 +85,7 @@ impl Sessions {
         if config.identity.is_empty() || credential.is_empty() {
             // A local tool can then prove that it reads the file.
             let is_told = job.caller.is_loopback() && !has_authority(node);
-            let path = std::path::absolute(&config.identity).ok().filter(|_| is_told);
+            let path = (is_told && !config.identity.is_empty()).then(|| node.locate(&config.identity));
             return job.item(&json!({ "identity": path.as_ref().and_then(|path| path.to_str()) }));
         }
         let (own, sockets) =

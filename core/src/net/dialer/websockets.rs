@@ -177,6 +177,8 @@ impl HttpLinks {
                         Box::new(move |link| dialed(&node, attempt, link.map_err(io::Error::other)))
                     };
                     let dial = Dial { url, name, greet, socket, until, done };
+                    let mut config = Config::clone(&config);
+                    config.websocket_ca = node.locate(&config.websocket_ca).to_string_lossy().into();
                     if let Err(e) = node.dialer().websockets.sockets.dial(&host, &config, dial) {
                         dialed(&node, attempt, Err::<Socket, _>(e));
                     }
@@ -239,7 +241,7 @@ impl HttpLinks {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             bruit_os::descriptors::fill_standard();
-            match TcpStream::connect_timeout(addr, share) {
+            match bruit_os::socket::connect(*addr, share) {
                 Ok(stream) => return Ok(stream),
                 Err(e) => failure = e,
             }

@@ -31,6 +31,7 @@ use crate::delivery::logging::level;
 use crate::net::tcp::{Unaccepted, unaccepted};
 use crate::net::tls::{self, Certificate};
 use crate::stats::Tally;
+use bruit_os::anchor::Anchor;
 use bruit_os::fork::Listed;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::poll::{Events, Poller, wait_guarded};
@@ -184,7 +185,7 @@ struct Thread {
     poller: Arc<Poller>,
     door: Door,
     token: String,
-    authorities: String,
+    authorities: Option<Anchor>,
     /// How long a connection may take until the WebSocket is open.
     patience: Duration,
     listener: Option<(Watched, Option<Certificate>)>,
@@ -238,7 +239,7 @@ impl Thread {
             poller,
             door: Door::new(&config.websocket_path, &config.websocket_token).with_origins(&config.websocket_origins),
             token: config.websocket_token.clone(),
-            authorities: config.websocket_ca.clone(),
+            authorities: (!config.websocket_ca.is_empty()).then(|| Anchor::new(&config.websocket_ca)),
             patience: config.link_timeout,
             listener: None,
             warned: None,
@@ -451,7 +452,7 @@ impl Thread {
         {
             return Ok(config.clone());
         }
-        let config = tls::client(&self.authorities)?;
+        let config = tls::client(&self.authorities.as_ref().map(tls::current_path).unwrap_or_default())?;
         self.client = Some((now, config.clone()));
         Ok(config)
     }

@@ -94,11 +94,10 @@ impl Collections {
             flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.state_error())).transpose()?;
         let (mut session, journal) =
             open_collection(&host, (kind, window), &opening, flusher.as_ref().map(|one| one.files()))?;
-        drop(ownership);
-        if journal.is_some() {
-            let key =
-                BuildHasherDefault::<DefaultHasher>::new().hash_one((id, std::fs::canonicalize(&config.data_dir).ok()));
-            let locker = locker::claim(key, FileLock::created(config.data_dir.as_ref()));
+        let directory = ownership.and_then(|ownership| ownership.directory(&config.data_dir).ok());
+        if let Some(directory) = directory.filter(|_| journal.is_some()) {
+            let key = BuildHasherDefault::<DefaultHasher>::new().hash_one((id, directory.canonicalize().ok()));
+            let locker = locker::claim(key, FileLock::created(&directory));
             session.replica.set_locker(locker, config.keep_writer_ids);
         }
         Ok(self.list(
