@@ -2,7 +2,8 @@
 //! has closed. Each handler is dropped once, after its last call returns.
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::*};
@@ -22,10 +23,10 @@ use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::{Event, Member};
 
 thread_local! {
-    /// The callbacks that this thread is running, outermost first: (node, handler). A node may be stopped by a
-    /// destructor that runs after this variable was destroyed, such as that of a static in a C++ program. Then no
-    /// callback is running on the thread.
-    static INSIDE: RefCell<Vec<(u64, u64)>> = const { RefCell::new(Vec::new()) };
+    /// The callbacks that this thread is running, each as (node, handler): the outermost one, and those within it. They have no
+    /// destructors, because `exit` in a callback runs those before the exit handlers that stop the node.
+    static OUTERMOST: Cell<Option<(u64, u64)>> = const { Cell::new(None) };
+    static NESTED: ManuallyDrop<RefCell<Vec<(u64, u64)>>> = const { ManuallyDrop::new(RefCell::new(Vec::new())) };
 }
 
 /// Subscriptions are numbered from here on and requests from 1, so no number belongs to both kinds: an application that
@@ -678,21 +679,37 @@ impl Drop for Pass<'_> {
 }
 
 fn is_inside(which: impl Fn(&(u64, u64)) -> bool) -> bool {
-    INSIDE.try_with(|stack| stack.borrow().iter().any(which)).unwrap_or(false)
+    OUTERMOST
+        .get()
+        .is_some_and(|outermost| which(&outermost) || NESTED.with(|nested| nested.borrow().iter().any(which)))
 }
 
-struct Inside;
+struct Inside {
+    is_nested: bool,
+}
 
 impl Inside {
     fn enter(node: u64, handler: u64) -> Inside {
-        let _ = INSIDE.try_with(|stack| stack.borrow_mut().push((node, handler)));
-        Inside
+        let is_nested = OUTERMOST.get().is_some();
+        if is_nested {
+            NESTED.with(|nested| nested.borrow_mut().push((node, handler)));
+        } else {
+            OUTERMOST.set(Some((node, handler)));
+        }
+        Inside { is_nested }
     }
 }
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        let _ = INSIDE.try_with(|stack| stack.borrow_mut().pop());
+        if !self.is_nested {
+            return OUTERMOST.set(None);
+        }
+        NESTED.with(|nested| {
+            let mut nested = nested.borrow_mut();
+            nested.pop();
+            nested.shrink_to_fit();
+        });
     }
 }
 
