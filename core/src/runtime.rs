@@ -13,7 +13,7 @@ pub use crate::api::agreed::{AgreedEntry, AgreedKeys, AgreedWrite};
 pub use crate::api::cache::{Cache, CacheCall};
 pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, Flag, Nested, Register, SharedText, Watch};
 #[doc(hidden)]
-pub use crate::api::completion::{Completion, DoneFn};
+pub use crate::api::completion::{Completion, DoneFn, Offloader};
 pub use crate::api::gossip::GossipWatch;
 pub use crate::api::keys::{KeyId, KeyReport, KeyScope, MemberKeys};
 pub use crate::api::log::{
@@ -29,7 +29,7 @@ pub use crate::applications;
 pub use crate::delivery::answer::{Progress, Reply};
 pub use crate::delivery::callbacks::LogSink;
 #[doc(hidden)]
-pub use crate::delivery::cancel::{CancelGuard, cancelable};
+pub use crate::delivery::cancel::{CancelGuard, cancelable, set_cancel_check};
 pub use crate::delivery::finders::{Compressor, PeerStore};
 pub use crate::delivery::hybrid_clock::HybridClock;
 pub use crate::delivery::log_activity::{Activity, ActivityFilter};

@@ -339,7 +339,7 @@ impl Node {
             node.stop(stop)
         }));
         let finished = finished.map_err(|e| Error::io("cannot start a thread", &e)).or_raise()?;
-        let result = py.detach(|| task::block_on(task::timeout(until, finished)));
+        let result = py.detach(|| task::block_on(async { Ok(task::timeout(until, finished).await) }).unwrap_or(None));
         result.unwrap_or_else(|| Err(Error::new(Code::Timeout, "the handover timed out"))).or_raise()
     }
 

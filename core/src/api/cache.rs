@@ -7,6 +7,7 @@ use std::time::Instant;
 use crossbeam_channel::RecvTimeoutError;
 
 use super::completion::{Completion, DoneFn};
+use crate::delivery::cancel;
 use crate::delivery::{oneshot, task};
 use crate::net::handoff::Awaited;
 use crate::node::replicas::check_running;
@@ -194,7 +195,8 @@ impl Cache {
 impl CacheCall {
     /// Blocks until each operation has its outcome.
     pub fn wait(mut self, wait: Wait) -> Outcomes {
-        self.wait_until(wait.deadline()).unwrap_or_else(|| task::block_on(self.finish_task(Some(Instant::now()))))
+        let outcomes = cancel::sleep(wait.deadline(), |until| self.wait_until(until))?;
+        outcomes.unwrap_or_else(|| task::block_on(self.finish_task(Some(Instant::now()))))
     }
 
     /// Async form of [`CacheCall::wait`], for any executor. Use your executor's timeout.
@@ -209,7 +211,8 @@ impl CacheCall {
             Some(State::Running(_, receiver)) => {
                 let look =
                     |_| receiver.is_ready().then(|| receiver.try_receive().ok_or(RecvTimeoutError::Disconnected));
-                let sleep = || task::block_on(receiver.receive(deadline));
+                let receive = async { Ok(receiver.receive(deadline).await) };
+                let sleep = || task::block_on(receive).unwrap_or_else(|canceled| Ok(Err(canceled)));
                 self.cache
                     .0
                     .node
@@ -235,6 +238,9 @@ impl CacheCall {
     }
 
     fn take(&mut self, received: Option<Outcomes>) -> Outcomes {
+        if matches!(received, Some(Err(Error { code: Code::Canceled, .. }))) {
+            self.cancel();
+        }
         let outcomes = if let Some(State::Finished(outcomes)) = self.state.take() { Some(outcomes) } else { received };
         outcomes.ok_or_else(|| self.cache.0.node.interrupted())?.map_err(|e| named(self.cache.name(), &e))
     }

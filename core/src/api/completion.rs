@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use super::handlers::WatchHandler;
+use crate::delivery::oneshot;
 use crate::delivery::watch::WatchQueue;
 use crate::node::{Node, Shared};
 use crate::types::NodeState;
@@ -24,6 +25,9 @@ pub struct Completion {
     result: Arc<OnceLock<Result<u64>>>,
     queue: Arc<WatchQueue>,
 }
+
+/// Runs a task's blocking steps on the node's thread for them.
+pub struct Offloader(Arc<Shared>);
 
 /// Runs the callback when its handler is dropped.
 struct Callback {
@@ -74,6 +78,10 @@ impl Completion {
         Ok(Completion { node: node.clone(), result, queue })
     }
 
+    pub fn offloader(&self) -> Offloader {
+        Offloader(self.node.clone())
+    }
+
     /// Runs `task` until it first waits, and then in the background. The callback never runs inside this call.
     pub fn run(self, task: Pin<Box<dyn Future<Output = Result<u64>> + Send>>) {
         let node = self.node.clone();
@@ -81,6 +89,21 @@ impl Completion {
             let _ = self.result.set(task.await);
             drop(self);
         }));
+    }
+}
+
+impl Offloader {
+    /// Queues `call` behind the earlier ones now, and returns a task that awaits its result.
+    pub fn run<T: Send + 'static, F: FnOnce() -> Result<T> + Send + 'static>(
+        self,
+        call: F,
+    ) -> impl Future<Output = Result<T>> {
+        let (tx, rx) = oneshot::channel();
+        let queued = self.0.delivery.offloaded.run(move || tx.send(call()));
+        async move {
+            queued.map_err(|e| Error::io("cannot start a thread", &e))?;
+            rx.receive(None).await.unwrap_or_else(|_| Err(Error::new(Code::Panic, "bug in bruit: the call panicked")))
+        }
     }
 }
 

@@ -11,13 +11,15 @@ mod reader;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Instant as Clock;
 
 use self::reader::Cursor;
 use super::completion::{Completion, DoneFn};
 use super::handlers::WatchHandler;
-use crate::delivery::task::block_on;
+use crate::delivery::cancel;
+use crate::delivery::task::{block_on, sleep};
 use crate::delivery::watch::WatchQueue;
-use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, check_running};
+use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_proto::config::Config;
@@ -100,9 +102,15 @@ impl Handle {
     }
 
     fn catch_up(&self) -> Result<()> {
-        self.check()?;
-        let is_over = Member(&self.node).wait(CATCH_UP, || self.check().is_err() || self.log.read(Log::has_history));
-        if is_over { self.check() } else { self.not_caught_up() }
+        let is_over = || self.check().is_err() || self.log.read(Log::has_history);
+        let wait = |until: Option<Clock>| {
+            Member(&self.node).wait(until?.saturating_duration_since(Clock::now()), is_over).then_some(())
+        };
+        if is_over() || cancel::sleep(Some(Clock::now() + CATCH_UP), wait)?.is_some() {
+            self.check()
+        } else {
+            self.not_caught_up()
+        }
     }
 
     fn not_caught_up(&self) -> Result<()> {
@@ -125,6 +133,7 @@ impl Handle {
         }
         self.caller().stop_all();
         self.node.delivery.callbacks.remove_watches(self.id().0);
+        self.log.await_appends(&self.node, None);
         self.node.services.replicas.logs.close(&self.node, &self.log)
     }
 }
@@ -222,6 +231,26 @@ impl EventLog {
         self.0.log.append(&self.0.node, events, None).map(|(last, _)| last)
     }
 
+    /// Like [`EventLog::append_all`], but waits for nothing, and passes the result to `f`. The caller limits how many are pending.
+    #[doc(hidden)]
+    pub fn append_start(&self, events: &[(&str, &[u8])], f: StoredFn) {
+        match self.0.check() {
+            Ok(()) => self.0.log.append_start(&self.0.node, events, f),
+            Err(error) => f(Err(error)),
+        }
+    }
+
+    /// [`EventLog::wait_task`] for an append that has just been stored: a close in between cancels the wait.
+    #[doc(hidden)]
+    pub async fn confirm_task(&self, event: u64, copies: Copies, wait: Wait) -> Result<()> {
+        if copies == Copies::Others(0) {
+            return Ok(());
+        }
+        self.wait_task(event, copies, wait)
+            .await
+            .map_err(|e| if e.code == Code::State { self.0.interrupted() } else { e })
+    }
+
     /// Like [`EventLog::append_all`], but adds nothing if this replica has a recent batch with the same idempotency key, of 1 to
     /// 1,024 bytes. Returns a number for [`EventLog::wait`], and whether the call was such a duplicate.
     ///
@@ -242,16 +271,12 @@ impl EventLog {
     /// The wait with which [`EventLog::append_once`] and [`EventLog::purge`] begin.
     #[doc(hidden)]
     pub async fn catch_up_task(&self) -> Result<()> {
-        let began = std::time::Instant::now();
+        let began = Clock::now();
         while self.0.check().is_ok() && !self.0.log.read(Log::has_history) {
             if began.elapsed() >= CATCH_UP {
                 return self.0.not_caught_up();
             }
-            crate::delivery::task::timeout(
-                Some(std::time::Instant::now() + CATCH_UP_POLL),
-                std::future::pending::<()>(),
-            )
-            .await;
+            sleep(CATCH_UP_POLL).await;
         }
         self.0.check()
     }

@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use crossbeam_channel::{RecvTimeoutError, TryRecvError, bounded};
 
-use crate::delivery::oneshot;
 use crate::delivery::receive::receive;
+use crate::delivery::{cancel, oneshot};
 use crate::net::handoff::Awaited;
 use crate::node::turn::Origin;
 use crate::node::{FOREVER, Live, Node, Shared};
@@ -65,11 +65,15 @@ impl Node {
             Err(TryRecvError::Empty) => None,
             found => Some(found.map_err(|_| RecvTimeoutError::Disconnected)),
         };
-        match shared.attend(Awaited::Answer(own), deadline, look, || receive(&rx, deadline))? {
-            Ok(answer) => answer,
-            Err(RecvTimeoutError::Timeout) => self.time_out_request(to, id, &|| rx.try_recv().ok()),
-            Err(RecvTimeoutError::Disconnected) => Err(shared.interrupted()),
-        }
+        let attend = |until| match shared.attend(Awaited::Answer(own), until, look, || receive(&rx, until)) {
+            Ok(Ok(answer)) => Some(answer),
+            Ok(Err(RecvTimeoutError::Timeout)) => None,
+            Ok(Err(RecvTimeoutError::Disconnected)) => Some(Err(shared.interrupted())),
+            Err(forked) => Some(Err(forked)),
+        };
+        cancel::sleep(deadline, attend)
+            .inspect_err(|_| _ = self.cancel(id))?
+            .unwrap_or_else(|| self.time_out_request(to, id, &|| rx.try_recv().ok()))
     }
 
     /// Non-blocking form of [`Node::request`]: `f` runs as a callback with the reply, or is dropped uncalled if the

@@ -1,6 +1,6 @@
-//! Threads for application callbacks that may block, such as resolvers and dialers.
+//! Threads for calls that may block: the application's resolvers and dialers, and its non-blocking calls that need the disk.
 //!
-//! Each call gets its own thread, so a slow one delays neither the node nor the handlers. At most [`CALLS_MAX`] run at
+//! Each call gets its own thread, so a slow one delays neither the node nor the handlers. A limited number run at
 //! a time, and the rest queue. No call starts after the node has stopped.
 
 use std::collections::VecDeque;
@@ -26,6 +26,8 @@ pub(crate) struct Calls(Arc<Inner>);
 struct Inner {
     /// The name of the threads.
     name: &'static str,
+    running_max: usize,
+    waiting_max: usize,
     state: Mutex<State>,
     ended: Condvar,
 }
@@ -39,7 +41,16 @@ struct State {
 
 impl Calls {
     pub(crate) fn new(name: &'static str) -> Calls {
-        Calls(Arc::new(Inner { name, state: Mutex::default(), ended: Condvar::new() }))
+        Calls::with_limits(name, CALLS_MAX, WAITING_MAX)
+    }
+
+    /// Runs the calls one by one, in order. The caller limits their number.
+    pub(crate) fn serial(name: &'static str) -> Calls {
+        Calls::with_limits(name, 1, usize::MAX)
+    }
+
+    fn with_limits(name: &'static str, running_max: usize, waiting_max: usize) -> Calls {
+        Calls(Arc::new(Inner { name, running_max, waiting_max, state: Mutex::default(), ended: Condvar::new() }))
     }
 
     /// Runs a call on a thread. After an error it never runs.
@@ -48,8 +59,8 @@ impl Calls {
         if state.closed {
             return Err(io::Error::other("the node has stopped"));
         }
-        if state.running == CALLS_MAX {
-            if state.waiting.len() == WAITING_MAX {
+        if state.running == self.0.running_max {
+            if state.waiting.len() == self.0.waiting_max {
                 return Err(io::Error::other("too many calls are waiting for a thread"));
             }
             state.waiting.push_back(Box::new(call));

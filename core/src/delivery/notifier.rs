@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Poll, Wake};
 use std::time::{Duration, Instant};
 
+use super::cancel;
 use super::watch::ReadyFn;
 use crate::types::Wait;
 use bruit_os::fork;
@@ -85,8 +86,12 @@ impl Notifier {
         loop {
             let count = self.count();
             let found = attempt()?;
-            if found.is_some() || !self.sleep(count, *deadline.get_or_insert_with(|| wait.deadline())) {
+            if found.is_some() {
                 return Ok(found);
+            }
+            let deadline = *deadline.get_or_insert_with(|| wait.deadline());
+            if cancel::sleep(deadline, |until| self.sleep(count, until).then_some(()))?.is_none() {
+                return Ok(None);
             }
         }
     }

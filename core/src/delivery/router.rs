@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::*};
 
 use super::admission::Joiners;
 use super::callbacks::{Callbacks, LogSink};
+use super::calls::Calls;
 use super::freed::Freed;
 use super::gossip_watches::GossipWatches;
 use super::history::LateListeners;
@@ -51,6 +52,8 @@ pub(crate) struct Router {
     pub log: LogRing,
     pub freed: Freed,
     pub tasks: TaskRunner,
+    /// Calls with a completion callback that wait for the disk.
+    pub offloaded: Calls,
     /// The number of completion callbacks that have not run yet.
     pub completions: AtomicUsize,
 }
@@ -78,6 +81,7 @@ impl Router {
             taps: Taps::default(),
             freed: Freed::new(config.inbox_bytes / 64),
             tasks: TaskRunner::default(),
+            offloaded: Calls::serial("bruit-call"),
             completions: AtomicUsize::new(0),
         }
     }

@@ -542,9 +542,10 @@ impl Pipe {
         if wait == Wait::Now {
             return Err(Error::new(Code::Busy, text));
         }
-        match event_count.sleep(count, deadline) {
+        let until = super::cancel::next_check(deadline)?;
+        match event_count.sleep(count, until) {
             Slept::Signal if self.born.elsewhere() => Err(forked()),
-            Slept::TimedOut if !is_so(&self.state.lock()) => Err(Error::new(Code::Timeout, text)),
+            Slept::TimedOut if until == deadline && !is_so(&self.state.lock()) => Err(Error::new(Code::Timeout, text)),
             Slept::Notified | Slept::TimedOut | Slept::Signal => Ok(()),
         }
     }

@@ -14,7 +14,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use super::cancel;
 use super::notifier::Notifier;
+use bruit_proto::error::Result;
 
 thread_local! {
     /// Carries the deadline from a pending [`timeout`] up to [`poll`]. No other code runs in between.
@@ -65,25 +67,25 @@ pub(crate) fn eager<T>(task: impl Future<Output = T>) -> impl Future<Output = T>
     }
 }
 
-/// Runs a task on this thread.
-pub fn block_on<T>(task: impl Future<Output = T>) -> T {
+/// Runs a task on this thread. The thread's cancel check drops it.
+pub fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
     run(Notifier::default(), pin!(task))
 }
 
-pub(crate) fn run<T>(notifier: Notifier, mut task: Pin<&mut (dyn Future<Output = T> + '_)>) -> T {
+pub(crate) fn run<T>(notifier: Notifier, mut task: Pin<&mut (dyn Future<Output = Result<T>> + '_)>) -> Result<T> {
     let notifier = Arc::new(notifier);
     let waker = Waker::from(notifier.clone());
     loop {
         let count = notifier.count();
         match poll(task.as_mut(), &waker) {
             Polled::Ready(result) => return result,
-            Polled::Pending(deadline) => _ = notifier.sleep(count, deadline),
+            Polled::Pending(deadline) => _ = notifier.sleep(count, cancel::next_check(deadline)?),
         }
     }
 }
 
 /// Runs its function when it is dropped: the cleanup of a task, which may be dropped at any `await`.
-pub(crate) struct Finally<F: FnMut()>(pub F);
+pub struct Finally<F: FnMut()>(pub F);
 
 impl<F: FnMut()> Drop for Finally<F> {
     fn drop(&mut self) {

@@ -72,6 +72,7 @@ impl Shared {
         if self.is_forked() || self.state() != NodeState::Running || self.delivery.callbacks.inside() {
             return;
         }
+        self.services.replicas.logs.await_appends(self, deadline, |_| true);
         let unconfirmed = flush(&Member(self));
         for writes in &unconfirmed {
             let is_single = !writes.has_met_others && self.config.lock().seeds.is_empty();
@@ -92,6 +93,7 @@ impl Shared {
             NodeState::New | NodeState::Failed => return,
         };
         self.delivery.callbacks.close();
+        self.services.replicas.logs.await_appends(self, None, |home| home != Home::Application);
         await_join(&Member(self));
         exiting::flush(&Member(self), for_peers);
     }

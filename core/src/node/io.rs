@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Runs a task that a packet will complete, and waits as in [`Shared::attend`].
-    pub fn block_on<T>(&self, task: impl Future<Output = T>) -> T {
+    pub fn block_on<T>(&self, task: impl Future<Output = Result<T>>) -> Result<T> {
         task::run(self.notifier(), pin!(task))
     }
 

@@ -268,6 +268,7 @@ impl Shared {
         if !self.services.admin.join_tools(deadline)
             || !self.delivery.callbacks.clear(deadline)
             || !self.delivery.tasks.join(deadline)
+            || !self.delivery.offloaded.wait(deadline)
             || !self.services.replicas.join(deadline)
             || !self.services.remembered.join(deadline)
             || !self.services.voter.join(deadline)

@@ -44,6 +44,10 @@ pub trait LogLock: SessionLock {
     /// As [`SessionLock::session`].
     fn lock<T>(&self, step: impl FnOnce(&mut LogSession) -> T) -> T;
     fn storage(&self) -> &Storage;
+    /// Lets the worker [`execute`] the actions of a caller that must not wait for the disk, or else returns them.
+    fn defer(&self, actions: Actions) -> Option<Actions> {
+        Some(actions)
+    }
     /// Runs `write` while no other caller is in that section, so that an older value never replaces a newer one.
     fn serialize<T>(&self, section: Section, write: impl FnOnce() -> T) -> T;
 }
@@ -137,7 +141,7 @@ fn step<T>(
     value
 }
 
-pub(super) fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Actions) {
+pub fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Actions) {
     report_incidents(host, log, &actions);
     if !actions.confirmed.is_empty() || !actions.outgoing.is_empty() || actions.has_unsaved_backlog {
         // A restart must remember the replicas that this one has acknowledged or counted as copies, and that its copy is partial.

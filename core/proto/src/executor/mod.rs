@@ -153,7 +153,7 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         register: impl FnOnce(u64),
     ) -> Result<Option<u64>> {
         self.send_deltas(host);
-        self.step(host, |session, now, actions| {
+        self.step_with(host, L::Target::defer, |session, now, actions| {
             Ok(session.wait(now, write, demand.into(), actions)?.inspect(|&id| register(id)))
         })
     }
@@ -161,7 +161,9 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
     /// The same for [`Session::exchange`].
     pub fn begin_exchange(&self, host: &impl Host, with: Option<NodeName>, register: impl FnOnce(u64)) -> Result<u64> {
         self.send_deltas(host);
-        self.step(host, |session, now, actions| session.exchange(now, with, actions).inspect(|&id| register(id)))
+        self.step_with(host, L::Target::defer, |session, now, actions| {
+            session.exchange(now, with, actions).inspect(|&id| register(id))
+        })
     }
 
     /// A question about a write must not overtake it.
@@ -173,6 +175,16 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
 
     /// Runs one step from any thread, and carries out its actions.
     fn step<T>(&self, host: &impl Host, step: impl FnOnce(&mut Session<dyn Replicated>, Now, &mut Actions) -> T) -> T {
+        self.step_with(host, |_, actions| Some(actions), step)
+    }
+
+    /// The same, except for the actions of a log that `defer` keeps.
+    fn step_with<T>(
+        &self,
+        host: &impl Host,
+        defer: fn(&L::Target, Actions) -> Option<Actions>,
+        step: impl FnOnce(&mut Session<dyn Replicated>, Now, &mut Actions) -> T,
+    ) -> T {
         let mut actions = Actions::default();
         let (value, has_moved) = self.session(|session| {
             let before = session.deadline();
@@ -181,7 +193,11 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         let has_work = has_moved || !actions.is_empty();
         match self {
             Open::Collection(collection) => collections::execute(host, &**collection, actions),
-            Open::Log(log) => logs::execute(host, &**log, actions),
+            Open::Log(log) => {
+                if let Some(actions) = defer(log, actions) {
+                    logs::execute(host, &**log, actions);
+                }
+            }
         }
         if has_work {
             host.wake(if let Open::Log(_) = self { Wake::Logs } else { Wake::CollectionTimer });

@@ -23,7 +23,7 @@ use bruit_proto::log::replica::Log;
 use bruit_proto::log::store::Store;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
-use bruit_proto::session::Phase;
+use bruit_proto::session::{Home, Phase};
 use bruit_proto::sorted::SortedMap;
 use bruit_store::memory::Memory;
 
@@ -99,10 +99,13 @@ impl Logs {
         let worker = LogWorker::start(move |worker, arrived, is_last| {
             let (host, mut open) = (Member(&own), own.services.replicas.logs.all());
             open.retain(|log| Arc::ptr_eq(&log.worker, worker));
+            open.iter().for_each(|log| log.begin_turn(&own, is_last));
             let next = logs::work_for(&host, &open, arrived);
+            open.iter().for_each(|log| log.report_appends(false));
             if is_last {
                 // A program may end without closing its logs.
                 logs::stop(&host, &open).into_iter().for_each(|error| own.services.data_dir.report_at_stop(error));
+                open.iter().for_each(|log| log.report_appends(true));
                 ownership.take();
             }
             next
@@ -120,6 +123,12 @@ impl Logs {
             return Ok(());
         }
         closing::close(&Member(node), &Open::Log(log.clone()))
+    }
+
+    /// Waits until the logs whose home is `wanted` have stored their queued appends. Returns false if the deadline passes first.
+    pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>, wanted: fn(Home) -> bool) -> bool {
+        let is_wanted = |log: &&Arc<OpenLog>| wanted(log.session(|session| session.home()));
+        self.all().iter().filter(is_wanted).all(|log| log.await_appends(node, deadline))
     }
 
     pub(super) fn unlist(&self, node: &Shared, log: &OpenLog) {

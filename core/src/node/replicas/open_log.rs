@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::time::Instant as Clock;
 
+use crossbeam_channel::{RecvTimeoutError, bounded};
+
+use super::appends::{Appends, Events, StoredFn};
 use super::log_worker::LogWorker;
 use super::waiters::Waiters;
 use super::{Member, check_running};
+use crate::delivery::cancel;
 use crate::delivery::log_activity::{Observer, report_events, report_exchanges};
+use crate::delivery::receive::receive;
 use crate::delivery::watch::WatchQueue;
 use crate::node::Shared;
+use crate::types::NodeState;
 use bruit_os::clock;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_proto::crdt::messages::CollectionId;
@@ -18,7 +25,7 @@ use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
 use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::replica::Log;
 use bruit_proto::session::log::LogSession;
-use bruit_proto::session::{Replicated, Session};
+use bruit_proto::session::{Actions, Home, Replicated, Session};
 
 /// All handles of a node share it.
 pub(crate) struct OpenLog {
@@ -37,6 +44,9 @@ pub(crate) struct OpenLog {
 
 struct Inner {
     log: LogSession,
+    appends: Appends,
+    /// Actions that may wait for the disk, left to the worker.
+    deferred: Vec<Actions>,
     readers: Vec<Arc<WatchQueue>>,
     observers: Vec<Arc<Observer>>,
 }
@@ -49,7 +59,13 @@ impl OpenLog {
             worker,
             is_ordered: log.is_ordered(),
             handles: AtomicUsize::new(1),
-            inner: Mutex::new(Inner { log, readers: Vec::new(), observers: Vec::new() }),
+            inner: Mutex::new(Inner {
+                log,
+                appends: Appends::default(),
+                deferred: Vec::new(),
+                readers: Vec::new(),
+                observers: Vec::new(),
+            }),
             progressed: Condvar::new(),
             waiters: Waiters::default(),
             checkpointing: Mutex::default(),
@@ -73,9 +89,18 @@ impl OpenLog {
             check_running(node)?;
             inner.log.session.check_open()?;
             inner.log.log().check(events)?;
-            self.progressed.wait(&mut inner);
+            drop(inner);
+            let until = cancel::next_check(None)?;
+            inner = self.inner.lock();
+            match until {
+                _ if inner.log.has_credit() || check_running(node).and(inner.log.session.check_open()).is_err() => {}
+                Some(at) => _ = self.progressed.wait_until(&mut inner, at),
+                None => self.progressed.wait(&mut inner),
+            }
         }
-        let ticket = inner.log.append_keyed(now, events, key)?;
+        let Inner { appends, log, .. } = &mut *inner;
+        appends.admit_all(log);
+        let ticket = log.append_keyed(now, events, key)?;
         loop {
             if let Some(result) = inner.log.appended(&ticket) {
                 drop(inner);
@@ -90,6 +115,79 @@ impl OpenLog {
                     inner = self.inner.lock();
                 }
             }
+        }
+    }
+
+    /// Like [`OpenLog::append`], but waits neither for the disk nor for credit. `f` runs in this call or on the worker.
+    pub fn append_start(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], f: StoredFn) {
+        let inner = self.inner.lock();
+        let is_instant =
+            inner.log.session.home() == Home::Memory && inner.log.has_credit() && inner.appends.unreported == 0;
+        drop(inner);
+        if is_instant {
+            return f(self.append(node, events, None).map(|(last, _)| last));
+        }
+        self.queue(node, events.iter().map(|&(topic, data)| (topic.into(), data.into())).collect(), f);
+    }
+
+    /// Calls `f` once the queued appends are stored, or returns false if there are none.
+    pub fn after_appends(&self, node: &Shared, f: StoredFn) -> bool {
+        let has_any = self.inner.lock().appends.unreported > 0;
+        if has_any {
+            self.queue(node, Events::new(), f);
+        }
+        has_any
+    }
+
+    /// Blocks until the queued appends are stored. Returns false if the deadline passes first.
+    pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>) -> bool {
+        let (tx, rx) = bounded(1);
+        if !self.after_appends(node, Box::new(move |_| _ = tx.try_send(()))) {
+            return true;
+        }
+        self.inner.lock().appends.ignores_credit = true;
+        self.wake_worker();
+        receive(&rx, deadline) != Err(RecvTimeoutError::Timeout)
+    }
+
+    fn queue(&self, node: &Shared, events: Events, f: StoredFn) {
+        let mut inner = self.inner.lock();
+        // Checked under the lock, so that the worker's last turn finds the batch.
+        let has_worker = if node.state() == NodeState::Stopped { Err(node.interrupted()) } else { Ok(()) };
+        if let Err(error) = has_worker.and_then(|()| inner.log.session.check_open()) {
+            drop(inner);
+            return f(Err(error));
+        }
+        inner.appends.push(events, f);
+        drop(inner);
+        self.wake_worker();
+    }
+
+    /// The worker takes over what callers have left to it.
+    pub(super) fn begin_turn(&self, node: &Arc<Shared>, is_last: bool) {
+        let mut inner = self.inner.lock();
+        let Inner { log, appends, deferred, .. } = &mut *inner;
+        if is_last {
+            appends.admit_all(log)
+        } else {
+            appends.admit_some(log)
+        }
+        let deferred = std::mem::take(deferred);
+        drop(inner);
+        deferred.into_iter().for_each(|actions| logs::execute(&Member(node), self, actions));
+    }
+
+    pub(super) fn report_appends(&self, is_over: bool) {
+        let mut inner = self.inner.lock();
+        let Inner { log, appends, .. } = &mut *inner;
+        let (results, has_more) = (appends.take_results(log, is_over), appends.can_admit(log));
+        drop(inner);
+        if has_more {
+            self.wake_worker();
+        }
+        for (result, f) in results {
+            f(result);
+            self.inner.lock().appends.unreported -= 1;
         }
     }
 
@@ -140,15 +238,20 @@ impl OpenLog {
             ready.extend(inner.readers.iter().filter(|reader| reader.note_news()).cloned());
         }
         ready.extend(news.written.iter().flat_map(|batch| report_events(&inner.observers, batch)));
+        let has_appends = inner.appends.unreported > 0;
         drop(inner);
         if news.has_progressed {
             self.progressed.notify_all();
+            if has_appends {
+                self.wake_worker();
+            }
         }
         ready.iter().for_each(|queue| queue.announce());
         self.waiters.complete(&news.confirmed, &news.exchanged);
         self.waiters.fail(&news.failed);
         if news.is_closed {
             self.disconnect();
+            self.report_appends(true);
         }
     }
 }
@@ -169,6 +272,15 @@ impl LogLock for OpenLog {
         let value = step(&mut inner.log);
         self.deliver(inner);
         value
+    }
+
+    fn defer(&self, actions: Actions) -> Option<Actions> {
+        let mut inner = self.inner.lock();
+        if actions.is_empty() || inner.log.session.home() == Home::Memory {
+            return Some(actions);
+        }
+        inner.deferred.push(actions);
+        None
     }
 
     fn storage(&self) -> &Storage {

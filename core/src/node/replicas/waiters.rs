@@ -11,7 +11,7 @@ use super::open_collection::OpenCollection;
 use super::open_log::OpenLog;
 use super::{Member, Replicated};
 use crate::delivery::oneshot;
-use crate::delivery::task::block_on;
+use crate::delivery::task::{Finally, block_on};
 use crate::node::Shared;
 use crate::types::Wait;
 use bruit_os::lock::Mutex;
@@ -104,9 +104,25 @@ impl<'a> Caller<'a> {
     }
 
     pub async fn wait_task(&self, write: u64, demand: Demand, wait: Wait) -> Result<()> {
+        let deadline = wait.deadline();
+        if let (0, Open::Log(log)) = (write, &self.open) {
+            let (tx, rx) = oneshot::channel();
+            self.handle.check()?;
+            if log.after_appends(self.node, Box::new(move |stored| tx.send(stored))) {
+                let text =
+                    || format!("log {:?}: this node has not stored its own appends yet; wait longer", log.name());
+                rx.receive(deadline).await.map_err(|_| Error::new(Code::Timeout, text()))??;
+                self.handle.check().map_err(|_| self.handle.interrupted())?;
+            }
+        }
         let (tx, rx) = oneshot::channel();
         let Some(id) = self.wait_start(write, demand, Box::new(move || tx.send(())))? else { return Ok(()) };
-        match rx.receive(wait.deadline()).await {
+        let _abandoned = Finally(|| {
+            if !self.node.is_forked() && !rx.is_ready() {
+                self.stop_waiting(id);
+            }
+        });
+        match rx.receive(deadline).await {
             Ok(()) => Ok(()),
             Err(RecvTimeoutError::Disconnected) => {
                 self.open.session(|session| session.check_copies(write, demand))?;
