@@ -7,7 +7,7 @@ use bruit_core::config::Config;
 use bruit_core::engine::Claim;
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::id::NodeName;
-use bruit_core::runtime::task::block_on;
+use bruit_core::runtime::task::{Finally, block_on};
 use bruit_core::runtime::{
     AgreedChange, AgreedEntry, AgreedKeys, AgreedWrite, Blob, Born, CancelGuard, Claimed, HistoryEvent, Leader, Node,
     Wait, cancelable,
@@ -127,9 +127,14 @@ impl Agreed {
     async fn until_closed<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
         let (guard, read) = cancelable(read);
         let call = self.begin_call(|open, call| _ = open.reads.insert(call, guard))?;
-        let result = read.await;
-        self.claims.lock()?.as_mut().and_then(|open| open.reads.remove(&call));
-        result.ok_or_else(closed)?
+        let _end = Finally(|| self.end_call(call));
+        read.await.ok_or_else(closed)?
+    }
+
+    /// Also runs when a cancel check drops the call, and so withdraws its claim.
+    fn end_call(&self, call: u64) {
+        let remove = |open: &mut Open| (open.reads.remove(&call), open.waiting.remove(&call));
+        drop(self.claims.lock().ok().and_then(|mut claims| claims.as_mut().map(remove)));
     }
 
     /// Numbers a call, and lets `register` record what a close must cancel.
@@ -246,10 +251,11 @@ impl Agreed {
         }
         let claimed = Arc::new(self.delayed_keys()?.claim(key, Claim { permits, priority, waits })?);
         let call = self.begin_call(|open, call| _ = open.waiting.insert(call, claimed.clone()))?;
+        let end = Finally(|| self.end_call(call));
         let granted = claimed.wait_task(if waits { wait } else { ASKING }).await;
+        drop(end);
         let mut claims = self.claims.lock()?;
         let open = claims.as_mut().ok_or_else(closed)?;
-        open.waiting.remove(&call);
         let fence = granted?;
         // Prune lost locks that the program never checked.
         if open.held.len() >= open.prune_at {

@@ -12,7 +12,7 @@ use crate::callback::{User, bruit_free_fn};
 use crate::claim::list;
 use crate::convert::{bytes, bytes_or_text, check_flags, function, nonzero_wait, text, texts, wait};
 use crate::data::{
-    Shared, agreed_write_of, bruit_data, bruit_write, convert, event_of, not_in_cache, shared_of, write_of,
+    Shared, agreed_write_of, bruit_data, bruit_write, convert, event_of, not_in_cache, shared_of, with_log, write_of,
 };
 use crate::entry::{Entry, bruit_entry};
 use crate::error::{BRUIT_OK, Running, guard, remember};
@@ -162,8 +162,9 @@ pub unsafe extern "C" fn bruit_data_hand_over_async(
 /// ticket, which for agreed keys is the new version of the last key. This is also the non-blocking way to put or
 /// delete an agreed key.
 ///
-/// With the other kinds, the batch is applied locally before the call returns, which for a log includes writing to its
-/// store. It stays applied if the wait for acknowledgements fails.
+/// A CRDT applies the batch locally before the call returns. A log stores it in the background, in call order and with
+/// one fsync for many calls; the timeout begins after that. A later append, wait with a ticket of 0, close or leave
+/// comes after it. The batch stays applied if the wait for acknowledgements fails.
 ///
 /// \param copies as for bruit_data_wait(). BRUIT_DATA_AGREED requires BRUIT_MAJORITY.
 /// \return as described at bruit_done_fn.
@@ -192,7 +193,14 @@ pub unsafe extern "C" fn bruit_data_write_async(
             Shared::Log(log) => {
                 // SAFETY: as above.
                 let events = convert(&writes, |write| unsafe { event_of(write) })?;
-                (begin()?, log.append_all(&events))
+                let (completion, stored) = (begin()?, log.clone());
+                let confirm = move |ticket: Result<u64>| {
+                    completion.run(Box::pin(async move {
+                        stored.confirm_task(ticket.clone()?, copies, wait).await.and(ticket)
+                    }));
+                };
+                log.append_start(&events, Box::new(confirm));
+                return Ok(BRUIT_OK);
             }
             Shared::Agreed(agreed) => {
                 // SAFETY: as above.
@@ -204,6 +212,67 @@ pub unsafe extern "C" fn bruit_data_write_async(
         run(completion, async move {
             let ticket = written?;
             wait_task(&shared, ticket, copies, wait).await.map(|()| ticket)
+        })
+    })
+}
+
+/// Like bruit_data_write_once(), without blocking, followed by a wait for `copies` as in bruit_data_wait(). The
+/// callback's `result` is 1 if the events were appended, and 0 for a duplicate. Later bruit_data_write_async() calls
+/// can overtake it.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_write_once_async(
+    data: *mut bruit_data,
+    key: *const c_void,
+    key_len: usize,
+    writes: *const bruit_write,
+    count: usize,
+    copies: c_int,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (log, wait) = (with_log(data, |log| Ok(log.clone()))?, nonzero_wait(timeout_ms)?);
+        let copies = shared_of(data)?.copies(copies)?;
+        // SAFETY: each is NULL or valid, as the caller promises.
+        let (key, writes) =
+            unsafe { (bytes_or_text("key", key, key_len)?.to_vec(), FilledArray::new("writes", writes, count)?) };
+        // SAFETY: so are the pointers in the writes.
+        let events = convert(&writes, |write| {
+            unsafe { event_of(write) }.map(|(topic, data)| (topic.to_owned(), data.to_vec()))
+        })?;
+        let completion = register(callback, user, free_fn, |done| log.completion(done))?;
+        let (offloader, appender) = (completion.offloader(), log.clone());
+        let append =
+            move || appender.append_once(&key, &Vec::from_iter(events.iter().map(|(topic, data)| (&**topic, &**data))));
+        run(completion, async move {
+            log.catch_up_task().await?;
+            let (ticket, is_duplicate) = offloader.run(append).await?;
+            log.confirm_task(ticket, copies, wait).await.map(|()| (!is_duplicate).into())
+        })
+    })
+}
+
+/// Like bruit_data_purge(), without blocking.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_data_purge_async(
+    data: *mut bruit_data,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let log = with_log(data, |log| Ok(log.clone()))?;
+        let completion = register(callback, user, free_fn, |done| log.completion(done))?;
+        let offloader = completion.offloader();
+        run(completion, async move {
+            log.catch_up_task().await?;
+            offloader.run(move || log.purge().map(|()| 0)).await
         })
     })
 }
@@ -266,8 +335,10 @@ pub unsafe extern "C" fn bruit_data_exchange_async(
         let (shared, wait) = (shared_of(data)?, nonzero_wait(timeout_ms)?);
         // SAFETY: NULL or a string, as the caller promises.
         let member = if member.is_null() { None } else { Some(unsafe { text("member", member) }?.to_owned()) };
-        if matches!(*shared, Shared::Agreed(_)) {
-            return Err(no_exchanges());
+        match &*shared {
+            Shared::Agreed(_) => return Err(no_exchanges()),
+            Shared::Cache(cache) => return Err(not_in_cache(cache, "replication")),
+            Shared::Gossiped(_) | Shared::Log(_) => {}
         }
         let completion = register(callback, user, free_fn, |done| completion_of(&shared, done))?;
         run(completion, async move { Ok(exchange_task(&shared, member.as_deref(), wait).await?.received) })
@@ -588,12 +659,12 @@ pub unsafe extern "C" fn bruit_keys_list_async(
 }
 
 /// Once this has succeeded the callback will run, so the call must not fail any more.
-pub(crate) fn register(
+pub(crate) fn register<T>(
     callback: bruit_done_fn,
     user: *mut c_void,
     free_fn: bruit_free_fn,
-    with: impl FnOnce(DoneFn) -> Result<Completion>,
-) -> Result<Completion> {
+    with: impl FnOnce(DoneFn) -> Result<T>,
+) -> Result<T> {
     let callback = function(callback)?;
     User::offer(user, free_fn, |user| {
         with(Box::new(move |outcome| {
@@ -641,12 +712,12 @@ pub(crate) fn run_lending<T: Send + Sync + 'static, Shown: 'static>(
     })
 }
 
-fn completion_of(shared: &Shared, done: DoneFn) -> Result<Completion> {
+pub(crate) fn completion_of(shared: &Shared, done: DoneFn) -> Result<Completion> {
     match shared {
         Shared::Gossiped(collection) => collection.completion(done),
         Shared::Log(log) => log.completion(done),
         Shared::Agreed(keys) => keys.node.completion(done),
-        Shared::Cache(cache) => Err(not_in_cache(cache, "replication")),
+        Shared::Cache(cache) => cache.completion(done),
     }
 }
 

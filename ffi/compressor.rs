@@ -52,7 +52,7 @@ struct BlockFunctions {
 
 impl BlockFunctions {
     fn call(&self, f: BlockFn, input: &[u8], output: &mut [u8]) -> Option<usize> {
-        let _theirs = Running::a_callback();
+        let _theirs = Running::a_plugin();
         // SAFETY: the caller vouches for the function and its data, which lives as long as `user`.
         let len = unsafe {
             f(input.as_ptr().cast(), input.len(), output.as_mut_ptr().cast(), output.len(), self.user.data())

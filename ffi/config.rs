@@ -288,7 +288,7 @@ pub unsafe extern "C" fn bruit_config_set_meta(
 ///
 /// bruit duplicates the descriptors, so you still own yours and can close them at any time. The duplicates keep the
 /// port bound until you have freed the configuration, its copies, and any of its nodes that were never started.
-/// On Windows the node makes both sockets non-blocking, and they stay so.
+/// The TCP socket is non-blocking while the node runs. On Windows both become non-blocking, and stay so.
 ///
 /// \param udp_fd a bound UDP socket, or -1 for none.
 /// \param tcp_fd a listening TCP socket on the same port, or -1 for none.

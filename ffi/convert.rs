@@ -9,8 +9,11 @@ use std::time::Duration;
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::Wait;
 
-/// The value of `BRUIT_TEXT`. Repeated here so that this module does not depend on `data`, which depends on it.
-const UP_TO_NUL: usize = usize::MAX;
+/// Whether a length is `BRUIT_TEXT` or `BRUIT_DAMAGED`. In LuaJIT, whose constants have 32 bits, they are `u32::MAX`, which is above
+/// every limit.
+pub fn is_marker(len: usize) -> bool {
+    len == usize::MAX || len == u32::MAX as usize
+}
 
 pub fn invalid(text: impl Into<String>) -> Error {
     Error::new(Code::Invalid, text)
@@ -69,7 +72,7 @@ pub unsafe fn bytes<'a>(what: &str, data: *const c_void, len: usize) -> Result<&
 /// # Safety
 /// As for `bytes`, or with `BRUIT_TEXT` as for `text`.
 pub unsafe fn bytes_or_text<'a>(what: &str, data: *const c_void, len: usize) -> Result<&'a [u8]> {
-    if len != UP_TO_NUL {
+    if !is_marker(len) {
         // SAFETY: as promised by the caller.
         return unsafe { bytes(what, data, len) };
     }

@@ -11,6 +11,7 @@ use bruit_core::runtime::{
 
 use crate::agreed::Agreed;
 use crate::callback::{User, bruit_free_fn};
+use crate::config::Settings;
 use crate::config::{bruit_config, settings_of};
 use crate::convert::{Out, bytes_or_text, check_flags, function, invalid, text, wait};
 use crate::entry::{Entry, bruit_entries, bruit_entry};
@@ -19,6 +20,9 @@ use crate::events::{on_event, topic_text, unsupported};
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
 use crate::node::{bruit_node, node_of};
+use crate::teardown::guard_teardown;
+use bruit_core::log::store::Store;
+use bruit_core::runtime::Node;
 
 /// Pass as a length, where a function documents it, to mean that the data is a NUL-terminated string.
 pub const BRUIT_TEXT: usize = -1isize as usize;
@@ -166,19 +170,8 @@ pub unsafe extern "C" fn bruit_data_open(
         let node = node_of(node)?;
         // SAFETY: NULL or a string, NULL or valid, as the caller promises.
         let (name, out) = unsafe { (text("name", name)?, Out::new("out", out)?) };
-        let settings = if config.is_null() { None } else { Some(settings_of(config)?) };
-        let (options, rules) = settings.map(|settings| (settings.config, settings.rules)).unzip();
-        give(
-            out,
-            match kind {
-                BRUIT_DATA_LOG => {
-                    Shared::Log(node.log_for(name, rules.unwrap_or_default(), options.as_deref(), None)?)
-                }
-                BRUIT_DATA_AGREED => Shared::Agreed(Agreed::open(node, name)?),
-                BRUIT_DATA_CACHE => Shared::Cache(node.cache_with(name, options.as_deref())?),
-                _ => Shared::Gossiped(node.collection_with(kind_of(kind)?, name, options.as_deref())?),
-            },
-        )
+        out.put(new_handle(Opening::new(node, kind, name, config)?.open()?)?);
+        Ok(0)
     })
 }
 
@@ -196,17 +189,8 @@ pub unsafe extern "C" fn bruit_data_open(
 ///         "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
-    guard(|| {
-        let closed = match &*shared_of(data)? {
-            Shared::Gossiped(collection) => collection.close(),
-            Shared::Log(log) => log.close(),
-            Shared::Agreed(keys) => keys.close(),
-            Shared::Cache(cache) => close_cache(cache),
-        };
-        let flushed = crate::error::unless_refused(closed)?;
-        SHARED.remove(data.addr())?;
-        flushed.map(|()| 0)
-    })
+    let token = data.addr();
+    guard_teardown(0, move || close(token).map(|()| 0))
 }
 
 /// Sets a key of a map or agreed collection, adds an element to a set, or appends an event to a log.
@@ -651,11 +635,54 @@ fn close_cache(cache: &Cache) -> Result<()> {
     cache.stats().err().filter(|error| error.code == Code::Forked).map_or(Ok(()), Err)
 }
 
-/// Gives the application a handle.
-pub fn give(out: Out<*mut bruit_data>, shared: Shared) -> Result<c_int> {
-    let token = SHARED.insert(Arc::new(shared))?;
-    out.put(std::ptr::without_provenance_mut(token));
-    Ok(0)
+pub(crate) fn close(token: usize) -> Result<()> {
+    let closed = match &*SHARED.get(token)? {
+        Shared::Gossiped(collection) => collection.close(),
+        Shared::Log(log) => log.close(),
+        Shared::Agreed(keys) => keys.close(),
+        Shared::Cache(cache) => close_cache(cache),
+    };
+    let flushed = crate::error::unless_refused(closed)?;
+    SHARED.remove(token)?;
+    flushed
+}
+
+pub(crate) fn new_handle(shared: Shared) -> Result<*mut bruit_data> {
+    SHARED.insert(Arc::new(shared)).map(std::ptr::without_provenance_mut)
+}
+
+/// A copy of the arguments of an open.
+pub(crate) struct Opening {
+    pub node: Node,
+    kind: u32,
+    name: String,
+    settings: Option<Settings>,
+    store: Option<Arc<dyn Store>>,
+}
+
+impl Opening {
+    pub fn new(node: Node, kind: u32, name: &str, config: *const bruit_config) -> Result<Opening> {
+        let settings = if config.is_null() { None } else { Some(settings_of(config)?) };
+        if ![BRUIT_DATA_LOG, BRUIT_DATA_AGREED, BRUIT_DATA_CACHE].contains(&kind) {
+            kind_of(kind)?;
+        }
+        Ok(Opening { node, kind, name: name.into(), settings, store: None })
+    }
+
+    pub fn in_store(self, store: Arc<dyn Store>) -> Opening {
+        Opening { store: Some(store), ..self }
+    }
+
+    pub fn open(self) -> Result<Shared> {
+        let Opening { node, kind, name, settings, store } = self;
+        let (options, rules) = settings.map(|settings| (settings.config, settings.rules)).unzip();
+        Ok(match kind {
+            BRUIT_DATA_LOG => Shared::Log(node.log_for(&name, rules.unwrap_or_default(), options.as_deref(), store)?),
+            BRUIT_DATA_AGREED => Shared::Agreed(Agreed::open(node, &name)?),
+            BRUIT_DATA_CACHE => Shared::Cache(node.cache_with(&name, options.as_deref())?),
+            _ => Shared::Gossiped(node.collection_with(kind_of(kind)?, &name, options.as_deref())?),
+        })
+    }
 }
 
 fn kind_of(kind: u32) -> Result<CollectionKind> {

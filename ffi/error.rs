@@ -4,6 +4,7 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_char, c_int};
+use std::mem::ManuallyDrop;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{LazyLock, Once};
 
@@ -119,15 +120,14 @@ pub unsafe extern "C" fn bruit_err_descs(count: *mut usize) -> *const bruit_err_
 ///         the middle.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_error() -> *const c_char {
-    // Thread-local storage is gone while the thread exits.
-    LAST.try_with(|last| last.text.as_ptr().cast()).unwrap_or(c"".as_ptr())
+    with_last(|last| last.text.as_ptr().cast())
 }
 
 /// Returns the errno of the last failed call on this thread, such as EADDRINUSE or EACCES, or 0 if it had none.
 /// On Windows it is a GetLastError() code, such as WSAEADDRINUSE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_errno() -> c_int {
-    LAST.try_with(|last| last.errno.get()).unwrap_or(0)
+    with_last(|last| last.errno.get())
 }
 
 /// Runs the body of a call. An error becomes its code and this thread's last error; a panic becomes `E_PANIC`.
@@ -156,7 +156,7 @@ pub fn guard_or<T>(failed: T, body: impl FnOnce() -> Result<T>) -> T {
     })
 }
 
-fn caught<T>(body: impl FnOnce() -> Result<T>) -> Result<T> {
+pub fn caught<T>(body: impl FnOnce() -> Result<T>) -> Result<T> {
     let _running = Running::ours();
     // Core marks a node FAILED if a panic left it half-changed.
     panic::catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|payload| {
@@ -185,6 +185,10 @@ struct Last {
 }
 
 impl Last {
+    fn new() -> Last {
+        Last { text: Box::new([const { Cell::new(0) }; TEXT_SIZE]), errno: Cell::new(0) }
+    }
+
     fn keep(&self, error: &Error) {
         let text = shortened(&error.text);
         // An interior NUL would truncate the C string. It can only come from a peer.
@@ -206,24 +210,33 @@ fn shortened(text: &str) -> Cow<'_, str> {
 
 /// Whose code a thread is running.
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+pub enum Place {
     /// Unknown: a thread of the application between calls, or a thread of core.
     Outside,
     /// A call into bruit.
     Inside,
     /// A callback of the application.
     Callback,
+    /// A store or a compressor of the application, which runs while bruit holds locks.
+    Plugin,
+    /// `Inside` or `Plugin`, after a teardown from there has failed to finish.
+    Stuck,
 }
 
 thread_local! {
-    static LAST: Last = Last { text: Box::new([const { Cell::new(0) }; TEXT_SIZE]), errno: Cell::new(0) };
+    static LAST: Last = Last::new();
+    /// Takes over once `LAST` is destroyed, as it is in exit handlers. It is never freed.
+    static LATE: ManuallyDrop<Last> = ManuallyDrop::new(Last::new());
     static PLACE: Cell<Place> = const { Cell::new(Place::Outside) };
     static PANICKED_AT: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 pub fn remember(error: &Error) {
-    // Thread-local storage is gone while the thread exits.
-    let _ = LAST.try_with(|last| last.keep(error));
+    with_last(|last| last.keep(error));
+}
+
+fn with_last<T>(f: impl Fn(&Last) -> T) -> T {
+    LAST.try_with(&f).unwrap_or_else(|_| LATE.with(|late| f(late)))
 }
 
 /// Marks, until it is dropped, whose code this thread runs. The panic hook reads the mark.
@@ -237,6 +250,19 @@ impl Running {
 
     pub fn a_callback() -> Running {
         Running::set(Place::Callback)
+    }
+
+    pub fn a_plugin() -> Running {
+        Running::set(Place::Plugin)
+    }
+
+    pub fn place() -> Place {
+        PLACE.get()
+    }
+
+    /// The mark lasts until the interrupted call or the plugin returns.
+    pub fn give_up() {
+        PLACE.set(Place::Stuck);
     }
 
     fn set(place: Place) -> Running {
@@ -270,7 +296,7 @@ fn quiet_panics() {
 fn panic_is_ours() -> bool {
     match PLACE.try_with(Cell::get).unwrap_or(Place::Outside) {
         Place::Inside => true,
-        Place::Callback => false,
+        Place::Callback | Place::Plugin | Place::Stuck => false,
         Place::Outside => std::thread::current().name().is_some_and(|name| name.starts_with("bruit-")),
     }
 }

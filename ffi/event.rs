@@ -189,7 +189,7 @@ pub unsafe extern "C" fn bruit_node_on_event(
 /// \return BRUIT_OK, or BRUIT_E_NOT_FOUND if the subscription does not exist or has already ended.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_unsubscribe(node: *mut bruit_node, subscription: u64) -> c_int {
-    guard(|| node_of(node)?.unsubscribe(subscription).map(|()| 0))
+    crate::node::tear_down(node, 0, move |node| node_of(node)?.unsubscribe(subscription))
 }
 
 /// Returns a file descriptor for poll(), epoll or an event loop, in dispatch mode "manual". It is readable while

@@ -142,16 +142,29 @@ fn declarations(header: &str) -> String {
         // Skips C++ and Windows. The library reads only 32 bits of a `bruit_fd`, so `int` works there too.
         is_skipped |= line.starts_with("#ifdef ");
         let constant = line.strip_prefix("#define ").and_then(|define| define.split_once(' '));
-        let number =
-            constant.filter(|(_, value)| value.trim_matches(['(', ')', '-']).bytes().all(|c| c.is_ascii_digit()));
-        if let Some((name, value)) = number {
-            text += &format!("enum {{ {name} = {} }};\n", value.trim_matches(['(', ')']));
+        if let Some((name, value)) = constant.and_then(|(name, value)| Some((name, number(name, value)?))) {
+            text += &format!("enum {{ {name} = {value} }};\n");
         } else if !line.starts_with('#') && !is_skipped {
             text += &format!("{line}\n");
         }
         is_skipped &= !line.starts_with("#endif") && line != "#else";
     }
     text
+}
+
+/// A constant's value in a form that both parsers read.
+fn number(name: &str, value: &str) -> Option<String> {
+    let version = |part: &str| env::var(format!("CARGO_PKG_VERSION_{part}")).expect("cargo sets it");
+    Some(match (name, value.trim_matches(['(', ')'])) {
+        ("BRUIT_VERSION" | "BRUIT_MUST_USE", _) => return None,
+        ("BRUIT_VERSION_NUM", _) => {
+            format!("{} * 65536 + {} * 256 + {}", version("MAJOR"), version("MINOR"), version("PATCH"))
+        }
+        // Neither parser converts -1 to a size_t reliably. In LuaJIT the product wraps to 32 bits: see `convert::is_marker`.
+        (_, "size_t)-1") => "65536u * 65536 * 65536 * 65536 - 1".into(),
+        (_, number) if number.parse::<i64>().is_ok() => number.into(),
+        _ => panic!("bruit.cdef cannot express {name}"),
+    })
 }
 
 /// Applies three changes that cbindgen has no settings for: puts short comments on one line, parenthesizes negative

@@ -10,6 +10,7 @@
 mod convert;
 mod filled;
 mod handle;
+mod teardown;
 
 // Each `# Title` comment below opens a section of the header, which holds the items of the modules that follow it.
 // A section can use only its own C types and those of earlier sections. Blank lines stop rustfmt from sorting.
@@ -144,11 +145,15 @@ mod run_once;
 // collection. See docs/guides/agreed-keys.md.
 mod transaction;
 
-// # Completion callbacks
+// # Completion callbacks and cancellation
 //
-// Non-blocking forms of the calls that wait for the voters or for other members. Use them in an event loop.
+// Non-blocking forms of the calls that wait for the disk or for other members. Use them in an event loop.
 // bruit_done_fn states the rules that they share.
 mod completion;
+
+mod lifecycle_completion;
+
+mod cancellation;
 
 // # Partitioned cache
 //
@@ -183,8 +188,9 @@ mod insight;
 mod testing;
 
 pub use {
-    cache::*, callback::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*, event_log::*,
-    exchange::*, finding::*, group::*, insight::*, keys::*, log_inspection::*, members::*, membership::*, message::*,
-    metadata::*, node::*, ping_and_sync::*, query::*, ring::*, runtime::*, stats::*, store::*, stream::*, testing::*,
-    text::*, transaction::*, transport::*, vector_clock::*, version::*, work_queue::*,
+    cache::*, callback::*, cancellation::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*,
+    event_log::*, exchange::*, finding::*, group::*, insight::*, keys::*, lifecycle_completion::*, log_inspection::*,
+    members::*, membership::*, message::*, metadata::*, node::*, ping_and_sync::*, query::*, ring::*, runtime::*,
+    stats::*, store::*, stream::*, testing::*, text::*, transaction::*, transport::*, vector_clock::*, version::*,
+    work_queue::*,
 };

@@ -15,6 +15,7 @@ use crate::convert::{Out, array, invalid, put_text, text, texts, wait};
 use crate::error::{BRUIT_E_FORKED, BRUIT_E_HANDLE, BRUIT_E_STATE, BRUIT_OK, guard};
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
+use crate::teardown::guard_teardown;
 
 /// bruit_node_state(): created but not started.
 pub const BRUIT_NODE_NEW: c_int = 0;
@@ -56,8 +57,8 @@ unsafe impl Filled for bruit_kv {
     const DEFAULT_SIZE: usize = Self::LEAST;
 }
 
-/// Creates a node. This binds no sockets and starts no threads, so the node survives daemon(), fork(), chroot() and
-/// setuid().
+/// Creates a node. This binds no sockets and starts no threads, so the node survives daemon() and fork(). See
+/// docs/guides/embedding.md.
 ///
 /// \param config copied.
 /// \param out receives the node. Free it with bruit_node_free() or bruit_node_release().
@@ -87,13 +88,7 @@ pub unsafe extern "C" fn bruit_node_new(config: *const bruit_config, out: *mut *
 ///         - BRUIT_E_BUSY: another process is using "data_dir".
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
-    guard(|| {
-        let handle = handle_of(node)?;
-        handle.node.start()?;
-        handle.started_by.here();
-        handle.forget_adopted();
-        Ok(0)
-    })
+    guard(|| handle_of(node)?.start().map(|()| 0))
 }
 
 /// Joins a cluster through the given addresses, in addition to the configured seeds.
@@ -162,14 +157,15 @@ pub extern "C" fn bruit_node_is_paused(node: *const bruit_node) -> c_int {
 /// writes to collections and logs, and emits BRUIT_EVENT_WARNING if there is none. It abandons any remaining work
 /// shortly before the timeout.
 ///
-/// \param timeout_ms 0 starts leaving and returns; BRUIT_EVENT_LEAVE_DONE reports the result. -1 blocks until done.
+/// \param timeout_ms 0 starts leaving and returns; BRUIT_EVENT_LEAVE_DONE reports the result. That can still wait
+///         for the disk, unlike bruit_node_leave_async(). -1 blocks until done.
 /// \return BRUIT_OK once enough members know, or:
 ///         - BRUIT_E_TIMEOUT: the members may not know, or messages or writes were abandoned. The node still stops
 ///           sending.
 ///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
-    guard(|| node_of(node)?.leave(wait(timeout_ms)?).map(|()| 0))
+    tear_down(node, timeout_ms, move |node| node_of(node)?.leave(wait(timeout_ms)?))
 }
 
 /// Stops the node abruptly, which other members detect as a failure; to avoid that, call bruit_node_leave() first.
@@ -186,7 +182,7 @@ pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> 
 ///           "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
-    guard(|| node_of(node)?.stop(wait(timeout_ms)?).map(|()| 0))
+    tear_down(node, timeout_ms, move |node| node_of(node)?.stop(wait(timeout_ms)?))
 }
 
 /// Stops the node, blocks until it has stopped, and frees it. If two threads free the same node, one gets
@@ -198,10 +194,10 @@ pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c
 ///         - BRUIT_E_IO: as for bruit_node_stop(). The node is freed.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
-    guard(|| {
+    tear_down(node, 0, |node| {
         let flushed = crate::error::unless_refused(node_of(node)?.free())?;
         NODES.remove(node.addr())?;
-        flushed.map(|()| 0)
+        flushed
     })
 }
 
@@ -214,10 +210,10 @@ pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
 /// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_release(node: *mut bruit_node) -> c_int {
-    guard(|| {
+    tear_down(node, 0, |node| {
         handle_of(node)?;
         NODES.remove(node.addr())?.node.release();
-        Ok(0)
+        Ok(())
     })
 }
 
@@ -394,6 +390,13 @@ impl Handle {
         })
     }
 
+    pub fn start(&self) -> Result<()> {
+        self.node.start()?;
+        self.started_by.here();
+        self.forget_adopted();
+        Ok(())
+    }
+
     pub fn dispatch(&self, max: c_int) -> Result<usize> {
         // Core refuses a second thread, which then leaves the first thread's mark unchanged.
         let _mark = Mark::leave(&self.dispatcher);
@@ -475,6 +478,16 @@ pub fn handle_of(node: *const bruit_node) -> Result<Arc<Handle>> {
         return Err(Error::new(Code::Forked, text));
     }
     Ok(handle)
+}
+
+/// [`guard_teardown`] for a call on a node.
+pub fn tear_down(
+    node: *const bruit_node,
+    timeout_ms: c_int,
+    call: impl FnOnce(*const bruit_node) -> Result<()> + Send + 'static,
+) -> c_int {
+    let token = node.addr();
+    guard_teardown(timeout_ms, move || call(std::ptr::without_provenance(token)).map(|()| 0))
 }
 
 pub fn node_of(node: *const bruit_node) -> Result<Node> {

@@ -12,9 +12,9 @@ use bruit_core::log::store::{Found, Store, StoreError, Stored};
 use bruit_core::runtime::store::check;
 
 use crate::callback::{User, bruit_free_fn};
-use crate::config::{bruit_config, settings_of};
-use crate::convert::{Out, invalid, text};
-use crate::data::{BRUIT_DATA_LOG, Shared, bruit_data, give};
+use crate::config::bruit_config;
+use crate::convert::{Out, invalid, is_marker, text};
+use crate::data::{BRUIT_DATA_LOG, Opening, bruit_data, new_handle};
 use crate::error::{Running, bruit_err_name, guard};
 use crate::events::unsupported;
 use crate::filled::{Filled, filled, up_to};
@@ -119,17 +119,22 @@ pub unsafe extern "C" fn bruit_data_open_in(
         let node = node_of(node)?;
         // SAFETY: NULL or a string, and NULL or valid, as the caller promises.
         let (name, store, out) = unsafe { (text("name", name)?, filled("store", store)?, Out::new("out", out)?) };
-        if kind != BRUIT_DATA_LOG {
-            return Err(Error { text: format!("kind is {kind}: expected BRUIT_DATA_LOG"), ..unsupported("") });
-        }
-        let settings = if config.is_null() { None } else { Some(settings_of(config)?) };
-        let (options, rules) = settings.map(|settings| (settings.config, settings.rules)).unzip();
-        let log = User::offer(store.user, store.free_fn, |user| {
-            let store = Arc::new(Own::new(store, user)?);
-            node.log_for(name, rules.unwrap_or_default(), options.as_deref(), Some(store))
-        })?;
-        give(out, Shared::Log(log))
+        let log = custom_store(kind, store, |store| Opening::new(node, kind, name, config)?.in_store(store).open())?;
+        out.put(new_handle(log)?);
+        Ok(0)
     })
+}
+
+/// Passes the application's store to `open`. If that fails, the application still owns the store's `user`.
+pub(crate) fn custom_store<T>(
+    kind: u32,
+    store: bruit_store,
+    open: impl FnOnce(Arc<dyn Store>) -> Result<T>,
+) -> Result<T> {
+    if kind != BRUIT_DATA_LOG {
+        return Err(Error { text: format!("kind is {kind}: expected BRUIT_DATA_LOG"), ..unsupported("") });
+    }
+    User::offer(store.user, store.free_fn, |user| open(Arc::new(Own::new(store, user)?)))
 }
 
 /// Opens a store for bruit_store_check(). Each time bruit has finished with the store, it calls the table's
@@ -214,7 +219,7 @@ impl Own {
         if let Some(failure) = &*lock(&self.failure) {
             return Err(failure.clone());
         }
-        let _theirs = Running::a_callback();
+        let _theirs = Running::a_plugin();
         let code = f(&self.table, self.user.data());
         if code >= 0 {
             return Ok(code);
@@ -276,7 +281,7 @@ unsafe extern "C" fn found(to: *mut c_void, record: *const bruit_record) -> c_in
     // SAFETY: a record of the store, as its author promises.
     let &bruit_record { position, data, len } = unsafe { &*record };
     let what = match len {
-        BRUIT_DAMAGED => Found::Damaged,
+        _ if is_marker(len) => Found::Damaged,
         0 => Found::Record(&[]),
         // SAFETY: as above.
         _ => Found::Record(unsafe { slice::from_raw_parts(data.cast(), len) }),

@@ -292,9 +292,10 @@ pub extern "C" fn bruit_stream_shutdown(stream: *mut bruit_stream) -> c_int {
 /// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_stream_close(stream: *mut bruit_stream) -> c_int {
-    guard(|| {
+    let token = stream.addr();
+    crate::teardown::guard_teardown(0, move || {
         // A thread that waits in the stream has its own reference.
-        STREAMS.remove(stream.addr())?.close();
+        STREAMS.remove(token)?.close();
         Ok(0)
     })
 }

@@ -84,7 +84,7 @@
  * 16. Anti-entropy and log activity
  * 17. Locks and leader election
  * 18. Transactions and revisions
- * 19. Completion callbacks
+ * 19. Completion callbacks and cancellation
  * 20. Partitioned cache
  * 21. Logical clocks
  * 22. Metrics and diagnostics
@@ -513,7 +513,7 @@ int bruit_config_set_meta(bruit_config *config, const char *key, const void *val
  *
  * bruit duplicates the descriptors, so you still own yours and can close them at any time. The duplicates keep the
  * port bound until you have freed the configuration, its copies, and any of its nodes that were never started.
- * On Windows the node makes both sockets non-blocking, and they stay so.
+ * The TCP socket is non-blocking while the node runs. On Windows both become non-blocking, and stay so.
  *
  * \param udp_fd a bound UDP socket, or -1 for none.
  * \param tcp_fd a listening TCP socket on the same port, or -1 for none.
@@ -607,8 +607,8 @@ typedef struct bruit_kv {
 } bruit_kv;
 
 /**
- * Creates a node. This binds no sockets and starts no threads, so the node survives daemon(), fork(), chroot() and
- * setuid().
+ * Creates a node. This binds no sockets and starts no threads, so the node survives daemon() and fork(). See
+ * docs/guides/embedding.md.
  *
  * \param config copied.
  * \param out receives the node. Free it with bruit_node_free() or bruit_node_release().
@@ -681,7 +681,8 @@ int bruit_node_is_paused(const bruit_node *node);
  * writes to collections and logs, and emits BRUIT_EVENT_WARNING if there is none. It abandons any remaining work
  * shortly before the timeout.
  *
- * \param timeout_ms 0 starts leaving and returns; BRUIT_EVENT_LEAVE_DONE reports the result. -1 blocks until done.
+ * \param timeout_ms 0 starts leaving and returns; BRUIT_EVENT_LEAVE_DONE reports the result. That can still wait
+ *         for the disk, unlike bruit_node_leave_async(). -1 blocks until done.
  * \return BRUIT_OK once enough members know, or:
  *         - BRUIT_E_TIMEOUT: the members may not know, or messages or writes were abandoned. The node still stops
  *           sending.
@@ -4368,9 +4369,9 @@ int bruit_data_watch_since(bruit_data *data,
                            uint64_t *subscription);
 
 /* ==================================================================================================================
- * 19. Completion callbacks
+ * 19. Completion callbacks and cancellation
  *
- * Non-blocking forms of the calls that wait for the voters or for other members. Use them in an event loop.
+ * Non-blocking forms of the calls that wait for the disk or for other members. Use them in an event loop.
  * bruit_done_fn states the rules that they share.
  * ================================================================================================================== */
 
@@ -4410,6 +4411,12 @@ typedef void (*bruit_read_fn)(int status, const bruit_entry *entry, void *user);
  * not free it.
  */
 typedef void (*bruit_keys_fn)(int status, const bruit_keys *keys, void *user);
+
+/** Like bruit_done_fn, for an opened collection. `data` is NULL after an error; otherwise you own it. */
+typedef void (*bruit_open_fn)(int status, bruit_data *data, void *user);
+
+/** Returns nonzero to cancel the call that is blocking this thread. It must not block, longjmp or call bruit. */
+typedef int (*bruit_cancel_fn)(void *user);
 
 /**
  * Like bruit_data_claim(), without blocking. The callback's `result` is the fencing token. If the lock is granted but
@@ -4483,8 +4490,9 @@ int bruit_data_hand_over_async(bruit_data *data,
  * ticket, which for agreed keys is the new version of the last key. This is also the non-blocking way to put or
  * delete an agreed key.
  *
- * With the other kinds, the batch is applied locally before the call returns, which for a log includes writing to its
- * store. It stays applied if the wait for acknowledgements fails.
+ * A CRDT applies the batch locally before the call returns. A log stores it in the background, in call order and with
+ * one fsync for many calls; the timeout begins after that. A later append, wait with a ticket of 0, close or leave
+ * comes after it. The batch stays applied if the wait for acknowledgements fails.
  *
  * \param copies as for bruit_data_wait(). BRUIT_DATA_AGREED requires BRUIT_MAJORITY.
  * \return as described at bruit_done_fn.
@@ -4497,6 +4505,31 @@ int bruit_data_write_async(bruit_data *data,
                            bruit_done_fn callback,
                            void *user,
                            bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_write_once(), without blocking, followed by a wait for `copies` as in bruit_data_wait(). The
+ * callback's `result` is 1 if the events were appended, and 0 for a duplicate. Later bruit_data_write_async() calls
+ * can overtake it.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_write_once_async(bruit_data *data,
+                                const void *key,
+                                size_t key_len,
+                                const bruit_write *writes,
+                                size_t count,
+                                int copies,
+                                int timeout_ms,
+                                bruit_done_fn callback,
+                                void *user,
+                                bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_purge(), without blocking.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_purge_async(bruit_data *data, bruit_done_fn callback, void *user, bruit_free_fn free_fn);
 
 /**
  * Like bruit_data_wait(), without blocking: awaits acknowledgements or, with BRUIT_DATA_AGREED, a read barrier.
@@ -4716,6 +4749,93 @@ int bruit_keys_list_async(bruit_node *node,
                           bruit_keys_fn callback,
                           void *user,
                           bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_open(), without blocking. A node runs its non-blocking opens, closes and leaves in call order.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_open_async(bruit_node *node,
+                          uint32_t kind,
+                          const char *name,
+                          const bruit_config *config,
+                          bruit_open_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_open_in(), without blocking. Once this call has returned BRUIT_OK, bruit frees the store's `user`,
+ * also if the log does not open.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_open_in_async(bruit_node *node,
+                             uint32_t kind,
+                             const char *name,
+                             const bruit_config *config,
+                             const bruit_store *store,
+                             bruit_open_fn callback,
+                             void *user,
+                             bruit_free_fn free_fn);
+
+/**
+ * Like bruit_data_close(), without blocking. It first stores the events of earlier bruit_data_write_async() calls.
+ *
+ * Until the callback runs, the handle's subscriptions may still be called, and may use it. It is closed whatever the
+ * callback's `status`. If this call returns BRUIT_E_STATE because the node has stopped, use bruit_data_close().
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_data_close_async(bruit_data *data, bruit_done_fn callback, void *user, bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_leave(), without blocking. The timeout begins once earlier non-blocking opens and closes have ended.
+ *
+ * \return as described at bruit_done_fn.
+ */
+int bruit_node_leave_async(bruit_node *node,
+                           int timeout_ms,
+                           bruit_done_fn callback,
+                           void *user,
+                           bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_start(), which reads and syncs "data_dir" and resolves host names, without blocking.
+ *
+ * A node that is not running dispatches nothing, so the callback runs on a thread of its own, also with "dispatch" =
+ * "manual". It may make any call.
+ *
+ * \return BRUIT_OK, after which the callback runs exactly once, or BRUIT_E_IO if no thread can be started.
+ */
+int bruit_node_start_async(bruit_node *node, bruit_done_fn callback, void *user, bruit_free_fn free_fn);
+
+/**
+ * Calls bruit_node_stop() with a timeout of 0, and reports when the node has stopped and its files are flushed. After
+ * that, bruit_node_free() does not block. The callback runs as for bruit_node_start_async().
+ *
+ * \return as for bruit_node_start_async().
+ */
+int bruit_node_stop_async(bruit_node *node, bruit_done_fn callback, void *user, bruit_free_fn free_fn);
+
+/**
+ * Makes the calling thread's blocking calls cancelable, on all nodes. A call runs `check` on this thread before it
+ * waits for other members, and every 10 ms while it waits. If that returns nonzero, the call returns BRUIT_E_CANCELED
+ * and has the effects of a timeout: a claim is withdrawn, but a write or a request may still take effect.
+ *
+ * `check` typically reads a flag that a signal handler or another thread sets:
+ *
+ *     static int is_interrupted(void *user) { return InterruptPending; }
+ *
+ *     bruit_set_cancel_check(is_interrupted, NULL);
+ *
+ * It does not interrupt disk I/O, bruit_node_start(), or the calls that clean up: bruit_data_close(),
+ * bruit_node_leave(), bruit_node_stop() and bruit_node_free(). bruit_node_wait() and bruit_node_recv() have
+ * bruit_node_wakeup() instead.
+ *
+ * \param check replaces the thread's previous one. NULL removes it.
+ * \param user passed to `check`. It must stay valid until you replace the check or the thread exits.
+ */
+void bruit_set_cancel_check(bruit_cancel_fn check, void *user);
 
 /* ==================================================================================================================
  * 20. Partitioned cache

@@ -1,5 +1,5 @@
 /* Calls with a completion callback. */
-#include "test.h"
+#include "store.h"
 
 #define T BRUIT_TEXT
 #define TO(call) on_done, fresh(call), on_free
@@ -349,4 +349,71 @@ void test_hopeless_try_lock(void) {
     EVENTUALLY(bruit_data_claim(keys, "k", T, 0, &fence) == BRUIT_E_NO_QUORUM && strstr(bruit_last_error(), "dead or have left"));
     OK(bruit_data_close(keys));
     OK(bruit_node_free(node));
+}
+
+static bruit_data *newest;
+
+static void on_open(int status, bruit_data *data, void *user) {
+    EQ(data != NULL, status == BRUIT_OK);
+    newest = data;
+    on_done(status, 0, user);
+}
+
+#define OPENS(call) on_open, fresh(call), on_free
+
+void test_async_lifecycle(void) {
+    struct call call, closed;
+    bruit_node *node = NULL, *holder = test_started("holder", "thread");
+    bruit_config *config = test_config("loop", "manual");
+    OK(bruit_config_set(config, "bind", test_address(holder)));
+    OK(bruit_config_set(config, "quorum", "loop"));
+    OK(bruit_node_new(config, &node));
+    OK(bruit_config_free(config));
+    EQ(bruit_data_open_async(node, BRUIT_DATA_MAP, "a", NULL, OPENS(&call)), BRUIT_E_STATE);
+    OK(bruit_node_start_async(node, TO(&call)));
+    EQ(status_of(NULL, &call), BRUIT_E_IO);
+    OK(bruit_node_free(holder));
+    OK(bruit_node_start_async(node, TO(&call)));
+    OK(status_of(NULL, &call));
+
+    /* An open waits for the close before it, so the name is free for another kind. */
+    uint32_t kinds[] = {BRUIT_DATA_MAP, BRUIT_DATA_SET, BRUIT_DATA_LOG, BRUIT_DATA_AGREED, BRUIT_DATA_CACHE};
+    OK(bruit_data_open(node, BRUIT_DATA_COUNTER, "a", NULL, &newest));
+    for (size_t n = 0; n < sizeof kinds / sizeof *kinds; n++) {
+        bruit_data *old = newest;
+        OK(bruit_data_close_async(old, TO(&closed)));
+        OK(bruit_data_open_async(node, kinds[n], "a", NULL, OPENS(&call)));
+        OK(status_of(node, &call));
+        OK(status_of(node, &closed));
+        EQ(bruit_data_close(old), BRUIT_E_HANDLE);
+    }
+    OK(bruit_data_close_async(newest, TO(&closed)));
+    OK(status_of(node, &closed));
+    EQ(bruit_data_open_async(node, 99, "a", NULL, OPENS(&call)), BRUIT_E_INVALID);
+
+    store *own = store_new();
+    bruit_store table = store_table(own);
+    bruit_write write = put("topic");
+    OK(bruit_data_open_in_async(node, BRUIT_DATA_LOG, "", NULL, &table, OPENS(&call)));
+    EQ(status_of(node, &call), BRUIT_E_INVALID);
+    EQ(store_freed_count(own), 1);
+    OK(bruit_data_open_in_async(node, BRUIT_DATA_LOG, "own", NULL, &table, OPENS(&call)));
+    OK(status_of(node, &call));
+    OK(bruit_data_write_async(newest, &write, 1, 0, -1, TO(&call)));
+    OK(status_of(node, &call));
+    store_fail(own, 1);
+    OK(bruit_data_write_async(newest, &write, 1, 0, -1, TO(&call)));
+    EQ(status_of(node, &call), BRUIT_E_IO);
+    OK(bruit_data_close(newest));
+
+    /* A stop ends the pending calls on its caller's thread. */
+    OK(bruit_data_open_async(node, BRUIT_DATA_MAP, "late", NULL, OPENS(&closed)));
+    OK(bruit_node_stop_async(node, TO(&call)));
+    CHECK(is_over(&closed) && closed.thread == test_thread());
+    CHECK(newest == NULL || bruit_data_close(newest) == BRUIT_OK);
+    OK(status_of(NULL, &call));
+    OK(bruit_node_stop(node, 0));
+    OK(bruit_node_free(node));
+    EVENTUALLY(store_freed_count(own) == 2);
+    store_free(own);
 }

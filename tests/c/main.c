@@ -27,7 +27,15 @@
     X(exit_flushes) \
     X(free_flushes) \
     X(free_reports_loss) \
-    X(no_descriptors)
+    X(no_descriptors) \
+    X(hot_restart) \
+    X(exit_from_anywhere) \
+    X(programs_in_callbacks) \
+    X(address_space) \
+    X(filtered_calls) \
+    X(moving_hosts) \
+    X(slow_disk) \
+    X(queued_appends)
 #else
 #define LINUX_TESTS(X)
 #endif
@@ -126,6 +134,8 @@
     X(async_voters) \
     X(async_endings) \
     X(async_limit) \
+    X(async_lifecycle) \
+    X(canceled_calls) \
     X(hopeless_try_lock) \
     X(conditions) \
     X(guarded_writes) \

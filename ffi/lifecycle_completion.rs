@@ -1,0 +1,197 @@
+//! Completion forms of the calls that wait for the disk: opening and closing data, and starting, leaving and stopping a node.
+
+use std::ffi::{c_char, c_int, c_void};
+use std::ptr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bruit_core::error::{Code, Error, Result};
+use bruit_core::runtime::{DoneFn, Wait};
+use bruit_os::spawn;
+
+use crate::callback::{User, bruit_free_fn};
+use crate::completion::{bruit_done_fn, completion_of, register, run};
+use crate::config::bruit_config;
+use crate::convert::{function, nonzero_wait, text};
+use crate::data::{Opening, Shared, bruit_data, close, new_handle, shared_of};
+use crate::error::{BRUIT_OK, Running, caught, guard, remember};
+use crate::filled::filled;
+use crate::node::{bruit_node, handle_of, node_of};
+use crate::store::{bruit_store, custom_store};
+
+/// Like bruit_done_fn, for an opened collection. `data` is NULL after an error; otherwise you own it.
+pub type bruit_open_fn = Option<unsafe extern "C" fn(status: c_int, data: *mut bruit_data, user: *mut c_void)>;
+
+/// Like bruit_data_open(), without blocking. A node runs its non-blocking opens, closes and leaves in call order.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_open_async(
+    node: *mut bruit_node,
+    kind: u32,
+    name: *const c_char,
+    config: *const bruit_config,
+    callback: bruit_open_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        // SAFETY: NULL or a string, as the caller promises.
+        let opening = Opening::new(node_of(node)?, kind, unsafe { text("name", name) }?, config)?;
+        open_later(opening, callback, user, free_fn)
+    })
+}
+
+/// Like bruit_data_open_in(), without blocking. Once this call has returned BRUIT_OK, bruit frees the store's `user`,
+/// also if the log does not open.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_open_in_async(
+    node: *mut bruit_node,
+    kind: u32,
+    name: *const c_char,
+    config: *const bruit_config,
+    store: *const bruit_store,
+    callback: bruit_open_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let node = node_of(node)?;
+        // SAFETY: NULL or a string, and NULL or valid, as the caller promises.
+        let (name, store) = unsafe { (text("name", name)?, filled("store", store)?) };
+        custom_store(kind, store, |store| {
+            open_later(Opening::new(node, kind, name, config)?.in_store(store), callback, user, free_fn)
+        })
+    })
+}
+
+/// Like bruit_data_close(), without blocking. It first stores the events of earlier bruit_data_write_async() calls.
+///
+/// Until the callback runs, the handle's subscriptions may still be called, and may use it. It is closed whatever the
+/// callback's `status`. If this call returns BRUIT_E_STATE because the node has stopped, use bruit_data_close().
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_data_close_async(
+    data: *mut bruit_data,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    /// Closes the handle even if no thread can be started for that.
+    struct Closing(Option<usize>);
+
+    impl Closing {
+        fn finish(&mut self) -> Result<u64> {
+            self.0.take().map_or(Ok(()), close).map(|()| 0)
+        }
+    }
+
+    impl Drop for Closing {
+        fn drop(&mut self) {
+            // The callback gets the earlier error.
+            let _ = self.finish();
+        }
+    }
+
+    guard(|| {
+        let shared = shared_of(data)?;
+        let completion = register(callback, user, free_fn, |done| completion_of(&shared, done))?;
+        let mut closing = Closing(Some(data.addr()));
+        let closed = completion.offloader().run(move || closing.finish());
+        run(completion, closed)
+    })
+}
+
+/// Like bruit_node_leave(), without blocking. The timeout begins once earlier non-blocking opens and closes have ended.
+///
+/// \return as described at bruit_done_fn.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_node_leave_async(
+    node: *mut bruit_node,
+    timeout_ms: c_int,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
+        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        let left = completion.offloader().run(move || node.leave(wait).map(|()| 0));
+        run(completion, left)
+    })
+}
+
+/// Like bruit_node_start(), which reads and syncs "data_dir" and resolves host names, without blocking.
+///
+/// A node that is not running dispatches nothing, so the callback runs on a thread of its own, also with "dispatch" =
+/// "manual". It may make any call.
+///
+/// \return BRUIT_OK, after which the callback runs exactly once, or BRUIT_E_IO if no thread can be started.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_node_start_async(
+    node: *mut bruit_node,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let handle = handle_of(node)?;
+        register(callback, user, free_fn, |done| on_own_thread(done, move || handle.start()))
+    })
+}
+
+/// Calls bruit_node_stop() with a timeout of 0, and reports when the node has stopped and its files are flushed. After
+/// that, bruit_node_free() does not block. The callback runs as for bruit_node_start_async().
+///
+/// \return as for bruit_node_start_async().
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_node_stop_async(
+    node: *mut bruit_node,
+    callback: bruit_done_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+) -> c_int {
+    guard(|| {
+        let (node, (begin, begun)) = (node_of(node)?, std::sync::mpsc::channel::<Result<()>>());
+        let stopping = node.clone();
+        let finish = move || match begun.recv() {
+            Ok(Err(error)) if error.code != Code::Timeout => Err(error),
+            _ => stopping.stop(Wait::Forever),
+        };
+        register(callback, user, free_fn, |done| on_own_thread(done, finish))?;
+        // The pending completion callbacks run here, where a manual node expects them.
+        let _ = begin.send(node.stop(Wait::Now));
+        Ok(BRUIT_OK)
+    })
+}
+
+fn open_later(opening: Opening, callback: bruit_open_fn, user: *mut c_void, free_fn: bruit_free_fn) -> Result<c_int> {
+    let (callback, opened) = (function(callback)?, Arc::new(Mutex::new(None::<Shared>)));
+    let taken = opened.clone();
+    let completion = User::offer(user, free_fn, |user| {
+        opening.node.completion(Box::new(move |outcome| {
+            let shared =
+                || taken.lock().unwrap_or_else(PoisonError::into_inner).take().expect("the task has succeeded");
+            let (status, data) = match outcome.and_then(|_| new_handle(shared())).inspect_err(remember) {
+                Ok(data) => (BRUIT_OK, data),
+                Err(error) => (error.code as c_int, ptr::null_mut()),
+            };
+            let _theirs = Running::a_callback();
+            // SAFETY: the caller vouches for the callback and its data, which lives as long as `user`.
+            unsafe { callback(status, data, user.data()) };
+        }))
+    })?;
+    let open = completion.offloader().run(move || {
+        let shared = opening.open()?;
+        *opened.lock().unwrap_or_else(PoisonError::into_inner) = Some(shared);
+        Ok(0)
+    });
+    run(completion, open)
+}
+
+fn on_own_thread(done: DoneFn, call: impl FnOnce() -> Result<()> + Send + 'static) -> Result<c_int> {
+    let thread = spawn::spawn("bruit-call", move || done(caught(call).map(|()| 0)));
+    thread.map(|_| BRUIT_OK).map_err(|e| Error::io("cannot start a thread", &e))
+}

@@ -1,0 +1,317 @@
+/* What daemons do around a running node: hot restarts, exits, jails, filters and limits. */
+#include "store.h"
+
+#ifdef __linux__
+#include <fcntl.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <sched.h>
+#include <stddef.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+
+#define T BRUIT_TEXT
+
+/* Runs `host` in a child, and returns its wait status. */
+static int in_child(void (*host)(int), int variant) {
+    int status;
+    pid_t child = fork();
+    if (child == 0) {
+        alarm(100);
+        host(variant);
+        _exit(0);
+    }
+    EQ(waitpid(child, &status, 0), child);
+    return status;
+}
+
+static bruit_node *started(bruit_config *config) {
+    bruit_node *node;
+    OK(bruit_node_new(config, &node));
+    OK(bruit_config_free(config));
+    OK(bruit_node_start(node));
+    return node;
+}
+
+static bruit_config *stored_in(const char *directory) {
+    bruit_config *config = test_config("stored", "thread");
+    OK(bruit_config_set(config, "data_dir", directory));
+    return config;
+}
+
+static int option_of(int socket, int level, int option) {
+    int value;
+    socklen_t len = sizeof value;
+    EQ(getsockopt(socket, level, option, &value, &len), 0);
+    return value;
+}
+
+void test_hot_restart(void) {
+    struct sockaddr_in at;
+    socklen_t len = sizeof at;
+    bruit_node *workers[2], *peer = test_started("peer", "thread");
+    uint64_t number;
+    int udp = socket(AF_INET, SOCK_DGRAM, 0), tcp = -1;
+    do {
+        close(tcp);
+        tcp = socket(AF_INET, SOCK_STREAM, 0);
+        at = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
+        CHECK(bind(tcp, (void *)&at, len) == 0 && getsockname(tcp, (void *)&at, &len) == 0 && listen(tcp, 8) == 0);
+    } while (bind(udp, (void *)&at, len) != 0);
+    for (int n = 0; n < 2; n++) {
+        bruit_config *config = test_config("service", "thread");
+        OK(bruit_config_adopt_sockets(config, udp, tcp));
+        workers[n] = started(config);
+    }
+    OK(bruit_node_free(workers[0]));
+
+    /* The old worker has restored the sockets, and the new one neither blocks on the listener nor goes without its options. */
+    int client = socket(AF_INET, SOCK_STREAM, 0);
+    EQ(connect(client, (void *)&at, len), 0);
+    EVENTUALLY(bruit_node_stat(workers[1], "links_accepted", &number) == BRUIT_OK && number > 0);
+    test_join(peer, workers[1]);
+    EVENTUALLY(option_of(udp, SOL_IP, IP_RECVERR) == 1);
+    OK(bruit_node_stop(workers[1], PATIENCE_MS));
+    OK(bruit_node_free(workers[1]));
+    OK(bruit_node_free(peer));
+    close(client), close(udp), close(tcp);
+}
+
+enum { IN_THREAD, IN_DISPATCH, IN_STORE, IN_SIGNAL, EXITS };
+
+static bruit_node *exiting_node;
+static bruit_data *exiting_data;
+static int expected_free;
+
+static void tear_down(void) {
+    int closed = bruit_data_close(exiting_data), freed = bruit_node_free(exiting_node);
+    if ((closed != BRUIT_OK && closed != BRUIT_E_DEADLOCK) || freed != expected_free)
+        _exit(1);
+    if (freed == BRUIT_E_DEADLOCK && strstr(bruit_last_error(), "call") == NULL)
+        _exit(2);
+    if (freed == BRUIT_E_DEADLOCK)
+        bruit_node_release(exiting_node);
+}
+
+static void exit_on_entry(const bruit_entry *entry, void *user) {
+    (void)user;
+    if (entry->kind == BRUIT_ENTRY_PUT)
+        exit(7);
+}
+
+static int exit_on_append(void *user, const bruit_record *records, size_t count) {
+    (void)user, (void)records, (void)count;
+    exit(7);
+}
+
+static void exit_on_signal(int number) {
+    (void)number;
+    exit(7);
+}
+
+static int is_waiting;
+
+static int note_wait(void *user) {
+    (void)user;
+    __atomic_store_n(&is_waiting, 1, __ATOMIC_SEQ_CST);
+    return 0;
+}
+
+static void *signal_when_waiting(void *unused) {
+    EVENTUALLY(__atomic_load_n(&is_waiting, __ATOMIC_SEQ_CST) && test_asleep(getpid()));
+    syscall(SYS_tgkill, getpid(), getpid(), SIGTERM);
+    return unused;
+}
+
+static void exiting_host(int where) {
+    pthread_t thread;
+    bruit_store table = store_table(store_new());
+    table.append = exit_on_append;
+    exiting_node = test_started("exits", where == IN_THREAD ? "thread" : "manual");
+    if (where == IN_STORE)
+        OK(bruit_data_open_in(exiting_node, BRUIT_DATA_LOG, "data", NULL, &table, &exiting_data));
+    else
+        OK(bruit_data_open(exiting_node, BRUIT_DATA_MAP, "data", NULL, &exiting_data));
+    /* The exit destroys this thread's error buffer before it runs the handler. */
+    EQ(bruit_node_start(exiting_node), BRUIT_E_STATE);
+    expected_free = where == IN_SIGNAL ? BRUIT_OK : BRUIT_E_DEADLOCK;
+    atexit(tear_down);
+    signal(SIGTERM, exit_on_signal);
+    if (where != IN_SIGNAL)
+        OK(bruit_data_on_entry(exiting_data, NULL, 0, 0, exit_on_entry, NULL, NULL, NULL));
+    OK(bruit_data_put(exiting_data, "k", T, "v", T));
+    if (where == IN_SIGNAL) {
+        EQ(pthread_create(&thread, NULL, signal_when_waiting, NULL), 0);
+        bruit_set_cancel_check(note_wait, NULL);
+        bruit_data_wait(exiting_data, 0, 1, -1);
+    }
+    for (;;)
+        if (where == IN_THREAD)
+            pause();
+        else if (bruit_node_wait(exiting_node, -1) > 0)
+            bruit_node_dispatch(exiting_node, 0);
+}
+
+/* The exit handler frees the node if it can, and is told why if it cannot. */
+void test_exit_from_anywhere(void) {
+    for (int where = 0; where < EXITS; where++)
+        EQ(in_child(exiting_host, where), 7 << 8);
+}
+
+static int status_of_program = -1;
+
+static void run_program(const bruit_event *event, void *user) {
+    int status;
+    (void)event, (void)user;
+    pid_t child = fork();
+    if (child == 0)
+        _exit(execlp("sleep", "sleep", "100", (char *)NULL));
+    CHECK(kill(child, SIGTERM) == 0 && waitpid(child, &status, 0) == child);
+    __atomic_store_n(&status_of_program, status, __ATOMIC_SEQ_CST);
+}
+
+void test_programs_in_callbacks(void) {
+    bruit_node *node = test_node("runs", "thread");
+    OK(bruit_node_on_event(node, BRUIT_EVENT_ALL, run_program, NULL, NULL, NULL));
+    OK(bruit_node_start(node));
+    EVENTUALLY(__atomic_load_n(&status_of_program, __ATOMIC_SEQ_CST) == SIGTERM);
+    OK(bruit_node_free(node));
+}
+
+static long mapped_kib(void) {
+    char line[500];
+    unsigned long from, to, sum = 0;
+    FILE *maps = fopen("/proc/self/maps", "r");
+    while (fgets(line, sizeof line, maps) != NULL)
+        if (strstr(line, "bruit-writers") != NULL && sscanf(line, "%lx-%lx", &from, &to) == 2)
+            sum += to - from;
+    fclose(maps);
+    return (long)(sum >> 10);
+}
+
+void test_address_space(void) {
+    char directory[TEST_PATH_MAX], name[] = "a";
+    bruit_data *maps[20];
+    test_directory(directory);
+    bruit_node *node = started(stored_in(directory));
+    for (int n = 0; n < 20; n++, name[0]++) {
+        OK(bruit_data_open(node, BRUIT_DATA_MAP, name, NULL, &maps[n]));
+        OK(bruit_data_put(maps[n], "k", T, "v", T));
+    }
+    CHECK(mapped_kib() <= 20 * (128 + 5 * (sysconf(_SC_PAGESIZE) >> 10)));
+    for (int n = 0; n < 20; n++)
+        OK(bruit_data_close(maps[n]));
+    OK(bruit_node_free(node));
+}
+
+static void filtered_host(int error) {
+    struct sock_filter code[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_recvmmsg, 1, 0),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_sendmmsg, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | (unsigned)error),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    struct sock_fprog program = {sizeof code / sizeof *code, code};
+    const char *names[] = {"a", "b", "c", "d"};
+    bruit_node *nodes[4];
+    uint64_t number;
+    CHECK(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 && prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0);
+    for (int n = 0; n < 4; n++) {
+        nodes[n] = test_started(names[n], "thread");
+        if (n > 0)
+            test_join(nodes[n], nodes[0]);
+    }
+    for (int n = 0; n < 4; n++)
+        EVENTUALLY(test_known(nodes[n], NULL) == 4);
+    for (int n = 0; n < 4; n++) {
+        OK(bruit_node_leave(nodes[n], PATIENCE_MS));
+        CHECK(bruit_node_stat(nodes[n], "datagrams_in", &number) == BRUIT_OK && number > 0);
+        CHECK(bruit_node_stat(nodes[n], "datagrams_failed", &number) == BRUIT_OK && number == 0);
+        CHECK(bruit_node_stat(nodes[n], "receive_errors", &number) == BRUIT_OK && number == 0);
+    }
+}
+
+void test_filtered_calls(void) {
+    EQ(in_child(filtered_host, EPERM), 0);
+    EQ(in_child(filtered_host, ENOSYS), 0);
+}
+
+enum { CHDIR, CHROOT_AROUND, CHROOT_BESIDE, SETUID, MOVES };
+
+static char home[TEST_PATH_MAX];
+
+static void moving_host(int move) {
+    bruit_data *log, *map, *late_log, *late_map;
+    if (move != CHDIR && geteuid() != 0 && (move == SETUID || unshare(CLONE_NEWUSER) != 0))
+        _exit(3);
+    CHECK(chdir(home) == 0 && mkdir("empty", 0755) == 0);
+    bruit_config *config = stored_in("data");
+    OK(bruit_config_set(config, "remember", "members"));
+    OK(bruit_config_add_seed(config, "file:seeds"));
+    bruit_node *node = started(config), *peer = test_started("peer", "thread");
+    OK(bruit_data_open(node, BRUIT_DATA_LOG, "log", NULL, &log));
+    OK(bruit_data_open(node, BRUIT_DATA_MAP, "map", NULL, &map));
+    OK(bruit_data_put(log, "k", T, "old", T));
+    OK(bruit_data_put(map, "k", T, "old", T));
+    OK(bruit_data_wait_durable(map, 0, 0, PATIENCE_MS));
+    int seeds = open("seeds", O_WRONLY | O_CREAT, 0644);
+    switch (move) {
+    case CHDIR: EQ(chdir("empty"), 0); break;
+    case CHROOT_AROUND: CHECK(chroot(".") == 0 && chdir("/empty") == 0); break;
+    case CHROOT_BESIDE: CHECK(chroot("empty") == 0 && chdir("/") == 0); break;
+    default: EQ(setuid(65534), 0);
+    }
+
+    /* Open files always go on working. */
+    OK(bruit_data_put(log, "k", T, "new", T));
+    OK(bruit_data_put(map, "k", T, "new", T));
+    OK(bruit_data_wait_durable(map, 0, 0, PATIENCE_MS));
+    if (move == CHROOT_BESIDE || move == SETUID) {
+        const char *cause = move == SETUID ? strerror(EACCES) : "chroot";
+        CHECK(bruit_data_open(node, BRUIT_DATA_LOG, "late log", NULL, &late_log) == BRUIT_E_IO && strstr(bruit_last_error(), cause));
+        CHECK(bruit_data_open(node, BRUIT_DATA_MAP, "late map", NULL, &late_map) == BRUIT_E_IO && strstr(bruit_last_error(), cause));
+        int freed = bruit_node_free(node);
+        CHECK(freed == BRUIT_OK || (freed == BRUIT_E_IO && strstr(bruit_last_error(), cause)));
+        return;
+    }
+    OK(bruit_data_open(node, BRUIT_DATA_LOG, "late log", NULL, &late_log));
+    OK(bruit_data_open(node, BRUIT_DATA_MAP, "late map", NULL, &late_map));
+    OK(bruit_data_put(late_log, "k", T, "v", T));
+    OK(bruit_data_put(late_map, "k", T, "v", T));
+    CHECK(dprintf(seeds, "%s\n", test_address(peer)) > 0);
+    EVENTUALLY(test_known(node, NULL) == 2);
+    OK(bruit_node_free(node));
+    EQ(access("../members", F_OK), 0);
+}
+
+void test_moving_hosts(void) {
+    for (int move = 0; move < MOVES; move++) {
+        char path[TEST_PATH_MAX + 10];
+        bruit_data *log, *map, *late_map;
+        bruit_log_stats stats = {.size = sizeof stats};
+        const bruit_entry *entry;
+        test_directory(home);
+        int status = in_child(moving_host, move);
+        if (status == 3 << 8) /* not permitted on this machine */
+            continue;
+        EQ(status, 0);
+        snprintf(path, sizeof path, "%s/empty", home);
+        EQ(rmdir(path), 0);
+        snprintf(path, sizeof path, "%s/data", home);
+        bruit_node *node = started(stored_in(path));
+        OK(bruit_data_open(node, BRUIT_DATA_LOG, "log", NULL, &log));
+        OK(bruit_data_open(node, BRUIT_DATA_MAP, "map", NULL, &map));
+        OK(bruit_data_open(node, BRUIT_DATA_MAP, "late map", NULL, &late_map));
+        CHECK(bruit_data_log_stats(log, &stats) == BRUIT_OK && stats.events == 2);
+        EQ(bruit_data_get(late_map, "k", T, NULL), move == CHDIR || move == CHROOT_AROUND);
+        EQ(bruit_data_get(map, "k", T, &entry), 1);
+        STREQ(entry->value, "new");
+        bruit_entry_unref(entry);
+        OK(bruit_node_free(node));
+        bruit_data_close(log), bruit_data_close(map), bruit_data_close(late_map);
+        EVENTUALLY(test_threads() == 1);
+    }
+}
+#endif
