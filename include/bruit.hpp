@@ -12,6 +12,8 @@
 // to the node::on_exception() handler, or else to the log callback, if there is one.
 //
 // Ownership: handles such as node, config, stream and map are move-only and release their resource on destruction.
+// Move assignment releases the target's resource at once. A moved-from handle is empty: its accessors return zero or
+// nothing, and its other calls throw.
 // Views such as member, event and message borrow their data; each states how long it is valid.
 //
 // Timeouts are std::chrono durations. Pass bruit::forever to wait without limit, or bruit::now not to wait.
@@ -156,6 +158,13 @@ inline int milliseconds(std::chrono::milliseconds timeout) {
         return BRUIT_FOREVER;
     return static_cast<int>(timeout.count());
 }
+
+/// Returns `*raw`, or a zeroed struct for the null pointer of a moved-from object.
+template <class Raw> const Raw &fields(const Raw *raw) noexcept {
+    static constexpr Raw blank{};
+    return raw ? *raw : blank;
+}
+inline std::string_view or_empty(const char *text) noexcept { return text ? text : ""; }
 
 inline std::vector<const char *> pointers(const std::vector<std::string> &texts) {
     std::vector<const char *> all;
@@ -367,27 +376,27 @@ class member {
 public:
     explicit member(const bruit_member *raw) noexcept : raw_(raw) {}
 
-    std::string_view name() const noexcept { return raw_->name; }
-    std::string_view address() const noexcept { return raw_->address; }
-    std::string_view ip() const noexcept { return raw_->ip; }
-    std::uint16_t port() const noexcept { return static_cast<std::uint16_t>(raw_->port); }
+    std::string_view name() const noexcept { return detail::or_empty(detail::fields(raw_).name); }
+    std::string_view address() const noexcept { return detail::or_empty(detail::fields(raw_).address); }
+    std::string_view ip() const noexcept { return detail::or_empty(detail::fields(raw_).ip); }
+    std::uint16_t port() const noexcept { return static_cast<std::uint16_t>(detail::fields(raw_).port); }
     /// BRUIT_MEMBER_ALIVE, _SUSPECT, _DEAD or _LEFT.
-    std::uint32_t state() const noexcept { return raw_->state; }
-    std::string_view state_name() const noexcept { return bruit_member_state_name(raw_->state); }
-    bool is_local() const noexcept { return (raw_->flags & BRUIT_MEMBER_LOCAL) != 0; }
-    bool is_neighbour() const noexcept { return (raw_->flags & BRUIT_MEMBER_NEIGHBOUR) != 0; }
-    std::uint64_t epoch() const noexcept { return raw_->epoch; }
-    std::uint64_t incarnation() const noexcept { return raw_->incarnation; }
+    std::uint32_t state() const noexcept { return detail::fields(raw_).state; }
+    std::string_view state_name() const noexcept { return bruit_member_state_name(detail::fields(raw_).state); }
+    bool is_local() const noexcept { return (detail::fields(raw_).flags & BRUIT_MEMBER_LOCAL) != 0; }
+    bool is_neighbour() const noexcept { return (detail::fields(raw_).flags & BRUIT_MEMBER_NEIGHBOUR) != 0; }
+    std::uint64_t epoch() const noexcept { return detail::fields(raw_).epoch; }
+    std::uint64_t incarnation() const noexcept { return detail::fields(raw_).incarnation; }
     std::chrono::milliseconds state_age() const noexcept {
-        return std::chrono::milliseconds(static_cast<std::chrono::milliseconds::rep>(raw_->state_age_ms));
+        return std::chrono::milliseconds(static_cast<std::chrono::milliseconds::rep>(detail::fields(raw_).state_age_ms));
     }
     /// The round-trip time, or 0 if unknown.
     std::chrono::microseconds rtt() const noexcept {
-        return std::chrono::microseconds(static_cast<std::chrono::microseconds::rep>(raw_->rtt_us));
+        return std::chrono::microseconds(static_cast<std::chrono::microseconds::rep>(detail::fields(raw_).rtt_us));
     }
-    std::uint32_t app_version() const noexcept { return raw_->app_version; }
+    std::uint32_t app_version() const noexcept { return detail::fields(raw_).app_version; }
     /// The member's bruit protocol version.
-    std::uint32_t protocol() const noexcept { return raw_->protocol; }
+    std::uint32_t protocol() const noexcept { return detail::fields(raw_).protocol; }
 
     /// Returns a metadata value, or std::nullopt if the key is not set.
     std::optional<std::string_view> meta(const std::string &key) const {
@@ -649,14 +658,14 @@ public:
     explicit event(const bruit_event *raw) noexcept : raw_(raw) {}
 
     /// A BRUIT_EVENT_* value.
-    std::uint32_t kind() const noexcept { return raw_->kind; }
-    std::string_view name() const noexcept { return bruit_event_name(raw_->kind); }
+    std::uint32_t kind() const noexcept { return detail::fields(raw_).kind; }
+    std::string_view name() const noexcept { return bruit_event_name(detail::fields(raw_).kind); }
     /// A mask of BRUIT_CHANGED_* bits.
-    std::uint32_t changed() const noexcept { return raw_->changed; }
-    std::uint64_t view() const noexcept { return raw_->view; }
-    bool has_member() const noexcept { return raw_->member != nullptr; }
-    std::optional<bruit::member> member() const { return optional(raw_->member); }
-    std::optional<bruit::member> before() const { return optional(raw_->before); }
+    std::uint32_t changed() const noexcept { return detail::fields(raw_).changed; }
+    std::uint64_t view() const noexcept { return detail::fields(raw_).view; }
+    bool has_member() const noexcept { return detail::fields(raw_).member != nullptr; }
+    std::optional<bruit::member> member() const { return optional(detail::fields(raw_).member); }
+    std::optional<bruit::member> before() const { return optional(detail::fields(raw_).before); }
     /// The metadata keys that were added, changed or deleted.
     std::vector<std::string_view> changed_keys() const {
         std::vector<std::string_view> all;
@@ -664,24 +673,32 @@ public:
             all.push_back(key);
         return all;
     }
-    std::uint64_t id() const noexcept { return raw_->id; }
-    std::uint64_t count() const noexcept { return raw_->count; }
-    int status() const noexcept { return raw_->status; }
-    std::string_view text() const noexcept { return raw_->text ? raw_->text : ""; }
+    std::uint64_t id() const noexcept { return detail::fields(raw_).id; }
+    std::uint64_t count() const noexcept { return detail::fields(raw_).count; }
+    int status() const noexcept { return detail::fields(raw_).status; }
+    std::string_view text() const noexcept { return detail::or_empty(detail::fields(raw_).text); }
 
     const bruit_event *raw() const noexcept { return raw_; }
+
+protected:
+    const bruit_event *raw_;
 
 private:
     static std::optional<bruit::member> optional(const bruit_member *raw) {
         return raw ? std::optional<bruit::member>(bruit::member(raw)) : std::nullopt;
     }
-    const bruit_event *raw_;
 };
 
 /// An owned event, returned by node::next_event(). It may outlive the node.
 class taken_event : public event {
 public:
     explicit taken_event(const bruit_event *raw) noexcept : event(raw), own_(raw) {}
+    taken_event(taken_event &&other) noexcept : event(std::exchange(other.raw_, nullptr)), own_(std::move(other.own_)) {}
+    taken_event &operator=(taken_event &&other) noexcept {
+        raw_ = std::exchange(other.raw_, nullptr);
+        own_ = std::move(other.own_);
+        return *this;
+    }
 
 private:
     struct freed {
@@ -715,7 +732,8 @@ public:
     runtime() { detail::check(bruit_runtime_new(&raw_)); }
     runtime(runtime &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)) {}
     runtime &operator=(runtime &&other) noexcept {
-        std::swap(raw_, other.raw_);
+        runtime taken(std::move(other));
+        std::swap(raw_, taken.raw_);
         return *this;
     }
     ~runtime() {
@@ -735,8 +753,9 @@ public:
     config() { detail::check(bruit_config_new(&raw_)); }
     config(config &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)), log_(std::move(other.log_)) {}
     config &operator=(config &&other) noexcept {
-        std::swap(raw_, other.raw_);
-        std::swap(log_, other.log_);
+        config taken(std::move(other));
+        std::swap(raw_, taken.raw_);
+        std::swap(log_, taken.log_);
         return *this;
     }
     ~config() {
@@ -839,22 +858,22 @@ private:
 class message {
 public:
     explicit message(const bruit_message *raw) noexcept : raw_(raw) {}
-    std::string_view sender() const noexcept { return raw_->sender; }
-    std::uint64_t epoch() const noexcept { return raw_->epoch; }
-    std::string_view topic() const noexcept { return raw_->topic; }
-    std::string_view data() const noexcept { return {static_cast<const char *>(raw_->data), raw_->len}; }
+    std::string_view sender() const noexcept { return detail::or_empty(detail::fields(raw_).sender); }
+    std::uint64_t epoch() const noexcept { return detail::fields(raw_).epoch; }
+    std::string_view topic() const noexcept { return detail::or_empty(detail::fields(raw_).topic); }
+    std::string_view data() const noexcept { return {static_cast<const char *>(detail::fields(raw_).data), detail::fields(raw_).len}; }
     /// A mask of BRUIT_MESSAGE_* bits.
-    std::uint32_t flags() const noexcept { return raw_->flags; }
+    std::uint32_t flags() const noexcept { return detail::fields(raw_).flags; }
     /// Whether the sender expects reply() or fail().
-    bool is_request() const noexcept { return raw_->flags & BRUIT_MESSAGE_REQUEST; }
+    bool is_request() const noexcept { return detail::fields(raw_).flags & BRUIT_MESSAGE_REQUEST; }
     /// Whether the message came from node::query().
-    bool is_query() const noexcept { return raw_->flags & BRUIT_MESSAGE_QUERY; }
-    bool is_broadcast() const noexcept { return raw_->flags & BRUIT_MESSAGE_BROADCAST; }
+    bool is_query() const noexcept { return detail::fields(raw_).flags & BRUIT_MESSAGE_QUERY; }
+    bool is_broadcast() const noexcept { return detail::fields(raw_).flags & BRUIT_MESSAGE_BROADCAST; }
     /// The broadcast, request or receipt number that the sender's call returned, or 0 if it returned none.
-    std::uint64_t number() const noexcept { return raw_->number; }
+    std::uint64_t number() const noexcept { return detail::fields(raw_).number; }
     /// When a broadcast or query was sent, on this machine's clock. The Unix epoch for other messages.
-    std::chrono::system_clock::time_point sent() const noexcept { return time_point(raw_->sent_ms); }
-    std::chrono::system_clock::time_point received() const noexcept { return time_point(raw_->received_ms); }
+    std::chrono::system_clock::time_point sent() const noexcept { return time_point(detail::fields(raw_).sent_ms); }
+    std::chrono::system_clock::time_point received() const noexcept { return time_point(detail::fields(raw_).received_ms); }
     /// The last hop: the member that passed the message to this node. Empty if that is this node or is no longer
     /// listed.
     std::string through() const {
@@ -892,6 +911,12 @@ class kept_message : public message {
 public:
     /// Takes ownership of a message from bruit_message_ref(), bruit_node_request() or bruit_node_recv().
     explicit kept_message(bruit_message *raw) noexcept : message(raw), owned_(raw) {}
+    kept_message(kept_message &&other) noexcept : message(std::exchange(other.raw_, nullptr)), owned_(std::move(other.owned_)) {}
+    kept_message &operator=(kept_message &&other) noexcept {
+        raw_ = std::exchange(other.raw_, nullptr);
+        owned_ = std::move(other.owned_);
+        return *this;
+    }
 
 private:
     struct unref {
@@ -988,7 +1013,8 @@ public:
     explicit stream(bruit_stream *raw) noexcept : raw_(raw) {}
     stream(stream &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)) {}
     stream &operator=(stream &&other) noexcept {
-        std::swap(raw_, other.raw_);
+        stream taken(std::move(other));
+        std::swap(raw_, taken.raw_);
         return *this;
     }
     ~stream() { close(); }
@@ -1071,7 +1097,7 @@ private:
 /// Like std::jthread, the destructor stops the node and waits for any running callback. Callbacks can therefore capture
 /// `this` of an object whose last data member is the node. Do not destroy a node while holding a lock that a callback
 /// takes. Inside one of the node's own callbacks the destructor cannot wait: it calls release() instead, and that
-/// callback is the last.
+/// callback is the last. Move assignment ends the target's node in the same way.
 class node {
 public:
     explicit node(const config &from) : sink_(std::make_shared<detail::sink>()) {
@@ -1080,15 +1106,14 @@ public:
     }
     node(node &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)), sink_(std::move(other.sink_)) {}
     node &operator=(node &&other) noexcept {
-        std::swap(raw_, other.raw_);
-        std::swap(sink_, other.sink_);
+        node taken(std::move(other));
+        destroy();
+        raw_ = nullptr;
+        std::swap(raw_, taken.raw_);
+        std::swap(sink_, taken.sink_);
         return *this;
     }
-    ~node() {
-        // Callbacks may use this object until the node has stopped, so do not modify it before then.
-        if (raw_ && bruit_node_free(raw_) == BRUIT_E_DEADLOCK)
-            bruit_node_release(raw_);
-    }
+    ~node() { destroy(); }
 
     // --- Lifecycle and membership ---
 
@@ -1629,6 +1654,8 @@ public:
     void unsubscribe(std::uint64_t subscription) { detail::check(bruit_node_unsubscribe(raw_, subscription)); }
     /// Sets the handler for exceptions thrown by callbacks. It runs on the thread that ran the callback.
     void on_exception(detail::exception_function handle) {
+        if (!sink_)
+            throw error(BRUIT_E_HANDLE, "the node object is empty: it was moved from");
         auto shared = std::make_shared<detail::exception_function>(std::move(handle));
         std::lock_guard<std::mutex> guard(sink_->lock);
         sink_->handler = std::move(shared);
@@ -1757,6 +1784,12 @@ public:
 
 private:
     friend class collection;
+
+    /// Callbacks may use this object until the node has stopped, so do not modify it before then.
+    void destroy() const noexcept {
+        if (raw_ && bruit_node_free(raw_) == BRUIT_E_DEADLOCK)
+            bruit_node_release(raw_);
+    }
 
     static bruit_out parcel(const std::string &topic, std::string_view data, std::uint32_t flags) noexcept {
         bruit_out out{};
@@ -2084,27 +2117,27 @@ public:
     ~entry() { bruit_entry_unref(raw_); }
 
     /// A BRUIT_ENTRY_* value.
-    std::uint32_t kind() const noexcept { return raw_->kind; }
-    std::string_view key() const noexcept { return {static_cast<const char *>(raw_->key), raw_->key_len}; }
-    std::string_view value() const noexcept { return {static_cast<const char *>(raw_->value), raw_->len}; }
+    std::uint32_t kind() const noexcept { return detail::fields(raw_).kind; }
+    std::string_view key() const noexcept { return {static_cast<const char *>(detail::fields(raw_).key), detail::fields(raw_).key_len}; }
+    std::string_view value() const noexcept { return {static_cast<const char *>(detail::fields(raw_).value), detail::fields(raw_).len}; }
     /// A counter's value.
-    std::int64_t number() const noexcept { return raw_->number; }
+    std::int64_t number() const noexcept { return detail::fields(raw_).number; }
     /// The write's version, which is the same on all members. A later write has a higher version.
-    std::uint64_t version() const noexcept { return raw_->version; }
+    std::uint64_t version() const noexcept { return detail::fields(raw_).version; }
     /// The member that wrote the value, or "". For an agreed key with is_held(), the holder.
-    std::string_view member() const noexcept { return raw_->member; }
+    std::string_view member() const noexcept { return detail::or_empty(detail::fields(raw_).member); }
     /// In a watch, the position from which a later watch can resume after this entry.
-    std::uint64_t position() const noexcept { return raw_->position; }
+    std::uint64_t position() const noexcept { return detail::fields(raw_).position; }
     /// For a log event, when it was written, on the writer's clock.
     std::chrono::system_clock::time_point created() const noexcept {
-        return std::chrono::system_clock::time_point(std::chrono::milliseconds(raw_->created_ms));
+        return std::chrono::system_clock::time_point(std::chrono::milliseconds(detail::fields(raw_).created_ms));
     }
     /// Whether this node wrote the value.
-    bool is_own() const noexcept { return (raw_->flags & BRUIT_IS_OWN) != 0; }
+    bool is_own() const noexcept { return (detail::fields(raw_).flags & BRUIT_IS_OWN) != 0; }
     /// For an agreed key, whether a member holds it. number() is then the fencing token.
-    bool is_held() const noexcept { return (raw_->flags & BRUIT_IS_HELD) != 0; }
+    bool is_held() const noexcept { return (detail::fields(raw_).flags & BRUIT_IS_HELD) != 0; }
     /// In agreed::watch_since(), whether this is the last reported change of its transaction.
-    bool ends_transaction() const noexcept { return (raw_->flags & BRUIT_IS_LAST) != 0; }
+    bool ends_transaction() const noexcept { return (detail::fields(raw_).flags & BRUIT_IS_LAST) != 0; }
     const bruit_entry *raw() const noexcept { return raw_; }
 
 private:
@@ -2266,8 +2299,10 @@ class collection {
 public:
     collection(collection &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)), sink_(std::move(other.sink_)) {}
     collection &operator=(collection &&other) noexcept {
-        std::swap(raw_, other.raw_);
-        std::swap(sink_, other.sink_);
+        collection taken(std::move(other));
+        close(); // before the swap, so that a running callback cannot reach the new collection
+        std::swap(raw_, taken.raw_);
+        std::swap(sink_, taken.sink_);
         return *this;
     }
     ~collection() { close(); }
@@ -3352,10 +3387,11 @@ public:
         : keys_(std::exchange(other.keys_, nullptr)), sink_(std::move(other.sink_)), key_(std::move(other.key_)),
           fence_(std::exchange(other.fence_, 0)) {}
     lock &operator=(lock &&other) noexcept {
-        std::swap(keys_, other.keys_);
-        std::swap(sink_, other.sink_);
-        std::swap(key_, other.key_);
-        std::swap(fence_, other.fence_);
+        lock taken(std::move(other));
+        std::swap(keys_, taken.keys_);
+        std::swap(sink_, taken.sink_);
+        std::swap(key_, taken.key_);
+        std::swap(fence_, taken.fence_);
         return *this;
     }
     ~lock() {
