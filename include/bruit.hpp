@@ -16,11 +16,12 @@
 // nothing, and its other calls throw.
 // Views such as member, event and message borrow their data; each states how long it is valid.
 //
-// Timeouts are std::chrono durations. Pass bruit::forever to wait without limit, or bruit::now not to wait.
+// Timeouts and TTLs are std::chrono durations of any unit; see any_duration. Pass bruit::forever to wait without limit,
+// or bruit::now not to wait.
 //
 // Contents:
 //
-// 1. Timeouts and errors: error, outcome
+// 1. Timeouts and errors: any_duration, error, outcome
 // 2. Identities and descriptor tables: identity, certify, options, counters, errors
 // 3. Membership and metadata: to_meta, from_meta, member, members, ring, group
 // 4. Events: event, joiner
@@ -74,10 +75,42 @@ inline namespace BRUIT_HPP_NAME(BRUIT_VERSION_MAJOR, BRUIT_VERSION_MINOR, BRUIT_
 
 // ==== 1. Timeouts and errors =========================================================================================
 
-/// A timeout that never expires.
-inline constexpr std::chrono::milliseconds forever{-1};
+/// A timeout that never expires. Its value, 139 years, fits in nanoseconds even when added to the current time, and
+/// narrows to BRUIT_FOREVER as an int.
+inline constexpr std::chrono::milliseconds forever{(std::int64_t{1} << 42) - 1};
 /// A zero timeout: the call does not wait.
 inline constexpr std::chrono::milliseconds now{0};
+
+/// The type of duration parameters. Any std::chrono::duration converts to it, rounded up to milliseconds and without
+/// overflow, so you can pass `deadline - std::chrono::steady_clock::now()` or `std::chrono::hours::max()`.
+///
+/// - A negative timeout has already expired. It acts like zero, or like 1 ms in calls for which zero is invalid, selects
+///   a default or hides the outcome. A timeout above INT_MAX ms (24 days) never expires.
+/// - A negative TTL, lifetime, window or lock delay throws BRUIT_E_INVALID, unless the call says otherwise.
+class any_duration {
+public:
+    constexpr any_duration() noexcept = default;
+    template <class Rep, class Period> constexpr any_duration(const std::chrono::duration<Rep, Period> &time) {
+        const double ms = std::chrono::duration<double, std::milli>(time).count();
+        if (ms >= 0x1p63) {
+            ms_ = INT64_MAX;
+        } else if (ms >= 0) {
+            ms_ = static_cast<std::int64_t>(ms);
+            ms_ += static_cast<double>(ms_) < ms;
+        } else {
+            ms_ = -1;
+        }
+    }
+    /// Accepts your own types that convert to std::chrono::milliseconds.
+    template <class T, class = std::enable_if_t<std::is_convertible_v<const T &, std::chrono::milliseconds>>>
+    constexpr any_duration(const T &time) : any_duration([&]() -> std::chrono::milliseconds { return time; }()) {}
+
+    /// The number of milliseconds, or -1 for any negative duration.
+    constexpr std::int64_t count() const noexcept { return ms_; }
+
+private:
+    std::int64_t ms_ = 0;
+};
 
 /// The std::error_category of the BRUIT_E_* codes.
 inline const std::error_category &category() noexcept {
@@ -153,10 +186,20 @@ inline int check(int code) {
 
 inline bruit_fd check_fd(bruit_fd fd) { return fd < 0 ? check(static_cast<int>(fd)) : fd; }
 
-inline int milliseconds(std::chrono::milliseconds timeout) {
-    if (timeout.count() > 0x7fffffff)
-        return BRUIT_FOREVER;
-    return static_cast<int>(timeout.count());
+/// Returns a `timeout_ms` argument, which is `expired` for a negative timeout.
+inline int milliseconds(any_duration timeout, int expired = 0) noexcept {
+    if (timeout.count() < 0)
+        return expired;
+    return timeout.count() > INT32_MAX ? BRUIT_FOREVER : static_cast<int>(timeout.count());
+}
+/// Returns the `timeout_ms` of a call that must wait for a response, and therefore cannot take 0 as "expired".
+inline int response_ms(any_duration timeout) noexcept { return milliseconds(timeout, 1); }
+
+/// Returns an unsigned argument such as `ttl_ms`. `what` names it in the error.
+inline std::uint64_t unsigned_ms(any_duration time, const char *what) {
+    if (time.count() < 0)
+        throw error(BRUIT_E_INVALID, std::string("the ") + what + " is negative: expected 0 or more");
+    return static_cast<std::uint64_t>(time.count());
 }
 
 /// Returns `*raw`, or a zeroed struct for the null pointer of a moved-from object.
@@ -240,9 +283,9 @@ template <class Result, class Function = std::function<void(const outcome &, Res
 
     /// Calls `begin` with the last four arguments of a C function that takes a completion callback.
     template <class Begin>
-    static void start(std::shared_ptr<sink> to, std::chrono::milliseconds timeout, Function callback, Begin begin) {
+    static void start(std::shared_ptr<sink> to, any_duration timeout, Function callback, Begin begin) {
         auto user = std::make_unique<completion_of>(completion_of{std::move(callback), std::move(to)});
-        check(begin(milliseconds(timeout), &finished, user.get(), &freed));
+        check(begin(response_ms(timeout), &finished, user.get(), &freed));
         user.release(); // ownership passed to bruit
     }
     static void finished(int status, Result result, void *user) noexcept {
@@ -285,16 +328,16 @@ inline std::string identity(const std::string &file) {
 }
 /// Issues a certificate that binds `name` to a member's identity. With a `lifetime` of 0 it never expires.
 inline void certify(const std::string &authority_file, const std::string &member_file, const std::string &cluster,
-                    const std::string &name, std::chrono::milliseconds lifetime = now) {
+                    const std::string &name, any_duration lifetime = now) {
     detail::check(bruit_identity_certify(authority_file.c_str(), member_file.c_str(), cluster.c_str(), name.c_str(),
-                                         static_cast<std::uint64_t>(lifetime.count())));
+                                         detail::unsigned_ms(lifetime, "lifetime")));
 }
 /// Returns a certificate for a public key. See bruit_certificate_issue().
 inline std::string issue_certificate(const std::string &authority_file, const std::string &public_key, const std::string &cluster,
-                                     const std::string &name, const std::string &role, std::chrono::milliseconds lifetime = now) {
+                                     const std::string &name, const std::string &role, any_duration lifetime = now) {
     return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
         return bruit_certificate_issue(authority_file.c_str(), public_key.c_str(), cluster.c_str(), name.c_str(), role.c_str(),
-                                       static_cast<std::uint64_t>(lifetime.count()), buffer, cap, len);
+                                       detail::unsigned_ms(lifetime, "lifetime"), buffer, cap, len);
     });
 }
 /// Stores a certificate in an existing identity file.
@@ -367,6 +410,8 @@ template <class T> T from_meta(std::string_view text) {
     } else {
         std::uint64_t value = 0;
         detail::check(bruit_meta_to_time(text.data(), text.size(), &value));
+        if (std::chrono::duration<double, std::milli>(value) > (T::duration::max)())
+            throw error(BRUIT_E_INVALID, "metadata value " + std::string(text) + " is out of range for the requested time type");
         return T(std::chrono::duration_cast<typename T::duration>(std::chrono::milliseconds(value)));
     }
 }
@@ -1021,11 +1066,11 @@ public:
 
     /// Returns the number of bytes read, or 0 at end of stream. Throws BRUIT_E_TIMEOUT, or BRUIT_E_BUSY with a zero
     /// timeout.
-    std::size_t read(void *buf, std::size_t cap, std::chrono::milliseconds timeout) {
+    std::size_t read(void *buf, std::size_t cap, any_duration timeout) {
         return static_cast<std::size_t>(detail::check(bruit_stream_read(raw_, buf, cap, detail::milliseconds(timeout))));
     }
     /// Returns the number of bytes written, which flow control may limit to fewer than data.size().
-    std::size_t write(std::string_view data, std::chrono::milliseconds timeout) {
+    std::size_t write(std::string_view data, any_duration timeout) {
         return static_cast<std::size_t>(
             detail::check(bruit_stream_write(raw_, data.data(), data.size(), detail::milliseconds(timeout))));
     }
@@ -1036,12 +1081,12 @@ public:
                 detail::check(bruit_stream_write(raw_, data.data(), data.size(), BRUIT_FOREVER))));
     }
     /// Writes one framed message, which the peer reads whole with read_message().
-    void write_message(std::string_view data, std::chrono::milliseconds timeout) {
+    void write_message(std::string_view data, any_duration timeout) {
         detail::check(bruit_stream_write_message(raw_, data.data(), data.size(), detail::milliseconds(timeout)));
     }
     /// Reads the next framed message, or returns std::nullopt at end of stream. A message longer than `limit` throws
     /// BRUIT_E_BUFFER and stays available for another read.
-    std::optional<std::string> read_message(std::size_t limit, std::chrono::milliseconds timeout) {
+    std::optional<std::string> read_message(std::size_t limit, any_duration timeout) {
         std::string data;
         std::size_t len = 0;
         for (;;) {
@@ -1120,38 +1165,38 @@ public:
     /// Binds the sockets, starts the threads and begins joining the seeds.
     void start() { detail::check(bruit_node_start(raw_)); }
     /// Joins through these addresses, in addition to the seeds, and returns how many responded.
-    int join(const std::vector<std::string> &addresses, std::chrono::milliseconds timeout) {
+    int join(const std::vector<std::string> &addresses, any_duration timeout) {
         std::vector<const char *> texts = detail::pointers(addresses);
         return detail::check(bruit_node_join(raw_, texts.data(), texts.size(), detail::milliseconds(timeout)));
     }
     /// Like join(), without blocking.
-    void join_async(const std::vector<std::string> &addresses, std::chrono::milliseconds timeout, done_function done) {
+    void join_async(const std::vector<std::string> &addresses, any_duration timeout, done_function done) {
         std::vector<const char *> texts = detail::pointers(addresses);
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_node_join_async(raw_, texts.data(), texts.size(), rest...);
         });
     }
     /// Pings a member and returns the round-trip time.
-    std::chrono::microseconds ping(const std::string &member, std::chrono::milliseconds timeout) {
+    std::chrono::microseconds ping(const std::string &member, any_duration timeout) {
         std::uint64_t took = 0;
-        detail::check(bruit_node_ping(raw_, member.c_str(), detail::milliseconds(timeout), &took));
+        detail::check(bruit_node_ping(raw_, member.c_str(), detail::response_ms(timeout), &took));
         return std::chrono::microseconds(took);
     }
     /// Like ping(), without blocking. `done` gets the round-trip time in microseconds.
-    void ping_async(const std::string &member, std::chrono::milliseconds timeout, done_function done) {
+    void ping_async(const std::string &member, any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_node_ping_async(raw_, member.c_str(), rest...);
         });
     }
     /// Runs anti-entropy now with `member`, or with a random one if it is empty, and reports what was exchanged.
-    bruit_synced sync(const std::string &member, std::chrono::milliseconds timeout) {
+    bruit_synced sync(const std::string &member, any_duration timeout) {
         bruit_synced synced{};
         synced.size = sizeof synced;
-        detail::check(bruit_node_sync(raw_, member.empty() ? nullptr : member.c_str(), detail::milliseconds(timeout), &synced));
+        detail::check(bruit_node_sync(raw_, member.empty() ? nullptr : member.c_str(), detail::response_ms(timeout), &synced));
         return synced;
     }
     /// Like sync(), without blocking. `done` gets bruit_synced::learned.
-    void sync_async(const std::string &member, std::chrono::milliseconds timeout, done_function done) {
+    void sync_async(const std::string &member, any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_node_sync_async(raw_, member.empty() ? nullptr : member.c_str(), rest...);
         });
@@ -1175,9 +1220,9 @@ public:
     int about_wire(const std::string &member) const { return detail::check(bruit_node_about_wire(raw_, member.c_str())); }
     /// Waits until the initial view is complete, so that members() lists every member. Throws BRUIT_E_TIMEOUT, or
     /// BRUIT_E_REFUSED with the cluster's reason.
-    void settled(std::chrono::milliseconds timeout) { detail::check(bruit_node_settled(raw_, detail::milliseconds(timeout))); }
+    void settled(any_duration timeout) { detail::check(bruit_node_settled(raw_, detail::milliseconds(timeout))); }
     /// Like settled(), without blocking.
-    void settled_async(std::chrono::milliseconds timeout, done_function done) {
+    void settled_async(any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_node_settled_async(raw_, rest...);
         });
@@ -1200,10 +1245,10 @@ public:
     void resume() { detail::check(bruit_node_resume(raw_)); }
     bool is_paused() const { return detail::check(bruit_node_is_paused(raw_)) == 1; }
     /// Leaves gracefully, so that other members need not detect a failure. See bruit_node_leave().
-    void leave(std::chrono::milliseconds timeout) { detail::check(bruit_node_leave(raw_, detail::milliseconds(timeout))); }
+    void leave(any_duration timeout) { detail::check(bruit_node_leave(raw_, detail::milliseconds(timeout))); }
     /// Stops the node, or returns false if it is still stopping after the timeout. Throws BRUIT_E_IO if it stopped but
     /// could not flush to "data_dir", which the destructor cannot report.
-    bool stop(std::chrono::milliseconds timeout = forever) {
+    bool stop(any_duration timeout = forever) {
         int code = bruit_node_stop(raw_, detail::milliseconds(timeout));
         if (code == BRUIT_E_TIMEOUT)
             return false;
@@ -1272,21 +1317,21 @@ public:
             [&](char *buffer, std::size_t cap, std::size_t *len) { return bruit_node_voters(raw_, buffer, cap, len); });
     }
     /// Reconfigures the voters, for example to "a,b,d". Locks and agreed keys are preserved.
-    void set_voters(const std::string &names, std::chrono::milliseconds timeout) {
-        detail::check(bruit_node_set_voters(raw_, names.c_str(), detail::milliseconds(timeout)));
+    void set_voters(const std::string &names, any_duration timeout) {
+        detail::check(bruit_node_set_voters(raw_, names.c_str(), detail::response_ms(timeout)));
     }
     /// Like set_voters(), without blocking.
-    void set_voters_async(const std::string &names, std::chrono::milliseconds timeout, done_function done) {
+    void set_voters_async(const std::string &names, any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_node_set_voters_async(raw_, names.c_str(), rest...);
         });
     }
     /// Starts a new voter group after a permanent loss of quorum. All locks are lost. See bruit_node_reset_voters().
-    void reset_voters(const std::string &names, std::chrono::milliseconds timeout) {
-        detail::check(bruit_node_reset_voters(raw_, names.c_str(), detail::milliseconds(timeout)));
+    void reset_voters(const std::string &names, any_duration timeout) {
+        detail::check(bruit_node_reset_voters(raw_, names.c_str(), detail::response_ms(timeout)));
     }
     /// Like reset_voters(), without blocking.
-    void reset_voters_async(const std::string &names, std::chrono::milliseconds timeout, done_function done) {
+    void reset_voters_async(const std::string &names, any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_node_reset_voters_async(raw_, names.c_str(), rest...);
         });
@@ -1302,9 +1347,9 @@ public:
         detail::check(bruit_node_set_meta(raw_, all.data(), all.size()));
     }
     /// Updates metadata with a TTL: the keys expire unless you set them again in time.
-    void set_meta(std::initializer_list<std::pair<std::string, std::optional<std::string>>> changes, std::chrono::milliseconds ttl) {
+    void set_meta(std::initializer_list<std::pair<std::string, std::optional<std::string>>> changes, any_duration ttl) {
         std::vector<bruit_kv> all = changed_keys(changes);
-        detail::check(bruit_node_set_meta_for(raw_, all.data(), all.size(), static_cast<std::uint64_t>(std::max<std::int64_t>(ttl.count(), 0))));
+        detail::check(bruit_node_set_meta_for(raw_, all.data(), all.size(), detail::unsigned_ms(ttl, "TTL")));
     }
     /// Returns how long ago this node learned the current value of a member's key. Throws BRUIT_E_NOT_FOUND if it has
     /// none.
@@ -1514,14 +1559,14 @@ public:
     }
     /// Broadcasts and waits until the members' applications have received it. A member that is not counted before the
     /// timeout may still have it. Flags: BRUIT_LOOPBACK, BRUIT_ORDERED.
-    reach broadcast_wait(const std::string &topic, std::string_view data, std::chrono::milliseconds timeout, std::uint32_t flags = 0) {
+    reach broadcast_wait(const std::string &topic, std::string_view data, any_duration timeout, std::uint32_t flags = 0) {
         reach all{};
         detail::check(bruit_node_broadcast_wait(raw_, topic.c_str(), data.data(), data.size(), flags, detail::milliseconds(timeout),
                                                 &all.reached, &all.listed));
         return all;
     }
     /// Like broadcast_wait(), without blocking. `done` gets the number of listed members that were not reached.
-    void broadcast_wait_async(const std::string &topic, std::string_view data, std::chrono::milliseconds timeout, done_function done,
+    void broadcast_wait_async(const std::string &topic, std::string_view data, any_duration timeout, done_function done,
                               std::uint32_t flags = 0) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_node_broadcast_wait_async(raw_, topic.c_str(), data.data(), data.size(), flags, rest...);
@@ -1582,7 +1627,7 @@ public:
         raw.name_count = names.size();
         raw.tags = tags.data();
         raw.tag_count = tags.size();
-        raw.timeout_ms = detail::milliseconds(what.timeout);
+        raw.timeout_ms = detail::response_ms(what.timeout);
         raw.relay = what.relay;
         auto user = std::make_unique<asker>(asker{std::move(hear), sink_});
         std::uint64_t id = 0;
@@ -1593,17 +1638,17 @@ public:
     /// Cancels a request or a query.
     void cancel(std::uint64_t id) { detail::check(bruit_node_cancel(raw_, id)); }
     /// Sends a request and blocks until the reply arrives.
-    kept_message request(const std::string &member, const std::string &topic, std::string_view data, std::chrono::milliseconds timeout) {
+    kept_message request(const std::string &member, const std::string &topic, std::string_view data, any_duration timeout) {
         bruit_message *reply = nullptr;
-        detail::check(bruit_node_request(raw_, member.c_str(), topic.c_str(), data.data(), data.size(), detail::milliseconds(timeout), &reply));
+        detail::check(bruit_node_request(raw_, member.c_str(), topic.c_str(), data.data(), data.size(), detail::response_ms(timeout), &reply));
         return kept_message(reply);
     }
     /// Sends a request without blocking. The callback gets the reply or the error, unless the node stops first. Returns
     /// an ID for cancel().
-    std::uint64_t request_start(const std::string &member, const std::string &topic, std::string_view data, std::chrono::milliseconds timeout, std::function<void(const reply &)> hear) {
+    std::uint64_t request_start(const std::string &member, const std::string &topic, std::string_view data, any_duration timeout, std::function<void(const reply &)> hear) {
         bruit_out out = parcel(topic, data, 0);
         out.member = member.c_str();
-        out.timeout_ms = detail::milliseconds(timeout);
+        out.timeout_ms = detail::response_ms(timeout);
         auto user = std::make_unique<requester>(requester{std::move(hear), sink_});
         std::uint64_t id = 0;
         detail::check(bruit_node_request_start(raw_, &out, &replied, user.get(), &requester_freed, &id));
@@ -1613,7 +1658,7 @@ public:
     /// Sends a request without blocking. The future yields the reply, or throws like request(), or throws
     /// BRUIT_E_CANCELED if the node stops first. The callback thread completes the future, so never wait for it in a
     /// callback or on the thread that calls dispatch().
-    std::future<kept_message> request_async(const std::string &member, const std::string &topic, std::string_view data, std::chrono::milliseconds timeout) {
+    std::future<kept_message> request_async(const std::string &member, const std::string &topic, std::string_view data, any_duration timeout) {
         auto promised = std::make_shared<promise>();
         std::future<kept_message> answer = promised->answer.get_future();
         request_start(member, topic, data, timeout, [promised](const reply &reply) { promised->keep(reply); });
@@ -1621,7 +1666,7 @@ public:
     }
     /// Receives up to `max` messages without a callback; the result is empty on timeout. The first call subscribes to
     /// all topics, so call it once before start() to miss nothing.
-    std::vector<kept_message> recv(std::size_t max, std::chrono::milliseconds timeout) {
+    std::vector<kept_message> recv(std::size_t max, any_duration timeout) {
         std::vector<bruit_message *> raw(max);
         std::vector<kept_message> taken;
         taken.reserve(max);
@@ -1668,7 +1713,7 @@ public:
     /// Runs callbacks for up to `max` pending events (0: all that are pending now), and returns their number.
     int dispatch(int max = 0) { return detail::check(bruit_node_dispatch(raw_, max)); }
     /// Waits for pending events. Returns false after the timeout, wakeup() or a signal.
-    bool wait(std::chrono::milliseconds timeout) {
+    bool wait(any_duration timeout) {
         return detail::check(bruit_node_wait(raw_, detail::milliseconds(timeout))) == 1;
     }
     /// Interrupts wait() or recv().
@@ -1697,49 +1742,49 @@ public:
 
     /// Adds a key for decryption.
     std::vector<member_keys> install_key(std::string_view key, std::uint32_t flags = 0,
-                                         std::chrono::milliseconds timeout = forever) {
+                                         any_duration timeout = forever) {
         bruit_keys *keys = nullptr;
         detail::check(bruit_keys_install(raw_, key.data(), key.size(), flags, detail::milliseconds(timeout), &keys));
         return told(keys);
     }
     /// Starts encrypting with an installed key.
-    std::vector<member_keys> use_key(std::string_view key, std::uint32_t flags = 0, std::chrono::milliseconds timeout = forever) {
+    std::vector<member_keys> use_key(std::string_view key, std::uint32_t flags = 0, any_duration timeout = forever) {
         bruit_keys *keys = nullptr;
         detail::check(bruit_keys_use(raw_, key.data(), key.size(), flags, detail::milliseconds(timeout), &keys));
         return told(keys);
     }
     /// Removes a key, so that packets encrypted with it are rejected.
     std::vector<member_keys> remove_key(std::string_view key, std::uint32_t flags = 0,
-                                        std::chrono::milliseconds timeout = forever) {
+                                        any_duration timeout = forever) {
         bruit_keys *keys = nullptr;
         detail::check(bruit_keys_remove(raw_, key.data(), key.size(), flags, detail::milliseconds(timeout), &keys));
         return told(keys);
     }
-    std::vector<member_keys> keys(std::uint32_t flags = 0, std::chrono::milliseconds timeout = forever) {
+    std::vector<member_keys> keys(std::uint32_t flags = 0, any_duration timeout = forever) {
         bruit_keys *keys = nullptr;
         detail::check(bruit_keys_list(raw_, flags, detail::milliseconds(timeout), &keys));
         return told(keys);
     }
     /// Like install_key(), without blocking. `done` gets the number of members that did not respond.
-    void install_key_async(std::string_view key, std::uint32_t flags, std::chrono::milliseconds timeout, done_function done) {
+    void install_key_async(std::string_view key, std::uint32_t flags, any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_keys_install_async(raw_, key.data(), key.size(), flags, rest...);
         });
     }
     /// Like use_key(), without blocking. `done` gets the number of members that did not respond.
-    void use_key_async(std::string_view key, std::uint32_t flags, std::chrono::milliseconds timeout, done_function done) {
+    void use_key_async(std::string_view key, std::uint32_t flags, any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_keys_use_async(raw_, key.data(), key.size(), flags, rest...);
         });
     }
     /// Like remove_key(), without blocking. `done` gets the number of members that did not respond.
-    void remove_key_async(std::string_view key, std::uint32_t flags, std::chrono::milliseconds timeout, done_function done) {
+    void remove_key_async(std::string_view key, std::uint32_t flags, any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_keys_remove_async(raw_, key.data(), key.size(), flags, rest...);
         });
     }
     /// Like keys(), without blocking. The rules of done_function apply.
-    void keys_async(std::uint32_t flags, std::chrono::milliseconds timeout,
+    void keys_async(std::uint32_t flags, any_duration timeout,
                     std::function<void(const outcome &, std::vector<member_keys>)> callback) {
         auto done = [hear = std::move(callback)](const outcome &result, const bruit_keys *report) {
             hear(result, report ? keyrings(report) : std::vector<member_keys>());
@@ -2238,9 +2283,9 @@ public:
         return made;
     }
 
-    /// Sets a TTL on the value or element. Agreed keys accept it only in agreed::transact().
-    change &ttl(std::chrono::milliseconds time) noexcept {
-        raw_.ttl_ms = static_cast<std::uint64_t>(time.count());
+    /// Sets a TTL on the value or element; zero never expires. Agreed keys accept it only in agreed::transact().
+    change &ttl(any_duration time) {
+        raw_.ttl_ms = detail::unsigned_ms(time, "TTL");
         return *this;
     }
     /// For agreed::transact(): deletes the value when this member leaves, exits or loses its lease. In a map or
@@ -2343,8 +2388,9 @@ public:
         detail::check(bruit_data_ttl(raw_, key.data(), key.size(), &left));
         return std::chrono::milliseconds(static_cast<std::chrono::milliseconds::rep>(left));
     }
-    /// Writes the key's value again with a new TTL; zero never expires. Throws BRUIT_E_NOT_FOUND.
-    void touch(std::string_view key, std::chrono::milliseconds time) {
+    /// Writes the key's value again with a new TTL. Zero never expires, and a negative one acts like 1 ms. Throws
+    /// BRUIT_E_NOT_FOUND.
+    void touch(std::string_view key, any_duration time) {
         const std::uint64_t left = time.count() < 0 ? 1 : static_cast<std::uint64_t>(time.count());
         detail::check(bruit_data_touch(raw_, key.data(), key.size(), left));
     }
@@ -2363,28 +2409,28 @@ public:
     }
     /// Waits until `copies` other members have a write; `copies` can also be BRUIT_MAJORITY or BRUIT_ALL. Without a
     /// ticket from write(), waits for all of this node's writes so far. Throws BRUIT_E_TIMEOUT.
-    void wait(int copies, std::chrono::milliseconds timeout, std::uint64_t ticket = 0) {
+    void wait(int copies, any_duration timeout, std::uint64_t ticket = 0) {
         detail::check(bruit_data_wait(raw_, ticket, copies, detail::milliseconds(timeout)));
     }
     /// Like wait(), without blocking.
-    void wait_async(int copies, std::chrono::milliseconds timeout, done_function done, std::uint64_t ticket = 0) {
+    void wait_async(int copies, any_duration timeout, done_function done, std::uint64_t ticket = 0) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_data_wait_async(raw_, ticket, copies, rest...);
         });
     }
     /// Like wait(), but counts only fsynced copies. See bruit_data_wait_durable().
-    void wait_durable(int copies, std::chrono::milliseconds timeout, std::uint64_t ticket = 0) {
+    void wait_durable(int copies, any_duration timeout, std::uint64_t ticket = 0) {
         detail::check(bruit_data_wait_durable(raw_, ticket, copies, detail::milliseconds(timeout)));
     }
     /// Like wait_durable(), without blocking.
-    void wait_durable_async(int copies, std::chrono::milliseconds timeout, done_function done, std::uint64_t ticket = 0) {
+    void wait_durable_async(int copies, any_duration timeout, done_function done, std::uint64_t ticket = 0) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_data_wait_durable_async(raw_, ticket, copies, rest...);
         });
     }
     /// Like write(), without blocking. `done` gets the ticket once `copies` members have the changes, as in wait().
     /// Agreed keys require BRUIT_MAJORITY.
-    void write_async(const std::vector<change> &changes, int copies, std::chrono::milliseconds timeout, done_function done) {
+    void write_async(const std::vector<change> &changes, int copies, any_duration timeout, done_function done) {
         std::vector<bruit_write> all = detail::raw_array(changes);
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_data_write_async(raw_, all.data(), all.size(), copies, rest...);
@@ -2400,14 +2446,14 @@ public:
     }
     /// Runs anti-entropy now, so that both sides have each other's writes. An empty `member` picks a peer. Throws
     /// BRUIT_E_TIMEOUT, or BRUIT_E_NOT_FOUND if the member has not opened the collection.
-    exchanged exchange(std::chrono::milliseconds timeout, const std::string &member = {}) {
+    exchanged exchange(any_duration timeout, const std::string &member = {}) {
         bruit_exchange done{};
         done.size = sizeof done;
         detail::check(bruit_data_exchange(raw_, member.empty() ? nullptr : member.c_str(), detail::milliseconds(timeout), &done));
         return exchanged::from(done);
     }
     /// Like exchange(), without blocking. `done` gets the number of events or entries received.
-    void exchange_async(std::chrono::milliseconds timeout, done_function done, const std::string &member = {}) {
+    void exchange_async(any_duration timeout, done_function done, const std::string &member = {}) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_data_exchange_async(raw_, member.empty() ? nullptr : member.c_str(), rest...);
         });
@@ -2441,7 +2487,7 @@ protected:
         return subscription;
     }
     bool erase_key(std::string_view key) { return detail::check(bruit_data_delete(raw_, key.data(), key.size())) == 1; }
-    void put_for(std::string_view key, std::string_view value, std::chrono::milliseconds ttl) {
+    void put_for(std::string_view key, std::string_view value, any_duration ttl) {
         if (ttl.count() == 0)
             detail::check(bruit_data_put(raw_, key.data(), key.size(), value.data(), value.size()));
         else
@@ -2481,7 +2527,7 @@ public:
     map(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_MAP, name, options) {}
     /// Sets a value. A nonzero `ttl` makes it expire.
-    void put(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) { put_for(key, value, ttl); }
+    void put(std::string_view key, std::string_view value, any_duration ttl = {}) { put_for(key, value, ttl); }
     std::optional<std::string> operator[](std::string_view key) const {
         std::optional<entry> found = get(key);
         return found ? std::optional<std::string>(found->value()) : std::nullopt;
@@ -2506,7 +2552,7 @@ public:
     set(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_SET, name, options) {}
     /// Inserts an element. A nonzero `ttl` makes it expire, and inserting it again renews it.
-    void insert(std::string_view element, std::chrono::milliseconds ttl = {}) { put_for(element, {}, ttl); }
+    void insert(std::string_view element, any_duration ttl = {}) { put_for(element, {}, ttl); }
     /// Deletes an element and returns whether it existed.
     bool erase(std::string_view element) { return erase_key(element); }
     /// Iterates over a snapshot.
@@ -2521,7 +2567,8 @@ public:
         : collection(at, BRUIT_DATA_REGISTER, name, options) {}
     /// Replaces all values that this node has seen.
     void put(std::string_view value) { detail::check(bruit_register_put(raw_, value.data(), value.size())); }
-    void put(std::string_view value, std::chrono::milliseconds ttl) { put_for({}, value, ttl); }
+    /// A nonzero `ttl` makes the value expire.
+    void put(std::string_view value, any_duration ttl) { put_for({}, value, ttl); }
     /// Returns the last writer's value.
     std::optional<std::string> value() const {
         const bruit_entry *found = nullptr;
@@ -2541,7 +2588,7 @@ public:
     flag(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_FLAG, name, options) {}
     /// A nonzero `ttl` makes it expire.
-    void enable(std::chrono::milliseconds ttl = {}) { put_for({}, {}, ttl); }
+    void enable(any_duration ttl = {}) { put_for({}, {}, ttl); }
     void disable() { detail::check(bruit_flag_set(raw_, 0)); }
     explicit operator bool() const { return detail::check(bruit_flag_get(raw_)) == 1; }
 };
@@ -2651,10 +2698,10 @@ public:
             return bruit_data_consume(raw_, group.c_str(), &options, &changed, user, &watcher_freed, subscription);
         });
     }
-    /// Finishes a job. See bruit_data_settle() for this call and the next three.
+    /// Finishes a job. See bruit_data_settle() for this call and the next three. A negative time acts like zero.
     void ack(const entry &job) { settle(job, BRUIT_JOB_ACK, {}); }
-    void retry(const entry &job, std::chrono::milliseconds after = {}) { settle(job, BRUIT_JOB_RETRY, after); }
-    void extend(const entry &job, std::chrono::milliseconds timeout) { settle(job, BRUIT_JOB_EXTEND, timeout); }
+    void retry(const entry &job, any_duration after = {}) { settle(job, BRUIT_JOB_RETRY, after); }
+    void extend(const entry &job, any_duration timeout) { settle(job, BRUIT_JOB_EXTEND, timeout); }
     void reject(const entry &job) { settle(job, BRUIT_JOB_REJECT, {}); }
     /// Like write(), but returns false and appends nothing if the idempotency key is known. See bruit_data_write_once().
     bool write_once(std::string_view key, const std::vector<change> &events) {
@@ -2705,8 +2752,8 @@ public:
     using collection::raw;
 
 private:
-    void settle(const entry &job, std::uint32_t verdict, std::chrono::milliseconds time) {
-        detail::check(bruit_data_settle(raw_, job.raw(), verdict, time.count() < 0 ? UINT64_MAX : static_cast<std::uint64_t>(time.count())));
+    void settle(const entry &job, std::uint32_t verdict, any_duration time) {
+        detail::check(bruit_data_settle(raw_, job.raw(), verdict, time.count() < 0 ? 0 : static_cast<std::uint64_t>(time.count())));
     }
     struct observer {
         std::function<void(const activity &)> hear;
@@ -2922,7 +2969,8 @@ private:
 ///         refuse();
 class rate : public collection {
 public:
-    rate(const node &at, const std::string &name, std::chrono::milliseconds window) : rate(at, name, options(at, window)) {}
+    /// With a `window` of zero, additions never expire.
+    rate(const node &at, const std::string &name, any_duration window) : rate(at, name, options(at, window)) {}
     struct verdict {
         bool allowed;
         std::uint64_t remaining;
@@ -2950,9 +2998,9 @@ public:
 
 private:
     rate(const node &at, const std::string &name, const config &with) : collection(at, BRUIT_DATA_COUNTER, name, &with) {}
-    static config options(const node &at, std::chrono::milliseconds window) {
+    static config options(const node &at, any_duration window) {
         config made;
-        made.set("window", std::to_string(window.count()) + "ms");
+        made.set("window", std::to_string(detail::unsigned_ms(window, "window")) + "ms");
         for (const char *limit : {"collection_bytes", "collection_own_bytes"}) made.set(limit, at.get(limit));
         return made;
     }
@@ -3219,7 +3267,7 @@ public:
     bool erase(std::string_view key) { return erase_key(key); }
     /// Calls `job` with a fencing token under the lock `key`, unless a member has completed it, and returns whether it
     /// did. If `job` throws, so does this call, and the next caller runs the job again. See bruit_data_run_once().
-    bool run_once(std::string_view key, std::chrono::milliseconds timeout, const std::function<void(std::uint64_t)> &job) {
+    bool run_once(std::string_view key, any_duration timeout, const std::function<void(std::uint64_t)> &job) {
         struct attempt {
             const std::function<void(std::uint64_t)> &call;
             std::exception_ptr thrown;
@@ -3242,16 +3290,16 @@ public:
     /// BRUIT_E_LOST for a grant that has ended. See bruit_data_transact().
     ///
     ///     jobs.transact({nightly.while_holding()}, {bruit::change::put("state", "running").ephemeral()}, 5s);
-    std::uint64_t transact(const std::vector<condition> &when, const std::vector<change> &then, std::chrono::milliseconds timeout) {
+    std::uint64_t transact(const std::vector<condition> &when, const std::vector<change> &then, any_duration timeout) {
         std::vector<bruit_condition> conditions = detail::raw_array(when);
         std::vector<bruit_write> writes = detail::raw_array(then);
         std::uint64_t committed = 0;
         detail::check(bruit_data_transact(
-            raw_, conditions.data(), conditions.size(), writes.data(), writes.size(), detail::milliseconds(timeout), &committed));
+            raw_, conditions.data(), conditions.size(), writes.data(), writes.size(), detail::response_ms(timeout), &committed));
         return committed;
     }
     /// Like transact(), without blocking. `done` gets the revision.
-    void transact_async(const std::vector<condition> &when, const std::vector<change> &then, std::chrono::milliseconds timeout,
+    void transact_async(const std::vector<condition> &when, const std::vector<change> &then, any_duration timeout,
                         done_function done) {
         std::vector<bruit_condition> conditions = detail::raw_array(when);
         std::vector<bruit_write> writes = detail::raw_array(then);
@@ -3260,13 +3308,13 @@ public:
         });
     }
     /// Like get(), but linearizable, because it asks the voters. For a lock, see entry::is_held() and entry::member().
-    std::optional<entry> get_consistent(std::string_view key, std::chrono::milliseconds timeout) const {
+    std::optional<entry> get_consistent(std::string_view key, any_duration timeout) const {
         const bruit_entry *found = nullptr;
-        detail::check(bruit_data_get_consistent(raw_, key.data(), key.size(), detail::milliseconds(timeout), &found));
+        detail::check(bruit_data_get_consistent(raw_, key.data(), key.size(), detail::response_ms(timeout), &found));
         return found ? std::optional<entry>(std::in_place, found) : std::nullopt;
     }
     /// Like get_consistent(), without blocking. The rules of done_function apply.
-    void get_consistent_async(std::string_view key, std::chrono::milliseconds timeout,
+    void get_consistent_async(std::string_view key, any_duration timeout,
                               std::function<void(const outcome &, std::optional<entry>)> callback) const {
         auto done = [hear = std::move(callback)](const outcome &result, const bruit_entry *found) {
             hear(result, found ? std::optional<entry>(std::in_place, bruit_entry_ref(found)) : std::nullopt);
@@ -3276,13 +3324,13 @@ public:
         });
     }
     /// Returns the store's current revision, for watch_since(). The read is linearizable.
-    std::uint64_t revision(std::chrono::milliseconds timeout) const {
+    std::uint64_t revision(any_duration timeout) const {
         std::uint64_t current = 0;
-        detail::check(bruit_data_revision(raw_, detail::milliseconds(timeout), &current));
+        detail::check(bruit_data_revision(raw_, detail::response_ms(timeout), &current));
         return current;
     }
     /// Like revision(), without blocking.
-    void revision_async(std::chrono::milliseconds timeout, done_function done) const {
+    void revision_async(any_duration timeout, done_function done) const {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_data_revision_async(raw_, rest...);
         });
@@ -3295,10 +3343,8 @@ public:
         });
     }
     /// Keeps this object's later locks and leaderships blocked for `delay` if their holder dies or its lease expires.
-    void set_lock_delay(std::chrono::milliseconds delay) {
-        if (delay.count() < 0)
-            throw error(BRUIT_E_INVALID, "the lock delay is negative: expected 0 or more");
-        detail::check(bruit_data_set_lock_delay(raw_, static_cast<std::uint64_t>(delay.count())));
+    void set_lock_delay(any_duration delay) {
+        detail::check(bruit_data_set_lock_delay(raw_, detail::unsigned_ms(delay, "lock delay")));
     }
     /// Becomes a candidate for `key`, as in bruit::election. The candidacy ends with this object, or when you pass the
     /// returned ID to node::unsubscribe().
@@ -3336,9 +3382,9 @@ public:
         return bruit_data_check(raw_, key.data(), key.size(), fence) == BRUIT_OK;
     }
     /// A read barrier: waits until the local replica has every write committed before the call.
-    void refresh(std::chrono::milliseconds timeout) { wait(BRUIT_MAJORITY, timeout); }
+    void refresh(any_duration timeout) { wait(BRUIT_MAJORITY, timeout); }
     /// Like refresh(), without blocking.
-    void refresh_async(std::chrono::milliseconds timeout, done_function done) { wait_async(BRUIT_MAJORITY, timeout, std::move(done)); }
+    void refresh_async(any_duration timeout, done_function done) { wait_async(BRUIT_MAJORITY, timeout, std::move(done)); }
     /// Iterates over a snapshot.
     iterator begin() const { return iterator(list().shared()); }
     iterator end() const noexcept { return iterator(); }
@@ -3374,11 +3420,11 @@ public:
     using lock_function = std::function<void(const outcome &, std::optional<lock>)>;
 
     /// Acquires the lock. Throws BRUIT_E_TIMEOUT (BRUIT_E_BUSY with a zero timeout) or BRUIT_E_NO_QUORUM.
-    lock(agreed &keys, std::string key, std::chrono::milliseconds timeout) : keys_(keys.raw()), sink_(keys.sink_), key_(std::move(key)) {
+    lock(agreed &keys, std::string key, any_duration timeout) : keys_(keys.raw()), sink_(keys.sink_), key_(std::move(key)) {
         detail::check(bruit_data_claim(keys_, key_.data(), key_.size(), detail::milliseconds(timeout), &fence_));
     }
     /// Acquires a semaphore with up to `permits` holders. Waiters with a higher priority go first.
-    lock(agreed &keys, std::string key, std::chrono::milliseconds timeout, std::uint32_t permits, std::uint32_t priority = 0)
+    lock(agreed &keys, std::string key, any_duration timeout, std::uint32_t permits, std::uint32_t priority = 0)
         : keys_(keys.raw()), sink_(keys.sink_), key_(std::move(key)) {
         detail::check(bruit_data_claim_with(
             keys_, key_.data(), key_.size(), permits, priority, detail::milliseconds(timeout), &fence_));
@@ -3404,15 +3450,15 @@ public:
     ///     bruit::lock::acquire_async(jobs, "nightly", 5s, [&](const bruit::outcome &, std::optional<bruit::lock> lock) {
     ///         nightly = std::move(lock); // empty after a failure
     ///     });
-    static void acquire_async(agreed &keys, const std::string &key, std::chrono::milliseconds timeout, lock_function done) {
-        detail::completion::start(keys.sink_, timeout, adopting(keys, key, std::move(done)), [&](auto... rest) {
+    static void acquire_async(agreed &keys, const std::string &key, any_duration timeout, lock_function done) {
+        detail::completion::start(keys.sink_, or_try_lock(timeout), adopting(keys, key, std::move(done)), [&](auto... rest) {
             return bruit_data_claim_async(keys.raw(), key.data(), key.size(), rest...);
         });
     }
     /// Acquires a semaphore without blocking.
-    static void acquire_async(agreed &keys, const std::string &key, std::chrono::milliseconds timeout, std::uint32_t permits,
+    static void acquire_async(agreed &keys, const std::string &key, any_duration timeout, std::uint32_t permits,
                               std::uint32_t priority, lock_function done) {
-        detail::completion::start(keys.sink_, timeout, adopting(keys, key, std::move(done)), [&](auto... rest) {
+        detail::completion::start(keys.sink_, or_try_lock(timeout), adopting(keys, key, std::move(done)), [&](auto... rest) {
             return bruit_data_claim_with_async(keys.raw(), key.data(), key.size(), permits, priority, rest...);
         });
     }
@@ -3426,18 +3472,18 @@ public:
     /// A condition for agreed::transact(), on any collection: this grant is still valid when the voters commit.
     condition while_holding() const { return condition::held(key_, keys_ ? fence_ : 0, keys_); }
     /// Releases the lock and waits until others can acquire it. Throws BRUIT_E_LOST if it was already lost.
-    void release(std::chrono::milliseconds timeout) {
+    void release(any_duration timeout) {
         bruit_data *keys = std::exchange(keys_, nullptr);
         detail::check(bruit_data_release(keys, key_.data(), key_.size(), fence_, detail::milliseconds(timeout)));
     }
     /// Transfers the lock to a waiting member, ahead of other waiters. Throws BRUIT_E_NOT_FOUND if it is not waiting.
-    void hand_over(const std::string &member, std::chrono::milliseconds timeout) {
+    void hand_over(const std::string &member, any_duration timeout) {
         detail::check(
-            bruit_data_hand_over(keys_, key_.data(), key_.size(), fence_, member.c_str(), detail::milliseconds(timeout)));
+            bruit_data_hand_over(keys_, key_.data(), key_.size(), fence_, member.c_str(), detail::response_ms(timeout)));
         keys_ = nullptr;
     }
     /// Like release(), without blocking. You can destroy this object before `done` runs.
-    void release_async(std::chrono::milliseconds timeout, done_function done) {
+    void release_async(any_duration timeout, done_function done) {
         give_up([&](const lock &held) {
             detail::completion::start(held.sink_, timeout, std::move(done), [&](auto... rest) {
                 return bruit_data_release_async(held.keys_, held.key_.data(), held.key_.size(), held.fence_, rest...);
@@ -3446,7 +3492,7 @@ public:
     }
     /// Like hand_over(), without blocking. The lock moves out of this object. If the transfer fails, `done` gets it
     /// back, and check() tells whether it is still held.
-    void hand_over_async(const std::string &member, std::chrono::milliseconds timeout, lock_function done) {
+    void hand_over_async(const std::string &member, any_duration timeout, lock_function done) {
         auto returning = [keys = keys_, sink = sink_, key = key_, token = fence_, hear = std::move(done)](const outcome &result) {
             hear(result, result ? std::nullopt : std::optional<lock>(lock(keys, sink, key, token)));
         };
@@ -3461,6 +3507,7 @@ private:
     lock(bruit_data *keys, std::shared_ptr<detail::sink> sink, std::string key, std::uint64_t token)
         : keys_(keys), sink_(std::move(sink)), key_(std::move(key)), fence_(token) {}
 
+    static any_duration or_try_lock(any_duration timeout) noexcept { return timeout.count() < 0 ? any_duration() : timeout; }
     static done_function adopting(agreed &keys, const std::string &key, lock_function done) {
         return [raw = keys.raw(), sink = keys.sink_, key, hear = std::move(done)](const outcome &result) {
             hear(result, result ? std::optional<lock>(lock(raw, sink, key, result.get())) : std::nullopt);
@@ -3506,7 +3553,7 @@ public:
     ///
     /// If this member dies or its lease expires while it leads, nobody leads for `lock_delay`.
     election(const node &at, const std::string &name, const candidacy &when, std::function<void(const entry &)> hear,
-             std::chrono::milliseconds lock_delay = {})
+             any_duration lock_delay = {})
         : keys_(at, name) {
         keys_.set_lock_delay(lock_delay);
         keys_.stand_if({}, when, std::move(hear));
@@ -3585,24 +3632,24 @@ std::uint64_t on_object(node &at, std::function<void(const T &, const message &)
 class cache_op {
 public:
     static cache_op get(std::string_view key) { return {BRUIT_CACHE_GET, key}; }
-    static cache_op set(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
+    static cache_op set(std::string_view key, std::string_view value, any_duration ttl = {}) {
         return {BRUIT_CACHE_SET, key, value, ttl};
     }
-    static cache_op add(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
+    static cache_op add(std::string_view key, std::string_view value, any_duration ttl = {}) {
         return {BRUIT_CACHE_ADD, key, value, ttl};
     }
     static cache_op erase(std::string_view key) { return {BRUIT_CACHE_DELETE, key}; }
     static cache_op pop(std::string_view key) { return {BRUIT_CACHE_POP, key}; }
-    static cache_op incr(std::string_view key, std::int64_t by = 1, std::chrono::milliseconds ttl = {}) {
+    static cache_op incr(std::string_view key, std::int64_t by = 1, any_duration ttl = {}) {
         return {BRUIT_CACHE_INCR, key, {}, ttl, by};
     }
-    static cache_op touch(std::string_view key, std::chrono::milliseconds ttl) { return {BRUIT_CACHE_TOUCH, key, {}, ttl}; }
+    static cache_op touch(std::string_view key, any_duration ttl) { return {BRUIT_CACHE_TOUCH, key, {}, ttl}; }
     /// A `cost` of 0 only reads the quota.
-    static cache_op acquire(std::string_view key, std::uint32_t limit, std::chrono::milliseconds window, std::uint32_t cost = 1) {
+    static cache_op acquire(std::string_view key, std::uint32_t limit, any_duration window, std::uint32_t cost = 1) {
         cache_op made(BRUIT_CACHE_ACQUIRE, key, {}, {}, cost);
         made.raw_.flags = cost == 0 ? BRUIT_CACHE_PEEK : 0;
         made.raw_.limit = limit;
-        made.raw_.window_ms = static_cast<std::uint64_t>(window.count());
+        made.raw_.window_ms = detail::unsigned_ms(window, "window");
         return made;
     }
     /// Makes set() or erase() a compare-and-set. Version 0 requires the key to be absent.
@@ -3627,13 +3674,13 @@ public:
     }
 
 private:
-    cache_op(std::uint32_t kind, std::string_view key, std::string_view value = {}, std::chrono::milliseconds ttl = {},
+    cache_op(std::uint32_t kind, std::string_view key, std::string_view value = {}, any_duration ttl = {},
              std::int64_t number = 0)
         : key_(key), value_(value) {
         raw_.size = sizeof raw_;
         raw_.kind = kind;
         raw_.number = number;
-        raw_.ttl_ms = static_cast<std::uint64_t>(ttl.count());
+        raw_.ttl_ms = detail::unsigned_ms(ttl, "TTL");
     }
 
     std::string key_, value_;
@@ -3667,8 +3714,8 @@ class cache : private collection {
 public:
     /// `options` may set "cache_bytes" and "cache_copies". `timeout` limits each blocking call.
     cache(const node &at, const std::string &name, const config *options = nullptr,
-          std::chrono::milliseconds timeout = std::chrono::seconds(10))
-        : collection(at, BRUIT_DATA_CACHE, name, options), timeout_ms_(detail::milliseconds(timeout)) {}
+          any_duration timeout = std::chrono::seconds(10))
+        : collection(at, BRUIT_DATA_CACHE, name, options), timeout_ms_(detail::response_ms(timeout)) {}
 
     /// Returns the key's value and version, or std::nullopt for a miss.
     std::optional<entry> get(std::string_view key) const {
@@ -3676,12 +3723,12 @@ public:
         detail::check(bruit_cache_get(raw_, key.data(), key.size(), timeout_ms_, &found));
         return adopt(found);
     }
-    void set(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
-        const auto ttl_ms = static_cast<std::uint64_t>(ttl.count());
+    void set(std::string_view key, std::string_view value, any_duration ttl = {}) {
+        const auto ttl_ms = detail::unsigned_ms(ttl, "TTL");
         detail::check(bruit_cache_set(raw_, key.data(), key.size(), value.data(), value.size(), ttl_ms, timeout_ms_));
     }
     /// Stores a value unless the key exists, and returns whether it did.
-    bool add(std::string_view key, std::string_view value, std::chrono::milliseconds ttl = {}) {
+    bool add(std::string_view key, std::string_view value, any_duration ttl = {}) {
         return run(cache_op::add(key, value, ttl)).ok;
     }
     /// Deletes a key and returns whether it existed.
@@ -3689,13 +3736,13 @@ public:
     /// Deletes a key and returns its entry.
     std::optional<entry> pop(std::string_view key) { return run(cache_op::pop(key)).found; }
     /// Adds to a decimal integer and returns the sum. A missing key starts at 0, and gets `ttl`.
-    std::int64_t incr(std::string_view key, std::int64_t by = 1, std::chrono::milliseconds ttl = {}) {
+    std::int64_t incr(std::string_view key, std::int64_t by = 1, any_duration ttl = {}) {
         return run(cache_op::incr(key, by, ttl)).number;
     }
     /// Replaces a key's TTL and returns whether the key exists.
-    bool touch(std::string_view key, std::chrono::milliseconds ttl) { return run(cache_op::touch(key, ttl)).ok; }
+    bool touch(std::string_view key, any_duration ttl) { return run(cache_op::touch(key, ttl)).ok; }
     /// Like rate::acquire(), but exact, because the key's owner decides.
-    rate::verdict acquire(std::string_view key, std::uint32_t limit, std::chrono::milliseconds window, std::uint32_t cost = 1) {
+    rate::verdict acquire(std::string_view key, std::uint32_t limit, any_duration window, std::uint32_t cost = 1) {
         const cache_result result = run(cache_op::acquire(key, limit, window, cost));
         return {result.ok, static_cast<std::uint64_t>(result.number), result.retry_after};
     }
@@ -3714,7 +3761,7 @@ public:
         return results;
     }
     /// Like run_many(), without blocking. After an error there are no results. The rules of done_function apply.
-    void run_async(const std::vector<cache_op> &ops, std::chrono::milliseconds timeout,
+    void run_async(const std::vector<cache_op> &ops, any_duration timeout,
                    std::function<void(const outcome &, std::vector<cache_result>)> callback) {
         auto done = [hear = std::move(callback)](const outcome &status, const bruit_cache_result *const *next) {
             std::vector<cache_result> results;
@@ -3729,7 +3776,7 @@ public:
     /// Removes all entries, on all members.
     void clear() { detail::check(bruit_cache_clear(raw_, timeout_ms_)); }
     /// Like clear(), without blocking.
-    void clear_async(std::chrono::milliseconds timeout, done_function done) {
+    void clear_async(any_duration timeout, done_function done) {
         detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
             return bruit_cache_clear_async(raw_, rest...);
         });

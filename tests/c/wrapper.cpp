@@ -1449,8 +1449,223 @@ static void members_share_a_cache() {
     CHECK(code_of([&] { here.get("x"); }) == BRUIT_E_HANDLE);
 }
 
+// Checks self-move, then assigns `source` to `target`. `id` identifies a resource, and is zero for an empty object.
+template <class Handle, class Id> static void assign(Handle &target, Handle &source, Id id) {
+    static_assert(std::is_nothrow_move_assignable_v<Handle> && std::is_nothrow_move_constructible_v<Handle>);
+    const auto replaced = id(target), moved = id(source);
+    Handle &same = target;
+    target = std::move(same);
+    CHECK(replaced && moved && id(target) == replaced);
+    target = std::move(source);
+    CHECK(id(target) == moved && !id(source));
+    Handle constructed(std::move(target));
+    CHECK(id(constructed) == moved && !id(target));
+    target = std::move(constructed);
+}
+// Returns the C handle that was replaced.
+template <class Handle> static auto assign(Handle &target, Handle &source) {
+    auto replaced = target.raw();
+    assign(target, source, [](const Handle &handle) { return handle.raw(); });
+    return replaced;
+}
+
+static void move_assignment_releases_the_target() {
+    bruit::runtime threads, other_threads;
+    CHECK(bruit_runtime_free(assign(threads, other_threads)) == BRUIT_E_HANDLE);
+    auto captured = std::make_shared<int>();
+    bruit::config config = local("old"), other_config = local("a");
+    config.on_log(BRUIT_LEVEL_ERROR, [captured](int, std::string_view, std::string_view) {});
+    CHECK(bruit_config_free(assign(config, other_config)) == BRUIT_E_HANDLE && captured.use_count() == 1);
+
+    bruit::node a(local("old")), other(config.set("quorum", "a").set("quorum_lease", "3s")), b(local("b", "manual"));
+    a.start();
+    CHECK(bruit_node_state(assign(a, other)) == BRUIT_E_HANDLE && other.view() == 0);
+    CHECK(code_of([&] { other.on_exception(nullptr); }) == BRUIT_E_HANDLE);
+    CHECK(code_of([&] { bruit::map none(other, "none"); }) == BRUIT_E_HANDLE);
+    a.start();
+    b.start();
+    b.join({a.address()}, 60s);
+
+    a.on_stream("bytes", [](bruit::stream) {});
+    bruit::stream stream = b.open_stream("a", "bytes"), other_stream = b.open_stream("a", "bytes");
+    CHECK(bruit_stream_close(assign(stream, other_stream)) == BRUIT_E_HANDLE);
+    bruit::map map(a, "old"), other_map(a, "new");
+    CHECK(bruit_data_close(assign(map, other_map)) == BRUIT_E_HANDLE);
+    CHECK(code_of([&] { other_map.put("k", "v"); }) == BRUIT_E_HANDLE);
+    bruit::log log(a, "old"), other_log(a, "new");
+    CHECK(bruit_data_close(assign(log, other_log)) == BRUIT_E_HANDLE);
+    bruit::cache cache(a, "old"), other_cache(a, "new");
+    CHECK(bruit_data_close(assign(cache, other_cache)) == BRUIT_E_HANDLE);
+
+    bruit::agreed shards(a, "shards");
+    bruit::lock lock(shards, "1", 60s), other_lock(shards, "2", 60s);
+    const std::uint64_t fence = lock.fence();
+    assign(lock, other_lock, [](const bruit::lock &held) { return held.fence(); });
+    CHECK(lock.check() && !other_lock.check() && !shards.check("1", fence));
+    other_lock = bruit::lock(shards, "1", 60s);
+    bruit::election election(a, "old", [captured](const bruit::entry &) {}), other_election(a, "new", [](const bruit::entry &) {});
+    election = std::move(other_election);
+    eventually([&] { return captured.use_count() == 1; });
+    CHECK(!other_election.check(1));
+
+    map.put("k", "v");
+    bruit::entry entry = *map.get("k"), other_entry = entry;
+    assign(entry, other_entry);
+    CHECK(other_entry.key().empty() && other_entry.member().empty() && !bruit::entry(other_entry).is_own());
+    bruit::entries entries = map.list(), other_entries = map.list();
+    assign(entries, other_entries, [](const bruit::entries &all) { return all.size(); });
+    bruit::members members = a.members(), other_members = a.members();
+    assign(members, other_members);
+    CHECK(other_members.empty() && other_members.local().name().empty() && other_members.with("role").empty());
+    bruit::ring ring(members), other_ring(members);
+    assign(ring, other_ring);
+    CHECK(other_ring.size() == 0 && !other_ring.owner("k"));
+
+    a.on_message("echo", [](const bruit::message &request) { request.reply(request.data()); });
+    bruit::kept_message reply = b.request("a", "echo", "1", 60s), other_reply = b.request("a", "echo", "2", 60s);
+    assign(reply, other_reply);
+    CHECK(reply.data() == "2" && other_reply.data().empty() && other_reply.sender().empty() && !other_reply.keep().raw());
+    std::vector<bruit::taken_event> events;
+    eventually([&] {
+        if (auto event = b.next_event())
+            events.push_back(std::move(*event));
+        return events.size() == 2;
+    });
+    assign(events[0], events[1]);
+    CHECK(events[1].kind() == 0 && !events[1].member() && events[1].text().empty() && events[1].changed_keys().empty());
+}
+
+constexpr bool is_ms(bruit::any_duration time, std::int64_t expected) { return time.count() == expected; }
+static_assert(is_ms({}, 0) && is_ms(1ns, 1) && is_ms(1000us, 1) && is_ms(1001us, 2) && is_ms(0.25s, 250));
+static_assert(is_ms(-1ns, -1) && is_ms(std::chrono::hours::min(), -1));
+static_assert(is_ms(std::chrono::seconds::max(), INT64_MAX) && is_ms(std::chrono::milliseconds::max(), INT64_MAX));
+static_assert(!std::is_convertible_v<int, bruit::any_duration>);
+struct own_duration {
+    constexpr operator std::chrono::milliseconds() const { return 7ms; }
+};
+static_assert(is_ms(own_duration{}, 7));
+static_assert(std::chrono::nanoseconds(bruit::forever) > 24h * 365 && static_cast<int>(bruit::forever.count()) == BRUIT_FOREVER);
+
+static void a_negative_timeout_has_expired() {
+    bruit::node a(local("a").set("quorum", "a").set("quorum_lease", "3s")), b(local("b", "manual"));
+    a.start();
+    b.start();
+    a.join({b.address()}, 60s);
+    b.on_message("unanswered", [](const bruit::message &) {}); // b never dispatches
+    b.on_stream("unanswered", [](bruit::stream) {});
+    bruit::stream stream = a.open_stream("b", "unanswered");
+    bruit::map map(a, "map");
+    map.put("k", "v");
+    bruit::agreed keys(a, "keys");
+    bruit::lock held(keys, "held", 60s);
+    counter done;
+    int expected = 0;
+    // -1 ms is the C API's BRUIT_FOREVER, and -2^32 - 1 ms narrows to it.
+    for (std::chrono::nanoseconds late : {-1ns, -1ns * 1000000, -1ns * 1000000 * 0x100000001, std::chrono::nanoseconds::min()}) {
+        char byte;
+        CHECK(a.recv(1, late).empty());
+        CHECK(code_of([&] { stream.read(&byte, 1, late); }) == BRUIT_E_BUSY);
+        CHECK(code_of([&] { map.wait(2, late); }) == BRUIT_E_TIMEOUT);
+        CHECK(code_of([&] { a.request("b", "unanswered", "", late); }) == BRUIT_E_TIMEOUT);
+        CHECK(code_of([&] { a.request_async("b", "unanswered", "", late).get(); }) == BRUIT_E_TIMEOUT);
+        CHECK(code_of([&] { bruit::lock other(keys, "held", late); }) == BRUIT_E_BUSY);
+        // These may succeed within their millisecond.
+        CHECK(code_of([&] { a.ping("b", late); }) != BRUIT_E_INVALID && code_of([&] { a.sync("b", late); }) != BRUIT_E_INVALID);
+        CHECK(code_of([&] { keys.revision(late); }) != BRUIT_E_INVALID);
+        CHECK(code_of([&] { keys.get_consistent("k", late); }) != BRUIT_E_INVALID);
+        CHECK(code_of([&] { bruit::cache(a, "cache", nullptr, late).get("k"); }) != BRUIT_E_INVALID);
+        CHECK(code_of([&] { keys.transact({bruit::condition::version("k", BRUIT_EQUAL, 99)}, {bruit::change::put("k")}, late); }) != 0);
+        map.wait_async(2, late, [&](const bruit::outcome &result) {
+            CHECK(result.status() == BRUIT_E_TIMEOUT);
+            done.add();
+        });
+        bruit::lock::acquire_async(keys, "held", late, [&](const bruit::outcome &result, auto) {
+            CHECK(result.status() == BRUIT_E_BUSY);
+            done.add();
+        });
+        done.reach(expected += 2);
+    }
+    bruit::query query{"unanswered", ""};
+    query.timeout = -1ms;
+    a.query(query, [&](const bruit::answer &) { done.add(); });
+    done.reach(expected + 1);
+
+    // A short timeout would end these requests before the one that follows them.
+    const std::chrono::milliseconds copied = bruit::forever;
+    std::vector<std::uint64_t> pending;
+    for (bruit::any_duration endless : std::initializer_list<bruit::any_duration>{copied, std::chrono::hours::max(), 0x100000001ms})
+        pending.push_back(a.request_start("b", "unanswered", "", endless, [](const bruit::reply &reply) {
+            CHECK(reply.status() != BRUIT_E_TIMEOUT);
+        }));
+    CHECK(code_of([&] { a.request_async("b", "unanswered", "", 20ms).get(); }) == BRUIT_E_TIMEOUT);
+    for (std::uint64_t id : pending)
+        a.cancel(id);
+}
+
+static void a_ttl_keeps_its_sign_and_size() {
+    bruit::node a(local("a").set("quorum", "a").set("quorum_lease", "3s"));
+    a.start();
+    bruit::map map(a, "map");
+    bruit::set set(a, "set");
+    bruit::flag flag(a, "flag");
+    bruit::value_register value(a, "value");
+    bruit::cache cache(a, "cache", nullptr, 60s);
+    bruit::agreed keys(a, "keys");
+    const std::function<void(bruit::any_duration)> writes[] = {
+        [&](auto ttl) { map.put("k", "v", ttl); },
+        [&](auto ttl) { map.write({bruit::change::put("batched", "v").ttl(ttl)}); },
+        [&](auto ttl) { set.insert("k", ttl); },
+        [&](auto ttl) { flag.enable(ttl); },
+        [&](auto ttl) { value.put("v", ttl); },
+        [&](auto ttl) { cache.set("k", "v", ttl); },
+        [&](auto ttl) { cache.incr("n", 1, ttl); },
+        [&](auto ttl) { a.set_meta({{"k", "v"}}, ttl); },
+        [&](auto ttl) { keys.transact({}, {bruit::change::put("k", "v").ttl(ttl)}, 60s); },
+    };
+    auto stored = [&] {
+        keys.refresh(60s);
+        return map.list().size() + set.list().size() + value.values().size() + bool(flag) + bool(cache.get("k")) +
+               bool(cache.get("n")) + a.members().local().meta().size() + keys.contains("k");
+    };
+    for (const auto &write : writes) {
+        CHECK(code_of([&] { write(-1ns); }) == BRUIT_E_INVALID && code_of([&] { write(-1ms); }) == BRUIT_E_INVALID);
+        write(1ns);
+    }
+    eventually([&] { return stored() == 0; });
+    for (const auto &write : writes)
+        write(std::chrono::hours::max());
+    CHECK(stored() == std::size(writes) && map.ttl("k") == 0s && cache.run(bruit::cache_op::get("k")).ttl > 24h * 365);
+    map.touch("k", -1ms);
+    eventually([&] { return !map.contains("k"); });
+
+    CHECK(code_of([&] { keys.set_lock_delay(-1ns); }) == BRUIT_E_INVALID);
+    CHECK(code_of([&] { cache.acquire("k", 1, -1ms); }) == BRUIT_E_INVALID);
+    CHECK(code_of([&] { bruit::rate(a, "rate", -1ms); }) == BRUIT_E_INVALID);
+    CHECK(code_of([&] { bruit::certify("/nonexistent/a", "/nonexistent/b", "", "b", -1ms); }) == BRUIT_E_INVALID);
+    CHECK(code_of([&] { bruit::issue_certificate("/nonexistent/a", std::string(64, 'a'), "", "b", "", -1ms); }) == BRUIT_E_INVALID);
+    using days = std::chrono::time_point<std::chrono::system_clock, std::chrono::duration<int, std::ratio<86400>>>;
+    using nanoseconds = std::chrono::time_point<std::chrono::system_clock, std::chrono::nanoseconds>;
+    const days late(days::duration(200000));
+    CHECK(bruit::from_meta<days>(bruit::to_meta(late)) == late);
+    CHECK(code_of([&] { bruit::from_meta<nanoseconds>(bruit::to_meta(late)); }) == BRUIT_E_INVALID);
+
+    counter deliveries;
+    bruit::log jobs(a, "jobs");
+    bruit_consumer patient{};
+    patient.ack_timeout_ms = 3600000;
+    jobs.consume("workers", [&](const bruit::entry &job) {
+        job.number() == 1 ? jobs.retry(job, -1ms) : job.number() == 2 ? jobs.extend(job, -5s) : jobs.ack(job);
+        deliveries.add();
+    }, patient);
+    jobs.append("mail", "ann");
+    deliveries.reach(3);
+}
+
 int main() {
     test_begin(300);
+    move_assignment_releases_the_target();
+    a_negative_timeout_has_expired();
+    a_ttl_keeps_its_sign_and_size();
     members_share_a_cache();
     registers_flags_and_jobs_that_run_once();
     a_program_supplies_its_compressor_and_peer_store();
