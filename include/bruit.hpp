@@ -40,13 +40,44 @@
 #ifndef BRUIT_HPP
 #define BRUIT_HPP
 
+// GCC and Clang continue after #error and bury it under follow-up errors. A missing header stops every compiler.
+#if __cplusplus < 201703L && (!defined(_MSVC_LANG) || _MSVC_LANG < 201703L)
+#include "bruit.hpp needs C++17 or later. With an older standard, use the C header bruit.h"
+#elif !defined(__cpp_exceptions) && !defined(__EXCEPTIONS) && !defined(_CPPUNWIND)
+#include "bruit.hpp needs C++ exceptions. Enable them, or use the C header bruit.h"
+#endif
+
+// libstdc++'s first header removes the macros min and max. It comes first here, so that they are not brought back.
+#include <cstddef>
+
+// Hide the macros of Qt (forever), macOS (check), Windows (min, max), X11 (index) and Perl until the end of this file.
+// Names from the C library, such as free and send, are declared in parentheses instead: that stops function-like
+// macros, while a macro that only renames them must apply here too, as it does in the calling code.
+#pragma push_macro("forever")
+#undef forever
+#pragma push_macro("check")
+#undef check
+#pragma push_macro("min")
+#undef min
+#pragma push_macro("max")
+#undef max
+#pragma push_macro("index")
+#undef index
+#pragma push_macro("apply")
+#undef apply
+#pragma push_macro("list")
+#undef list
+#pragma push_macro("seed")
+#undef seed
+#pragma push_macro("watch")
+#undef watch
+
 #include "bruit.h"
 
 #include <algorithm>
 #include <cerrno>
 #include <charconv>
 #include <chrono>
-#include <cstddef>
 #include <cstdint>
 #include <exception>
 #include <functional>
@@ -78,6 +109,8 @@ inline namespace BRUIT_HPP_NAME(BRUIT_VERSION_MAJOR, BRUIT_VERSION_MINOR, BRUIT_
 /// A timeout that never expires. Its value, 139 years, fits in nanoseconds even when added to the current time, and
 /// narrows to BRUIT_FOREVER as an int.
 inline constexpr std::chrono::milliseconds forever{(std::int64_t{1} << 42) - 1};
+/// Another name for bruit::forever, for programs in which Qt defines `forever` as a macro.
+inline constexpr std::chrono::milliseconds no_timeout = forever;
 /// A zero timeout: the call does not wait.
 inline constexpr std::chrono::milliseconds now{0};
 
@@ -410,7 +443,7 @@ template <class T> T from_meta(std::string_view text) {
     } else {
         std::uint64_t value = 0;
         detail::check(bruit_meta_to_time(text.data(), text.size(), &value));
-        if (std::chrono::duration<double, std::milli>(value) > (T::duration::max)())
+        if (std::chrono::duration<double, std::milli>(value) > T::duration::max())
             throw error(BRUIT_E_INVALID, "metadata value " + std::string(text) + " is out of range for the requested time type");
         return T(std::chrono::duration_cast<typename T::duration>(std::chrono::milliseconds(value)));
     }
@@ -550,7 +583,7 @@ public:
     /// only if there are too few others.
     std::vector<member> random(std::size_t count, const std::vector<std::string> &tags = {}) const {
         std::vector<const char *> pointers = detail::pointers(tags);
-        std::vector<const bruit_member *> found((std::min)(count, size()));
+        std::vector<const bruit_member *> found(std::min(count, size()));
         for (const char *tag : pointers)
             detail::check(bruit_tag_check(tag));
         found.resize(bruit_members_random(raw_.get(), pointers.data(), pointers.size(), found.data(), found.size()));
@@ -586,7 +619,7 @@ public:
     }
     /// Returns up to `count` members in order of preference: the owner, then its replicas.
     std::vector<member> owners(std::string_view key, std::size_t count) const {
-        std::vector<const bruit_member *> found((std::min)(count, size()));
+        std::vector<const bruit_member *> found(std::min(count, size()));
         bruit_ring_owners(raw_.get(), key.data(), key.size(), found.data(), found.size());
         return std::vector<member>(found.begin(), found.end());
     }
@@ -1256,7 +1289,7 @@ public:
         return true;
     }
     /// Stops the node, waits for it and frees it. The object is then empty, even if the call throws BRUIT_E_IO.
-    void free() {
+    void (free)() {
         int code = bruit_node_free(raw_);
         if (code == BRUIT_OK || code == BRUIT_E_IO)
             raw_ = nullptr;
@@ -1300,7 +1333,7 @@ public:
         });
         std::vector<std::string> all;
         for (std::size_t at = 0, end; at < names.size(); at = end + 2) {
-            end = (std::min)(names.find(", ", at), names.size());
+            end = std::min(names.find(", ", at), names.size());
             all.push_back(names.substr(at, end - at));
         }
         return all;
@@ -1497,7 +1530,7 @@ public:
         user.release(); // ownership passed to bruit
     }
     /// Hands the node a connected stream socket that you accepted. bruit takes ownership. See bruit_node_accept().
-    void accept(bruit_fd connection) { detail::check(bruit_node_accept(raw_, connection)); }
+    void (accept)(bruit_fd connection) { detail::check(bruit_node_accept(raw_, connection)); }
     /// Replaces the node's sockets: the hook gets each outgoing packet with its destination address, and you pass it to
     /// deliver() on that node. Call this before start(). See bruit_node_on_send().
     void on_send(std::function<void(const std::string &, std::string_view)> carries) {
@@ -1576,7 +1609,7 @@ public:
     // --- Direct messages, queries and requests ---
 
     /// Sends a message to one member. Flags: BRUIT_RELIABLE, BRUIT_WAIT, or 0 for a best-effort datagram.
-    void send(const std::string &member, const std::string &topic, std::string_view data, std::uint32_t flags = BRUIT_RELIABLE) {
+    void (send)(const std::string &member, const std::string &topic, std::string_view data, std::uint32_t flags = BRUIT_RELIABLE) {
         detail::check(bruit_node_send(raw_, member.c_str(), topic.c_str(), data.data(), data.size(), flags));
     }
     /// Sends reliably and returns a receipt ID. A BRUIT_EVENT_RECEIPT with that id() reports the outcome: a status() of
@@ -1666,7 +1699,7 @@ public:
     }
     /// Receives up to `max` messages without a callback; the result is empty on timeout. The first call subscribes to
     /// all topics, so call it once before start() to miss nothing.
-    std::vector<kept_message> recv(std::size_t max, any_duration timeout) {
+    std::vector<kept_message> (recv)(std::size_t max, any_duration timeout) {
         std::vector<bruit_message *> raw(max);
         std::vector<kept_message> taken;
         taken.reserve(max);
@@ -1819,7 +1852,7 @@ public:
         detail::check(bruit_node_stats(raw_, &all));
         return all;
     }
-    std::uint64_t stat(const std::string &counter) const {
+    std::uint64_t (stat)(const std::string &counter) const {
         std::uint64_t value = 0;
         detail::check(bruit_node_stat(raw_, counter.c_str(), &value));
         return value;
@@ -2685,7 +2718,7 @@ public:
     /// Commits the reader's offset: pass the entry::position() of the last event that it handled.
     void done(const std::string &reader, std::uint64_t position) { detail::check(bruit_data_done(raw_, reader.c_str(), position)); }
     /// Like watch(), for events selected by time, writer or distance from the end. This sets the selection's size.
-    std::uint64_t select(bruit_selection selection, std::function<void(const entry &)> hear) {
+    std::uint64_t (select)(bruit_selection selection, std::function<void(const entry &)> hear) {
         selection.size = sizeof selection;
         return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
             return bruit_data_select(raw_, &selection, &changed, user, &watcher_freed, subscription);
@@ -2984,7 +3017,7 @@ public:
         std::uint64_t remaining = 0, ms = 0;
         const int status = bruit_data_acquire(raw_, key.data(), key.size(), cost, limit, &remaining, &ms);
         detail::check(status);
-        return {status == 1, remaining, ms == UINT64_MAX ? (milliseconds::max)() : milliseconds(static_cast<milliseconds::rep>(ms))};
+        return {status == 1, remaining, ms == UINT64_MAX ? milliseconds::max() : milliseconds(static_cast<milliseconds::rep>(ms))};
     }
     /// Adds to a key and returns its total in the window, including this addition.
     std::int64_t add(std::string_view key, std::int64_t number = 1) {
@@ -3807,5 +3840,15 @@ private:
 
 } // inline namespace
 } // namespace bruit
+
+#pragma pop_macro("forever")
+#pragma pop_macro("check")
+#pragma pop_macro("min")
+#pragma pop_macro("max")
+#pragma pop_macro("index")
+#pragma pop_macro("apply")
+#pragma pop_macro("list")
+#pragma pop_macro("seed")
+#pragma pop_macro("watch")
 
 #endif // BRUIT_HPP

@@ -85,6 +85,52 @@ fn compiles(compiler: &str, flags: &str, file: &str) {
 }
 
 #[test]
+fn the_headers_tolerate_common_macros() {
+    if let Some(cxx) = compiler("CXX", &["c++", "g++"]) {
+        compiles(&cxx, "-std=c++20", "tests/c/macros.cpp");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_headers_compile_after_those_of_other_libraries() {
+    let Some(cxx) = compiler("CXX", &["c++", "g++"]) else { return };
+    let qt = if c::has("pkg-config") { run("pkg-config", &["--cflags", "Qt5Core"]).stdout } else { String::new() };
+    let file = root().join("tests/c/macros.cpp");
+    for (cxx, flags, headers) in [
+        (&*cxx, &*format!("-fPIC {qt}"), &["QObject", "boost/foreach.hpp", "X11/Xlib.h", "X11/Xos.h"][..]),
+        ("x86_64-w64-mingw32-g++-posix", "", &["windows.h"]),
+    ] {
+        if lacks(cxx, "the headers are not compiled with it") {
+            continue;
+        }
+        let include = c::include();
+        let mut args: Vec<&str> = flags.split_whitespace().chain(["-std=c++17", &include, "-xc++"]).collect();
+        for header in headers {
+            if run(cxx, &[&args[..], &["-M", "-include", header, "/dev/null"]].concat()).ok {
+                args.extend(["-include", header]);
+            } else {
+                say(&format!("{header} is not here: the headers are not compiled after it"));
+            }
+        }
+        args.extend(["-DREAL_HEADERS", "-fsyntax-only", file.to_str().unwrap()]);
+        run(cxx, &args).passed();
+    }
+}
+
+#[test]
+fn an_unsupported_cxx_dialect_gets_one_error_that_names_the_c_header() {
+    let program = root().join("examples/c/watch.cpp");
+    for cxx in c::compilers("CXX", &["c++", "g++", "clang++"]) {
+        for (flag, cause) in [("-std=c++98", "C++17"), ("-std=c++14", "C++17"), ("-fno-exceptions", "exceptions")] {
+            let done = run(&cxx, &["-std=c++17", flag, "-fsyntax-only", &c::include(), program.to_str().unwrap()]);
+            let errors: Vec<&str> = done.stderr.lines().filter(|line| line.contains("error:")).collect();
+            assert!(matches!(errors[..], [one] if one.contains(cause) && one.contains("C header bruit.h")), "{done:?}");
+        }
+    }
+}
+
+#[test]
 fn every_name_in_the_header_has_the_prefix() {
     let header = c::header(root());
     for line in header.lines().filter_map(|line| line.strip_prefix("#define ")) {

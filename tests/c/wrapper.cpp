@@ -1587,7 +1587,10 @@ static void a_negative_timeout_has_expired() {
     }
     bruit::query query{"unanswered", ""};
     query.timeout = -1ms;
-    a.query(query, [&](const bruit::answer &) { done.add(); });
+    a.query(query, [&](const bruit::answer &answer) {
+        if (answer.kind() == BRUIT_ANSWER_END)
+            done.add();
+    });
     done.reach(expected + 1);
 
     // A short timeout would end these requests before the one that follows them.
