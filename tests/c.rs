@@ -427,6 +427,24 @@ fn sanitizers_find_nothing_in_the_cxx_wrapper() {
 }
 
 #[test]
+fn the_thread_sanitizer_suppressions_hide_false_races_and_keep_real_ones() {
+    let Some(cxx) = compiler("CXX", &["c++", "g++"]) else { return };
+    let probe = c::out().join("empty-tsan");
+    let (source, probe) = (probe.with_extension("cpp"), probe.to_str().unwrap());
+    fs::write(&source, "int main() {}\n").unwrap();
+    if !run(&cxx, &["-fsanitize=thread", source.to_str().unwrap(), "-o", probe]).ok || !run(probe, &[]).ok {
+        return say("ThreadSanitizer does not work here: packaging/tsan.supp is not tested");
+    }
+    let flags = ["-std=c++17", "-fsanitize=thread"];
+    let program = c::compile_with(&cxx, "tsan", &["tests/c/races.cpp"], c::Link::Shared, &flags);
+    let options = concat!("TSAN_OPTIONS=suppressions='", env!("CARGO_MANIFEST_DIR"), "/packaging/tsan.supp'");
+    let with_race = |race| run("env", &[options, program.to_str().unwrap(), race]);
+    silent(with_race("none"));
+    let done = with_race("thread");
+    assert!(!done.ok && done.stderr.contains("unprotected") && done.stderr.contains("reported 1 warning"), "{done:?}");
+}
+
+#[test]
 fn example_hello() {
     let hello = c::example("hello.c");
     let mut first = Process::start(&hello, &["first", "127.0.0.1:0"]);
