@@ -9,7 +9,7 @@ FIRST ?= 0
 .PHONY: lint test check stages check-figures quick quick-python mutants swarm faults linearizable fuzz sanitizers miri \
         $(addprefix build-,library wheel rust check portable shipped cmake) \
         $(addprefix test-,tools upstream rust core simulated c rustdoc wheel python harness simulated-slow rust-slow python-slow valgrind \
-          frozen compat compat-loaded compat-idle docs faults install cmake portable papers counts cross)
+          frozen compat compat-loaded compat-idle docs faults install nginx cmake portable papers counts cross)
 
 STAGES = PYTHONPATH=tests $(PYTHON) -m stages
 
@@ -148,6 +148,9 @@ build-shipped: tools
 
 test-install: build-shipped
 	PROFILE=dev $(PYTHON) tests/install.py
+
+test-nginx: $(LIB)
+	$(PYTHON) tests/nginx.py
 
 # Linux with the poller and the socket calls of the other platforms. PORTABLE_TESTS= runs all socket tests.
 PORTABLE_TESTS ?= node:: network:: links:: messages:: streams:: transports:: http:: discovery::

@@ -72,6 +72,7 @@ STAGES = [
     Stage("test-rust-slow", "check", Lane.NODES, CHECKED),
     Stage("test-portable", "check", Lane.NODES, ("build-portable",), needs_linux=True),
     Stage("test-install", "check", Lane.NODES, ("build-shipped",), needs_linux=True),
+    Stage("test-nginx", "check", Lane.NODES, ("build-library",), needs_linux=True),
     Stage("test-simulated-slow", "check", Lane.BACKGROUND, CHECKED),
     Stage("test-papers", "check", Lane.BACKGROUND, CHECKED),
     Stage("test-counts", "check", Lane.COMPUTE, CHECKED, needs_linux=True),
