@@ -12,6 +12,7 @@ use bruit_core::error::{Code, Error, Result};
 use bruit_os::descriptors::{self, CDescriptor, RawDescriptor};
 
 use crate::convert::c_string;
+use crate::thread_sanitizer::Sanitizer;
 
 /// Success.
 pub const BRUIT_OK: c_int = 0;
@@ -266,13 +267,19 @@ impl Running {
     }
 
     fn set(place: Place) -> Running {
+        if let Some(sanitizer) = Sanitizer::get() {
+            sanitizer.begin(place == Place::Callback);
+        }
         Running(PLACE.try_with(|cell| cell.replace(place)).unwrap_or(Place::Outside))
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _ = PLACE.try_with(|cell| cell.set(self.0));
+        let left = PLACE.try_with(|cell| cell.replace(self.0));
+        if let Some(sanitizer) = Sanitizer::get() {
+            sanitizer.end(left == Ok(Place::Callback));
+        }
     }
 }
 

@@ -24,6 +24,7 @@ mod error;
 //
 // Set options by name on a bruit_config, then create nodes from it. docs/reference/configuration.md lists the options.
 mod callback;
+mod thread_sanitizer;
 
 mod config;
 

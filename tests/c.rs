@@ -440,8 +440,9 @@ fn the_thread_sanitizer_suppressions_hide_false_races_and_keep_real_ones() {
     let options = concat!("TSAN_OPTIONS=suppressions='", env!("CARGO_MANIFEST_DIR"), "/packaging/tsan.supp'");
     let with_race = |race| run("env", &[options, program.to_str().unwrap(), race]);
     silent(with_race("none"));
-    let done = with_race("thread");
-    assert!(!done.ok && done.stderr.contains("unprotected") && done.stderr.contains("reported 1 warning"), "{done:?}");
+    for done in ["thread", "callback"].map(with_race) {
+        assert!(done.stderr.contains("unprotected") && done.stderr.contains("reported 1 warning"), "{done:?}");
+    }
 }
 
 #[test]

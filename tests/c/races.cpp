@@ -40,5 +40,13 @@ int main(int argc, char **argv) {
         write_in_turn(0);
         other.join();
     }
+    if (race == "callback") {
+        const auto writer = a.on_message("write", [&](const bruit::message &) { write_in_turn(1); });
+        b.send("a", "write", "");
+        write_in_turn(0);
+        while (turn.load(std::memory_order_relaxed) != 2)
+            std::this_thread::yield();
+        a.unsubscribe(writer);
+    }
     return total != 500;
 }
