@@ -268,7 +268,7 @@ impl Running {
 
     fn set(place: Place) -> Running {
         if let Some(sanitizer) = Sanitizer::get() {
-            sanitizer.begin(place == Place::Callback);
+            sanitizer.begin(place != Place::Inside);
         }
         Running(PLACE.try_with(|cell| cell.replace(place)).unwrap_or(Place::Outside))
     }
@@ -278,7 +278,7 @@ impl Drop for Running {
     fn drop(&mut self) {
         let left = PLACE.try_with(|cell| cell.replace(self.0));
         if let Some(sanitizer) = Sanitizer::get() {
-            sanitizer.end(left == Ok(Place::Callback));
+            sanitizer.end(left != Ok(Place::Inside));
         }
     }
 }

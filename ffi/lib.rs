@@ -11,6 +11,7 @@ mod convert;
 mod filled;
 mod handle;
 mod teardown;
+mod thread_sanitizer;
 
 // Each `# Title` comment below opens a section of the header, which holds the items of the modules that follow it.
 // A section can use only its own C types and those of earlier sections. Blank lines stop rustfmt from sorting.
@@ -24,7 +25,6 @@ mod error;
 //
 // Set options by name on a bruit_config, then create nodes from it. docs/reference/configuration.md lists the options.
 mod callback;
-mod thread_sanitizer;
 
 mod config;
 

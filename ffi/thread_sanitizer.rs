@@ -4,7 +4,7 @@
 //! data as a race. Two clocks stand in for those locks: a callback follows the calls that began before it, and both a
 //! callback and the return of a call follow the callbacks that have ended.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, c_void};
 use std::sync::OnceLock;
 
 /// The sanitizer identifies a clock by an address.
@@ -46,22 +46,8 @@ impl Sanitizer {
     }
 }
 
-#[cfg(all(target_os = "linux", not(miri)))]
 fn find(name: &CStr) -> Option<Annotation> {
-    use std::ffi::{c_char, c_void};
-    unsafe extern "C" {
-        fn dlsym(library: *mut c_void, name: *const c_char) -> Option<Annotation>;
-        fn dlerror() -> *mut c_char;
-    }
-    // SAFETY: NULL is RTLD_DEFAULT, and sanitizer/tsan_interface.h declares both functions with this signature.
-    unsafe {
-        let found = dlsym(std::ptr::null_mut(), name.as_ptr());
-        dlerror(); // clears a failure, which the host would take for its own
-        found
-    }
-}
-
-#[cfg(not(all(target_os = "linux", not(miri))))]
-fn find(_: &CStr) -> Option<Annotation> {
-    None
+    // SAFETY: sanitizer/tsan_interface.h declares both functions with this signature.
+    bruit_os::symbols::find(name)
+        .map(|address| unsafe { std::mem::transmute::<*mut c_void, Annotation>(address.as_ptr()) })
 }

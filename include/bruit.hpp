@@ -21,7 +21,7 @@
 //
 // Contents:
 //
-// 1. Timeouts and errors: any_duration, error, outcome
+// 1. Timeouts and errors: any_duration, error, outcome, cancel_check
 // 2. Identities and descriptor tables: identity, certify, options, counters, errors
 // 3. Membership and metadata: to_meta, from_meta, member, members, ring, group
 // 4. Events: event, joiner
@@ -317,8 +317,12 @@ template <class Result, class Function = std::function<void(const outcome &, Res
     /// Calls `begin` with the last four arguments of a C function that takes a completion callback.
     template <class Begin>
     static void start(std::shared_ptr<sink> to, any_duration timeout, Function callback, Begin begin) {
+        start(std::move(to), std::move(callback), [&](auto... rest) { return begin(response_ms(timeout), rest...); });
+    }
+    /// The same with the last three, for a function without a timeout.
+    template <class Begin> static void start(std::shared_ptr<sink> to, Function callback, Begin begin) {
         auto user = std::make_unique<completion_of>(completion_of{std::move(callback), std::move(to)});
-        check(begin(response_ms(timeout), &finished, user.get(), &freed));
+        check(begin(&finished, user.get(), &freed));
         user.release(); // ownership passed to bruit
     }
     static void finished(int status, Result result, void *user) noexcept {
@@ -336,7 +340,42 @@ template <class Result, class Function = std::function<void(const outcome &, Res
 };
 using completion = completion_of<std::uint64_t, done_function>;
 
+/// A collection's handle on its way from node::open_async() to its class.
+struct opened {
+    bruit_data *raw;
+    std::shared_ptr<sink> errors;
+};
+
 } // namespace detail
+
+/// While it exists, this thread's blocking calls poll `is_canceled`, and throw BRUIT_E_CANCELED once it returns true. It
+/// must not throw. Objects may nest. See bruit_set_cancel_check().
+class cancel_check {
+public:
+    explicit cancel_check(std::function<bool()> is_canceled)
+        : is_canceled_(std::move(is_canceled)), outer_(std::exchange(innermost(), this)) {
+        bruit_set_cancel_check(&ask, this);
+    }
+    cancel_check(const cancel_check &) = delete;
+    cancel_check &operator=(const cancel_check &) = delete;
+    ~cancel_check() {
+        innermost() = outer_;
+        bruit_set_cancel_check(outer_ ? &ask : nullptr, outer_);
+    }
+
+private:
+    static cancel_check *&innermost() noexcept {
+        static thread_local cancel_check *current = nullptr;
+        return current;
+    }
+    static int ask(void *user) noexcept {
+        cancel_check *self = static_cast<cancel_check *>(user);
+        return self != nullptr && (self->is_canceled_() || ask(self->outer_));
+    }
+
+    std::function<bool()> is_canceled_;
+    cancel_check *outer_;
+};
 
 // ==== 2. Identities and descriptor tables ============================================================================
 
@@ -1197,6 +1236,28 @@ public:
 
     /// Binds the sockets, starts the threads and begins joining the seeds.
     void start() { detail::check(bruit_node_start(raw_)); }
+    /// Like start(), without blocking. `done` runs on a thread of its own.
+    void start_async(done_function done) {
+        detail::completion::start(sink_, std::move(done), [&](auto... rest) { return bruit_node_start_async(raw_, rest...); });
+    }
+    /// Opens a map, set, counter, rate, value_register, flag, text or log without waiting for the disk. A rate takes its
+    /// "window" from `options`, and only a log can have a `store`.
+    ///
+    ///     node.open_async<bruit::log>("orders", [&](const bruit::outcome &, std::optional<bruit::log> log) {
+    ///         orders = std::move(log); // empty after a failure
+    ///     });
+    template <class Data>
+    void open_async(const std::string &name, std::function<void(const outcome &, std::optional<Data>)> done,
+                    const config *options = nullptr, const bruit_store *store = nullptr) {
+        auto adopt = [errors = sink_, hear = std::move(done)](const outcome &result, bruit_data *data) {
+            hear(result, data ? std::optional<Data>(std::in_place, detail::opened{data, errors}) : std::nullopt);
+        };
+        detail::completion_of<bruit_data *>::start(sink_, std::move(adopt), [&](auto... rest) {
+            const bruit_config *with = options ? options->raw() : nullptr;
+            return store ? bruit_data_open_in_async(raw_, Data::data_kind, name.c_str(), with, store, rest...)
+                         : bruit_data_open_async(raw_, Data::data_kind, name.c_str(), with, rest...);
+        });
+    }
     /// Joins through these addresses, in addition to the seeds, and returns how many responded.
     int join(const std::vector<std::string> &addresses, any_duration timeout) {
         std::vector<const char *> texts = detail::pointers(addresses);
@@ -1279,6 +1340,14 @@ public:
     bool is_paused() const { return detail::check(bruit_node_is_paused(raw_)) == 1; }
     /// Leaves gracefully, so that other members need not detect a failure. See bruit_node_leave().
     void leave(any_duration timeout) { detail::check(bruit_node_leave(raw_, detail::milliseconds(timeout))); }
+    /// Like leave(), without blocking.
+    void leave_async(any_duration timeout, done_function done) {
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) { return bruit_node_leave_async(raw_, rest...); });
+    }
+    /// Like stop(), without blocking. `done` runs on a thread of its own.
+    void stop_async(done_function done) {
+        detail::completion::start(sink_, std::move(done), [&](auto... rest) { return bruit_node_stop_async(raw_, rest...); });
+    }
     /// Stops the node, or returns false if it is still stopping after the timeout. Throws BRUIT_E_IO if it stopped but
     /// could not flush to "data_dir", which the destructor cannot report.
     bool stop(any_duration timeout = forever) {
@@ -2502,9 +2571,20 @@ public:
         if (raw_ != nullptr)
             detail::check(bruit_data_close(std::exchange(raw_, nullptr)));
     }
+    /// Like close_checked(), without blocking. The object is empty at once, unless the call throws.
+    void close_async(done_function done) {
+        bruit_data *closing = std::exchange(raw_, nullptr); // `done` may reuse this object on another thread
+        try {
+            detail::completion::start(sink_, std::move(done), [&](auto... rest) { return bruit_data_close_async(closing, rest...); });
+        } catch (...) {
+            raw_ = closing;
+            throw;
+        }
+    }
     bruit_data *raw() const noexcept { return raw_; }
 
 protected:
+    explicit collection(detail::opened from) noexcept : raw_(from.raw), sink_(std::move(from.errors)) {}
     collection(const node &at, std::uint32_t kind, const std::string &name, const config *options) : sink_(at.sink_) {
         detail::check(bruit_data_open(at.raw_, kind, name.c_str(), options ? options->raw() : nullptr, &raw_));
     }
@@ -2557,6 +2637,8 @@ class map : public collection {
 public:
     using iterator = detail::entry_iterator<detail::key_and_value>;
 
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_MAP;
+    explicit map(detail::opened from) noexcept : collection(std::move(from)) {}
     map(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_MAP, name, options) {}
     /// Sets a value. A nonzero `ttl` makes it expire.
@@ -2582,6 +2664,8 @@ class set : public collection {
 public:
     using iterator = detail::entry_iterator<detail::key_only>;
 
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_SET;
+    explicit set(detail::opened from) noexcept : collection(std::move(from)) {}
     set(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_SET, name, options) {}
     /// Inserts an element. A nonzero `ttl` makes it expire, and inserting it again renews it.
@@ -2596,6 +2680,8 @@ public:
 /// A replicated value (a multi-value register CRDT). It is the key "" of the map with the same name.
 class value_register : public collection {
 public:
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_REGISTER;
+    explicit value_register(detail::opened from) noexcept : collection(std::move(from)) {}
     value_register(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_REGISTER, name, options) {}
     /// Replaces all values that this node has seen.
@@ -2618,6 +2704,8 @@ public:
 /// same name.
 class flag : public collection {
 public:
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_FLAG;
+    explicit flag(detail::opened from) noexcept : collection(std::move(from)) {}
     flag(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_FLAG, name, options) {}
     /// A nonzero `ttl` makes it expire.
@@ -2635,6 +2723,8 @@ class counter : public collection {
 public:
     using iterator = detail::entry_iterator<detail::key_and_number>;
 
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_COUNTER;
+    explicit counter(detail::opened from) noexcept : collection(std::move(from)) {}
     counter(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_COUNTER, name, options) {}
     void add(std::string_view key, std::int64_t number = 1) {
@@ -2693,6 +2783,8 @@ inline void check_store(bruit_open_store_fn open, void *user) { detail::check(br
 ///     });
 class log : private collection {
 public:
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_LOG;
+    explicit log(detail::opened from) noexcept : collection(std::move(from)) {}
     log(const node &at, const std::string &name, const config *options = nullptr) : collection(at, BRUIT_DATA_LOG, name, options) {}
     /// Opens the log in a custom store. See bruit_store in bruit.h.
     log(const node &at, const std::string &name, const bruit_store &store, const config *options = nullptr)
@@ -2741,6 +2833,13 @@ public:
         std::vector<bruit_write> all = detail::raw_array(events);
         return detail::check(bruit_data_write_once(raw_, key.data(), key.size(), all.data(), all.size(), nullptr)) == 1;
     }
+    /// Like write_once(), without blocking. `done` gets 1, or 0 for a duplicate, once `copies` members have the events.
+    void write_once_async(std::string_view key, const std::vector<change> &events, int copies, any_duration timeout, done_function done) {
+        std::vector<bruit_write> all = detail::raw_array(events);
+        detail::completion::start(sink_, timeout, std::move(done), [&](auto... rest) {
+            return bruit_data_write_once_async(raw_, key.data(), key.size(), all.data(), all.size(), copies, rest...);
+        });
+    }
     /// The event with this ID, if this member retains it.
     std::optional<entry> get(std::uint64_t writer, std::uint64_t version) const {
         const bruit_entry *found = nullptr;
@@ -2761,6 +2860,9 @@ public:
     }
     /// Removes the events that this member has from all replicas.
     void purge() { detail::check(bruit_data_purge(raw_)); }
+    void purge_async(done_function done) {
+        detail::completion::start(sink_, std::move(done), [&](auto... rest) { return bruit_data_purge_async(raw_, rest...); });
+    }
     /// Reports local appends, received events and exchanges. `kinds` is a mask of BRUIT_ACTIVITY_* bits, or 0 for all.
     /// `prefix` and `member` filter events by topic and member.
     std::uint64_t on_activity(std::function<void(const activity &)> hear, std::uint32_t kinds = 0, std::string_view prefix = {},
@@ -2781,6 +2883,7 @@ public:
         return detail::check(bruit_data_compare(raw_, event.raw(), other.raw()));
     }
     using collection::close;
+    using collection::close_async;
     using collection::close_checked;
     using collection::raw;
 
@@ -3002,6 +3105,8 @@ private:
 ///         refuse();
 class rate : public collection {
 public:
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_COUNTER;
+    explicit rate(detail::opened from) noexcept : collection(std::move(from)) {}
     /// With a `window` of zero, additions never expire.
     rate(const node &at, const std::string &name, any_duration window) : rate(at, name, options(at, window)) {}
     struct verdict {
@@ -3153,9 +3258,12 @@ class text : protected collection {
 public:
     static constexpr std::size_t npos = static_cast<std::size_t>(-1);
 
+    static constexpr std::uint32_t data_kind = BRUIT_DATA_TEXT;
+    explicit text(detail::opened from) noexcept : collection(std::move(from)) {}
     text(const node &at, const std::string &name, const config *options = nullptr)
         : collection(at, BRUIT_DATA_TEXT, name, options) {}
     using collection::close;
+    using collection::close_async;
     using collection::raw;
     using collection::wait;
     using collection::wait_async;
@@ -3822,6 +3930,7 @@ public:
         return filled;
     }
     using collection::close;
+    using collection::close_async;
     using collection::raw;
 
 private:

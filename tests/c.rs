@@ -32,11 +32,12 @@ suite! {
     cache_operations cache_batches cache_limits cache_errors cache_async cache_endings
     any_calls
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
-    async_locks async_writes async_voters async_endings async_limit hopeless_try_lock
+    async_locks async_writes async_voters async_endings async_limit async_lifecycle canceled_calls hopeless_try_lock
     conditions guarded_writes lifetimes revision_watches async_transactions async_cluster_calls
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors foreign_files exit_flushes
     free_flushes
     free_reports_loss
+    hot_restart exit_from_anywhere programs_in_callbacks address_space filtered_calls moving_hosts slow_disk queued_appends
 }
 
 #[test]
@@ -210,6 +211,7 @@ fn every_pointer_of_every_function_is_tested_with_null() {
                 "bruit_read_fn",
                 "bruit_keys_fn",
                 "bruit_cache_fn",
+                "bruit_open_fn",
             ]
             .iter()
             .any(|callback| parameter.contains(callback));
@@ -282,6 +284,11 @@ fn a_plugin_can_load_and_close_it_while_it_runs() {
 }
 
 #[test]
+fn callbacks_have_their_stack_in_a_program_with_large_thread_local_data() {
+    silent(run(c::compile("large-tls", &["tests/c/programs/large_tls.c"], c::Link::Shared, &["-std=c11"]), &[]));
+}
+
+#[test]
 fn the_static_library_links_and_works() {
     let program = c::compile_suite("suite-static", c::Link::Static, &[]);
     if !lacks("readelf", "that the static library is really used is not looked at") {
@@ -350,6 +357,12 @@ const NOT_UNDER_VALGRIND: &[&str] = &[
     "free_flushes",
     "free_reports_loss",
     "no_descriptors",
+    "exit_from_anywhere",
+    "programs_in_callbacks",
+    "filtered_calls",
+    "moving_hosts",
+    "slow_disk",
+    "queued_appends",
     "core_dumps",
     "rounds",
     "unheard",
@@ -407,6 +420,9 @@ fn address_and_undefined_behaviour_sanitizers_find_nothing() {
         "forked_data",
         "forked_holder",
         "pid_namespaces",
+        "programs_in_callbacks",
+        // It exits while other threads hold memory.
+        "exit_from_anywhere",
         // With a sanitizer there are no core dumps.
         "core_dumps",
     ];

@@ -23,6 +23,16 @@ fn the_declarations_for_other_languages_use_no_macro() {
     }
 }
 
+#[test]
+fn the_declarations_for_other_languages_have_every_number() {
+    let read = |name| fs::read_to_string(Path::new(env!("OUT_DIR")).join(name)).expect("build.rs wrote it");
+    let (header, declarations) = (read("bruit.h"), read("bruit.cdef"));
+    let names = header.lines().filter_map(|line| line.strip_prefix("#define ")?.split(' ').next());
+    for name in names.filter(|name| !["BRUIT_H", "BRUIT_VERSION", "BRUIT_MUST_USE"].contains(name)) {
+        assert!(declarations.contains(&format!("enum {{ {name} = ")), "{name}");
+    }
+}
+
 fn matches_the_sources(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("include").join(name);
     let made = fs::read_to_string(Path::new(env!("OUT_DIR")).join(name)).expect("build.rs wrote it");

@@ -1664,8 +1664,64 @@ static void a_ttl_keeps_its_sign_and_size() {
     deliveries.reach(3);
 }
 
+template <class Data> static void opens_and_closes_without_blocking(bruit::node &node, const char *name) {
+    counter steps;
+    std::optional<Data> data;
+    node.open_async<Data>(name, [&](const bruit::outcome &result, std::optional<Data> opened) {
+        CHECK(result && opened);
+        data = std::move(opened);
+        steps.add();
+    });
+    steps.reach(1);
+    bruit_data *raw = data->raw();
+    data->close_async([&](const bruit::outcome &result) {
+        CHECK(result);
+        steps.add();
+    });
+    steps.reach(2);
+    CHECK(data->raw() == nullptr && bruit_data_close(raw) == BRUIT_E_HANDLE);
+}
+
+static void a_node_lives_without_blocking() {
+    counter steps;
+    auto expect = [&](std::uint64_t value) {
+        return [&steps, value](const bruit::outcome &result) {
+            CHECK(result.get() == value);
+            steps.add();
+        };
+    };
+    bruit::node node(local("a"));
+    node.start_async(expect(0));
+    steps.reach(1);
+    opens_and_closes_without_blocking<bruit::map>(node, "map");
+    opens_and_closes_without_blocking<bruit::set>(node, "set");
+    opens_and_closes_without_blocking<bruit::counter>(node, "counter");
+    opens_and_closes_without_blocking<bruit::rate>(node, "rate");
+    opens_and_closes_without_blocking<bruit::value_register>(node, "register");
+    opens_and_closes_without_blocking<bruit::flag>(node, "flag");
+    opens_and_closes_without_blocking<bruit::text>(node, "text");
+    opens_and_closes_without_blocking<bruit::log>(node, "log");
+    bruit::log orders(node, "orders");
+    orders.write_once_async("id", {bruit::change::put("paid", "1")}, 0, 10s, expect(1));
+    steps.reach(2);
+    orders.purge_async(expect(0));
+    steps.reach(3);
+    orders.append("paid", "2");
+    {
+        bruit::cancel_check outer([] { return true; });
+        { bruit::cancel_check inner([] { return false; }); }
+        CHECK(code_of([&] { orders.wait(1, bruit::forever); }) == BRUIT_E_CANCELED);
+    }
+    CHECK(code_of([&] { orders.wait(1, 1ms); }) == BRUIT_E_TIMEOUT);
+    node.leave_async(30s, expect(0));
+    steps.reach(4);
+    node.stop_async(expect(0));
+    steps.reach(5);
+}
+
 int main() {
     test_begin(300);
+    a_node_lives_without_blocking();
     move_assignment_releases_the_target();
     a_negative_timeout_has_expired();
     a_ttl_keeps_its_sign_and_size();

@@ -20,6 +20,7 @@
 //! | `process` | proof that another process has exited |
 //! | `locker` | shared memory that keeps a writer id across a crash |
 //! | `heap` | returning free memory to the system |
+//! | `symbols` | functions that the host program may have |
 //! | `random` | random bytes |
 //! | `private` | files and directories that only their owner can access |
 //! | `durable` | directories and renames that survive a power failure |
@@ -56,6 +57,7 @@ pub mod random;
 pub mod signal;
 pub mod socket;
 pub mod spawn;
+pub mod symbols;
 #[allow(unsafe_code)]
 mod sys;
 pub mod tasks;

@@ -86,3 +86,11 @@ pub fn resolver_settings() -> Vec<u8> {
 pub fn local_hosts() -> String {
     std::fs::read_to_string("/etc/hosts").unwrap_or_default()
 }
+
+pub fn find_symbol(name: &std::ffi::CStr) -> Option<std::ptr::NonNull<libc::c_void>> {
+    // SAFETY: the name ends with a NUL.
+    let found = std::ptr::NonNull::new(unsafe { libc::dlsym(libc::RTLD_DEFAULT, name.as_ptr()) });
+    // SAFETY: no arguments. It clears a failure, which the program would take for its own.
+    unsafe { libc::dlerror() };
+    found
+}

@@ -122,3 +122,7 @@ unsafe fn ip(SOCKET_ADDRESS { lpSockaddr: address, .. }: SOCKET_ADDRESS) -> Opti
         }
     }
 }
+
+pub fn find_symbol(_name: &std::ffi::CStr) -> Option<std::ptr::NonNull<std::ffi::c_void>> {
+    None
+}
