@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn a_file_of_format_1_is_read() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats/1/members");
-        let file = MembersFile { path, cluster: "shop".into() };
+        let file = MembersFile { path: Anchor::new(path), cluster: "shop".into() };
         let members = ["10.0.0.7:18946", "[2001:db8::7]:7000"].map(|text| text.parse().unwrap());
         assert_eq!(file.read(), (members.to_vec(), None));
     }
