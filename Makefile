@@ -1,8 +1,9 @@
 # Builds, tests, measures and installs bruit. `make help` lists the targets.
-# Only `make install` writes outside this folder. Python lives in .venv, and all output in build/ and target/.
+# Only `make install` writes outside this folder. Python lives in .venv, and output in build/ and target/.
 
 PYTHON ?= python3
 CARGO  ?= cargo
+RUSTC  ?= rustc
 CC     ?= cc
 CFLAGS ?= -O1 -g -Wall -Wextra -Wpedantic
 
@@ -40,9 +41,13 @@ SAY  := @printf '== %s\n'
 
 # The sources of the library and of the wheel. If one of them is newer, they are built again.
 RUST_FILES := Cargo.toml $(wildcard Cargo.lock build.rs) \
-              $(shell find core/src core/os core/*/src core/Cargo.toml core/*/Cargo.toml ffi cli/src cli/Cargo.toml -type f 2>/dev/null)
+              $(shell find -H core/src core/os core/*/src core/Cargo.toml core/*/Cargo.toml ffi cli/src cli/Cargo.toml -type f 2>/dev/null)
 PYTHON_FILES := $(shell find python -type f -not -path '*/__pycache__/*' -not -path '*/tests/*' -not -name '*.so' \
-                  -not -path '*/.*' 2>/dev/null)
+                  -not -path '*/.*' -not -name LICENSE-THIRD-PARTY 2>/dev/null)
+
+# Prints the licence texts of what is linked into a Cargo package. maturin finds those of the wheels only beside pyproject.toml.
+LIST_LICENSES   = CARGO=$(CARGO) RUSTC='$(RUSTC)' $(PYTHON) packaging/licenses.py
+WHEEL_LICENSES := python/LICENSE-THIRD-PARTY
 
 .DELETE_ON_ERROR:
 .PHONY: help tools demo doc site clean
@@ -79,14 +84,16 @@ help:
 	@echo 'make install       the library, headers, pkg-config and CMake files, to DESTDIR=$(DESTDIR) PREFIX=$(PREFIX)'
 	@echo 'make cli           the CLI, as build/release/bruit; make install-cli adds its man page and completions'
 	@echo 'make uninstall     removes what make install and make install-cli installed'
-	@echo 'make packages      Debian packages, a wheel, a static CLI and a source archive, in build/packages'
+	@echo 'make packages      a prebuilt C library, Debian packages, wheels, a static CLI and a source archive, in build/packages'
 	@echo 'make wheels        optimised wheels for six platforms and a source distribution, in build/packages/pypi'
 	@echo 'make cross         builds for Windows, macOS, ARM and others, and tests under emulation; see docs/operations/platforms.md'
 	@echo 'make clean         removes build/, target/ and .venv'
 
 # Before anything is built, this names missing tools and how to install them.
+CHECK_TOOLS = PYTHON='$(PYTHON)' CARGO='$(CARGO)' CC='$(CC)' VENV='$(VENV)' sh tests/tools.sh
+
 tools:
-	@PYTHON='$(PYTHON)' CARGO='$(CARGO)' CC='$(CC)' VENV='$(VENV)' sh tests/tools.sh
+	@$(CHECK_TOOLS)
 
 ## The C library of the demo and the manual's examples. It shares one build of the core with the wheel and the Rust tests.
 
@@ -122,7 +129,7 @@ $(VENV)/maturin: $(VENV)/made
 	@$(BIN)/pip install --quiet --disable-pip-version-check 'maturin>=1.9.4,<2'
 	@touch $@
 
-$(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
+$(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES) $(WHEEL_LICENSES)
 	$(SAY) 'building the wheel (less than a minute more)'
 	@rm -rf build/wheels
 	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --features bruit-core/dev --interpreter $(BIN)/python --out build/wheels
@@ -143,4 +150,4 @@ site: tools
 	@$(MAKE) --no-print-directory -C packaging/site
 
 clean:
-	rm -rf build target $(VENV)
+	rm -rf build target $(VENV) $(WHEEL_LICENSES)

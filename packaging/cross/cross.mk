@@ -134,7 +134,11 @@ wheels:
 	@for name in sdist $(WHEEL_TARGETS:%=wheel-%); do $(MAKE) --no-print-directory $$name || exit; done
 	@ls -l $(PYPI)
 
-$(WHEEL_TARGETS:%=wheel-%): wheel-%: tools
+# One file serves all wheels and the source distribution.
+$(WHEEL_LICENSES): $(filter %Cargo.toml Cargo.lock,$(RUST_FILES)) python/Cargo.toml packaging/licenses.py | tools
+	@$(LIST_LICENSES) --package bruit-python $(addprefix --target ,$(sort $(TRIPLE) $(WHEEL_TARGETS) $(MSVC))) >$@
+
+$(WHEEL_TARGETS:%=wheel-%): wheel-%: tools $(WHEEL_LICENSES)
 	@$(CROSS)/tools.sh check std:$* zig $(filter gcc:$(WINDOWS) gcc:$(ARM64),gcc:$*)
 	$(SAY) 'building the wheel for $*'
 	@# zig must link instead of gcc, whose glibc is too new for manylinux2014.
@@ -144,7 +148,7 @@ $(WHEEL_TARGETS:%=wheel-%): wheel-%: tools
 	  $(if $(filter %-linux-gnu,$*),--compatibility manylinux2014 $(call shared_unwinder,$(subst -unknown,,$*)-gcc)) \
 	  $(if $(filter %-musl,$*),--compatibility musllinux_1_2)
 
-sdist: $(VENV)/maturin
+sdist: $(VENV)/maturin $(WHEEL_LICENSES)
 	$(BIN)/maturin sdist --manifest-path python/Cargo.toml --out $(PYPI)
 
 test-sdist: sdist
@@ -157,9 +161,10 @@ WINDOWS_PACKAGE := $(dir $(PYPI))bruit-$(VERSION)-windows-x86_64
 
 windows-package:
 	rm -rf $(WINDOWS_PACKAGE) $(WINDOWS_PACKAGE).zip
-	$(WINDOWS_MAKE) --silent install DESTDIR=$(WINDOWS_PACKAGE) PREFIX= FEATURES=--features=like-wheel
+	$(WINDOWS_MAKE) --silent install DESTDIR=$(WINDOWS_PACKAGE) PREFIX= DOCDIR=/ RELOCATABLE=1 FEATURES=--features=like-wheel
 	$(WITH) $(WINDOWS) cargo build --quiet --profile $(PROFILE) $(SHIPPED)
 	cp target/cross/$(WINDOWS)/$(PROFILE)/bruit.exe $(WINDOWS_PACKAGE)/bin
 	x86_64-w64-mingw32-strip $(WINDOWS_PACKAGE)/bin/*
-	cp LICENSE-* $(WINDOWS_PACKAGE)
+	$(LIST_LICENSES) --package bruit-cli --target $(WINDOWS) >$(WINDOWS_PACKAGE)/LICENSE-THIRD-PARTY-CLI
+	cp packaging/prebuilt.cmake $(WINDOWS_PACKAGE)/CMakeLists.txt
 	$(PYTHON) -m zipfile --create $(WINDOWS_PACKAGE).zip $(WINDOWS_PACKAGE)

@@ -7,6 +7,8 @@ umask 022
 output=$1 version=$2-1 maintainer=$3
 from=$(dirname "$0")
 stage=$output/stage work=$output/deb
+# libbruit0 can be installed for several architectures at once, and each links other crates.
+third_party=LICENSE-THIRD-PARTY.$(dpkg-architecture -qDEB_HOST_ARCH).gz
 triplet=$(dpkg-architecture -qDEB_HOST_MULTIARCH)
 export SOURCE_DATE_EPOCH="${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
 
@@ -37,6 +39,7 @@ Upstream-Name: bruit
 Files: *
 Copyright: $(sed -n 's/^Copyright (c) //p' LICENSE-MIT)
 License: Expat or Apache-2.0
+Comment: $third_party has the licences of the libraries that are linked in.
 
 License: Expat
 $(sed 's/^$/./; s/^/ /' LICENSE-MIT)
@@ -46,11 +49,12 @@ License: Apache-2.0
 END
 }
 
-# pack PACKAGE SECTION DEPENDS MULTI-ARCH, with the description on standard input.
+# pack PACKAGE SECTION DEPENDS MULTI-ARCH LICENSES, with the description on standard input.
 pack() {
     root=$work/$1 docs=$work/$1/usr/share/doc/$1
     mkdir -p "$root/DEBIAN" "$docs"
     copyright >"$docs/copyright"
+    gzip -9n <"$stage/usr/share/doc/bruit/$5" >"$docs/$third_party"
     gzip -9n <CHANGELOG.md >"$docs/changelog.gz"
     gzip -9n >"$docs/changelog.Debian.gz" <<END
 bruit ($version) unstable; urgency=medium
@@ -85,7 +89,7 @@ chmod 644 "$work/libbruit0/$lib/$library"
 mkdir -p "$work/libbruit0/DEBIAN"
 echo "libbruit 0 libbruit0 (>= ${version%-*})" >"$work/libbruit0/DEBIAN/shlibs"
 echo 'activate-noawait ldconfig' >"$work/libbruit0/DEBIAN/triggers"
-pack libbruit0 libs "$(needs "libbruit0/$lib/$library")" same <<'END'
+pack libbruit0 libs "$(needs "libbruit0/$lib/$library")" same LICENSE-THIRD-PARTY <<'END'
 embeddable gossip library - runtime
  bruit is an embeddable gossip library. It provides cluster membership, failure
  detection, messaging, CRDTs, a replicated event log and Raft-backed locks,
@@ -95,9 +99,9 @@ embeddable gossip library - runtime
 END
 
 take libbruit-dev "$lib/libbruit.so" "$lib/libbruit.a" "$lib/pkgconfig/bruit.pc" "$lib/cmake/bruit" \
-    usr/include/bruit.h usr/include/bruit.hpp usr/include/bruit.cdef
+    usr/include/bruit.h usr/include/bruit.hpp usr/include/bruit.cdef usr/share/bruit/tsan.supp
 strip --strip-debug "$work/libbruit-dev/$lib/libbruit.a"
-pack libbruit-dev libdevel "libbruit0 (= $version), libc6-dev" same <<'END'
+pack libbruit-dev libdevel "libbruit0 (= $version), libc6-dev" same LICENSE-THIRD-PARTY <<'END'
 embeddable gossip library - development files
  bruit is an embeddable gossip library. It provides cluster membership, failure
  detection, messaging, CRDTs, a replicated event log and Raft-backed locks,
@@ -118,7 +122,7 @@ install -D -m 640 "$from/../systemd/agent.conf" "$work/bruit/etc/bruit/agent.con
 mkdir -p "$work/bruit/DEBIAN"
 echo /etc/bruit/agent.conf >"$work/bruit/DEBIAN/conffiles"
 for script in postinst prerm postrm; do install -m 755 "$from/$script" "$work/bruit/DEBIAN/$script"; done
-pack bruit net "adduser, $(needs bruit/usr/bin/bruit)" foreign <<'END'
+pack bruit net "adduser, $(needs bruit/usr/bin/bruit)" foreign LICENSE-THIRD-PARTY-CLI <<'END'
 embeddable gossip library - CLI and agent
  bruit is an embeddable gossip library. It provides cluster membership, failure
  detection, messaging, CRDTs, a replicated event log and Raft-backed locks,
