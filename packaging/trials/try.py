@@ -11,6 +11,8 @@ in the place of the cluster's name server.
 from __future__ import annotations
 
 import base64
+import collections
+import concurrent.futures
 import contextlib
 import ctypes
 import os
@@ -21,6 +23,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import zipfile
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -71,6 +74,47 @@ project(user C)
 find_package(bruit REQUIRED)
 add_executable(user user.c)
 target_link_libraries(user PRIVATE bruit::bruit)
+"""
+
+FETCHING_LISTS = """
+cmake_minimum_required(VERSION 3.16...4.0)
+project(user C)
+include(FetchContent)
+FetchContent_Declare(bruit URL "${ARCHIVE}")
+FetchContent_MakeAvailable(bruit)
+add_executable(shared user.c)
+target_link_libraries(shared PRIVATE bruit::bruit)
+add_executable(static user.c)
+target_link_libraries(static PRIVATE bruit::bruit-static)
+"""
+
+# A wheel with a second unwinder crashed in about one exit of twenty.
+EXITS = 300
+
+# With python/tests/busy_exit.py, the ways in which a thread can be inside bruit when the interpreter exits.
+EXIT_IN_HANDLERS = """
+import threading, time, bruit
+node = bruit.Node("a", bind="127.0.0.1:0", profile="local").start()
+inside = threading.Event()
+
+@node.on_event
+def busy(event):
+    inside.set()
+    while True:
+        time.sleep(0.0001)
+
+def wait():
+    try:
+        while True:
+            list(node.events(timeout=0.001))
+    except bruit.BruitError:
+        pass
+
+for _ in range(4):
+    threading.Thread(target=wait, daemon=True).start()
+other = bruit.Node("b", bind="127.0.0.1:0", profile="local", seeds=[node.address]).start()
+assert inside.wait(30)
+print("finalizing")
 """
 
 PYTHON_PROGRAM = """
@@ -205,7 +249,7 @@ def package(pattern: str) -> pathlib.Path:
     return found[-1]
 
 
-## With the network, because cargo, pip and apt fetch what they need.
+## With the network, because cargo, pip, apt and micromamba fetch what they need.
 
 
 def online_pip_installs_from_the_archive_and_from_git() -> None:
@@ -230,6 +274,87 @@ def online_cargo_adds_it_from_git_and_from_a_path() -> None:
             output("cargo", "add", "--quiet", *source, cwd=crate)
             (crate / "src/main.rs").write_text(RUST_PROGRAM)
             assert output("cargo", "run", "--quiet", cwd=crate, env=environment) == "1"
+
+
+def user_project(folder: pathlib.Path, lists: str) -> pathlib.Path:
+    folder.mkdir(exist_ok=True)
+    (folder / "user.c").write_text(C_PROGRAM)
+    (folder / "CMakeLists.txt").write_text(lists)
+    return folder
+
+
+def with_tools() -> dict[str, str]:
+    """The environment for a quick build, with conan and ninja from this virtual environment."""
+    path = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}"
+    return {**os.environ, **QUICK, "CARGO_TARGET_DIR": str(TARGET), "PATH": path}
+
+
+def online_cmake_fetches_and_builds_the_sources() -> None:
+    project = user_project(WORK / "a project", FETCHING_LISTS)
+    build, environment = project / "build tree", with_tools()
+    output("cmake", "-G", "Ninja", "-S", project, "-B", build, f"-DARCHIVE={package('bruit-*.tar.gz')}", env=environment)
+    # As in a clone, where cargo has to create the file.
+    sources = build / "_deps/bruit-src"
+    (sources / "Cargo.lock").unlink()
+    (build / "_deps/bruit-build/work/Cargo.lock").unlink()
+
+    def timestamps(*paths: pathlib.Path) -> dict[pathlib.Path, int]:
+        return {path: path.stat().st_mtime_ns for path in paths}
+
+    programs, untouched = [build / "shared", build / "static"], timestamps(*sources.rglob("*"))
+    output("cmake", "--build", build, env=environment)
+    assert [output(program) for program in programs] == [VERSION, VERSION]
+    assert timestamps(*sources.rglob("*")) == untouched
+    has_the_abi_of_a_release(next(build.glob("_deps/bruit-build/work/stage/release/*/libbruit.so")))
+
+    linked = timestamps(*programs)
+    output("cmake", "--build", build, env=environment)
+    assert timestamps(*programs) == linked
+    (sources / "ffi/version.rs").touch()
+    assert "Compiling bruit-c" in output("sh", "-c", 'cmake --build "$0" 2>&1', build, env=environment)
+    assert all(now > linked[program] for program, now in timestamps(*programs).items())
+
+
+def has_the_abi_of_a_release(library: pathlib.Path) -> None:
+    dynamic = output("readelf", "--dynamic", library)
+    assert "[libbruit.so.0]" in dynamic and "NODELETE" in dynamic, dynamic
+    symbols = [line.split()[1:] for line in output("nm", "--dynamic", "--defined-only", library).splitlines()]
+    exported = [name for kind, name in symbols if kind != "A"]
+    assert exported and all(name.startswith("bruit_") and "@@BRUIT_" in name for name in exported), exported
+
+
+def online_conan_creates_a_static_and_a_shared_package() -> None:
+    home = WORK / "conan"
+    environment = {**with_tools(), "CONAN_HOME": str(home)}
+    output("conan", "profile", "detect", env=environment)
+    create = ["conan", "create", ROOT, "--no-remote", f"--conf=tools.cmake.cmake_layout:test_folder={WORK}/conan-test"]
+    for shared in (False, True):
+        assert VERSION in output(*create, f"--options=bruit/*:shared={shared}", env=environment).splitlines()
+    (static,), (shared_library,) = (home.glob(f"p/b/*/p/lib/libbruit.{suffix}") for suffix in ("a", "so"))
+    has_the_abi_of_a_release(shared_library)
+    for library in (static, shared_library):
+        assert "Brian Smith" in (library.parents[1] / "licenses/LICENSE-THIRD-PARTY").read_text()
+
+
+def online_the_prebuilt_library_runs_on_glibc_2_17() -> None:
+    """The first run fetches that glibc from conda-forge."""
+    machine, glibc = os.uname().machine, BASES / "glibc-2.17"
+    if not glibc.exists():
+        assert shutil.which("micromamba"), "micromamba is needed to install glibc 2.17 from conda-forge: put it on the PATH"
+        sysroot = f"sysroot_linux-{machine.removeprefix('x86_')}=2.17"
+        output("micromamba", "create", "--yes", "--prefix", glibc, "--channel", "conda-forge", sysroot, "libgcc")
+    root = WORK / "glibc-2.17"
+    shutil.copytree(glibc / f"{machine}-conda-linux-gnu/sysroot", root, symlinks=True)
+    shutil.copy(glibc / "lib/libgcc_s.so.1", root / "lib64")
+    system.make_devices(root)
+    output("tar", "--extract", "--strip-components=1", "--file", package("libbruit-*.tar.gz"), "--directory", root / "usr")
+    (root / "user.c").write_text(C_PROGRAM)
+    cc = ["gcc", f"--sysroot={root}", f"-B{root}/usr/lib64", f"-L{root}/lib64", f"-L{root}/usr/lib64", root / "user.c"]
+    libraries = {"shared": [root / "usr/lib/libbruit.so"], "static": [root / "usr/lib/libbruit.a", "-lpthread", "-ldl", "-lm"]}
+    for name, words in libraries.items():
+        output(*cc, *words, "-Wl,-rpath,/usr/lib", "-o", root / name)
+        assert output("chroot", root, f"/{name}") == VERSION
+    assert "version 2.17" in output("chroot", root, "/lib64/libc.so.6")
 
 
 def online_the_wheel_for_musl_runs_without_glibc() -> None:
@@ -268,6 +393,41 @@ def the_archive_builds_where_only_a_compiler_is() -> None:
     debian.run("cc ~/user.c $(pkg-config --cflags --libs bruit) -o ~/user")
     assert debian.run("exec ~/user") == VERSION
     assert VERSION in debian.run("bruit", "--version")
+
+
+def the_prebuilt_library_works_wherever_it_is_unpacked() -> None:
+    debian = System("build", "prebuilt")
+    (archive,) = debian.give(package("libbruit-*.tar.gz"))
+    tree = "/opt/any where"
+    debian.run(f"mkdir '{tree}' && tar xzf {archive} --strip-components=1 -C '{tree}'")
+    has_the_abi_of_a_release(debian.path / tree[1:] / "lib/libbruit.so")
+    user_project(debian.path / "root/finds", CMAKE_LISTS)
+    user_project(debian.path / "root/fetches", FETCHING_LISTS)
+    # The shell needs `eval` for the escaped space.
+    for name, cc, options in (("shared", "cc", ""), ("static", "cc -static", "--static")):
+        command = f'eval {cc} ~/finds/user.c "$(pkg-config {options} --cflags --libs bruit)" -o ~/{name}'
+        debian.run(command, PKG_CONFIG_PATH=f"{tree}/lib/pkgconfig")
+    debian.run(f"cmake -S ~/finds -B ~/found '-DCMAKE_PREFIX_PATH={tree}' && cmake --build ~/found")
+    debian.run(f"cmake -S ~/fetches -B ~/fetched -DARCHIVE={archive} && cmake --build ~/fetched")
+    for program in ("shared", "static", "found/user", "fetched/shared", "fetched/static"):
+        assert debian.run(f"exec ~/{program}") == VERSION
+    debian.run("cmake --install ~/fetched --prefix /opt/installed")
+    debian.run(f"diff -r --exclude=CMakeLists.txt '{tree}' /opt/installed")
+
+
+def the_packages_carry_the_licences() -> None:
+    texts = {"static": package("*.LICENSES.txt").read_text()}
+    assert "Rich Felker" in texts["static"]
+    for wheel in (package("*manylinux*.whl"), package("*musllinux*.whl")):
+        with zipfile.ZipFile(wheel) as files:
+            texts[wheel.name] = "".join(files.read(name).decode() for name in files.namelist() if "/licenses/" in name)
+    texts["prebuilt"] = output("tar", "-xOf", package("libbruit-*.tar.gz"), "--wildcards", "*/LICENSE-*")
+    for name in ("bruit", "libbruit0", "libbruit-dev"):
+        output("dpkg-deb", "--extract", package(f"{name}_*.deb"), WORK / name)
+        texts[name] = output("zcat", "--force", *(WORK / name / "usr/share/doc" / name).iterdir())
+    for name, text in texts.items():
+        for owner in ("The bruit authors", "Brian Smith", "The Rust Project Developers"):
+            assert owner in text, f"{name} lacks the licence of {owner}"
 
 
 def the_debian_packages_install_run_and_go() -> None:
@@ -362,6 +522,24 @@ def the_wheel_installs_without_a_compiler() -> None:
     assert debian.run("/opt/venv/bin/python", "-c", PYTHON_PROGRAM) == "2"
     helps = [debian.run(f"/opt/venv/bin/{tool} members --help") for tool in ("bruit", "python -m bruit")]
     assert "--expect-alive" in helps[0] and helps[0] == helps[1]
+
+
+def the_wheel_survives_exits_with_busy_threads() -> None:
+    debian = System("base", "exits")
+    wheel, busy_exit = debian.give(package("*manylinux*.whl"), ROOT / "python/tests/busy_exit.py")
+    debian.run(f"python3 -m venv /opt/venv && /opt/venv/bin/pip install --no-index {wheel}")
+
+    def outcome(program: list[str]) -> tuple[int, str, str]:
+        command = ["chroot", str(debian.path), "/opt/venv/bin/python", *program]
+        done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120)
+        return done.returncode, done.stdout, done.stderr
+
+    for name, program in (("calls", [busy_exit]), ("handlers", ["-c", EXIT_IN_HANDLERS])):
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            outcomes = collections.Counter(pool.map(outcome, [program] * EXITS))
+        clean = outcomes.pop((0, "finalizing\n", ""), 0)
+        print(f"threads in {name}: {clean} of {EXITS} exits were clean", flush=True)
+        assert not outcomes, outcomes
 
 
 class Network:
@@ -505,7 +683,7 @@ def use_shared_data(members: list[Container]) -> None:
 
 
 def the_static_tool_needs_no_library_and_resolves_names() -> None:
-    image, secret = Image(package(f"bruit-{VERSION}-linux-*")), key()
+    image, secret = Image(package(f"bruit-{VERSION}-linux-{os.uname().machine}")), key()
     with Network() as network:
         members = [Container(network, image, f"static{host}", host, secret, {"BRUIT_KEY_FILE": "/key"}) for host in range(3)]
         for member in members:
