@@ -190,6 +190,11 @@ def output(*command: object, **options: Any) -> str:
     return done.stdout.strip()
 
 
+def both_outputs(*command: object, **options: Any) -> str:
+    """Standard output and standard error."""
+    return output("sh", "-c", 'exec "$@" 2>&1', "sh", *command, **options)
+
+
 def succeeds(*command: str) -> bool:
     return subprocess.run(command, check=False, capture_output=True).returncode == 0
 
@@ -311,7 +316,7 @@ def online_cmake_fetches_and_builds_the_sources() -> None:
     output("cmake", "--build", build, env=environment)
     assert timestamps(*programs) == linked
     (sources / "ffi/version.rs").touch()
-    assert "Compiling bruit-c" in output("sh", "-c", 'cmake --build "$0" 2>&1', build, env=environment)
+    assert "Compiling bruit-c" in both_outputs("cmake", "--build", build, env=environment)
     assert all(now > linked[program] for program, now in timestamps(*programs).items())
 
 
@@ -329,7 +334,8 @@ def online_conan_creates_a_static_and_a_shared_package() -> None:
     output("conan", "profile", "detect", env=environment)
     create = ["conan", "create", ROOT, "--no-remote", f"--conf=tools.cmake.cmake_layout:test_folder={WORK}/conan-test"]
     for shared in (False, True):
-        assert VERSION in output(*create, f"--options=bruit/*:shared={shared}", env=environment).splitlines()
+        log = both_outputs(*create, f"--options=bruit/*:shared={shared}", env=environment)
+        assert VERSION in log.splitlines(), log
     (static,), (shared_library,) = (home.glob(f"p/b/*/p/lib/libbruit.{suffix}") for suffix in ("a", "so"))
     has_the_abi_of_a_release(shared_library)
     for library in (static, shared_library):
@@ -418,7 +424,7 @@ def the_prebuilt_library_works_wherever_it_is_unpacked() -> None:
 def the_packages_carry_the_licences() -> None:
     texts = {"static": package("*.LICENSES.txt").read_text()}
     assert "Rich Felker" in texts["static"]
-    for wheel in (package("*manylinux*.whl"), package("*musllinux*.whl")):
+    for wheel in {package("*manylinux*.whl"), *PACKAGES.glob("*.whl")}:
         with zipfile.ZipFile(wheel) as files:
             texts[wheel.name] = "".join(files.read(name).decode() for name in files.namelist() if "/licenses/" in name)
     texts["prebuilt"] = output("tar", "-xOf", package("libbruit-*.tar.gz"), "--wildcards", "*/LICENSE-*")
