@@ -78,6 +78,7 @@ def make(folder: pathlib.Path, wanted: list[str]) -> None:
         stdout=subprocess.PIPE,
     )
     unpack = subprocess.Popen(["tar", "-C", str(folder), "--extract", "--same-permissions"], stdin=pack.stdout)
+    assert pack.stdin
     with pack.stdin as stdin:
         stdin.write(files.encode())
     assert (pack.wait(), unpack.wait()) == (0, 0), f"tar could not fill {folder}"

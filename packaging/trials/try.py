@@ -15,6 +15,7 @@ import collections
 import concurrent.futures
 import contextlib
 import ctypes
+import functools
 import os
 import pathlib
 import shlex
@@ -88,7 +89,7 @@ add_executable(static user.c)
 target_link_libraries(static PRIVATE bruit::bruit-static)
 """
 
-# A wheel with a second unwinder crashed in about one exit of twenty.
+# Enough to catch a race that crashes one exit in a hundred.
 EXITS = 300
 
 # With python/tests/busy_exit.py, the ways in which a thread can be inside bruit when the interpreter exits.
@@ -187,12 +188,18 @@ def output(*command: object, **options: Any) -> str:
     options = {"timeout": 1800, **options}
     done = subprocess.run([str(word) for word in command], check=False, capture_output=True, text=True, **options)
     assert done.returncode == 0, f"{shlex.join(map(str, command))}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stdout.strip()
+    return str(done.stdout).strip()
 
 
 def both_outputs(*command: object, **options: Any) -> str:
     """Standard output and standard error."""
     return output("sh", "-c", 'exec "$@" 2>&1', "sh", *command, **options)
+
+
+def which(tool: str) -> str:
+    path = shutil.which(tool)
+    assert path, f"{tool} is not on the PATH"
+    return path
 
 
 def succeeds(*command: str) -> bool:
@@ -273,7 +280,7 @@ def online_cargo_adds_it_from_git_and_from_a_path() -> None:
     # Elsewhere, because cargo would add a crate below this folder to its workspace.
     with tempfile.TemporaryDirectory() as folder:
         environment = {**os.environ, **QUICK, "CARGO_TARGET_DIR": f"{folder}/target"}
-        for number, source in enumerate((["--git", f"file://{ROOT}", "bruit"], ["--path", ROOT / "rust"])):
+        for number, source in enumerate((["--git", f"file://{ROOT}", "bruit"], ["--path", f"{ROOT}/rust"])):
             crate = pathlib.Path(folder, f"crate{number}")
             output("cargo", "new", "--quiet", "--name", "user", crate)
             output("cargo", "add", "--quiet", *source, cwd=crate)
@@ -356,7 +363,7 @@ def online_the_prebuilt_library_runs_on_glibc_2_17() -> None:
     output("tar", "--extract", "--strip-components=1", "--file", package("libbruit-*.tar.gz"), "--directory", root / "usr")
     (root / "user.c").write_text(C_PROGRAM)
     cc = ["gcc", f"--sysroot={root}", f"-B{root}/usr/lib64", f"-L{root}/lib64", f"-L{root}/usr/lib64", root / "user.c"]
-    libraries = {"shared": [root / "usr/lib/libbruit.so"], "static": [root / "usr/lib/libbruit.a", "-lpthread", "-ldl", "-lm"]}
+    libraries = {"shared": [f"{root}/usr/lib/libbruit.so"], "static": [f"{root}/usr/lib/libbruit.a", "-lpthread", "-ldl", "-lm"]}
     for name, words in libraries.items():
         output(*cc, *words, "-Wl,-rpath,/usr/lib", "-o", root / name)
         assert output("chroot", root, f"/{name}") == VERSION
@@ -472,9 +479,9 @@ def the_agent_is_a_service_of_systemd() -> None:
         file.write(f"bind = 127.0.0.1:18946\nkey = {key()}\nname = a\nquorum = a\n")
     (debian.path / "trial.sh").write_text(SERVICE_TRIAL)
     for name, text in SERVICE_UNITS.items():
-        file = debian.path / "etc/systemd/system" / name
-        file.parent.mkdir(exist_ok=True)
-        file.write_text(text)
+        unit = debian.path / "etc/systemd/system" / name
+        unit.parent.mkdir(exist_ok=True)
+        unit.write_text(text)
     # Without it, this would be the first boot, with questions at the console.
     (debian.path / "etc/machine-id").write_text(os.urandom(16).hex() + "\n")
     output("umount", debian.path / "proc")
@@ -634,7 +641,7 @@ class Container:
             (self.path / folder).mkdir(parents=True)
         system.make_devices(self.path)
         shutil.copy(image.tool, self.path / "bin/bruit")
-        shutil.copy(shutil.which("busybox"), self.path / "bin/sh")
+        shutil.copy(which("busybox"), self.path / "bin/sh")
         (self.path / "etc/resolv.conf").write_text("nameserver 10.89.0.1\n")
         file = self.path / environment["BRUIT_KEY_FILE"].lstrip("/")
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -658,7 +665,7 @@ class Container:
             "-i",
             "PATH=/bin",
             *settings,
-            shutil.which("chroot"),
+            which("chroot"),
             f"--userspec={self.image.user}",
             "--groups=",
             str(self.path),
@@ -675,6 +682,7 @@ class Container:
         output(*self.command(*self.image.check, "--expect-alive", str(members), "--wait", "30s"))
 
     def stop(self) -> None:
+        assert self.process
         self.process.terminate()
         assert self.process.wait(30) == 0
 
@@ -743,8 +751,9 @@ def the_pods_of_kubernetes_find_each_other_and_come_back() -> None:
         for pod, member in enumerate(members):
             address = f"http://{network.addresses[pod]}:{ports[probe['port']]}{probe['path']}"
             member.sees(3)
-            until(lambda address=address: succeeds("busybox", "wget", "-q", "-O", "/dev/null", address))
+            until(functools.partial(succeeds, "busybox", "wget", "-q", "-O", "/dev/null", address))
         # A pod that was killed comes back with the same name, and is no fourth member.
+        assert members[2].process
         members[2].process.kill()
         members[2].process.wait()
         members[2].start(arguments(2))
