@@ -29,7 +29,9 @@ pub use crate::applications;
 pub use crate::delivery::answer::{Progress, Reply};
 pub use crate::delivery::callbacks::LogSink;
 #[doc(hidden)]
-pub use crate::delivery::cancel::{CancelGuard, cancelable, set_cancel_check};
+pub use crate::delivery::cancel::{CancelGuard, cancelable};
+#[doc(hidden)]
+pub use crate::delivery::cancel_check::set_cancel_check;
 pub use crate::delivery::finders::{Compressor, PeerStore};
 pub use crate::delivery::hybrid_clock::HybridClock;
 pub use crate::delivery::log_activity::{Activity, ActivityFilter};

@@ -174,6 +174,7 @@ def prefixed_names() -> set[str]:
     with bruit.Node("a", bind="127.0.0.1:0", quorum="a") as node:
         texts = [node.metrics()]
     texts += [without_comments(read(ROOT / name)) for name in ("include/bruit.h", "include/bruit.hpp", "ffi/bruit.map")]
+    texts += [read(ROOT / name) for name in ("CMakeLists.txt", "packaging/prebuilt.cmake")]
     texts += re.findall(r"def \w+", read(ROOT / "python" / "src" / "bruit" / "pytest_plugin.py"))
     for path in source_files():
         if path.suffix in (".rs", ".py", ".c", ".sh") and "manual" not in path.parts:

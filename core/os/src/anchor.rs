@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::file::{FileId, id_at};
+use crate::sys::fs::HAS_CHROOT;
 
 #[derive(Clone, Debug, Default)]
 pub struct Anchor {
@@ -19,7 +20,7 @@ impl Anchor {
     /// The file need not exist.
     pub fn new(path: impl AsRef<Path>) -> Anchor {
         let path = std::path::absolute(&path).unwrap_or_else(|_| path.as_ref().into());
-        let real = path.ancestors().filter(|_| cfg!(unix)).find_map(|level| {
+        let real = path.ancestors().filter(|_| HAS_CHROOT).find_map(|level| {
             let rest = path.strip_prefix(level).ok()?;
             Some(PathBuf::from_iter(level.canonicalize().ok()?.iter().chain(rest)))
         });

@@ -7,7 +7,7 @@ use std::time::Instant;
 use crossbeam_channel::RecvTimeoutError;
 
 use super::completion::{Completion, DoneFn};
-use crate::delivery::cancel;
+use crate::delivery::cancel_check;
 use crate::delivery::{oneshot, task};
 use crate::net::handoff::Awaited;
 use crate::node::replicas::check_running;
@@ -195,7 +195,7 @@ impl Cache {
 impl CacheCall {
     /// Blocks until each operation has its outcome.
     pub fn wait(mut self, wait: Wait) -> Outcomes {
-        let outcomes = cancel::sleep(wait.deadline(), |until| self.wait_until(until))?;
+        let outcomes = cancel_check::sleep(wait.deadline(), |until| self.wait_until(until))?;
         outcomes.unwrap_or_else(|| task::block_on(self.finish_task(Some(Instant::now()))))
     }
 

@@ -16,7 +16,7 @@ use std::time::Instant as Clock;
 use self::reader::Cursor;
 use super::completion::{Completion, DoneFn};
 use super::handlers::WatchHandler;
-use crate::delivery::cancel;
+use crate::delivery::cancel_check;
 use crate::delivery::task::{block_on, sleep};
 use crate::delivery::watch::WatchQueue;
 use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
@@ -106,7 +106,7 @@ impl Handle {
         let wait = |until: Option<Clock>| {
             Member(&self.node).wait(until?.saturating_duration_since(Clock::now()), is_over).then_some(())
         };
-        if is_over() || cancel::sleep(Some(Clock::now() + CATCH_UP), wait)?.is_some() {
+        if is_over() || cancel_check::sleep(Some(Clock::now() + CATCH_UP), wait)?.is_some() {
             self.check()
         } else {
             self.not_caught_up()

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use crossbeam_channel::{RecvTimeoutError, TryRecvError, bounded};
 
 use crate::delivery::receive::receive;
-use crate::delivery::{cancel, oneshot};
+use crate::delivery::{cancel_check, oneshot};
 use crate::net::handoff::Awaited;
 use crate::node::turn::Origin;
 use crate::node::{FOREVER, Live, Node, Shared};
@@ -71,7 +71,7 @@ impl Node {
             Ok(Err(RecvTimeoutError::Disconnected)) => Some(Err(shared.interrupted())),
             Err(forked) => Some(Err(forked)),
         };
-        cancel::sleep(deadline, attend)
+        cancel_check::sleep(deadline, attend)
             .inspect_err(|_| _ = self.cancel(id))?
             .unwrap_or_else(|| self.time_out_request(to, id, &|| rx.try_recv().ok()))
     }

@@ -19,6 +19,7 @@
 //! | `task` | calls that wait for the cluster, for threads and event loops alike |
 //! | `task_runner` | the thread that runs such calls in the background |
 //! | `cancel` | ends such a call from outside |
+//! | `cancel_check` | lets a host end the calls that block one of its threads |
 //! | `oneshot` | the channel that carries a result to such a call |
 //! | `receive` | a blocking receive that survives a fork |
 //! | `watch` | the coalescing queue behind a subscription |
@@ -27,7 +28,7 @@
 //! | `callbacks` | the application's callbacks, and the rules under which they run |
 //! | `finders` | the application's functions that find addresses and connect to them |
 //! | `carrier` | packets that the application carries |
-//! | `calls` | threads for these functions |
+//! | `calls` | threads for these functions, and for calls that wait for the disk |
 //! | `topics` | the callbacks and queues of each topic |
 //! | `freed` | bytes that the application has dropped, until the engine is informed |
 //! | `logging` | log lines on their way to the application |
@@ -41,6 +42,7 @@ pub(crate) mod backlog;
 pub(crate) mod callbacks;
 pub(crate) mod calls;
 pub(crate) mod cancel;
+pub(crate) mod cancel_check;
 pub(crate) mod carrier;
 pub(crate) mod finders;
 pub(crate) mod freed;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Poll, Wake};
 use std::time::{Duration, Instant};
 
-use super::cancel;
+use super::cancel_check;
 use super::watch::ReadyFn;
 use crate::types::Wait;
 use bruit_os::fork;
@@ -90,7 +90,7 @@ impl Notifier {
                 return Ok(found);
             }
             let deadline = *deadline.get_or_insert_with(|| wait.deadline());
-            if cancel::sleep(deadline, |until| self.sleep(count, until).then_some(()))?.is_none() {
+            if cancel_check::sleep(deadline, |until| self.sleep(count, until).then_some(()))?.is_none() {
                 return Ok(None);
             }
         }

@@ -542,7 +542,7 @@ impl Pipe {
         if wait == Wait::Now {
             return Err(Error::new(Code::Busy, text));
         }
-        let until = super::cancel::next_check(deadline)?;
+        let until = super::cancel_check::next_check(deadline)?;
         match event_count.sleep(count, until) {
             Slept::Signal if self.born.elsewhere() => Err(forked()),
             Slept::TimedOut if until == deadline && !is_so(&self.state.lock()) => Err(Error::new(Code::Timeout, text)),

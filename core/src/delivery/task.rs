@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use super::cancel;
+use super::cancel_check;
 use super::notifier::Notifier;
 use bruit_proto::error::Result;
 
@@ -79,7 +79,7 @@ pub(crate) fn run<T>(notifier: Notifier, mut task: Pin<&mut (dyn Future<Output =
         let count = notifier.count();
         match poll(task.as_mut(), &waker) {
             Polled::Ready(result) => return result,
-            Polled::Pending(deadline) => _ = notifier.sleep(count, cancel::next_check(deadline)?),
+            Polled::Pending(deadline) => _ = notifier.sleep(count, cancel_check::next_check(deadline)?),
         }
     }
 }

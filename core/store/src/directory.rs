@@ -19,6 +19,8 @@ const ZEROS: usize = 1 << 20;
 const ZEROS_PER_SYNC: u64 = 2 * ZEROS as u64;
 
 pub struct Directory {
+    /// For messages.
+    name: PathBuf,
     anchor: Arc<Anchor>,
     lock: Lock,
 }
@@ -65,17 +67,21 @@ impl Directory {
         })?;
         // A process that was killed may have left new names that are not on disk yet.
         durable::sync_parent(&path.join("lock")).map_err(|e| failed("sync", &path, &e))?;
-        Ok(Directory { anchor: Arc::new(Anchor::new(path)), lock: Lock(Arc::new(RwLock::new(Some(Some(lock))))) })
+        Ok(Directory {
+            anchor: Arc::new(Anchor::new(&path)),
+            name: path,
+            lock: Lock(Arc::new(RwLock::new(Some(Some(lock))))),
+        })
     }
 
     /// An existing directory that the caller has locked, and keeps locked while it changes files.
     #[doc(hidden)]
     pub fn of_owner(path: PathBuf) -> Directory {
-        Directory { anchor: Arc::new(Anchor::new(path)), lock: Lock(Arc::new(RwLock::new(Some(None)))) }
+        Directory { anchor: Arc::new(Anchor::new(&path)), name: path, lock: Lock(Arc::new(RwLock::new(Some(None)))) }
     }
 
     fn path(&self, what: &str, name: &str) -> Stored<PathBuf> {
-        Ok(self.anchor.resolve().map_err(|e| failed(what, &self.anchor.name().join(name), &e))?.join(name))
+        Ok(self.anchor.resolve().map_err(|e| failed(what, &self.name.join(name), &e))?.join(name))
     }
 
     fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
@@ -90,7 +96,7 @@ impl Directory {
 
 impl Files for Directory {
     fn location(&self) -> String {
-        self.anchor.name().display().to_string()
+        self.name.display().to_string()
     }
 
     fn exists(&self) -> bool {
@@ -100,7 +106,7 @@ impl Files for Directory {
 
     fn names(&self) -> Stored<Vec<String>> {
         let all = self.anchor.resolve().and_then(fs::read_dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let all = all.map_err(|e| failed("list", self.anchor.name(), &e))?;
+        let all = all.map_err(|e| failed("list", &self.name, &e))?;
         Ok(all.into_iter().filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
 

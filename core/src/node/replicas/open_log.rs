@@ -10,7 +10,7 @@ use super::appends::{Appends, Events, StoredFn};
 use super::log_worker::LogWorker;
 use super::waiters::Waiters;
 use super::{Member, check_running};
-use crate::delivery::cancel;
+use crate::delivery::cancel_check;
 use crate::delivery::log_activity::{Observer, report_events, report_exchanges};
 use crate::delivery::receive::receive;
 use crate::delivery::watch::WatchQueue;
@@ -90,7 +90,7 @@ impl OpenLog {
             inner.log.session.check_open()?;
             inner.log.log().check(events)?;
             drop(inner);
-            let until = cancel::next_check(None)?;
+            let until = cancel_check::next_check(None)?;
             inner = self.inner.lock();
             match until {
                 _ if inner.log.has_credit() || check_running(node).and(inner.log.session.check_open()).is_err() => {}

@@ -11,6 +11,8 @@ use std::path::Path;
 
 use super::fork::{Listed, this_process};
 
+pub const HAS_CHROOT: bool = true;
+
 /// Opens a file for reading and writing, and creates it with mode 600 if there is none.
 pub fn open_private(path: &Path, must_be_new: bool, truncate: bool) -> io::Result<File> {
     crate::sys::guard::fill_standard();

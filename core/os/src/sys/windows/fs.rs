@@ -24,6 +24,8 @@ use super::security::privately;
 use super::win32::{check, owned, wide};
 use crate::lock::Mutex;
 
+pub const HAS_CHROOT: bool = false;
+
 /// The offset of the locked byte, far beyond the end of the empty file.
 const LOCKED_BYTE: u32 = 1 << 30;
 
