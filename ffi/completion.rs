@@ -5,7 +5,7 @@ use std::ptr;
 use std::sync::{Arc, OnceLock};
 
 use bruit_core::error::Result;
-use bruit_core::runtime::{Completion, Copies, DoneFn, Wait};
+use bruit_core::runtime::{Completion, Copies, DoneFn, EventLog, Wait};
 use zeroize::Zeroizing;
 
 use crate::callback::{User, bruit_free_fn};
@@ -193,13 +193,7 @@ pub unsafe extern "C" fn bruit_data_write_async(
             Shared::Log(log) => {
                 // SAFETY: as above.
                 let events = convert(&writes, |write| unsafe { event_of(write) })?;
-                let (completion, stored) = (begin()?, log.clone());
-                let confirm = move |ticket: Result<u64>| {
-                    completion.run(Box::pin(async move {
-                        stored.confirm_task(ticket.clone()?, copies, wait).await.and(ticket)
-                    }));
-                };
-                log.append_start(&events, Box::new(confirm));
+                log.append_start(None, &events, confirm(begin()?, log, copies, wait, |(ticket, _)| ticket));
                 return Ok(BRUIT_OK);
             }
             Shared::Agreed(agreed) => {
@@ -217,8 +211,8 @@ pub unsafe extern "C" fn bruit_data_write_async(
 }
 
 /// Like bruit_data_write_once(), without blocking, followed by a wait for `copies` as in bruit_data_wait(). The
-/// callback's `result` is 1 if the events were appended, and 0 for a duplicate. Later bruit_data_write_async() calls
-/// can overtake it.
+/// callback's `result` is 1 if the events were appended, and 0 for a duplicate. It is ordered with other calls as
+/// bruit_data_write_async() is, so they also wait until this member has caught up.
 ///
 /// \return as described at bruit_done_fn.
 #[unsafe(no_mangle)]
@@ -239,24 +233,21 @@ pub unsafe extern "C" fn bruit_data_write_once_async(
         let copies = shared_of(data)?.copies(copies)?;
         // SAFETY: each is NULL or valid, as the caller promises.
         let (key, writes) =
-            unsafe { (bytes_or_text("key", key, key_len)?.to_vec(), FilledArray::new("writes", writes, count)?) };
+            unsafe { (bytes_or_text("key", key, key_len)?, FilledArray::new("writes", writes, count)?) };
         // SAFETY: so are the pointers in the writes.
-        let events = convert(&writes, |write| {
-            unsafe { event_of(write) }.map(|(topic, data)| (topic.to_owned(), data.to_vec()))
-        })?;
+        let events = convert(&writes, |write| unsafe { event_of(write) })?;
         let completion = register(callback, user, free_fn, |done| log.completion(done))?;
-        let (offloader, appender) = (completion.offloader(), log.clone());
-        let append =
-            move || appender.append_once(&key, &Vec::from_iter(events.iter().map(|(topic, data)| (&**topic, &**data))));
-        run(completion, async move {
-            log.catch_up_task().await?;
-            let (ticket, is_duplicate) = offloader.run(append).await?;
-            log.confirm_task(ticket, copies, wait).await.map(|()| (!is_duplicate).into())
-        })
+        log.append_start(
+            Some(key),
+            &events,
+            confirm(completion, &log, copies, wait, |(_, is_duplicate)| (!is_duplicate).into()),
+        );
+        Ok(BRUIT_OK)
     })
 }
 
-/// Like bruit_data_purge(), without blocking.
+/// Like bruit_data_purge(), without blocking. It is ordered like bruit_data_write_once_async(): it removes the events of
+/// earlier calls, and none of later ones.
 ///
 /// \return as described at bruit_done_fn.
 #[unsafe(no_mangle)]
@@ -269,11 +260,8 @@ pub extern "C" fn bruit_data_purge_async(
     guard(|| {
         let log = with_log(data, |log| Ok(log.clone()))?;
         let completion = register(callback, user, free_fn, |done| log.completion(done))?;
-        let offloader = completion.offloader();
-        run(completion, async move {
-            log.catch_up_task().await?;
-            offloader.run(move || log.purge().map(|()| 0)).await
-        })
+        log.purge_start(confirm(completion, &log, Copies::Others(0), Wait::Forever, |_| 0));
+        Ok(BRUIT_OK)
     })
 }
 
@@ -709,6 +697,23 @@ pub(crate) fn run_lending<T: Send + Sync + 'static, Shown: 'static>(
     run(completion, async move {
         let _ = result.set(task.await?);
         Ok(0)
+    })
+}
+
+/// What follows a log's change once it is stored: the wait for `copies`, and then the callback with the `result`.
+fn confirm(
+    completion: Completion,
+    log: &EventLog,
+    copies: Copies,
+    wait: Wait,
+    result: fn((u64, bool)) -> u64,
+) -> Box<dyn FnOnce(Result<(u64, bool)>) + Send> {
+    let log = log.clone();
+    Box::new(move |stored| {
+        completion.run(Box::pin(async move {
+            let stored = stored?;
+            log.confirm_task(stored.0, copies, wait).await.map(|()| result(stored))
+        }));
     })
 }
 

@@ -250,7 +250,7 @@ impl Running {
     }
 
     pub fn a_callback() -> Running {
-        Running::set(Place::Callback)
+        Running::set(if PLACE.get() == Place::Plugin { Place::Plugin } else { Place::Callback })
     }
 
     pub fn a_plugin() -> Running {

@@ -10,6 +10,7 @@
 mod convert;
 mod filled;
 mod handle;
+mod own_threads;
 mod teardown;
 mod thread_sanitizer;
 

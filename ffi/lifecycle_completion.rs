@@ -4,16 +4,15 @@ use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bruit_core::error::{Code, Error, Result};
-use bruit_core::runtime::{DoneFn, Wait};
-use bruit_os::spawn;
+use bruit_core::error::{Code, Result};
+use bruit_core::runtime::Wait;
 
 use crate::callback::{User, bruit_free_fn};
 use crate::completion::{bruit_done_fn, completion_of, register, run};
 use crate::config::bruit_config;
 use crate::convert::{function, nonzero_wait, text};
 use crate::data::{Opening, Shared, bruit_data, close, new_handle, shared_of};
-use crate::error::{BRUIT_OK, Running, caught, guard, remember};
+use crate::error::{BRUIT_OK, Running, guard, remember};
 use crate::filled::filled;
 use crate::node::{bruit_node, handle_of, node_of};
 use crate::store::{bruit_store, custom_store};
@@ -126,7 +125,7 @@ pub extern "C" fn bruit_node_leave_async(
 /// Like bruit_node_start(), which reads and syncs "data_dir" and resolves host names, without blocking.
 ///
 /// A node that is not running dispatches nothing, so the callback runs on a thread of its own, also with "dispatch" =
-/// "manual". It may make any call.
+/// "manual". It may make any call. On other threads, bruit_node_free() and a stop with a timeout wait for it.
 ///
 /// \return BRUIT_OK, after which the callback runs exactly once, or BRUIT_E_IO if no thread can be started.
 #[unsafe(no_mangle)]
@@ -138,7 +137,7 @@ pub extern "C" fn bruit_node_start_async(
 ) -> c_int {
     guard(|| {
         let handle = handle_of(node)?;
-        register(callback, user, free_fn, |done| on_own_thread(done, move || handle.start()))
+        register(callback, user, free_fn, |done| handle.own_threads.clone().run(done, move || handle.start()))
     })
 }
 
@@ -154,15 +153,15 @@ pub extern "C" fn bruit_node_stop_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (node, (begin, begun)) = (node_of(node)?, std::sync::mpsc::channel::<Result<()>>());
-        let stopping = node.clone();
+        let (handle, (begin, begun)) = (handle_of(node)?, std::sync::mpsc::channel::<Result<()>>());
+        let stopping = handle.node.clone();
         let finish = move || match begun.recv() {
             Ok(Err(error)) if error.code != Code::Timeout => Err(error),
             _ => stopping.stop(Wait::Forever),
         };
-        register(callback, user, free_fn, |done| on_own_thread(done, finish))?;
+        register(callback, user, free_fn, |done| handle.own_threads.clone().run(done, finish))?;
         // The pending completion callbacks run here, where a manual node expects them.
-        let _ = begin.send(node.stop(Wait::Now));
+        let _ = begin.send(handle.node.stop(Wait::Now));
         Ok(BRUIT_OK)
     })
 }
@@ -189,9 +188,4 @@ fn open_later(opening: Opening, callback: bruit_open_fn, user: *mut c_void, free
         Ok(0)
     });
     run(completion, open)
-}
-
-fn on_own_thread(done: DoneFn, call: impl FnOnce() -> Result<()> + Send + 'static) -> Result<c_int> {
-    let thread = spawn::spawn("bruit-call", move || done(caught(call).map(|()| 0)));
-    thread.map(|_| BRUIT_OK).map_err(|e| Error::io("cannot start a thread", &e))
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bruit_core::config::Dispatch;
 use bruit_core::error::{Code, Error, Result};
-use bruit_core::runtime::{Adopt, Born, LogSink, MessageQueue, Node};
+use bruit_core::runtime::{Adopt, Born, LogSink, MessageQueue, Node, Wait};
 use bruit_core::view::Event;
 use bruit_os::descriptors::{self, OwnedDescriptor};
 
@@ -15,6 +15,7 @@ use crate::convert::{Out, array, invalid, put_text, text, texts, wait};
 use crate::error::{BRUIT_E_FORKED, BRUIT_E_HANDLE, BRUIT_E_STATE, BRUIT_OK, guard};
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
+use crate::own_threads::OwnThreads;
 use crate::teardown::guard_teardown;
 
 /// bruit_node_state(): created but not started.
@@ -182,7 +183,15 @@ pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> 
 ///           "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
-    tear_down(node, timeout_ms, move |node| node_of(node)?.stop(wait(timeout_ms)?))
+    tear_down(node, timeout_ms, move |node| {
+        let (handle, wait) = (handle_of(node)?, wait(timeout_ms)?);
+        handle.node.stop(wait)?;
+        match wait {
+            Wait::Now => Ok(()),
+            Wait::For(time) => handle.own_threads.wait(Some(time)),
+            Wait::Forever => handle.own_threads.wait(None),
+        }
+    })
 }
 
 /// Stops the node, blocks until it has stopped, and frees it. If two threads free the same node, one gets
@@ -195,7 +204,9 @@ pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
     tear_down(node, 0, |node| {
-        let flushed = crate::error::unless_refused(node_of(node)?.free())?;
+        let handle = handle_of(node)?;
+        let flushed = crate::error::unless_refused(handle.node.free())?;
+        handle.own_threads.wait(None)?;
         NODES.remove(node.addr())?;
         flushed
     })
@@ -365,6 +376,7 @@ pub struct Handle {
     /// The process that started the node. Core checks it as well, but only where it can return an error.
     pub(crate) started_by: Born,
     is_manual: bool,
+    pub(crate) own_threads: Arc<OwnThreads>,
     /// Duplicates of adopted sockets. `start` duplicates them once more for the node.
     adopted: Mutex<Vec<Arc<OwnedDescriptor>>>,
     /// The queue of bruit_node_recv(), from its first call on.
@@ -385,6 +397,7 @@ impl Handle {
             dispatcher: AtomicUsize::new(0),
             started_by: Born::default(),
             is_manual,
+            own_threads: Arc::default(),
             adopted,
             pulled: OnceLock::new(),
         })

@@ -172,7 +172,8 @@ pub unsafe extern "C" fn bruit_store_check(open: bruit_open_store_fn, user: *mut
 /// An application's store.
 struct Own {
     table: Table,
-    user: User,
+    /// Taken when it is dropped.
+    user: Option<User>,
     /// Serializes mutations.
     changes: Mutex<()>,
     /// An error from [`Store::range`], which cannot return one. Every later call fails with it.
@@ -211,7 +212,7 @@ impl Own {
             mend: store.mend,
             explain: store.explain,
         };
-        Ok(Own { table, user, changes: Mutex::new(()), failure: Mutex::new(None) })
+        Ok(Own { table, user: Some(user), changes: Mutex::new(()), failure: Mutex::new(None) })
     }
 
     /// Calls one of the store's functions, and explains its error.
@@ -220,12 +221,13 @@ impl Own {
             return Err(failure.clone());
         }
         let _theirs = Running::a_plugin();
-        let code = f(&self.table, self.user.data());
+        let user = self.user.as_ref().expect("taken only in drop").data();
+        let code = f(&self.table, user);
         if code >= 0 {
             return Ok(code);
         }
         // SAFETY: the function is the caller's, and returns NULL or a string.
-        let text = self.table.explain.map(|explain| unsafe { explain(self.user.data(), code) });
+        let text = self.table.explain.map(|explain| unsafe { explain(user, code) });
         let text = text.filter(|text| !text.is_null()).map(|text| {
             // SAFETY: not NULL, and valid until the next call of the store, as the caller promises.
             unsafe { CStr::from_ptr(text) }.to_string_lossy()
@@ -239,6 +241,14 @@ impl Own {
     fn change(&self, name: &str, f: impl FnOnce(&Table, *mut c_void) -> c_int) -> Stored<c_int> {
         let _one_at_a_time = lock(&self.changes);
         self.call(name, f)
+    }
+}
+
+impl Drop for Own {
+    fn drop(&mut self) {
+        // The thread may be one that a stop waits for.
+        let _theirs = Running::a_plugin();
+        self.user = None;
     }
 }
 

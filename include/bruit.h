@@ -4508,8 +4508,8 @@ int bruit_data_write_async(bruit_data *data,
 
 /**
  * Like bruit_data_write_once(), without blocking, followed by a wait for `copies` as in bruit_data_wait(). The
- * callback's `result` is 1 if the events were appended, and 0 for a duplicate. Later bruit_data_write_async() calls
- * can overtake it.
+ * callback's `result` is 1 if the events were appended, and 0 for a duplicate. It is ordered with other calls as
+ * bruit_data_write_async() is, so they also wait until this member has caught up.
  *
  * \return as described at bruit_done_fn.
  */
@@ -4525,7 +4525,8 @@ int bruit_data_write_once_async(bruit_data *data,
                                 bruit_free_fn free_fn);
 
 /**
- * Like bruit_data_purge(), without blocking.
+ * Like bruit_data_purge(), without blocking. It is ordered like bruit_data_write_once_async(): it removes the events of
+ * earlier calls, and none of later ones.
  *
  * \return as described at bruit_done_fn.
  */
@@ -4803,7 +4804,7 @@ int bruit_node_leave_async(bruit_node *node,
  * Like bruit_node_start(), which reads and syncs "data_dir" and resolves host names, without blocking.
  *
  * A node that is not running dispatches nothing, so the callback runs on a thread of its own, also with "dispatch" =
- * "manual". It may make any call.
+ * "manual". It may make any call. On other threads, bruit_node_free() and a stop with a timeout wait for it.
  *
  * \return BRUIT_OK, after which the callback runs exactly once, or BRUIT_E_IO if no thread can be started.
  */

@@ -391,6 +391,22 @@ void test_async_lifecycle(void) {
     OK(status_of(node, &closed));
     EQ(bruit_data_open_async(node, 99, "a", NULL, OPENS(&call)), BRUIT_E_INVALID);
 
+    /* A purge removes exactly the events of earlier calls. */
+    for (int round = 0; round < 10; round++) {
+        struct call calls[3];
+        bruit_write event = put("topic");
+        bruit_log_stats stats = {.size = sizeof stats};
+        bruit_data *log = opened(node, BRUIT_DATA_LOG);
+        OK(bruit_data_write_once_async(log, &round, sizeof round, &event, 1, 0, -1, TO(&calls[0])));
+        OK(bruit_data_purge_async(log, TO(&calls[1])));
+        OK(bruit_data_write_async(log, &event, 1, 0, -1, TO(&calls[2])));
+        OK(bruit_data_put(log, "topic", T, "2", T));
+        CHECK(bruit_data_log_stats(log, &stats) == BRUIT_OK && stats.events == 2);
+        for (int n = 0; n < 3; n++)
+            OK(status_of(node, &calls[n]));
+        OK(bruit_data_close(log));
+    }
+
     store *own = store_new();
     bruit_store table = store_table(own);
     bruit_write write = put("topic");
@@ -411,9 +427,8 @@ void test_async_lifecycle(void) {
     OK(bruit_node_stop_async(node, TO(&call)));
     CHECK(is_over(&closed) && closed.thread == test_thread());
     CHECK(newest == NULL || bruit_data_close(newest) == BRUIT_OK);
-    OK(status_of(NULL, &call));
-    OK(bruit_node_stop(node, 0));
     OK(bruit_node_free(node));
+    CHECK(is_over(&call) && call.status == BRUIT_OK);
     EVENTUALLY(store_freed_count(own) == 2);
     store_free(own);
 }

@@ -78,7 +78,7 @@ void test_hot_restart(void) {
     close(client), close(udp), close(tcp);
 }
 
-enum { IN_THREAD, IN_DISPATCH, IN_STORE, IN_SIGNAL, EXITS };
+enum { IN_THREAD, IN_DISPATCH, IN_STORE, IN_STORE_DESTRUCTOR, IN_SIGNAL, EXITS };
 
 static bruit_node *exiting_node;
 static bruit_data *exiting_data;
@@ -86,7 +86,7 @@ static int expected_free;
 
 static void tear_down(void) {
     int closed = bruit_data_close(exiting_data), freed = bruit_node_free(exiting_node);
-    if ((closed != BRUIT_OK && closed != BRUIT_E_DEADLOCK) || freed != expected_free)
+    if ((closed != BRUIT_OK && closed != BRUIT_E_DEADLOCK && closed != BRUIT_E_HANDLE) || freed != expected_free)
         _exit(1);
     if (freed == BRUIT_E_DEADLOCK && strstr(bruit_last_error(), "call") == NULL)
         _exit(2);
@@ -103,6 +103,15 @@ static void exit_on_entry(const bruit_entry *entry, void *user) {
 static int exit_on_append(void *user, const bruit_record *records, size_t count) {
     (void)user, (void)records, (void)count;
     exit(7);
+}
+
+static void exit_on_free(void *user) {
+    (void)user;
+    exit(7);
+}
+
+static void ignore_outcome(int status, uint64_t result, void *user) {
+    (void)status, (void)result, (void)user;
 }
 
 static void exit_on_signal(int number) {
@@ -127,9 +136,12 @@ static void *signal_when_waiting(void *unused) {
 static void exiting_host(int where) {
     pthread_t thread;
     bruit_store table = store_table(store_new());
-    table.append = exit_on_append;
-    exiting_node = test_started("exits", where == IN_THREAD ? "thread" : "manual");
     if (where == IN_STORE)
+        table.append = exit_on_append;
+    else
+        table.free_fn = exit_on_free;
+    exiting_node = test_started("exits", where == IN_THREAD ? "thread" : "manual");
+    if (where == IN_STORE || where == IN_STORE_DESTRUCTOR)
         OK(bruit_data_open_in(exiting_node, BRUIT_DATA_LOG, "data", NULL, &table, &exiting_data));
     else
         OK(bruit_data_open(exiting_node, BRUIT_DATA_MAP, "data", NULL, &exiting_data));
@@ -138,6 +150,11 @@ static void exiting_host(int where) {
     expected_free = where == IN_SIGNAL ? BRUIT_OK : BRUIT_E_DEADLOCK;
     atexit(tear_down);
     signal(SIGTERM, exit_on_signal);
+    if (where == IN_STORE_DESTRUCTOR) {
+        OK(bruit_data_close_async(exiting_data, ignore_outcome, NULL, NULL));
+        for (;;)
+            pause();
+    }
     if (where != IN_SIGNAL)
         OK(bruit_data_on_entry(exiting_data, NULL, 0, 0, exit_on_entry, NULL, NULL, NULL));
     OK(bruit_data_put(exiting_data, "k", T, "v", T));
@@ -249,7 +266,9 @@ static void moving_host(int move) {
     CHECK(chdir(home) == 0 && mkdir("empty", 0755) == 0);
     bruit_config *config = stored_in("data");
     OK(bruit_config_set(config, "remember", "members"));
-    OK(bruit_config_add_seed(config, "file:seeds"));
+    char seed[TEST_PATH_MAX + 20];
+    snprintf(seed, sizeof seed, "file:%s/seeds", move == CHDIR ? "." : home);
+    OK(bruit_config_add_seed(config, seed));
     bruit_node *node = started(config), *peer = test_started("peer", "thread");
     OK(bruit_data_open(node, BRUIT_DATA_LOG, "log", NULL, &log));
     OK(bruit_data_open(node, BRUIT_DATA_MAP, "map", NULL, &map));

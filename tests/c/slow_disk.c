@@ -169,22 +169,25 @@ void test_slow_disk(void) {
     for (int n = 0; n < BURST; n++)
         EQ(result_of(&writes[n]), n + 1);
 
-    write = order(BURST);
-    OK(bruit_data_write_once_async(orders, "id", T, &write, 1, 1, -1, on_done, &call, NULL));
-    EQ(result_of(&call), 1);
-    OK(bruit_data_write_once_async(orders, "id", T, &write, 1, 1, -1, on_done, &call, NULL));
-    EQ(result_of(&call), 0);
-    RUN_UNTIL(events == BURST + 1 && jobs == BURST + 1);
-    OK(bruit_data_purge_async(orders, on_done, &call, NULL));
-    result_of(&call);
+    /* So do idempotent ones, of which every second is a duplicate. */
+    before = GET(syncs);
+    for (int n = 0; n < BURST; n++) {
+        write = order(BURST + n / 2);
+        OK(bruit_data_write_once_async(orders, write.value, T, &write, 1, 1, -1, on_done, &writes[n], NULL));
+    }
+    for (int n = 0; n < BURST; n++)
+        EQ(result_of(&writes[n]), n % 2 == 0);
+    CHECK(test_few || GET(syncs) - before < BURST / 2);
+    RUN_UNTIL(events == BURST * 3 / 2 && jobs == events);
 
-    /* A close stores the appends before it. */
+    /* A close comes after the purge and the append before it. */
     is_polling = 0;
-    write = order(BURST + 1);
+    write = order(events);
+    OK(bruit_data_purge_async(orders, on_done, &writes[1], NULL));
     OK(bruit_data_write_async(orders, &write, 1, 0, -1, on_done, &writes[0], NULL));
     OK(bruit_data_close_async(orders, on_done, &call, NULL));
     OK(bruit_node_leave_async(node, PATIENCE_MS, on_done, &other, NULL));
-    result_of(&other), result_of(&call), result_of(&writes[0]);
+    result_of(&other), result_of(&call), result_of(&writes[0]), result_of(&writes[1]);
     EQ(bruit_data_close(orders), BRUIT_E_HANDLE);
     EVENTUALLY(stored_events(copy) == 1);
     OK(bruit_node_stop_async(node, on_done, &call, NULL));
@@ -215,7 +218,11 @@ void test_queued_appends(void) {
         EQ(stored_events(orders), ending * BURST);
         for (int n = ending == PUT; n < BURST; n++) {
             bruit_write write = order(n);
-            OK(bruit_data_write_async(orders, &write, 1, 0, -1, on_done, &calls[n], NULL));
+            int key = ending * BURST + n;
+            if (n % 3 == 0 && ending != RELEASE) /* which does not wait for the catch-up */
+                OK(bruit_data_write_once_async(orders, &key, sizeof key, &write, 1, 0, -1, on_done, &calls[n], NULL));
+            else
+                OK(bruit_data_write_async(orders, &write, 1, 0, -1, on_done, &calls[n], NULL));
         }
         switch (ending) {
         case PUT: OK(bruit_data_put(orders, "paid", T, "last", T)); _exit(0);

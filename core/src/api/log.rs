@@ -19,7 +19,7 @@ use super::handlers::WatchHandler;
 use crate::delivery::cancel_check;
 use crate::delivery::task::{block_on, sleep};
 use crate::delivery::watch::WatchQueue;
-use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
+use crate::node::replicas::{CATCH_UP, Caller, Change, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_proto::config::Config;
@@ -44,8 +44,6 @@ pub use projection::Projection;
 pub use reader::LogReader;
 
 pub use bruit_proto::log::reader::{LogEvent, LogNews, Place};
-
-const CATCH_UP: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// How often a task checks that, because only threads are notified. Not derived.
 const CATCH_UP_POLL: std::time::Duration = std::time::Duration::from_millis(20);
@@ -101,7 +99,10 @@ impl Handle {
         Caller::of_log(&self.node, &self.log, self)
     }
 
+    /// Also waits for the queued changes, which an idempotent append or a purge must see.
     fn catch_up(&self) -> Result<()> {
+        self.check()?;
+        block_on(async { Ok(self.log.barrier(&self.node, None).await) })?;
         let is_over = || self.check().is_err() || self.log.read(Log::has_history);
         let wait = |until: Option<Clock>| {
             Member(&self.node).wait(until?.saturating_duration_since(Clock::now()), is_over).then_some(())
@@ -231,13 +232,30 @@ impl EventLog {
         self.0.log.append(&self.0.node, events, None).map(|(last, _)| last)
     }
 
-    /// Like [`EventLog::append_all`], but waits for nothing, and passes the result to `f`. The caller limits how many are pending.
+    /// Like [`EventLog::append_all`], or with a key like [`EventLog::append_once`], but waits for nothing and passes the result to `f`.
+    /// Such calls take effect in call order. The caller limits how many are pending.
     #[doc(hidden)]
-    pub fn append_start(&self, events: &[(&str, &[u8])], f: StoredFn) {
-        match self.0.check() {
-            Ok(()) => self.0.log.append_start(&self.0.node, events, f),
+    pub fn append_start(&self, key: Option<&[u8]>, events: &[(&str, &[u8])], f: StoredFn) {
+        match self.0.check().and_then(|()| key.map(Key::new).transpose()) {
+            Ok(key) => self.0.log.append_start(&self.0.node, events, key, self.explain_timeout(f)),
             Err(error) => f(Err(error)),
         }
+    }
+
+    /// The same for [`EventLog::purge`].
+    #[doc(hidden)]
+    pub fn purge_start(&self, f: StoredFn) {
+        match self.0.check() {
+            Ok(()) => self.0.log.queue(&self.0.node, Change::Purge, self.explain_timeout(f)),
+            Err(error) => f(Err(error)),
+        }
+    }
+
+    fn explain_timeout(&self, f: StoredFn) -> StoredFn {
+        let handle = self.0.clone();
+        Box::new(move |result| {
+            f(result.map_err(|e| if e.code == Code::Timeout { handle.not_caught_up().err().unwrap_or(e) } else { e }))
+        })
     }
 
     /// [`EventLog::wait_task`] for an append that has just been stored: a close in between cancels the wait.

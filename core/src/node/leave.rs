@@ -1,6 +1,7 @@
 //! The graceful leave: hands over data, tells the cluster, and waits for its acknowledgement.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
@@ -29,6 +30,10 @@ impl Shared {
             Wait::For(d) => d.min(FOREVER),
             Wait::Forever => FOREVER,
         };
+        let (began, for_disk) = (Instant::now(), if wait == Wait::Now { DRAIN_TIME } else { timeout - timeout / 10 });
+        let is_stored = self.services.replicas.logs.await_appends(self, Some(began + for_disk), |_| true);
+        let timeout =
+            timeout.saturating_sub(Duration::from_millis(began.elapsed().as_millis() as u64)).max(timeout / 10);
         // Sends the unsent writes. The other half of the timeout is for their acknowledgement.
         let is_all = self.services.replicas.drain(self, if wait == Wait::Now { DRAIN_TIME } else { timeout / 2 });
         self.work_while_callbacks_run();
@@ -65,6 +70,10 @@ impl Shared {
             self.services.replicas.end_hand_overs(self);
         }
         match left {
+            Ok(_) if !is_stored => Err(Error::new(
+                Code::Timeout,
+                "the node has left before a log had stored its non-blocking appends, so other members lack them; allow a longer timeout",
+            )),
             Ok(true) if is_all => Ok(()),
             Ok(true) => Err(Error::new(
                 Code::Timeout,

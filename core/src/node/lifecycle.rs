@@ -12,7 +12,6 @@ use super::{Last, Live, Shared, Started};
 use crate::delivery::logging::level;
 use crate::pending::Pending;
 use crate::types::{NodeState, Wait};
-use bruit_os::anchor::Anchor;
 use bruit_os::random::random;
 use bruit_os::{clock, interfaces};
 use bruit_proto::config::exposure;
@@ -64,7 +63,7 @@ impl Shared {
             control.phase = Phase::Starting { stop: false };
         }
         bruit_os::descriptors::fill_standard();
-        *self.directory.lock() = Anchor::new(".");
+        self.anchor_paths();
         self.services.remembered.recall(&**self, &self.config);
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.

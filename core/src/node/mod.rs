@@ -105,8 +105,8 @@ pub(crate) struct Shared {
     creator: u32,
     born: Born,
     started: OnceLock<Started>,
-    /// The working directory at the start.
-    directory: Mutex<Anchor>,
+    /// The working directory (".") and the configured paths, as at the start.
+    anchors: Mutex<Vec<(String, Anchor)>>,
     state: AtomicI32,
     control: Mutex<Control>,
     changed: Condvar,
@@ -197,7 +197,7 @@ impl Shared {
             creator: std::process::id(),
             born: Born::default(),
             started: OnceLock::new(),
-            directory: Mutex::default(),
+            anchors: Mutex::default(),
             state: AtomicI32::new(NodeState::New as i32),
             control: Mutex::default(),
             changed: Condvar::new(),

@@ -7,7 +7,7 @@
 //! | `changes`, `edits` | the history from which watches resume |
 //! | `flusher` | the thread that writes their journals |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
-//! | `appends` | the appends whose callers do not block |
+//! | `appends` | the appends and purges whose callers do not block |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
 //!
 //! Order of locks: the engine's lock and a session's lock are never held together, and storage runs without either.
@@ -53,7 +53,7 @@ use bruit_proto::session::{Home, Phase, Report, Severity};
 use bruit_proto::time::{Duration, Now};
 use bruit_proto::view::{Event, EventKind};
 
-pub(crate) use self::appends::StoredFn;
+pub(crate) use self::appends::{CATCH_UP, Change, StoredFn};
 pub(crate) use self::edits::{Reading, Step};
 pub use self::open_collection::Position;
 pub(crate) use self::open_collection::{BEGINNING, OpenCollection};
@@ -161,9 +161,7 @@ impl Replicas {
 
     /// See [`closing::drain_all`].
     pub fn drain(&self, node: &Arc<Shared>, timeout: Duration) -> bool {
-        let until = Clock::now() + timeout;
-        let is_stored = self.logs.await_appends(node, Some(until), |_| true);
-        closing::drain_all(&Member(node), until.saturating_duration_since(Clock::now())) && is_stored
+        closing::drain_all(&Member(node), timeout)
     }
 
     /// See [`HandOvers::hold_leave`].

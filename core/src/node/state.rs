@@ -13,7 +13,9 @@ use std::sync::atomic::Ordering::*;
 
 use super::Shared;
 use crate::types::NodeState;
+use bruit_os::anchor::Anchor;
 use bruit_os::fork::forked;
+use bruit_proto::config::Seed;
 use bruit_proto::engine::Counters;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
@@ -92,9 +94,21 @@ impl Shared {
         self.started.get().map_or(&self.first_name, |s| &s.name).clone()
     }
 
-    /// Interprets a configured path as at the start, although the program may have changed its working directory since.
+    pub(super) fn anchor_paths(&self) {
+        let config = self.config.lock().clone();
+        let seeds = config.seeds.iter().filter_map(|seed| match Seed::parse(seed) {
+            Ok(Seed::File(path)) => Some(path),
+            _ => None,
+        });
+        let paths = [".", &config.data_dir, &config.identity, &config.websocket_ca].into_iter().chain(seeds);
+        *self.anchors.lock() =
+            paths.filter(|path| !path.is_empty()).map(|path| (path.into(), Anchor::new(path))).collect();
+    }
+
+    /// Interprets a configured path as at the start, although the program may have called `chdir` or `chroot` since.
     pub fn locate(&self, path: &str) -> PathBuf {
-        if path.is_empty() { PathBuf::new() } else { self.directory.lock().resolve().unwrap_or_default().join(path) }
+        let anchor = self.anchors.lock().iter().find(|(known, _)| known == path).map(|(_, anchor)| anchor.clone());
+        anchor.and_then(|anchor| anchor.resolve().ok()).unwrap_or_else(|| path.into())
     }
 
     /// Returns the advertised address, or `None` before the start.

@@ -1,7 +1,6 @@
 //! Seed lists from a file, a command or a callback.
 
 use std::fs;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::SeedHost;
@@ -19,7 +18,7 @@ const COMMAND_TIME: Duration = Duration::from_secs(30);
 
 /// Reads a file with one seed per line. Each search reads it again.
 pub(super) fn from_file<N: SeedHost>(node: &Arc<N>, search: &Arc<Search<N>>, path: &str) {
-    let path = directory_for(&**node, path).join(path);
+    let path = node.locate(path);
     // Reading a pipe or a device may never end.
     let text = match fs::metadata(&path) {
         Ok(file) if !file.is_file() => Err("not a regular file".to_owned()),
@@ -34,18 +33,15 @@ pub(super) fn from_file<N: SeedHost>(node: &Arc<N>, search: &Arc<Search<N>>, pat
 
 /// Runs a command that prints one seed per line.
 pub(super) fn from_command<N: SeedHost>(node: &Arc<N>, search: &Arc<Search<N>>, command: &str) {
-    let output = node.seeds().commands.run(command, &directory_for(&**node, command), COMMAND_TIME);
+    // An argument of `join` is relative to the current working directory.
+    let is_configured = node.config().seeds.iter().any(|seed| seed.ends_with(command));
+    let output = node.seeds().commands.run(command, &node.locate(if is_configured { "." } else { "" }), COMMAND_TIME);
     match output.and_then(|output| config::decode(&output).map_err(|e| e.text)) {
         Ok(text) => take_lines(node, search, &text),
         // A node that stops kills its commands, which is not a failure.
         Err(_) if node.seeds().has_ended() => {}
         Err(why) => search.failed(&why),
     }
-}
-
-/// A configured seed is relative to the working directory at the start, and an argument of `join` to the current one.
-fn directory_for(node: &impl SeedHost, target: &str) -> PathBuf {
-    if node.config().seeds.iter().any(|seed| seed.ends_with(target)) { node.locate(".") } else { PathBuf::new() }
 }
 
 /// Calls the application's discovery callback, on its own thread.

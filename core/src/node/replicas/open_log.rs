@@ -2,24 +2,25 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::Instant as Clock;
+use std::time::{Duration, Instant as Clock};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
-use super::appends::{Appends, Events, StoredFn};
+use super::appends::{Appended, Appends, Change, Errand, StoredFn};
 use super::log_worker::LogWorker;
 use super::waiters::Waiters;
 use super::{Member, check_running};
-use crate::delivery::cancel_check;
 use crate::delivery::log_activity::{Observer, report_events, report_exchanges};
 use crate::delivery::receive::receive;
+use crate::delivery::task::block_on;
 use crate::delivery::watch::WatchQueue;
+use crate::delivery::{cancel_check, oneshot};
 use crate::node::Shared;
 use crate::types::NodeState;
 use bruit_os::clock;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_proto::crdt::messages::CollectionId;
-use bruit_proto::error::Result;
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::SessionLock;
 use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
 use bruit_proto::log::idempotency::Key;
@@ -82,9 +83,14 @@ impl OpenLog {
     }
 
     /// Appends a batch, and returns the number of its last event once the store has all of it, and whether it was a duplicate.
-    pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<(u64, bool)> {
+    pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Appended> {
         let (host, now) = (Member(node), clock::precise());
         let mut inner = self.inner.lock();
+        if inner.appends.unreported > 0 {
+            drop(inner);
+            block_on(async { Ok(self.barrier(node, None).await) })?;
+            inner = self.inner.lock();
+        }
         while !inner.log.has_credit() {
             check_running(node)?;
             inner.log.session.check_open()?;
@@ -98,9 +104,7 @@ impl OpenLog {
                 None => self.progressed.wait(&mut inner),
             }
         }
-        let Inner { appends, log, .. } = &mut *inner;
-        appends.admit_all(log);
-        let ticket = log.append_keyed(now, events, key)?;
+        let ticket = inner.log.append_keyed(now, events, key)?;
         loop {
             if let Some(result) = inner.log.appended(&ticket) {
                 drop(inner);
@@ -119,76 +123,93 @@ impl OpenLog {
     }
 
     /// Like [`OpenLog::append`], but waits neither for the disk nor for credit. `f` runs in this call or on the worker.
-    pub fn append_start(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], f: StoredFn) {
+    pub fn append_start(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>, f: StoredFn) {
         let inner = self.inner.lock();
         let is_instant =
             inner.log.session.home() == Home::Memory && inner.log.has_credit() && inner.appends.unreported == 0;
         drop(inner);
-        if is_instant {
-            return f(self.append(node, events, None).map(|(last, _)| last));
+        if is_instant && key.is_none() {
+            return f(self.append(node, events, None));
         }
-        self.queue(node, events.iter().map(|&(topic, data)| (topic.into(), data.into())).collect(), f);
+        self.queue(
+            node,
+            Change::Append(events.iter().map(|&(topic, data)| (topic.into(), data.into())).collect(), key),
+            f,
+        );
     }
 
-    /// Calls `f` once the queued appends are stored, or returns false if there are none.
-    pub fn after_appends(&self, node: &Shared, f: StoredFn) -> bool {
-        let has_any = self.inner.lock().appends.unreported > 0;
-        if has_any {
-            self.queue(node, Events::new(), f);
-        }
-        has_any
-    }
-
-    /// Blocks until the queued appends are stored. Returns false if the deadline passes first.
-    pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>) -> bool {
-        let (tx, rx) = bounded(1);
-        if !self.after_appends(node, Box::new(move |_| _ = tx.try_send(()))) {
-            return true;
-        }
-        self.inner.lock().appends.ignores_credit = true;
-        self.wake_worker();
-        receive(&rx, deadline) != Err(RecvTimeoutError::Timeout)
-    }
-
-    fn queue(&self, node: &Shared, events: Events, f: StoredFn) {
+    /// `f` runs in this call or on the worker.
+    pub fn queue(&self, node: &Shared, change: Change, f: StoredFn) {
         let mut inner = self.inner.lock();
-        // Checked under the lock, so that the worker's last turn finds the batch.
+        // Checked under the lock, so that the worker's last turn finds the change.
         let has_worker = if node.state() == NodeState::Stopped { Err(node.interrupted()) } else { Ok(()) };
         if let Err(error) = has_worker.and_then(|()| inner.log.session.check_open()) {
             drop(inner);
             return f(Err(error));
         }
-        inner.appends.push(events, f);
+        inner.appends.push(change, f);
         drop(inner);
         self.wake_worker();
     }
 
-    /// The worker takes over what callers have left to it.
-    pub(super) fn begin_turn(&self, node: &Arc<Shared>, is_last: bool) {
-        let mut inner = self.inner.lock();
-        let Inner { log, appends, deferred, .. } = &mut *inner;
-        if is_last {
-            appends.admit_all(log)
-        } else {
-            appends.admit_some(log)
+    /// Awaits the results of the changes that are queued now. Returns false if the deadline passes first.
+    pub async fn barrier(&self, node: &Shared, deadline: Option<Clock>) -> bool {
+        if self.inner.lock().appends.unreported == 0 {
+            return true;
         }
-        let deferred = std::mem::take(deferred);
-        drop(inner);
-        deferred.into_iter().for_each(|actions| logs::execute(&Member(node), self, actions));
+        let (tx, rx) = oneshot::channel();
+        self.queue(node, Change::Barrier, Box::new(move |_| tx.send(())));
+        rx.receive(deadline).await != Err(RecvTimeoutError::Timeout)
     }
 
-    pub(super) fn report_appends(&self, is_over: bool) {
+    /// [`OpenLog::barrier`] before the log closes. It ignores slow peers and the thread's cancel check.
+    pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.appends.unreported == 0 {
+            return true;
+        }
+        drop(inner);
+        let (tx, rx) = bounded(1);
+        self.queue(node, Change::Barrier, Box::new(move |_| _ = tx.try_send(())));
+        inner = self.inner.lock();
+        inner.appends.ignores_credit = true;
+        drop(inner);
+        self.wake_worker();
+        receive(&rx, deadline) != Err(RecvTimeoutError::Timeout)
+    }
+
+    /// The worker takes over what callers have left to it.
+    pub(super) fn begin_turn(&self, node: &Arc<Shared>, is_last: bool) {
+        let (host, mut keys) = (Member(node), None);
+        loop {
+            let mut inner = self.inner.lock();
+            let Inner { log, appends, deferred, .. } = &mut *inner;
+            appends.has_stopped |= is_last;
+            let (errand, deferred) = (appends.admit(log, keys.as_ref()), std::mem::take(deferred));
+            drop(inner);
+            deferred.into_iter().for_each(|actions| logs::execute(&host, self, actions));
+            match errand {
+                Some(Errand::ReadKeys) => keys = Some(logs::read_keys(self).map_err(|e| Error::new(Code::Io, e.0))),
+                Some(Errand::Purge(f)) => return self.report(logs::purge(&host, self).map(|()| (0, false)), f),
+                None => return,
+            }
+        }
+    }
+
+    /// Reports the changes that have a result, or with `is_over` all of them. Returns how soon the rest needs another turn.
+    pub(super) fn end_turn(&self, is_over: bool) -> Option<Duration> {
         let mut inner = self.inner.lock();
         let Inner { log, appends, .. } = &mut *inner;
-        let (results, has_more) = (appends.take_results(log, is_over), appends.can_admit(log));
+        let results = appends.take_results(log, is_over);
+        let next = if appends.can_admit(log) { Some(Duration::ZERO) } else { appends.patience(log) };
         drop(inner);
-        if has_more {
-            self.wake_worker();
-        }
-        for (result, f) in results {
-            f(result);
-            self.inner.lock().appends.unreported -= 1;
-        }
+        results.into_iter().for_each(|(result, f)| self.report(result, f));
+        next
+    }
+
+    fn report(&self, result: Result<Appended>, f: StoredFn) {
+        f(result);
+        self.inner.lock().appends.unreported -= 1;
     }
 
     pub fn wake_worker(&self) {
@@ -238,20 +259,20 @@ impl OpenLog {
             ready.extend(inner.readers.iter().filter(|reader| reader.note_news()).cloned());
         }
         ready.extend(news.written.iter().flat_map(|batch| report_events(&inner.observers, batch)));
-        let has_appends = inner.appends.unreported > 0;
+        let wakes_appends = inner.appends.unreported > 0 && (news.has_progressed || news.is_complete);
         drop(inner);
         if news.has_progressed {
             self.progressed.notify_all();
-            if has_appends {
-                self.wake_worker();
-            }
+        }
+        if wakes_appends {
+            self.wake_worker();
         }
         ready.iter().for_each(|queue| queue.announce());
         self.waiters.complete(&news.confirmed, &news.exchanged);
         self.waiters.fail(&news.failed);
         if news.is_closed {
             self.disconnect();
-            self.report_appends(true);
+            self.end_turn(true);
         }
     }
 }

@@ -106,14 +106,12 @@ impl<'a> Caller<'a> {
     pub async fn wait_task(&self, write: u64, demand: Demand, wait: Wait) -> Result<()> {
         let deadline = wait.deadline();
         if let (0, Open::Log(log)) = (write, &self.open) {
-            let (tx, rx) = oneshot::channel();
             self.handle.check()?;
-            if log.after_appends(self.node, Box::new(move |stored| tx.send(stored))) {
-                let text =
-                    || format!("log {:?}: this node has not stored its own appends yet; wait longer", log.name());
-                rx.receive(deadline).await.map_err(|_| Error::new(Code::Timeout, text()))??;
-                self.handle.check().map_err(|_| self.handle.interrupted())?;
+            if !log.barrier(self.node, deadline).await {
+                let text = format!("log {:?}: this node has not stored its own appends yet; wait longer", log.name());
+                return Err(Error::new(Code::Timeout, text));
             }
+            self.handle.check().map_err(|_| self.handle.interrupted())?;
         }
         let (tx, rx) = oneshot::channel();
         let Some(id) = self.wait_start(write, demand, Box::new(move || tx.send(())))? else { return Ok(()) };
