@@ -438,7 +438,15 @@ fn abidiff_finds_no_change_but_additions() {
 }
 
 /// These tests check memory and timing, not structs.
-const TAKE_LONG: &[&str] = &["rounds", "racing_free", "stopped_waits", "no_descriptors", "closed_descriptors"];
+const TAKE_LONG: &[&str] = &[
+    "rounds",
+    "racing_free",
+    "stopped_waits",
+    "no_descriptors",
+    "closed_descriptors",
+    "slow_disk",
+    "exit_from_anywhere",
+];
 
 /// Copies a file with changes. Each change has to apply. An equal file is not written again, so that cargo does not
 /// rebuild.

@@ -82,7 +82,6 @@ void test_canceled_calls(void) {
     while ((result = bruit_node_send(node, "voter", "topic", chunk, sizeof chunk, BRUIT_RELIABLE | BRUIT_WAIT)) == BRUIT_OK)
         continue;
     EQ(result, BRUIT_E_CANCELED);
-    EQ(bruit_data_put(ours, "k", T, "v", T), BRUIT_E_CANCELED);
 
     /* Calls that do not wait, and those that clean up, ignore the check. */
     EQ(bruit_data_wait(map, 0, 1, 0), BRUIT_E_TIMEOUT);

@@ -82,12 +82,13 @@ enum { IN_THREAD, IN_DISPATCH, IN_STORE, IN_STORE_DESTRUCTOR, IN_SIGNAL, EXITS }
 
 static bruit_node *exiting_node;
 static bruit_data *exiting_data;
-static int expected_free;
+static int may_free, must_free;
 
 static void tear_down(void) {
     int closed = bruit_data_close(exiting_data), freed = bruit_node_free(exiting_node);
-    if ((closed != BRUIT_OK && closed != BRUIT_E_DEADLOCK && closed != BRUIT_E_HANDLE) || freed != expected_free)
-        _exit(1);
+    if ((closed != BRUIT_OK && closed != BRUIT_E_DEADLOCK && closed != BRUIT_E_HANDLE) ||
+        (freed == BRUIT_OK ? !may_free : freed != BRUIT_E_DEADLOCK || must_free))
+        _exit(dprintf(2, "close: %d, free: %d (%s)\n", closed, freed, bruit_last_error()) != 0);
     if (freed == BRUIT_E_DEADLOCK && strstr(bruit_last_error(), "call") == NULL)
         _exit(2);
     if (freed == BRUIT_E_DEADLOCK)
@@ -121,8 +122,10 @@ static void exit_on_signal(int number) {
 
 static int is_waiting;
 
+/* Runs just before the call sleeps, which it then does without further checks. */
 static int note_wait(void *user) {
     (void)user;
+    bruit_set_cancel_check(NULL, NULL);
     __atomic_store_n(&is_waiting, 1, __ATOMIC_SEQ_CST);
     return 0;
 }
@@ -147,7 +150,8 @@ static void exiting_host(int where) {
         OK(bruit_data_open(exiting_node, BRUIT_DATA_MAP, "data", NULL, &exiting_data));
     /* The exit destroys this thread's error buffer before it runs the handler. */
     EQ(bruit_node_start(exiting_node), BRUIT_E_STATE);
-    expected_free = where == IN_SIGNAL ? BRUIT_OK : BRUIT_E_DEADLOCK;
+    /* In a store it depends on whether the stop needs that thread or the store's lock. */
+    may_free = where != IN_THREAD && where != IN_DISPATCH, must_free = where == IN_SIGNAL;
     atexit(tear_down);
     signal(SIGTERM, exit_on_signal);
     if (where == IN_STORE_DESTRUCTOR) {
