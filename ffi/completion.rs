@@ -5,7 +5,7 @@ use std::ptr;
 use std::sync::{Arc, OnceLock};
 
 use bruit_core::error::Result;
-use bruit_core::runtime::{Completion, Copies, DoneFn, EventLog, Wait};
+use bruit_core::runtime::{Completion, Copies, DoneFn, EventLog, StoredFn, Wait};
 use zeroize::Zeroizing;
 
 use crate::callback::{User, bruit_free_fn};
@@ -707,7 +707,7 @@ fn confirm(
     copies: Copies,
     wait: Wait,
     result: fn((u64, bool)) -> u64,
-) -> Box<dyn FnOnce(Result<(u64, bool)>) + Send> {
+) -> StoredFn {
     let log = log.clone();
     Box::new(move |stored| {
         completion.run(Box::pin(async move {

@@ -47,6 +47,8 @@ pub use crate::net::dialer::check_connection;
 pub use crate::net::packing::unpack;
 pub use crate::node::handle::WeakNode;
 pub use crate::node::replicas::Position;
+#[doc(hidden)]
+pub use crate::node::replicas::StoredFn;
 pub use crate::node::work::Work;
 pub use crate::node::{Node, Runtime};
 #[cfg(feature = "json")]

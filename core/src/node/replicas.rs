@@ -53,7 +53,8 @@ use bruit_proto::session::{Home, Phase, Report, Severity};
 use bruit_proto::time::{Duration, Now};
 use bruit_proto::view::{Event, EventKind};
 
-pub(crate) use self::appends::{CATCH_UP, Change, StoredFn};
+pub use self::appends::StoredFn;
+pub(crate) use self::appends::{CATCH_UP, Change};
 pub(crate) use self::edits::{Reading, Step};
 pub use self::open_collection::Position;
 pub(crate) use self::open_collection::{BEGINNING, OpenCollection};

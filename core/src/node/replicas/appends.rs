@@ -19,7 +19,7 @@ pub(crate) const CATCH_UP: Duration = Duration::from_secs(30);
 pub(crate) type Appended = (u64, bool);
 
 /// `E_TIMEOUT` means that the replica has not caught up.
-pub(crate) type StoredFn = Box<dyn FnOnce(Result<Appended>) + Send>;
+pub type StoredFn = Box<dyn FnOnce(Result<Appended>) + Send>;
 
 pub(crate) enum Change {
     /// Topics and data.
