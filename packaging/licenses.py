@@ -18,6 +18,7 @@ from typing import NamedTuple
 ROOT_LICENSE = Path("LICENSE-MIT")
 LICENSE_FILE = re.compile(r"((un)?licen[cs]e|copying|copyright)(?!.*\.(rs|py|sh|toml)$)", re.IGNORECASE)
 NOTICE_FILE = re.compile(r"notice(\.txt|\.md)?$", re.IGNORECASE)
+BACKTRACE_CRATES = ("addr2line", "adler2", "memchr", "miniz_oxide", "object")
 
 PREFACE = """\
 Third-party software in bruit
@@ -93,7 +94,7 @@ def standard_library(texts: Texts) -> str:
         return f"{title}\n\n" + re.sub(r"Copyright \(c\).*", "Copyright (c) The Rust Project Developers", read(ROOT_LICENSE))
 
     parts, subject = [title], ""
-    for number, piece in enumerate(re.split(r"</?pre>", read(notices).partition("<body>")[2])):
+    for number, piece in enumerate(re.split(r"</?pre>", read(notices).partition("<body>")[2] + backtrace_notices(documents))):
         text = html.unescape(re.sub(r"<[^>]*>", "", piece))
         if number % 2:
             parts.append(texts.once(text, f"the standard library's {subject}"))
@@ -105,6 +106,19 @@ def standard_library(texts: Texts) -> str:
         if path.stem in ("BSD-2-Clause", "Unicode-3.0"):
             parts.append(f"--- {path.stem}\n\n{read(path)}")
     return "\n\n".join(parts)
+
+
+def backtrace_notices(documents: Path) -> str:
+    """The library's notices omit the crates of its backtraces. Those of the whole toolchain have them, in ascending versions."""
+    notices = documents / "COPYRIGHT.html"
+    sections = re.split(r"(?=<h3>)", read(notices)) if notices.exists() else []
+    found = []
+    for name in BACKTRACE_CRATES:
+        versions = [text for text in sections if re.match(rf"<h3>\W*{name}-\d", text)]
+        if not versions:
+            print(f"note: {notices} has no licence text for {name}, which the standard library links", file=sys.stderr)
+        found += versions[-1:]
+    return re.sub(r"<p><b>In libstd:.*?</p>", "", "".join(found), flags=re.DOTALL)
 
 
 class Texts:

@@ -8,7 +8,7 @@ if(NOT DEFINED bruit_TREE)
 endif()
 
 if(TARGET bruit::bruit)
-  message(FATAL_ERROR "bruit::bruit is already defined. Add bruit to the project once, before any find_package(bruit).")
+  message(FATAL_ERROR "bruit::bruit is already defined. Add bruit to the project once, and do not also call find_package(bruit).")
 endif()
 
 include("${bruit_TREE}/${bruit_TREE_LIBDIR}/cmake/bruit/bruitConfig.cmake")

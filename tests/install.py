@@ -374,7 +374,7 @@ def test_the_licences_of_linked_crates_are_installed(installed: Installed) -> No
     for name in ("LICENSE-APACHE", "LICENSE-MIT"):
         assert (documents / name).read_bytes() == (ROOT / name).read_bytes()
     text = (documents / "LICENSE-THIRD-PARTY").read_text(encoding="utf-8")
-    for part in ("\nring 0.", "--- third_party/fiat/LICENSE", "Brian Smith", "NLnet Labs", "The Rust standard library"):
+    for part in ("\nring 0.", "third_party/fiat/LICENSE", "Brian Smith", "NLnet Labs", "Rust standard library", "miniz_oxide"):
         assert part in text, part
     for crate in ("cbindgen", "proptest", "pyo3", "serde_derive"):
         assert f"\n{crate} " not in text, crate
