@@ -710,7 +710,7 @@ def the_static_tool_needs_no_library_and_resolves_names() -> None:
 
 def the_services_of_compose_find_each_other() -> None:
     text = (ROOT / "packaging/docker/compose.yaml").read_text()
-    compose_spec.ComposeSpecification.model_validate(yaml.safe_load(text))
+    compose_spec.ComposeSpecification.model_validate(yaml.safe_load(text))  # type: ignore[attr-defined,unused-ignore]
     services = list(yaml.safe_load(text)["services"].values())
     service, config = services[0], (ROOT / "packaging/docker/agent.conf").read_text()
     assert f"/run/secrets/{service['secrets'][0]}" == service["environment"]["BRUIT_KEY_FILE"]
