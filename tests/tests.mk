@@ -138,7 +138,7 @@ test-docs: build-library build-wheel test-tools
 	$(BIN)/python tests/docs.py
 
 # The unit tests of the checks, and one trial of about a minute with the most important faults.
-test-faults: build-wheel test-tools linearizable
+test-faults: build-wheel test-tools linearizable $(LIB)
 	$(PYTEST) tests/faults
 	$(FAULTS) --seed 1 --steps reset,pause+kill-one,slow-reader,short-lives,start-cut-off,reset-voters,drop+restart-all,power-cut,kill-all
 

@@ -19,7 +19,7 @@ use super::handlers::WatchHandler;
 use crate::delivery::cancel_check;
 use crate::delivery::task::{block_on, sleep};
 use crate::delivery::watch::WatchQueue;
-use crate::node::replicas::{CATCH_UP, Caller, Change, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
+use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_proto::config::Config;
@@ -37,6 +37,7 @@ use bruit_proto::log::store::{Store, StoreError};
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::Copies;
 use bruit_proto::replication::version_vector::Dot;
+use bruit_proto::session::appends::{CATCH_UP, Change};
 
 pub use activity::ActivityReader;
 pub use consumer::{Consumer, JobHandler};

@@ -7,13 +7,11 @@
 //! | `changes`, `edits` | the history from which watches resume |
 //! | `flusher` | the thread that writes their journals |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
-//! | `appends` | the appends and purges whose callers do not block |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
 //!
 //! Order of locks: the engine's lock and a session's lock are never held together, and storage runs without either.
 
 mod agenda;
-mod appends;
 mod changes;
 mod collections;
 mod edits;
@@ -53,12 +51,11 @@ use bruit_proto::session::{Home, Phase, Report, Severity};
 use bruit_proto::time::{Duration, Now};
 use bruit_proto::view::{Event, EventKind};
 
-pub use self::appends::StoredFn;
-pub(crate) use self::appends::{CATCH_UP, Change};
 pub(crate) use self::edits::{Reading, Step};
 pub use self::open_collection::Position;
 pub(crate) use self::open_collection::{BEGINNING, OpenCollection};
 pub(crate) use self::open_log::OpenLog;
+pub use self::open_log::StoredFn;
 pub(crate) use self::waiters::{Caller, Handle as OpenHandle, HandleId};
 
 /// An open collection or log.
@@ -262,6 +259,10 @@ impl Host for Member<'_> {
 
     fn now(&self) -> Now {
         clock::now()
+    }
+
+    fn precise_now(&self) -> Now {
+        clock::precise()
     }
 
     fn is_in_cluster(&self) -> bool {

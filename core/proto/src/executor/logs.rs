@@ -21,6 +21,7 @@ use crate::log::reader::Reader;
 use crate::log::sequencer::{Lock, Step};
 use crate::log::store::{Store, StoreError, Stored};
 use crate::message::Delivery;
+use crate::session::appends::Errand;
 use crate::session::batching::Dispatch;
 use crate::session::log::LogSession;
 use crate::session::{Actions, Input, Phase};
@@ -76,6 +77,7 @@ pub fn work(host: &impl Host, arrived: Vec<Delivery>) -> Option<Instant> {
 
 /// The same for some logs. Each log must have one worker.
 pub fn work_for<H: Host>(host: &H, open: &[H::Log], arrived: Vec<Delivery>) -> Option<Instant> {
+    open.iter().for_each(|log| admit(host, &**log));
     for (log, members) in member_updates(host, open) {
         handle(host, &**log, members);
     }
@@ -236,6 +238,22 @@ fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 }
 
 // --- appending ---
+
+/// Admits the [changes](crate::session::appends) that have queued.
+fn admit(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    let mut keys = None;
+    while let Some(errand) =
+        log.lock(|log| log.next_admission().and_then(|_| log.admit(host.precise_now(), keys.as_ref())))
+    {
+        match errand {
+            Errand::ReadKeys => keys = Some(read_keys(log).map_err(|error| Error::new(Code::Io, error.0))),
+            Errand::Purge => {
+                let purged = purge(host, log);
+                return log.lock(|log| log.on_purged(purged));
+            }
+        }
+    }
+}
 
 /// Reads the idempotency keys of the events that were stored since the last call.
 pub fn read_keys(log: &(impl LogLock + ?Sized)) -> Stored<()> {
@@ -452,6 +470,11 @@ fn back_up(files: &dyn Files, record: &[u8]) -> Stored<()> {
 /// The node stops, after the last [`work`]. Returns the errors of [`finalize`].
 pub fn stop<H: Host>(host: &H, open: &[H::Log]) -> Vec<Error> {
     let stop = |log: &_| {
+        LogLock::lock(log, LogSession::stop_changes);
+        while LogLock::lock(log, |log| log.next_admission().is_some()) {
+            admit(host, log);
+            write_queued(host, log);
+        }
         store_dead_letters(host, log);
         LogLock::lock(log, |log| log.session.stop());
         finalize(host, log).err().inspect(|error| host.warn(error.text.clone()))

@@ -56,6 +56,10 @@ pub trait Host {
     fn hand_overs(&self) -> &HandOvers;
 
     fn now(&self) -> Now;
+    /// For wall times that applications compare with their own.
+    fn precise_now(&self) -> Now {
+        self.now()
+    }
     /// Whether the node is running or leaving.
     fn is_in_cluster(&self) -> bool;
     /// One turn of the engine. It fails once the node has stopped.

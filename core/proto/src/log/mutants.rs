@@ -89,4 +89,6 @@ mutants! {
     CopiesCompacted,
     /// A replica that opens while the only store is away takes every idempotency key for new.
     AssumesNoHistory,
+    /// A non-blocking purge runs before the appends that were called earlier are stored.
+    PurgesEarly,
 }

@@ -176,7 +176,7 @@ pub struct Log {
     pub(super) access: Option<Arc<Access>>,
     /// The last message that waits to leave has events that not all members may read.
     is_limited: bool,
-    pub(super) rules: Rules,
+    pub(crate) rules: Rules,
 }
 
 /// The batches that an intact store has refused.

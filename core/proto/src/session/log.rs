@@ -20,6 +20,7 @@ use crate::log::store::Stored;
 use crate::log::total_order::CUT_TOPIC;
 use crate::message::Delivery;
 use crate::replication::peers::Peers;
+use crate::session::appends::Appends;
 use crate::session::{Actions, Broadcast, Output, Phase, Replicated, Session, append};
 use crate::sorted::SortedMap;
 use crate::time::{Duration, Instant, Now, earliest};
@@ -35,6 +36,7 @@ pub struct LogSession {
     pub session: Session<Log>,
     /// A batch is being written. Appends queue behind it, and share the next fsync.
     is_writing: bool,
+    pub(super) appends: Appends,
     places: SortedMap<String, Place>,
     tidy_at: Instant,
     /// The last checkpoint has begun.
@@ -78,6 +80,7 @@ impl LogSession {
         LogSession {
             session,
             is_writing: false,
+            appends: Appends::default(),
             places: SortedMap::new(),
             tidy_at: Instant::ZERO,
             is_final: false,
@@ -104,7 +107,7 @@ impl LogSession {
 
     pub fn deadline(&self) -> Option<Instant> {
         let sequencer = self.sequencer.as_ref().and_then(Sequencer::deadline);
-        earliest([self.session.deadline(), Some(self.tidy_at), sequencer])
+        earliest([self.session.deadline(), Some(self.tidy_at), sequencer, self.next_admission()])
     }
 
     pub(crate) fn apply<T>(

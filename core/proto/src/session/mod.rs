@@ -9,6 +9,7 @@
 //!   └───────────────────────the node stops───────────────────▲
 //! ```
 
+pub mod appends;
 pub mod batching;
 mod collection;
 pub mod log;

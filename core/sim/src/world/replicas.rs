@@ -33,6 +33,7 @@ use bruit_proto::outbox::Outbox;
 use bruit_proto::replication::peers::Demand;
 use bruit_proto::replication::store_names;
 use bruit_proto::rng::mix;
+use bruit_proto::session::appends::{Appended, Change};
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Home, Replicated, Session};
 use bruit_proto::storage::StoreError;
@@ -230,6 +231,23 @@ impl World {
             };
             queued.into_iter().map(|ticket| ticket.and_then(finish)).collect()
         })
+    }
+
+    /// A non-blocking append or purge. The worker finds it in its next turn.
+    pub fn queue_change(&mut self, i: NodeIndex, id: CollectionId, change: Change) {
+        let now = self.now_at(i).mono;
+        self.nodes[i]
+            .replicas
+            .logs
+            .get_mut(&id)
+            .into_iter()
+            .zip([change])
+            .for_each(|((log, _), it)| log.queue(now, it));
+    }
+
+    /// The results of such changes since the last call.
+    pub fn take_results(&mut self, i: NodeIndex, id: CollectionId) -> Vec<Result<Appended>> {
+        self.nodes[i].replicas.logs.get_mut(&id).map_or_else(Vec::new, |(log, _)| log.take_results(false))
     }
 
     /// Gives a reader its next events, if there are any.

@@ -1,8 +1,8 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
 use bruit_sim::swarm::data::{
-    Fault, Mutant, Plan, Retention, check_broken_chain, check_damage_in_outage, check_job_order, check_last_copy,
-    check_only_store, check_restarted_writer, check_second_set, check_unreached_source, run,
+    Fault, Mutant, Plan, Retention, check_broken_chain, check_call_order, check_damage_in_outage, check_job_order,
+    check_last_copy, check_only_store, check_restarted_writer, check_second_set, check_unreached_source, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -31,6 +31,11 @@ fn a_restarted_writer_delays_no_write_and_adds_little_metadata() {
 #[test]
 fn the_last_replica_leaves_and_reports_what_it_drops() {
     assert_check_passes(check_last_copy, crate::seeds(2));
+}
+
+#[test]
+fn non_blocking_appends_and_purges_take_effect_in_call_order() {
+    assert_check_passes(check_call_order, crate::seeds(8));
 }
 
 #[test]

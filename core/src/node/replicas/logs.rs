@@ -10,7 +10,6 @@ use super::{Member, OpenLog, check_opening, check_running, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
-use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::{self, CollectionId};
@@ -26,7 +25,6 @@ use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::{Home, Phase};
 use bruit_proto::sorted::SortedMap;
-use bruit_proto::time::Instant;
 use bruit_store::memory::Memory;
 
 #[derive(Default)]
@@ -97,20 +95,18 @@ impl Logs {
             return Ok(worker.clone());
         }
         // A node stops when its last handle is dropped, and then the thread ends.
-        let (own, mut ownership) = (node.clone(), Some(node.services.data_dir.share()?));
+        let (own, mut held) = (node.clone(), Some(node.services.data_dir.share()?));
         let worker = LogWorker::start(move |worker, arrived, is_last| {
             let (host, mut open) = (Member(&own), own.services.replicas.logs.all());
             open.retain(|log| Arc::ptr_eq(&log.worker, worker));
-            let mut next = take_turn(&own, &open, arrived, is_last);
-            while is_last && open.iter().any(|log| log.end_turn(false).is_some()) {
-                next = take_turn(&own, &open, Vec::new(), true);
-            }
+            open.iter().for_each(|log| log.begin_turn(&own));
+            let next = logs::work_for(&host, &open, arrived);
             if is_last {
                 // A program may end without closing its logs.
                 logs::stop(&host, &open).into_iter().for_each(|error| own.services.data_dir.report_at_stop(error));
-                open.iter().for_each(|log| _ = log.end_turn(true));
-                ownership.take();
             }
+            open.iter().for_each(|log| log.end_turn(is_last));
+            held.take_if(|_| is_last);
             next
         })?;
         self.workers.lock().push((worker.clone(), is_shared));
@@ -220,11 +216,4 @@ impl Logs {
     pub(super) fn wake(&self) {
         self.workers.lock().iter().for_each(|(worker, _)| worker.wake(true));
     }
-}
-
-/// Returns when the worker must take its next turn.
-fn take_turn(node: &Arc<Shared>, open: &[Arc<OpenLog>], arrived: Vec<Delivery>, is_last: bool) -> Option<Instant> {
-    open.iter().for_each(|log| log.begin_turn(node, is_last));
-    let next = logs::work_for(&Member(node), open, arrived);
-    open.iter().filter_map(|log| log.end_turn(false)).map(|time| clock::mono() + time).chain(next).min()
 }

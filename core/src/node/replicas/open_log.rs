@@ -1,12 +1,12 @@
 //! One open log: the lock around its session, its readers and observers, and the appends that block on it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::{Duration, Instant as Clock};
+use std::time::Instant as Clock;
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
-use super::appends::{Appended, Appends, Change, Errand, StoredFn};
 use super::log_worker::LogWorker;
 use super::waiters::Waiters;
 use super::{Member, check_running};
@@ -20,13 +20,17 @@ use crate::types::NodeState;
 use bruit_os::clock;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_proto::crdt::messages::CollectionId;
-use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::error::Result;
 use bruit_proto::executor::SessionLock;
 use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
 use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::replica::Log;
+use bruit_proto::session::appends::{Appended, Change};
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Actions, Home, Replicated, Session};
+
+/// `E_TIMEOUT` means that the replica has not caught up.
+pub type StoredFn = Box<dyn FnOnce(Result<Appended>) + Send>;
 
 /// All handles of a node share it.
 pub(crate) struct OpenLog {
@@ -45,7 +49,10 @@ pub(crate) struct OpenLog {
 
 struct Inner {
     log: LogSession,
-    appends: Appends,
+    /// One for each change in the session's queue. They run without any lock.
+    callbacks: VecDeque<StoredFn>,
+    /// Also counts the callbacks that are running.
+    unreported: usize,
     /// Actions that may wait for the disk, left to the worker.
     deferred: Vec<Actions>,
     readers: Vec<Arc<WatchQueue>>,
@@ -62,7 +69,8 @@ impl OpenLog {
             handles: AtomicUsize::new(1),
             inner: Mutex::new(Inner {
                 log,
-                appends: Appends::default(),
+                callbacks: VecDeque::new(),
+                unreported: 0,
                 deferred: Vec::new(),
                 readers: Vec::new(),
                 observers: Vec::new(),
@@ -86,7 +94,7 @@ impl OpenLog {
     pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Appended> {
         let (host, now) = (Member(node), clock::precise());
         let mut inner = self.inner.lock();
-        if inner.appends.unreported > 0 {
+        if inner.unreported > 0 {
             drop(inner);
             block_on(async { Ok(self.barrier(node, None).await) })?;
             inner = self.inner.lock();
@@ -125,8 +133,7 @@ impl OpenLog {
     /// Like [`OpenLog::append`], but waits neither for the disk nor for credit. `f` runs in this call or on the worker.
     pub fn append_start(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>, f: StoredFn) {
         let inner = self.inner.lock();
-        let is_instant =
-            inner.log.session.home() == Home::Memory && inner.log.has_credit() && inner.appends.unreported == 0;
+        let is_instant = inner.log.session.home() == Home::Memory && inner.log.has_credit() && inner.unreported == 0;
         drop(inner);
         if is_instant && key.is_none() {
             return f(self.append(node, events, None));
@@ -147,14 +154,16 @@ impl OpenLog {
             drop(inner);
             return f(Err(error));
         }
-        inner.appends.push(change, f);
+        inner.log.queue(clock::mono(), change);
+        inner.callbacks.push_back(f);
+        inner.unreported += 1;
         drop(inner);
         self.wake_worker();
     }
 
     /// Awaits the results of the changes that are queued now. Returns false if the deadline passes first.
     pub async fn barrier(&self, node: &Shared, deadline: Option<Clock>) -> bool {
-        if self.inner.lock().appends.unreported == 0 {
+        if self.inner.lock().unreported == 0 {
             return true;
         }
         let (tx, rx) = oneshot::channel();
@@ -164,52 +173,32 @@ impl OpenLog {
 
     /// [`OpenLog::barrier`] before the log closes. It ignores slow peers and the thread's cancel check.
     pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>) -> bool {
-        let mut inner = self.inner.lock();
-        if inner.appends.unreported == 0 {
+        if self.inner.lock().unreported == 0 {
             return true;
         }
-        drop(inner);
         let (tx, rx) = bounded(1);
         self.queue(node, Change::Barrier, Box::new(move |_| _ = tx.try_send(())));
-        inner = self.inner.lock();
-        inner.appends.ignores_credit = true;
-        drop(inner);
+        self.inner.lock().log.hurry_changes();
         self.wake_worker();
         receive(&rx, deadline) != Err(RecvTimeoutError::Timeout)
     }
 
     /// The worker takes over what callers have left to it.
-    pub(super) fn begin_turn(&self, node: &Arc<Shared>, is_last: bool) {
-        let (host, mut keys) = (Member(node), None);
-        loop {
-            let mut inner = self.inner.lock();
-            let Inner { log, appends, deferred, .. } = &mut *inner;
-            appends.has_stopped |= is_last;
-            let (errand, deferred) = (appends.admit(log, keys.as_ref()), std::mem::take(deferred));
-            drop(inner);
-            deferred.into_iter().for_each(|actions| logs::execute(&host, self, actions));
-            match errand {
-                Some(Errand::ReadKeys) => keys = Some(logs::read_keys(self).map_err(|e| Error::new(Code::Io, e.0))),
-                Some(Errand::Purge(f)) => return self.report(logs::purge(&host, self).map(|()| (0, false)), f),
-                None => return,
-            }
-        }
+    pub(super) fn begin_turn(&self, node: &Arc<Shared>) {
+        let deferred = std::mem::take(&mut self.inner.lock().deferred);
+        deferred.into_iter().for_each(|actions| logs::execute(&Member(node), self, actions));
     }
 
-    /// Reports the changes that have a result, or with `is_over` all of them. Returns how soon the rest needs another turn.
-    pub(super) fn end_turn(&self, is_over: bool) -> Option<Duration> {
+    /// Reports the changes that have a result, or with `is_over` all of them.
+    pub(super) fn end_turn(&self, is_over: bool) {
         let mut inner = self.inner.lock();
-        let Inner { log, appends, .. } = &mut *inner;
-        let results = appends.take_results(log, is_over);
-        let next = if appends.can_admit(log) { Some(Duration::ZERO) } else { appends.patience(log) };
+        let results = inner.log.take_results(is_over);
+        let callbacks = Vec::from_iter(inner.callbacks.drain(..results.len()));
         drop(inner);
-        results.into_iter().for_each(|(result, f)| self.report(result, f));
-        next
-    }
-
-    fn report(&self, result: Result<Appended>, f: StoredFn) {
-        f(result);
-        self.inner.lock().appends.unreported -= 1;
+        for (f, result) in callbacks.into_iter().zip(results) {
+            f(result);
+            self.inner.lock().unreported -= 1;
+        }
     }
 
     pub fn wake_worker(&self) {
@@ -259,7 +248,7 @@ impl OpenLog {
             ready.extend(inner.readers.iter().filter(|reader| reader.note_news()).cloned());
         }
         ready.extend(news.written.iter().flat_map(|batch| report_events(&inner.observers, batch)));
-        let wakes_appends = inner.appends.unreported > 0 && (news.has_progressed || news.is_complete);
+        let wakes_appends = inner.unreported > 0 && (news.has_progressed || news.is_complete);
         drop(inner);
         if news.has_progressed {
             self.progressed.notify_all();

@@ -17,6 +17,7 @@
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
+//! | `call_order` | checks that non-blocking appends and purges take effect in call order |
 //! | `readers` | checks that readers get every event or a gap, and that retention is exact |
 //! | `repairs` | checks that damage to one copy of the log costs nothing |
 //! | `order` | checks the total order |
@@ -24,6 +25,7 @@
 
 mod acknowledgements;
 mod authorship;
+mod call_order;
 mod catch_up;
 mod churn;
 mod collections;
@@ -48,6 +50,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
+pub use self::call_order::check as check_call_order;
 pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
 pub use self::catch_up::unreached::check as check_unreached_source;
@@ -183,6 +186,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::ShortLives) && self.plan.has(Fault::PowerCut) {
             check_restarted_writer(self.plan)?;
             self.count("restarted writer");
+        }
+        if self.plan.has(Fault::PowerCut) {
+            check_call_order(self.plan)?;
+            self.count("non-blocking appends");
         }
         if self.plan.has(Fault::Kill) {
             check_last_copy(self.plan)?;

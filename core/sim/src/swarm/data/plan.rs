@@ -246,6 +246,7 @@ impl Mutant {
             Mutant::Journal(Journal::LoadsUncommitted | Journal::CommitsUnsynced) => has(Fault::PowerCut),
             Mutant::Journal(Journal::CoversLostRecords) => has(Fault::BadSector),
             Mutant::Log(Log::KeepsTornBatch) => keeps_all && has(Fault::PowerCut),
+            Mutant::Log(Log::PurgesEarly) => plan.has(Fault::PowerCut),
             Mutant::Log(Log::KeepsFailedBatch) => has(Fault::DiskError),
             Mutant::Log(Log::ServesUncommitted) => {
                 plan.has_large_writes && (has(Fault::DiskError) || has(Fault::FullDisk))

@@ -1,0 +1,158 @@
+//! A log's appends and purges whose callers do not wait for the disk. They take effect in call order, and their results follow in it.
+//!
+//! The worker admits them at the start of a turn. So a steady stream cannot keep it in one turn, and the appends that queue during an
+//! fsync share the next one. Their callers bound the queue.
+//!
+//! ```text
+//! queued ──the log has credit and, where needed, its history──▶ admitted ──the store has answered──▶ result taken
+//! ```
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::log::{LogSession, Ticket};
+use crate::error::{Code, Error, Result};
+use crate::log::idempotency::Key;
+use crate::log::mutants::Mutant;
+use crate::time::{Duration, Instant, Now};
+
+/// How long an idempotent append or a purge waits until the replica has caught up.
+pub const CATCH_UP: Duration = Duration::from_secs(30);
+
+/// The number of the batch's last event, and whether the batch was a duplicate.
+pub type Appended = (u64, bool);
+
+#[derive(Debug)]
+pub enum Change {
+    /// Topics and data.
+    Append(Vec<(String, Vec<u8>)>, Option<Key>),
+    Purge,
+    /// Only waits for the changes before it.
+    Barrier,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Appends {
+    /// Each with the end of its wait for the catch-up.
+    queued: VecDeque<(Change, Instant)>,
+    admitted: VecDeque<Admitted>,
+    /// The log is about to close, so the queue does not wait for slow peers.
+    ignores_credit: bool,
+    /// The node has stopped, so it will not catch up.
+    has_stopped: bool,
+}
+
+#[derive(Debug)]
+enum Admitted {
+    Writing(Ticket),
+    Purging,
+    Done(Result<Appended>),
+}
+
+/// What the worker must do outside the log's lock before it admits more.
+pub(crate) enum Errand {
+    ReadKeys,
+    /// [`LogSession::on_purged`] must follow.
+    Purge,
+}
+
+impl LogSession {
+    /// The change gets exactly one result from [`LogSession::take_results`]. `E_TIMEOUT` means that the replica has not caught up.
+    pub fn queue(&mut self, now: Instant, change: Change) {
+        self.appends.queued.push_back((change, now + CATCH_UP));
+    }
+
+    /// The queued changes no longer wait for slow peers.
+    pub fn hurry_changes(&mut self) {
+        self.appends.ignores_credit = !self.appends.queued.is_empty();
+    }
+
+    /// They no longer wait for anything but the disk.
+    pub(crate) fn stop_changes(&mut self) {
+        self.appends.has_stopped = true;
+    }
+
+    /// When the worker can admit the next change, unless that depends on the disk or on other members.
+    pub(crate) fn next_admission(&self) -> Option<Instant> {
+        let (Appends { queued, admitted, ignores_credit, has_stopped }, log) = (&self.appends, self.log());
+        let is_ready = match queued.front()? {
+            (_, until) if self.lacks_history() => return Some(if *has_stopped { Instant::ZERO } else { *until }),
+            (Change::Append(..), _) => *ignores_credit || *has_stopped || self.has_credit(),
+            (Change::Purge, _) => {
+                admitted.iter().rev().all(|it| self.result_of(it).is_some()) || log.rules.lack(Mutant::PurgesEarly)
+            }
+            (Change::Barrier, _) => true,
+        };
+        is_ready.then_some(Instant::ZERO)
+    }
+
+    /// Admits about one write's worth of batches. `keys`: the result of [`Errand::ReadKeys`] in this turn.
+    pub(crate) fn admit(&mut self, now: Now, keys: Option<&Result<()>>) -> Option<Errand> {
+        while self.next_admission().is_some_and(|at| at <= now.mono) {
+            let is_late = self.lacks_history();
+            if !is_late && keys.is_none() && matches!(self.appends.queued.front()?.0, Change::Append(_, Some(_))) {
+                return Some(Errand::ReadKeys);
+            }
+            let (change, _) = self.appends.queued.pop_front()?;
+            self.appends.ignores_credit &= !self.appends.queued.is_empty();
+            let admitted = match (change, keys) {
+                _ if is_late && self.appends.has_stopped => Admitted::Done(Err(closed())),
+                _ if is_late => Admitted::Done(Err(Error::new(Code::Timeout, "this member has not caught up"))),
+                (Change::Purge, _) => {
+                    self.appends.admitted.push_back(Admitted::Purging);
+                    return Some(Errand::Purge);
+                }
+                (Change::Barrier, _) => Admitted::Done(Ok((0, false))),
+                (Change::Append(_, Some(_)), Some(Err(error))) => Admitted::Done(Err(error.clone())),
+                (Change::Append(events, key), _) => {
+                    let events = Vec::from_iter(events.iter().map(|(topic, data)| (&**topic, &**data)));
+                    self.append_keyed(now, &events, key).map_or_else(|e| Admitted::Done(Err(e)), Admitted::Writing)
+                }
+            };
+            self.appends.admitted.push_back(admitted);
+            if self.log().has_much() {
+                break;
+            }
+        }
+        None
+    }
+
+    pub(crate) fn on_purged(&mut self, result: Result<()>) {
+        if let Some(purge @ Admitted::Purging) = self.appends.admitted.back_mut() {
+            *purge = Admitted::Done(result.map(|()| (0, false)));
+        }
+    }
+
+    /// Removes the first changes that have a result. With `is_over` all have one.
+    pub fn take_results(&mut self, is_over: bool) -> Vec<Result<Appended>> {
+        let mut results = Vec::new();
+        while let Some(first) = self.appends.admitted.front() {
+            let Some(result) = self.result_of(first).or_else(|| is_over.then(|| Err(closed()))) else { break };
+            results.push(result);
+            self.appends.admitted.pop_front();
+        }
+        if is_over {
+            results.extend(self.appends.queued.drain(..).map(|_| Err(closed())));
+        }
+        results
+    }
+
+    fn result_of(&self, admitted: &Admitted) -> Option<Result<Appended>> {
+        match admitted {
+            Admitted::Writing(ticket) => self.appended(ticket).map(|last| Ok((last?, ticket.is_duplicate))),
+            Admitted::Purging => None,
+            Admitted::Done(result) => Some(result.clone()),
+        }
+    }
+
+    /// Whether the first change waits for the catch-up.
+    fn lacks_history(&self) -> bool {
+        let first = self.appends.queued.front().map(|(change, _)| change);
+        matches!(first, Some(Change::Append(_, Some(_)) | Change::Purge)) && !self.log().has_history()
+    }
+}
+
+fn closed() -> Error {
+    Error::new(Code::Canceled, "the log was closed before it confirmed the change, which may still be stored")
+}
