@@ -439,7 +439,9 @@ impl Contacts {
             Stage::Join { run: earlier, .. } => earlier != run,
             Stage::Pull { .. } => false,
         };
-        let Some(i) = self.calls.iter().position(|c| c.addr == from && is_answered(c)) else { return };
+        let Some(i) = self.calls.iter().position(|c| c.addr == from && is_answered(c)) else {
+            return self.on_late_answer(now, from);
+        };
         let call = &mut self.calls[i];
         (call.stage, call.tries, call.again) = (Stage::Join { run, cookie }, 0, now);
         let is_twin = |(at, c): (usize, &Call)| at != i && c.addr == from && !matches!(c.stage, Stage::Pull { .. });

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ack_messages::{self, Frontier};
 use super::enrollment::{Enrollment, Mutant};
+use super::unheard_seed::UnheardSeed;
 use super::unreached::Unreached;
 use super::version_vector::{Dot, VersionVector};
 use crate::id::{NodeName, RunId};
@@ -86,6 +87,8 @@ pub enum Shortfall {
     Lost,
     /// It began empty, and neither it nor its sources have reached a complete replica, while these are down.
     Unreached(Vec<NodeName>),
+    /// It began empty and has found no earlier data, while a seed that it has never reached may be running.
+    SilentSeed,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +110,7 @@ pub struct CatchUp {
     shortfall: Option<Shortfall>,
     has_given_up: bool,
     has_reported: bool,
+    unheard_seed: UnheardSeed,
     /// The backlog belongs in the store, and the store is out of date.
     is_stored: bool,
     is_unsaved: bool,
@@ -161,6 +165,7 @@ impl CatchUp {
 
     /// The same for a fetch after the first catch-up, from a complete replica.
     pub fn on_later_fetch(&mut self, from: &NodeName, backlog: &[u8]) {
+        self.unheard_seed.on_fetched(from);
         if !self.unreached.is_empty() {
             self.unreached.on_fetched(from, true, unreached_in(backlog));
             self.is_unsaved |= self.unreached.is_empty();
@@ -182,7 +187,7 @@ impl CatchUp {
     }
 
     pub(super) fn unasked_source(&self, replicas: &Enrollment) -> Option<RunId> {
-        self.unreached.next_source(replicas)
+        self.unreached.next_source(replicas).or_else(|| self.unheard_seed.next_source(replicas))
     }
 
     /// Takes the backlog of a replica whose data this one copies.
@@ -256,19 +261,22 @@ impl CatchUp {
         self.shortfall.is_none()
     }
 
-    pub fn take_shortfall(&mut self) -> Option<Shortfall> {
-        self.shortfall.take()
+    /// A seed counts as silent only after `join_timeout`, so that shortfall can follow the end of the catch-up.
+    pub fn take_shortfall(&mut self, replicas: &Enrollment) -> Option<Shortfall> {
+        self.shortfall.take().or_else(|| self.unheard_seed.take_warning(replicas).then_some(Shortfall::SilentSeed))
     }
 
     /// The replica is complete, and its store has the data no later than it drops the backlog.
-    pub(super) fn end(&mut self, replicas: &mut Enrollment) {
+    pub(super) fn end(&mut self, replicas: &mut Enrollment, has_data: bool) {
         if !self.has_met_complete {
             replicas.note_unheard();
         }
         let mut unreached = core::mem::take(&mut self.unreached);
         unreached.ask_again();
         let is_unsaved = self.is_stored || self.is_unsaved || !unreached.is_empty();
-        *self = CatchUp { is_unsaved, was_whole: true, unreached, ..CatchUp::default() };
+        let has_found_data = self.was_whole || self.has_reported || self.has_met_complete && has_data;
+        let unheard_seed = if has_found_data { UnheardSeed::default() } else { UnheardSeed::begin(replicas) };
+        *self = CatchUp { is_unsaved, unheard_seed, was_whole: true, unreached, ..CatchUp::default() };
         self.review_unreached(replicas);
     }
 

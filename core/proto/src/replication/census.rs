@@ -83,6 +83,8 @@ pub struct Seeds {
     pub has_any: bool,
     /// A seed neither answers nor refuses connections, so a member may be running there.
     pub has_silent: bool,
+    /// The same, or the first call to a seed is still in progress.
+    pub has_unheard: bool,
     /// The first round of calls, or a `join`, is still in progress.
     pub is_calling: bool,
 }

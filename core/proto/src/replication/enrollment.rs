@@ -92,6 +92,8 @@ mutants! {
     ParksWithoutBacklog,
     /// A copy that has settled while the earlier replicas were down passes for a whole one.
     ForgetsUnreached,
+    /// A copy that settles before a seed has answered neither warns nor fetches later.
+    IgnoresSilentSeed,
     /// Writes that a broadcast and one comparison have missed wait for the next `sync_interval`.
     NeverFollowsUp,
     /// A member that has left with a stored copy is forgotten.

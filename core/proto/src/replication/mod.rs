@@ -6,7 +6,7 @@
 //! | [`version_vector`] | dots and version vectors |
 //! | [`peers`] | the other members that have the data open |
 //! | [`partners`], [`newcomers`], [`follow_ups`] | which peer is asked next |
-//! | [`catch_up`], `unreached` | what a first catch-up still lacks, and which replicas were down |
+//! | [`catch_up`], `unreached`, `unheard_seed` | what a first catch-up still lacks, and which replicas or seeds were away |
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`holdings`], [`holes`] | what each member stores and retains, and which events a replica lacks |
 //! | [`audience`] | the members that may have a restricted write |
@@ -40,5 +40,6 @@ pub mod partners;
 pub mod peers;
 pub mod replica_set;
 pub mod store_names;
+mod unheard_seed;
 mod unreached;
 pub mod version_vector;

@@ -54,7 +54,8 @@ impl Replicated for Replica {
     }
 
     fn on_complete(&mut self) {
-        self.peers.end_catch_up();
+        let has_data = !self.known().common().is_empty();
+        self.peers.end_catch_up(has_data);
         self.save_replica_set();
     }
 

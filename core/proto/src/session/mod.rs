@@ -75,7 +75,8 @@ pub trait Replicated {
     fn last_write(&self) -> u64;
     fn is_complete(&self) -> bool;
     fn on_complete(&mut self) {
-        self.peers_mut().end_catch_up();
+        let has_data = self.has_data();
+        self.peers_mut().end_catch_up(has_data);
     }
     /// The next two are about damaged records, which only logs repair.
     fn is_repair_stalled(&self) -> bool {
@@ -327,7 +328,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         });
         let peers = self.replica.peers_mut();
         actions.forger = peers.take_forger();
-        actions.shortfall = peers.catch_up.take_shortfall();
+        actions.shortfall = peers.catch_up.take_shortfall(&peers.acks.replicas);
         actions.has_unsaved_backlog = peers.catch_up.is_unsaved();
         actions.has_new_state |= peers.acks.replicas.take_state_change() && self.home != Home::Memory;
     }

@@ -47,6 +47,13 @@ impl<R: Replicated + ?Sized> Session<R> {
                 );
                 (text, Severity::Error)
             }
+            Shortfall::SilentSeed => {
+                let text = format!(
+                    "{label} may lack data: it has settled without any earlier replica, and a seed does not answer; start that \
+                     seed, or remove it from the seeds"
+                );
+                (text, Severity::Warning)
+            }
             Shortfall::Unreached(down)
                 if self.parked.is_none() && down.iter().all(|name| self.acks().replicas.is_own(name)) =>
             {

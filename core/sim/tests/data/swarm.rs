@@ -2,7 +2,8 @@
 
 use bruit_sim::swarm::data::{
     Fault, Mutant, Plan, Retention, check_broken_chain, check_call_order, check_damage_in_outage, check_job_order,
-    check_last_copy, check_only_store, check_restarted_writer, check_second_set, check_unreached_source, run,
+    check_last_copy, check_only_store, check_restarted_writer, check_second_set, check_silent_seed,
+    check_unreached_source, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -46,6 +47,11 @@ fn an_outage_of_the_only_store_loses_nothing() {
 #[test]
 fn every_copy_that_has_missed_the_only_store_warns() {
     assert_check_passes(check_unreached_source, crate::seeds(4));
+}
+
+#[test]
+fn newcomers_warn_of_a_paused_seed_and_catch_up_when_it_resumes() {
+    assert_check_passes(check_silent_seed, crate::seeds(8));
 }
 
 #[test]

@@ -175,6 +175,7 @@ impl Engine {
             standing,
             has_any: seeds.others > 0,
             has_silent: seeds.has_silent,
+            has_unheard: seeds.has_unheard,
             is_calling: self.joining.contacts.is_calling() || !self.has_first_view(),
         }
     }

@@ -3,6 +3,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::{Contacts, Seed, Silence, Stage};
@@ -38,6 +39,8 @@ pub struct SeedCount {
     pub reached: usize,
     /// Some unreached seed neither replies nor refuses connections.
     pub has_silent: bool,
+    /// The same, or its first call is still in progress.
+    pub has_unheard: bool,
 }
 
 impl Reach {
@@ -87,6 +90,7 @@ impl Contacts {
             count.others += 1;
             count.reached += usize::from(is_reached);
             count.has_silent |= !is_reached && matches!(seed.silence, Silence::Silent | Silence::Undecided);
+            count.has_unheard |= count.has_silent || !is_reached && seed.silence == Silence::None;
         }
         count
     }
@@ -107,6 +111,17 @@ impl Contacts {
 
     pub fn has_mute_seed(&self) -> bool {
         self.seeds.iter().any(|seed| seed.silence == Silence::Silent)
+    }
+
+    /// A seed has answered a call that had timed out, as a paused process does when it resumes. The next tick calls it again.
+    pub(super) fn on_late_answer(&mut self, now: Instant, from: SocketAddr) {
+        let is_awake = |seed: &Seed| seed.addr == Some(from) && seed.silence == Silence::Silent;
+        if let Some(seed) =
+            self.seeds.iter().position(is_awake).filter(|_| self.calls.iter().all(|call| call.addr != from))
+        {
+            let (_, added) = self.added.get_or_insert((now, Vec::new()));
+            added.extend((!added.contains(&seed)).then_some(seed));
+        }
     }
 
     /// Retries silent seeds and lost members no later than `at`, whatever the backoff.

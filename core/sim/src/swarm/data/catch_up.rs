@@ -4,6 +4,7 @@
 
 pub(super) mod damage;
 pub(super) mod restarts;
+pub(super) mod silent_seed;
 pub(super) mod unreached;
 
 use alloc::format;
@@ -41,7 +42,8 @@ struct Run<'a> {
 }
 
 pub(super) fn check(plan: &Plan) -> Checked {
-    check_newcomers(plan).and_then(|()| check_parking(plan)).and_then(|()| unreached::check(plan))
+    check_newcomers(plan).and_then(|()| check_parking(plan)).and_then(|()| unreached::check(plan))?;
+    silent_seed::check(plan)
 }
 
 /// The source leaves, and is killed at some point after another member has agreed to keep its map.

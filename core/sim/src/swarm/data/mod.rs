@@ -53,6 +53,7 @@ use alloc::vec::Vec;
 pub use self::call_order::check as check_call_order;
 pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
+pub use self::catch_up::silent_seed::check as check_silent_seed;
 pub use self::catch_up::unreached::check as check_unreached_source;
 use self::faults::Round;
 pub use self::founding::{check_broken_chain, check_second_set};

@@ -211,6 +211,7 @@ impl Mutant {
                 | Set::ForgetsBacklog
                 | Set::SendsNoBacklog
                 | Set::ForgetsUnreached
+                | Set::IgnoresSilentSeed
                 | Set::ParksWithoutBacklog,
             ) => plan.has(Fault::Joiner) && plan.has(Fault::Kill),
             Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),
