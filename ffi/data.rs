@@ -20,7 +20,7 @@ use crate::events::{on_event, topic_text, unsupported};
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
 use crate::node::{bruit_node, node_of};
-use crate::teardown::guard_teardown;
+use crate::teardown::Teardown;
 use bruit_core::log::store::Store;
 use bruit_core::runtime::Node;
 
@@ -189,8 +189,7 @@ pub unsafe extern "C" fn bruit_data_open(
 ///         "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_close(data: *mut bruit_data) -> c_int {
-    let token = data.addr();
-    guard_teardown(0, move || close(token).map(|()| 0))
+    Teardown::of(data).run(|call| close(call.handle))
 }
 
 /// Sets a key of a map or agreed collection, adds an element to a set, or appends an event to a log.

@@ -3,13 +3,14 @@
 use std::any::Any;
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::ffi::{c_char, c_int};
+use std::ffi::{CStr, c_char, c_int};
 use std::mem::ManuallyDrop;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{LazyLock, Once};
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_os::descriptors::{self, CDescriptor, RawDescriptor};
+use bruit_os::standby;
 
 use crate::convert::c_string;
 use crate::thread_sanitizer::Sanitizer;
@@ -121,14 +122,14 @@ pub unsafe extern "C" fn bruit_err_descs(count: *mut usize) -> *const bruit_err_
 ///         the middle.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_error() -> *const c_char {
-    with_last(|last| last.text.as_ptr().cast())
+    FIXED_TEXT.get().map_or_else(|| with_last(|last| last.text.as_ptr().cast()), CStr::as_ptr)
 }
 
 /// Returns the errno of the last failed call on this thread, such as EADDRINUSE or EACCES, or 0 if it had none.
 /// On Windows it is a GetLastError() code, such as WSAEADDRINUSE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_errno() -> c_int {
-    with_last(|last| last.errno.get())
+    if FIXED_TEXT.get().is_some() { 0 } else { with_last(|last| last.errno.get()) }
 }
 
 /// Runs the body of a call. An error becomes its code and this thread's last error; a panic becomes `E_PANIC`.
@@ -199,6 +200,17 @@ impl Last {
     }
 }
 
+/// Ends with its thread. `exit` also destroys it, and must not call the allocator in a signal handler.
+struct Freed(Option<Last>);
+
+impl Drop for Freed {
+    fn drop(&mut self) {
+        if (PLACE.get() != Place::Outside || standby::is_main_thread()) && standby::may_be_in_signal_handler() {
+            std::mem::forget(self.0.take());
+        }
+    }
+}
+
 /// Truncates an overlong message in the middle, because its end says what was expected.
 fn shortened(text: &str) -> Cow<'_, str> {
     if text.len() < TEXT_SIZE {
@@ -225,19 +237,26 @@ pub enum Place {
 }
 
 thread_local! {
-    static LAST: Last = Last::new();
+    static LAST: Freed = Freed(Some(Last::new()));
     /// Takes over once `LAST` is destroyed, as it is in exit handlers. It is never freed.
     static LATE: ManuallyDrop<Last> = ManuallyDrop::new(Last::new());
+    /// Overrides both, for an error that must not allocate.
+    static FIXED_TEXT: Cell<Option<&'static CStr>> = const { Cell::new(None) };
     static PLACE: Cell<Place> = const { Cell::new(Place::Outside) };
     static PANICKED_AT: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 pub fn remember(error: &Error) {
+    FIXED_TEXT.set(None);
     with_last(|last| last.keep(error));
 }
 
+pub fn remember_text(text: &'static CStr) {
+    FIXED_TEXT.set(Some(text));
+}
+
 fn with_last<T>(f: impl Fn(&Last) -> T) -> T {
-    LAST.try_with(&f).unwrap_or_else(|_| LATE.with(|late| f(late)))
+    LAST.try_with(|last| last.0.as_ref().map(&f)).ok().flatten().unwrap_or_else(|| LATE.with(|late| f(late)))
 }
 
 /// Marks, until it is dropped, whose code this thread runs. The panic hook reads the mark.

@@ -12,6 +12,7 @@ use crate::convert::{Out, c_string, count, function, invalid, wait};
 use crate::error::{Running, guard, guard_fd};
 use crate::members::{Shown, bruit_member};
 use crate::node::{Handle, bruit_node, handle_of, node_of};
+use crate::teardown::Teardown;
 
 /// A new member joined and is alive. With membership = partial: the member became a neighbour of this node.
 pub const BRUIT_EVENT_JOIN: u32 = 1;
@@ -189,7 +190,7 @@ pub unsafe extern "C" fn bruit_node_on_event(
 /// \return BRUIT_OK, or BRUIT_E_NOT_FOUND if the subscription does not exist or has already ended.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_unsubscribe(node: *mut bruit_node, subscription: u64) -> c_int {
-    crate::node::tear_down(node, 0, move |node| node_of(node)?.unsubscribe(subscription))
+    Teardown { subscription, ..Teardown::of(node) }.run(|call| node_of(call.pointer())?.unsubscribe(call.subscription))
 }
 
 /// Returns a file descriptor for poll(), epoll or an event loop, in dispatch mode "manual". It is readable while

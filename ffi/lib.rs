@@ -7,6 +7,7 @@
 #![allow(non_camel_case_types, reason = "C names")]
 #![allow(clippy::missing_safety_doc, reason = "each function's comment states its contract for C callers")]
 
+mod allocator;
 mod convert;
 mod filled;
 mod handle;

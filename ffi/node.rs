@@ -16,7 +16,7 @@ use crate::error::{BRUIT_E_FORKED, BRUIT_E_HANDLE, BRUIT_E_STATE, BRUIT_OK, guar
 use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
 use crate::own_threads::OwnThreads;
-use crate::teardown::guard_teardown;
+use crate::teardown::Teardown;
 
 /// bruit_node_state(): created but not started.
 pub const BRUIT_NODE_NEW: c_int = 0;
@@ -166,7 +166,7 @@ pub extern "C" fn bruit_node_is_paused(node: *const bruit_node) -> c_int {
 ///         - BRUIT_E_STATE: the node is not running.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
-    tear_down(node, timeout_ms, move |node| node_of(node)?.leave(wait(timeout_ms)?))
+    Teardown { timeout_ms, ..Teardown::of(node) }.run(|call| node_of(call.pointer())?.leave(wait(call.timeout_ms)?))
 }
 
 /// Stops the node abruptly, which other members detect as a failure; to avoid that, call bruit_node_leave() first.
@@ -183,8 +183,8 @@ pub extern "C" fn bruit_node_leave(node: *mut bruit_node, timeout_ms: c_int) -> 
 ///           "data_dir" failed. bruit_last_error() names the file.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c_int {
-    tear_down(node, timeout_ms, move |node| {
-        let (handle, wait) = (handle_of(node)?, wait(timeout_ms)?);
+    Teardown { timeout_ms, ..Teardown::of(node) }.run(|call| {
+        let (handle, wait) = (handle_of(call.pointer())?, wait(call.timeout_ms)?);
         handle.node.stop(wait)?;
         match wait {
             Wait::Now => Ok(()),
@@ -203,11 +203,11 @@ pub extern "C" fn bruit_node_stop(node: *mut bruit_node, timeout_ms: c_int) -> c
 ///         - BRUIT_E_IO: as for bruit_node_stop(). The node is freed.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
-    tear_down(node, 0, |node| {
-        let handle = handle_of(node)?;
+    Teardown::of(node).run(|call| {
+        let handle = handle_of(call.pointer())?;
         let flushed = crate::error::unless_refused(handle.node.free())?;
         handle.own_threads.wait(None)?;
-        NODES.remove(node.addr())?;
+        NODES.remove(call.handle)?;
         flushed
     })
 }
@@ -221,9 +221,9 @@ pub extern "C" fn bruit_node_free(node: *mut bruit_node) -> c_int {
 /// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_release(node: *mut bruit_node) -> c_int {
-    tear_down(node, 0, |node| {
-        handle_of(node)?;
-        NODES.remove(node.addr())?.node.release();
+    Teardown::of(node).run(|call| {
+        handle_of(call.pointer())?;
+        NODES.remove(call.handle)?.node.release();
         Ok(())
     })
 }
@@ -491,16 +491,6 @@ pub fn handle_of(node: *const bruit_node) -> Result<Arc<Handle>> {
         return Err(Error::new(Code::Forked, text));
     }
     Ok(handle)
-}
-
-/// [`guard_teardown`] for a call on a node.
-pub fn tear_down(
-    node: *const bruit_node,
-    timeout_ms: c_int,
-    call: impl FnOnce(*const bruit_node) -> Result<()> + Send + 'static,
-) -> c_int {
-    let token = node.addr();
-    guard_teardown(timeout_ms, move || call(std::ptr::without_provenance(token)).map(|()| 0))
 }
 
 pub fn node_of(node: *const bruit_node) -> Result<Node> {

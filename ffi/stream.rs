@@ -292,11 +292,10 @@ pub extern "C" fn bruit_stream_shutdown(stream: *mut bruit_stream) -> c_int {
 /// \return BRUIT_OK or BRUIT_E_HANDLE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_stream_close(stream: *mut bruit_stream) -> c_int {
-    let token = stream.addr();
-    crate::teardown::guard_teardown(0, move || {
+    crate::teardown::Teardown::of(stream).run(|call| {
         // A thread that waits in the stream has its own reference.
-        STREAMS.remove(token)?.close();
-        Ok(0)
+        STREAMS.remove(call.handle)?.close();
+        Ok(())
     })
 }
 

@@ -1,50 +1,99 @@
 //! Keeps exit handlers and static destructors from hanging.
 //!
 //! `exit` runs them on its caller's thread. If that is a signal handler that has interrupted bruit, or a custom store or compressor,
-//! the thread may hold locks that it never releases. Calls that tear something down then run on another thread, which is abandoned
-//! if it does not finish.
+//! the thread may hold locks that it never releases, including the allocator's. Calls that tear something down then run on another
+//! thread, which is abandoned if it does not finish. The caller does not allocate.
 
-use std::ffi::c_int;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::ffi::{CStr, c_int};
+use std::mem::replace;
+use std::time::{Duration, Instant};
 
-use bruit_core::error::{Code, Error, Result};
-use bruit_os::event_count::EventCount;
-use bruit_os::spawn;
+use bruit_core::error::Result;
+use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::standby;
 
-use crate::error::{Place, Running, guard};
+use crate::error::{BRUIT_E_DEADLOCK, Place, Running, caught, guard, remember_text};
 
 /// How long such a call may take beyond its own timeout. Chosen: `bruit_node_free` waits up to 4 s for peers and the log callback.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Like [`guard`], for a call that an exit handler is likely to make.
-pub fn guard_teardown(timeout_ms: c_int, body: impl FnOnce() -> Result<c_int> + Send + 'static) -> c_int {
-    let stuck = || {
-        let text = "the call cannot finish, because this thread is in a signal handler that has interrupted bruit, or in a store or \
-                    compressor; tear down from the main loop instead";
-        Err(Error::new(Code::Deadlock, text))
-    };
-    match Running::place() {
-        Place::Outside | Place::Callback => guard(body),
-        Place::Stuck => guard(stuck),
-        Place::Inside | Place::Plugin => {
-            let result = on_other_thread(PATIENCE + Duration::from_millis(timeout_ms.try_into().unwrap_or(0)), body);
-            if result.is_none() {
-                Running::give_up();
-            }
-            guard(|| result.unwrap_or_else(stuck))
+const STUCK: &CStr =
+    c"the call cannot finish, because this thread is in a signal handler that has interrupted bruit, or in a store or \
+                       compressor; tear down from the main loop instead";
+
+/// The calls that run on other threads. Further ones count as stuck. The number is chosen.
+static SLOTS: Mutex<[Slot; 64]> = Mutex::new([const { Slot::Free }; 64]);
+static FINISHED: Condvar = Condvar::new();
+
+/// A call that an exit handler is likely to make.
+#[derive(Clone, Copy, Default)]
+pub struct Teardown {
+    pub handle: usize,
+    pub timeout_ms: c_int,
+    pub subscription: u64,
+}
+
+type Body = fn(Teardown) -> Result<()>;
+
+enum Slot {
+    Free,
+    Awaited(Teardown, Body),
+    Done(Result<()>),
+    Abandoned(Teardown, Body),
+}
+
+impl Teardown {
+    pub fn of<T>(handle: *const T) -> Teardown {
+        Teardown { handle: handle.addr(), ..Teardown::default() }
+    }
+
+    pub fn pointer<T>(self) -> *const T {
+        std::ptr::without_provenance(self.handle)
+    }
+
+    /// Like [`guard`].
+    pub fn run(self, body: Body) -> c_int {
+        let result = match Running::place() {
+            Place::Outside | Place::Callback => return guard(|| body(self).map(|()| 0)),
+            Place::Inside | Place::Plugin => self.run_on_other_thread(body),
+            Place::Stuck => None,
+        };
+        let Some(result) = result else {
+            Running::give_up();
+            remember_text(STUCK);
+            return BRUIT_E_DEADLOCK;
+        };
+        guard(|| result.map(|()| 0))
+    }
+
+    fn run_on_other_thread(self, body: Body) -> Option<Result<()>> {
+        let deadline = Instant::now() + PATIENCE + Duration::from_millis(self.timeout_ms.try_into().unwrap_or(0));
+        let mut slots = SLOTS.lock_until(deadline)?;
+        let index = slots.iter().position(|slot| matches!(slot, Slot::Free))?;
+        slots[index] = Slot::Awaited(self, body);
+        drop(slots);
+        let is_started = standby::spawn((run_slot, index), deadline);
+        let mut slots = SLOTS.lock();
+        while is_started
+            && matches!(slots[index], Slot::Awaited(..))
+            && !FINISHED.wait_until(&mut slots, deadline).timed_out()
+        {}
+        match replace(&mut slots[index], Slot::Free) {
+            Slot::Done(result) => return Some(result),
+            _ if is_started => slots[index] = Slot::Abandoned(self, body),
+            _ => {}
         }
+        None
     }
 }
 
-fn on_other_thread(timeout: Duration, body: impl FnOnce() -> Result<c_int> + Send + 'static) -> Option<Result<c_int>> {
-    let shared = Arc::new((OnceLock::new(), EventCount::default()));
-    let theirs = shared.clone();
-    let run = move || {
-        let _ = theirs.0.set(crate::error::caught(body));
-        theirs.1.advance();
-    };
-    spawn::spawn("bruit-exit", run).ok()?;
-    shared.1.wait(Some(timeout), || shared.0.get().is_some());
-    shared.0.get().cloned()
+/// The allocator may block, so nothing is allocated or freed under the lock.
+fn run_slot(index: usize) {
+    let (Slot::Awaited(call, body) | Slot::Abandoned(call, body)) = SLOTS.lock()[index] else { return };
+    let result = caught(|| body(call));
+    let mut slots = SLOTS.lock();
+    if matches!(replace(&mut slots[index], Slot::Free), Slot::Awaited(..)) {
+        slots[index] = Slot::Done(result);
+        FINISHED.notify_all();
+    }
 }

@@ -289,6 +289,15 @@ fn callbacks_have_their_stack_in_a_program_with_large_thread_local_data() {
 }
 
 #[test]
+#[cfg(target_env = "gnu")]
+fn exit_in_a_signal_handler_that_has_interrupted_malloc_ends_and_saves_what_is_unlocked() {
+    let program = c::compile("interrupted", &["tests/c/programs/interrupted.c"], c::Link::Shared, &["-std=c11"]);
+    let directory = c::out().join("interrupted-data");
+    let _ = std::fs::remove_dir_all(&directory);
+    silent(run(program, &[directory.to_str().unwrap()]));
+}
+
+#[test]
 fn the_static_library_links_and_works() {
     let program = c::compile_suite("suite-static", c::Link::Static, &[]);
     if !lacks("readelf", "that the static library is really used is not looked at") {

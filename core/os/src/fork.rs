@@ -1,5 +1,7 @@
 //! Fork safety: in a child, every call on an inherited node returns `E_FORKED`, and the parent's sockets are closed.
 
+use std::iter::successors;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::*};
 
 use crate::sys::fork::this_process;
@@ -26,6 +28,35 @@ impl Born {
     pub fn elsewhere(&self) -> bool {
         let process = self.0.load(Acquire);
         process != 0 && process != this_process()
+    }
+}
+
+/// A global value. A forked child gets its own, because it may have inherited its parent's locked.
+pub struct PerProcess<T>(OnceLock<Box<Generation<T>>>);
+
+struct Generation<T> {
+    born: Born,
+    value: T,
+    of_child: PerProcess<T>,
+}
+
+impl<T: Default> PerProcess<T> {
+    pub const fn new() -> PerProcess<T> {
+        PerProcess(OnceLock::new())
+    }
+
+    /// It neither locks nor allocates.
+    pub fn find(&self) -> Option<&T> {
+        successors(self.0.get(), |it| it.of_child.0.get()).find(|it| !it.born.elsewhere()).map(|it| &it.value)
+    }
+
+    pub fn find_or_create(&self) -> &T {
+        let generation = self.0.get_or_init(|| {
+            let born = Born::default();
+            born.here();
+            Box::new(Generation { born, value: T::default(), of_child: PerProcess::new() })
+        });
+        if generation.born.elsewhere() { generation.of_child.find_or_create() } else { &generation.value }
     }
 }
 

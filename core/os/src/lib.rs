@@ -15,6 +15,8 @@
 //! | `tasks` | the wakers of async tasks |
 //! | `signal` | a readiness descriptor for the application's own poll loop |
 //! | `spawn` | starting and identifying threads |
+//! | `standby` | starting a thread from a signal handler |
+//! | `progress` | telling a slow disk from a stuck flush |
 //! | `thread_exit` | surviving a `pthread_exit` in code that bruit calls |
 //! | `fork` | fork detection, and cleanup in the child |
 //! | `process` | proof that another process has exited |
@@ -53,10 +55,12 @@ pub mod job;
 pub mod lock;
 pub mod poll;
 pub mod private;
+pub mod progress;
 pub mod random;
 pub mod signal;
 pub mod socket;
 pub mod spawn;
+pub mod standby;
 pub mod symbols;
 #[allow(unsafe_code)]
 mod sys;

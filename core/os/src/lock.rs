@@ -7,7 +7,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering::*};
 use std::sync::{self, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A mutex without poisoning. A panic is handled where it is caught.
 #[derive(Debug, Default)]
@@ -30,6 +30,16 @@ impl<T> Mutex<T> {
             Ok(guard) => Some(MutexGuard(Some(guard))),
             Err(sync::TryLockError::Poisoned(poisoned)) => Some(MutexGuard(Some(poisoned.into_inner()))),
             Err(sync::TryLockError::WouldBlock) => None,
+        }
+    }
+
+    /// Polls the lock. For a signal handler, whose own thread may hold it.
+    pub fn lock_until(&self, deadline: Instant) -> Option<MutexGuard<'_, T>> {
+        loop {
+            match self.try_lock() {
+                None if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(1)),
+                guard => return guard,
+            }
         }
     }
 }

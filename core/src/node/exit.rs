@@ -1,8 +1,8 @@
 //! Saves a node's writes when the program ends without `leave`: by calling `exit`, by returning from `main`, or by stopping
 //! or dropping the node.
 
-use std::iter::successors;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant as Clock};
 
 use super::Shared;
@@ -10,9 +10,9 @@ use super::replicas::Member;
 use crate::delivery::logging::level;
 use crate::types::NodeState;
 use bruit_os::event_count::EventCount;
-use bruit_os::fork::Born;
+use bruit_os::fork::PerProcess;
 use bruit_os::lock::Mutex;
-use bruit_os::{process_exit, spawn};
+use bruit_os::{heap, process_exit, progress, spawn, standby};
 use bruit_proto::engine::Engine;
 use bruit_proto::executor::exiting::{self, Unconfirmed};
 use bruit_proto::executor::{self, Host, SessionLock};
@@ -22,33 +22,38 @@ use bruit_proto::session::{Home, Replicated, Session};
 const FOR_PEERS: Duration = Duration::from_secs(2);
 const IN_ALL: Duration = Duration::from_secs(15);
 
-/// Nothing signals that a join has failed, so a flush checks this often.
-const JOIN_POLL: Duration = Duration::from_millis(20);
+/// After an `exit` in a signal handler, a flush that waits this long for neither the disk nor other members is stuck. Chosen.
+const STALL_MAX: Duration = Duration::from_secs(1);
+
+/// Nothing signals a failed join or a stall, so the exit checks this often.
+const POLL: Duration = Duration::from_millis(20);
 
 /// How long `stop` waits for other members, and at least for the log sink after a loss. Chosen: several round trips.
 const AT_STOP: Duration = Duration::from_millis(200);
 
-static REGISTRY: OnceLock<Box<Registry>> = OnceLock::new();
+static REGISTRY: PerProcess<Registry> = PerProcess::new();
 
 /// The nodes that one process has started, until their stop is complete.
 #[derive(Default)]
 struct Registry {
-    born: Born,
     nodes: Mutex<Vec<Weak<Shared>>>,
-    /// A forked child gets its own registry, because it may have inherited this one locked.
-    of_child: OnceLock<Box<Registry>>,
+    /// The threads that the exit waits for.
+    flushes: AtomicUsize,
+    finished: EventCount,
+    /// A flush has found its node's data unlocked, and may wait for other members.
+    awaits_peers: AtomicBool,
 }
 
 impl Shared {
     pub(super) fn register_for_exit(self: &Arc<Self>) {
-        let mut nodes = Registry::find_or_create().nodes.lock();
+        let mut nodes = REGISTRY.find_or_create().nodes.lock();
         nodes.retain(|node| node.strong_count() > 0);
         nodes.push(Arc::downgrade(self));
-        process_exit::set_hook(flush_all);
+        process_exit::set_hook(at_exit);
     }
 
     pub(super) fn unregister_for_exit(&self) {
-        if let Some(registry) = Registry::find() {
+        if let Some(registry) = REGISTRY.find() {
             registry.nodes.lock().retain(|node| !std::ptr::eq(node.as_ptr(), self));
         }
     }
@@ -84,7 +89,7 @@ impl Shared {
         }
     }
 
-    fn flush_at_exit(self: &Arc<Self>) {
+    fn flush_at_exit(self: &Arc<Self>, awaits_peers: &AtomicBool) {
         let for_peers = match self.state() {
             NodeState::Running | NodeState::Leaving => FOR_PEERS,
             NodeState::Left => Duration::ZERO,
@@ -95,6 +100,8 @@ impl Shared {
         self.delivery.callbacks.close();
         self.services.replicas.logs.await_appends(self, None, |home| home != Home::Application);
         await_join(&Member(self));
+        executor::all(&Member(self)).iter().for_each(|one| one.session(|_| ()));
+        Member(self).peek(|_| awaits_peers.store(true, SeqCst));
         exiting::flush(&Member(self), for_peers);
     }
 }
@@ -106,53 +113,68 @@ fn await_join(member: &Member<'_>) {
     let is_at_stake = |session: &mut Session<dyn Replicated>| session.home() == Home::Memory && session.has_written();
     if executor::all(member).iter().any(|open| open.session(is_at_stake)) {
         let is_joining = |engine: &mut Engine| engine.is_staying() && engine.live() == 1 && !engine.has_first_view();
-        while !member.wait(JOIN_POLL, || member.peek(is_joining) != Some(true)) && Clock::now() < until {}
+        while !member.wait(POLL, || member.peek(is_joining) != Some(true)) && Clock::now() < until {
+            progress::during(|| ());
+        }
     }
+}
+
+/// The hook at `exit`, which may have been called in a callback, or in a signal handler whose thread holds one of bruit's locks or the
+/// allocator's. So other threads flush, and this one only waits for them.
+fn at_exit() {
+    let is_in_handler = standby::may_be_in_signal_handler();
+    let Some(registry) = REGISTRY.find().filter(|_| !is_in_handler || standby::is_held()) else { return };
+    if is_in_handler {
+        heap::stop_freeing();
+    }
+    let until = Clock::now() + IN_ALL;
+    registry.flushes.fetch_add(1, SeqCst);
+    if !standby::spawn((start_flushes, is_in_handler.into()), until) {
+        return;
+    }
+    // Counted in polls, so that a pause of the whole process is no stall.
+    let (mut disk, mut stalled) = (progress::Observer::default(), Duration::ZERO);
+    while !registry.finished.wait(Some(POLL), || registry.flushes.load(SeqCst) == 0) && Clock::now() < until {
+        stalled = if disk.has_seen_any() { Duration::ZERO } else { stalled + POLL };
+        if is_in_handler && stalled >= STALL_MAX + FOR_PEERS * registry.awaits_peers.load(SeqCst).into() {
+            return;
+        }
+    }
+}
+
+fn start_flushes(is_in_handler: usize) {
+    let registry = REGISTRY.find_or_create();
+    let nodes = registry.nodes.lock().clone();
+    for node in nodes.iter().filter_map(Weak::upgrade) {
+        // Dropping the last reference would run the application's destructors, whose data may be gone by now.
+        let node = &*Box::leak(Box::new(node));
+        if is_in_handler != 0 && node.state() != NodeState::Stopped {
+            // One that the exiting thread has locked must not keep the others from being stored.
+            registry.start(move || {
+                node.delivery.callbacks.close();
+                executor::all(&Member(node))
+                    .into_iter()
+                    .for_each(|one| registry.start(move || exiting::store_at_once(&Member(node), &one)))
+            });
+        }
+        registry.start(move || node.flush_at_exit(&registry.awaits_peers));
+    }
+    registry.finish();
 }
 
 impl Registry {
-    fn find() -> Option<&'static Registry> {
-        successors(REGISTRY.get(), |it| it.of_child.get()).find(|it| !it.born.elsewhere()).map(|it| &**it)
+    /// Without a thread, the exit is like a crash.
+    fn start(&'static self, flush: impl FnOnce() + Send + 'static) {
+        self.flushes.fetch_add(1, SeqCst);
+        let run = move || {
+            flush();
+            self.finish();
+        };
+        spawn::spawn("bruit-exit", run).map_or_else(|_| self.finish(), drop);
     }
 
-    fn find_or_create() -> &'static Registry {
-        let mut slot = &REGISTRY;
-        loop {
-            let registry = slot.get_or_init(|| {
-                let new = Box::<Registry>::default();
-                new.born.here();
-                new
-            });
-            if !registry.born.elsewhere() {
-                return registry;
-            }
-            slot = &registry.of_child;
-        }
+    fn finish(&self) {
+        self.flushes.fetch_sub(1, SeqCst);
+        self.finished.advance();
     }
-}
-
-/// The flushes run on other threads, because `exit` may have been called in a callback, or in a signal handler with a lock held.
-fn flush_all() {
-    let Some(registry) = Registry::find() else { return };
-    let until = Clock::now() + IN_ALL;
-    let nodes = loop {
-        match registry.nodes.try_lock() {
-            Some(nodes) => break nodes.clone(),
-            None if Clock::now() < until => std::thread::yield_now(),
-            None => return,
-        }
-    };
-    let (progress, pending) = (Arc::new(EventCount::default()), Arc::new(()));
-    for node in nodes.iter().filter_map(Weak::upgrade) {
-        // Dropping the last reference would run the application's destructors, whose data may be gone by now.
-        let node = std::mem::ManuallyDrop::new(node);
-        let (progress, pending) = (progress.clone(), pending.clone());
-        // Without a thread, the exit is like a crash.
-        let _ = spawn::spawn("bruit-exit", move || {
-            node.flush_at_exit();
-            drop(pending);
-            progress.advance();
-        });
-    }
-    progress.wait(Some(until.saturating_duration_since(Clock::now())), || Arc::strong_count(&pending) == 1);
 }

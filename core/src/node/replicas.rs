@@ -35,6 +35,7 @@ use crate::stats::RuntimeCounters;
 use crate::types::NodeState;
 use bruit_os::event_count::EventCount;
 use bruit_os::lock::Mutex;
+use bruit_os::standby::Standby;
 use bruit_os::{clock, spawn};
 use bruit_proto::Config;
 use bruit_proto::config::open_list::{self, Opened};
@@ -71,6 +72,8 @@ pub(crate) struct Replicas {
     /// Advances when sessions have worked, when one is removed, and when the node's state changes.
     progress: EventCount,
     has_reaper: AtomicBool,
+    /// Held from the first opening until the stop.
+    standby: Mutex<Option<Standby>>,
 }
 
 /// A node as the executor sees it.
@@ -193,6 +196,7 @@ impl Replicas {
     pub fn stop(&self, node: &Arc<Shared>) {
         self.collections.stop(node);
         self.logs.stop();
+        self.standby.lock().take();
     }
 
     /// Waits for the last flushes. Returns whether they have ended by the deadline.
@@ -354,7 +358,12 @@ pub(crate) fn check_running(node: &Shared) -> Result<()> {
 fn check_opening(node: &Arc<Shared>, what: &str, name: &str) -> Result<()> {
     node.check()?;
     check_name(what, name)?;
-    check_running(node).inspect(|()| node.mark_process())
+    let mut standby = node.services.replicas.standby.lock();
+    check_running(node)?;
+    standby.get_or_insert_with(Standby::hold);
+    drop(standby);
+    node.mark_process();
+    Ok(())
 }
 
 fn opening<'a>(node: &Shared, name: &'a str, config: &'a Config, options: Option<&'a Config>) -> Result<Opening<'a>> {

@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use bruit_os::anchor::Anchor;
 use bruit_os::file::{FileExt, StoredFile, id_at, id_of};
 use bruit_os::file_lock::{FileLock, LockError};
-use bruit_os::{durable, private, spawn};
+use bruit_os::{durable, private, progress, spawn};
 use bruit_proto::log::store::{StoreError, Stored};
 use bruit_proto::storage::files::{File, Files};
 
@@ -47,7 +47,7 @@ impl Lock {
 
     fn change<T>(&self, what: &str, path: &Path, change: impl FnOnce() -> io::Result<T>) -> Stored<T> {
         match &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
-            Some(_) => change().map_err(|e| failed(what, path, &e)),
+            Some(_) => progress::during(change).map_err(|e| failed(what, path, &e)),
             None => Err(StoreError(format!("cannot {what} {}: the store is closed", path.display()))),
         }
     }
@@ -200,7 +200,8 @@ impl File for OpenFile {
     }
 
     fn sync(&self) -> Stored<()> {
-        self.file()?.sync_data().map_err(|e| failed("sync", &self.path, &e))
+        let file = self.file()?;
+        progress::during(|| file.sync_data()).map_err(|e| failed("sync", &self.path, &e))
     }
 
     fn has_name(&self, name: &str) -> bool {

@@ -30,6 +30,11 @@ pub fn unix_address(path: &str) -> io::Result<SocketAddr> {
 
 pub fn reserve_descriptors() {}
 
+pub fn is_main_thread() -> bool {
+    // SAFETY: no arguments, and it cannot fail.
+    unsafe { libc::pthread_main_np() == 1 }
+}
+
 pub fn stack_overhead() -> usize {
     0
 }

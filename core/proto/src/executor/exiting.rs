@@ -20,13 +20,26 @@ pub fn flush<H: Host>(host: &H, timeout: Duration) {
     // The application's own store may be gone already.
     open.retain(|open| open.session(|session| session.home() != Home::Application));
     leave_groups(host, &open, until);
-    logs_of::<H>(&open).for_each(|log| logs::tidy(host, &**log));
-    // A flush reports its own failure.
-    let store =
-        |is_last| host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, is_last));
-    store(false);
+    all(host).iter().for_each(|one| store(host, one));
     await_copies(host, &open, until.since(host.now().mono));
-    store(true);
+    host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, true));
+}
+
+/// Stores the changes of a collection, or the positions of a log's readers. It reports its own failure.
+fn store<H: Host>(host: &H, open: &OpenAt<H>) {
+    match open {
+        Open::Collection(collection) => _ = collections::flush(host, &**collection, false),
+        Open::Log(log) if log.session(|it| it.phase() == Phase::Ended || it.home() == Home::Application) => {}
+        Open::Log(log) => logs::tidy(host, &**log),
+    }
+}
+
+/// [`store`] for an exit whose thread may hold the engine's lock, so that held writes cannot wait for their writer id.
+pub fn store_at_once<H: Host>(host: &H, open: &OpenAt<H>) {
+    if let Open::Collection(collection) = open {
+        collection.lock(|session| session.replica.choose_id());
+    }
+    store(host, open);
 }
 
 /// In-memory writes that end with this node.

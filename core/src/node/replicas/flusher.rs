@@ -8,6 +8,7 @@ use super::Member;
 use crate::files::data_dir::Ownership;
 use crate::node::Shared;
 use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::standby::Standby;
 use bruit_os::{clock, spawn};
 use bruit_proto::error::{Error, Result};
 use bruit_proto::executor::collections;
@@ -43,8 +44,8 @@ impl Flusher {
             changed: Condvar::new(),
             thread: Mutex::new(None),
         });
-        let (own, node) = (flusher.clone(), Arc::downgrade(node));
-        let thread = spawn::spawn("bruit-disk", move || own.run(&node, ownership));
+        let (own, node, standby) = (flusher.clone(), Arc::downgrade(node), Standby::hold());
+        let thread = spawn::spawn("bruit-disk", move || own.run(&node, ownership, standby));
         *flusher.thread.lock() = Some(thread.map_err(|e| Error::io("cannot start a thread", &e))?);
         Ok(flusher)
     }
@@ -91,7 +92,7 @@ impl Flusher {
         thread.is_none_or(spawn::join)
     }
 
-    fn run(&self, node: &Weak<Shared>, ownership: Arc<Ownership>) {
+    fn run(&self, node: &Weak<Shared>, ownership: Arc<Ownership>, standby: Standby) {
         let last = loop {
             match self.await_turn() {
                 Some(last) => break last,
@@ -99,7 +100,7 @@ impl Flusher {
             }
         };
         flush_all(&last, true);
-        drop((last, ownership));
+        drop((last, ownership, standby));
         let mut state = self.state.lock();
         state.has_ended = true;
         let stopped_again = state.last.take();

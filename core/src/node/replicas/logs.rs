@@ -11,6 +11,7 @@ use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
 use bruit_os::lock::Mutex;
+use bruit_os::standby::Standby;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::{self, CollectionId};
 use bruit_proto::engine::Engine;
@@ -95,7 +96,7 @@ impl Logs {
             return Ok(worker.clone());
         }
         // A node stops when its last handle is dropped, and then the thread ends.
-        let (own, mut held) = (node.clone(), Some(node.services.data_dir.share()?));
+        let (own, mut held) = (node.clone(), Some((node.services.data_dir.share()?, Standby::hold())));
         let worker = LogWorker::start(move |worker, arrived, is_last| {
             let (host, mut open) = (Member(&own), own.services.replicas.logs.all());
             open.retain(|log| Arc::ptr_eq(&log.worker, worker));

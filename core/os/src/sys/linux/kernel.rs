@@ -78,6 +78,11 @@ pub fn reserve_descriptors() {
     }
 }
 
+pub fn is_main_thread() -> bool {
+    // SAFETY: no arguments, and neither call can fail.
+    unsafe { libc::syscall(libc::SYS_gettid) == libc::getpid() as libc::c_long }
+}
+
 /// The size of the program's thread-local storage, which glibc takes out of each thread's stack.
 #[cfg(target_env = "gnu")]
 pub fn stack_overhead() -> usize {

@@ -6,7 +6,9 @@ use std::os::unix::thread::JoinHandleExt;
 use std::thread::JoinHandle;
 
 use super::signals::Signals;
-pub use crate::sys::kernel::stack_overhead;
+pub use crate::sys::kernel::{is_main_thread, stack_overhead};
+
+pub const HAS_SIGNALS: bool = true;
 
 thread_local!(static IS_OURS: Cell<bool> = const { Cell::new(false) });
 
@@ -27,6 +29,21 @@ pub fn unblock_signals_if_ours() {
     if IS_OURS.replace(false) {
         Signals::unblock_all();
     }
+}
+
+/// Whether a signal that has a handler is blocked, as it is while that handler runs. A handler with `SA_NODEFER` may be running at any
+/// time, unless it is a crash reporter's. It is async-signal-safe.
+pub fn may_be_in_signal_handler() -> bool {
+    // SAFETY: sets and actions are plain numbers. The calls only write them, and fail for a signal that does not exist.
+    let is_handling = |signal| unsafe {
+        let (mut mask, mut action): (libc::sigset_t, libc::sigaction) = std::mem::zeroed();
+        libc::sigaction(signal, std::ptr::null(), &mut action) == 0
+            && ![libc::SIG_DFL, libc::SIG_IGN].contains(&action.sa_sigaction)
+            && libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), &mut mask) == 0
+            && (libc::sigismember(&mask, signal) == 1
+                || action.sa_flags & libc::SA_NODEFER != 0 && !FAULTS.contains(&signal))
+    };
+    !IS_OURS.get() && (1..=64).any(is_handling)
 }
 
 pub fn join(thread: JoinHandle<()>) -> bool {

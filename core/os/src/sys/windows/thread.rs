@@ -13,6 +13,8 @@ use windows_sys::Win32::System::Threading::{GetCurrentThreadId, GetThreadId, Wai
 /// How long a thread whose function has returned may take to exit. Not derived.
 const EXIT_MS: u32 = 250;
 
+pub const HAS_SIGNALS: bool = false;
+
 /// Pins this DLL first. A thread may outlive its node, so `FreeLibrary` must not unmap its code.
 pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
     static IS_PINNED: AtomicBool = AtomicBool::new(false);
@@ -25,6 +27,14 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
 }
 
 pub fn mark_as_ours() {}
+
+pub fn is_main_thread() -> bool {
+    false
+}
+
+pub fn may_be_in_signal_handler() -> bool {
+    false
+}
 
 pub fn stack_overhead() -> usize {
     0

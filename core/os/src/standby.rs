@@ -1,0 +1,108 @@
+//! A thread that spawns threads for callers that must not allocate.
+//!
+//! Daemons call `exit` in signal handlers. If the signal has interrupted `malloc`, the next allocation on that thread blocks forever, and
+//! creating a thread allocates. So an idle thread stands by while the process has data to save at its exit.
+
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use crate::fork::PerProcess;
+use crate::lock::{Condvar, Mutex};
+use crate::spawn;
+use crate::sys::thread::HAS_SIGNALS;
+pub use crate::sys::thread::{is_main_thread, may_be_in_signal_handler};
+
+static SHARED: PerProcess<Shared> = PerProcess::new();
+
+/// Keeps the thread alive. Dropping the last one joins it.
+pub struct Standby(&'static Shared);
+
+/// A thread's function and its argument. A boxed closure would allocate.
+pub type Task = (fn(usize), usize);
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    holders: usize,
+    /// `None` without holders, or if it could not be started.
+    thread: Option<JoinHandle<()>>,
+    task: Option<Task>,
+}
+
+/// Whether anything holds a [`Standby`], or may do so.
+pub fn is_held() -> bool {
+    SHARED.find().is_some_and(|shared| shared.state.try_lock().is_none_or(|state| state.holders > 0))
+}
+
+/// Runs the task on a new thread, unless that cannot be arranged by the deadline. The caller allocates only if no thread stands by.
+pub fn spawn(task: Task, deadline: Instant) -> bool {
+    let Some(shared) = SHARED.find() else { return start(task) };
+    let Some(mut state) = shared.state.lock_until(deadline) else { return false };
+    while state.task.is_some() {
+        if shared.changed.wait_until(&mut state, deadline).timed_out() {
+            return false;
+        }
+    }
+    if state.thread.is_none() {
+        drop(state);
+        return start(task);
+    }
+    // The task may stop the last holder, and the exit's next call needs the thread again.
+    state.holders += usize::from(may_be_in_signal_handler());
+    state.task = Some(task);
+    shared.changed.notify_all();
+    true
+}
+
+fn start((run, argument): Task) -> bool {
+    spawn::spawn("bruit-exit", move || run(argument)).is_ok()
+}
+
+impl Standby {
+    pub fn hold() -> Standby {
+        let shared = SHARED.find_or_create();
+        let mut state = shared.state.lock();
+        state.holders += 1;
+        if HAS_SIGNALS && state.thread.is_none() {
+            state.thread = spawn::spawn("bruit-standby", || shared.serve()).ok();
+        }
+        Standby(shared)
+    }
+}
+
+impl Drop for Standby {
+    fn drop(&mut self) {
+        if SHARED.find().is_none_or(|own| !std::ptr::eq(own, self.0)) {
+            return;
+        }
+        let mut state = self.0.state.lock();
+        state.holders -= 1;
+        let thread = if state.holders == 0 { state.thread.take() } else { None };
+        drop(state);
+        self.0.changed.notify_all();
+        thread.map(spawn::join);
+    }
+}
+
+impl Shared {
+    fn serve(&self) {
+        let mut state = self.state.lock();
+        loop {
+            if let Some(task) = state.task.take() {
+                drop(state);
+                self.changed.notify_all();
+                start(task);
+                state = self.state.lock();
+            } else if state.thread.as_ref().is_some_and(spawn::is_current) {
+                self.changed.wait(&mut state);
+            } else {
+                return;
+            }
+        }
+    }
+}
