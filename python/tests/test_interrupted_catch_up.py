@@ -206,14 +206,13 @@ def test_an_empty_copy_warns_of_a_replica_that_is_down(node, kind, tmp_path, cap
     until(lambda: "may lack data" in caplog.text, LIMIT)
 
 
-@pytest.mark.slow
 HOLDER = """
     import sys, time
     import bruit
 
     node = bruit.Node("holder", bind="127.0.0.1:0").start()
     data = getattr(node, sys.argv[1])("data")
-    data.append("", b"v") if sys.argv[1] == "log" else data.put("k", b"v")
+    data.append(b"v") if sys.argv[1] == "log" else data.put("k", b"v")
     print("at", node.address)
     time.sleep(3600)
 """
@@ -234,6 +233,7 @@ def test_newcomers_warn_of_a_paused_seed_and_fetch_when_it_resumes(script, kind,
         until(lambda: settled_size(data) == 1, LIMIT)
 
 
+@pytest.mark.slow
 def test_later_openings_and_copies_of_an_empty_copy_warn_too(script, source, keeper, kind, tmp_path):
     options = {"data_dir": str(tmp_path / "source"), "seeds": [keeper.address]}
     with alone("source", data_dir=options["data_dir"]) as writer:
