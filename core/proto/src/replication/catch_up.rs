@@ -40,7 +40,7 @@ const WRITERS_MAX: usize = 64 << 10;
 const RETRIES: u32 = 4;
 
 /// What a replica lacks, as it is sent and stored. An empty part follows if a disk has lost some of it.
-/// If it is [empty](Backlog::is_empty), its sources are those of [`Unreached`].
+/// If it is [empty](Backlog::is_empty), its sources are those of [`Unreached`]. In a page, one without sources marks an [`UnheardSeed`].
 #[derive(Debug, Serialize, Deserialize)]
 struct Backlog {
     sources: Vec<String>,
@@ -61,6 +61,10 @@ impl Backlog {
 fn unreached_in(backlog: &[u8]) -> Vec<NodeName> {
     let backlog = ack_messages::read(backlog).ok().flatten().filter(Backlog::is_empty);
     backlog.iter().flat_map(Backlog::names).collect()
+}
+
+fn is_only_doubt(backlog: &[u8]) -> bool {
+    ack_messages::read::<Backlog>(backlog).ok().flatten().is_some_and(|it| it.is_empty() && it.sources.is_empty())
 }
 
 /// Whether a disk has lost some of this backlog.
@@ -121,6 +125,9 @@ impl CatchUp {
     pub(super) fn resume(&mut self, stored: &[u8], is_resumed: bool) {
         self.inherit(stored);
         (self.was_whole, self.is_unsaved) = (is_resumed && !self.is_stored, self.has_lost);
+        if self.was_whole {
+            self.unheard_seed.on_origin();
+        }
     }
 
     /// The store has had these writes, and has lost some. Call it before the replica set is resumed.
@@ -136,6 +143,7 @@ impl CatchUp {
 
     /// Call it before a page is applied. `known`: what this replica has.
     pub fn on_page(&mut self, Page { from, offered, has_more, backlog }: Page<'_>, known: &VersionVector) {
+        let backlog = if is_only_doubt(backlog) { &[] } else { backlog };
         self.inherit(backlog);
         let Some(offered) = offered else { return };
         // A retry replaces its first attempt.
@@ -160,12 +168,18 @@ impl CatchUp {
             self.expected.join(&offered);
         }
         self.has_met_complete |= is_complete;
+        if is_complete && backlog.is_empty() {
+            self.unheard_seed.on_origin();
+        }
         self.is_unmeasured &= !is_complete && !self.sources.contains(from);
     }
 
     /// The same for a fetch after the first catch-up, from a complete replica.
     pub fn on_later_fetch(&mut self, from: &NodeName, backlog: &[u8]) {
         self.unheard_seed.on_fetched(from);
+        if backlog.is_empty() {
+            self.unheard_seed.on_origin();
+        }
         if !self.unreached.is_empty() {
             self.unreached.on_fetched(from, true, unreached_in(backlog));
             self.is_unsaved |= self.unreached.is_empty();
@@ -267,23 +281,23 @@ impl CatchUp {
     }
 
     /// The replica is complete, and its store has the data no later than it drops the backlog.
-    pub(super) fn end(&mut self, replicas: &mut Enrollment, has_data: bool) {
+    pub(super) fn end(&mut self, replicas: &mut Enrollment) {
         if !self.has_met_complete {
             replicas.note_unheard();
         }
         let mut unreached = core::mem::take(&mut self.unreached);
         unreached.ask_again();
         let is_unsaved = self.is_stored || self.is_unsaved || !unreached.is_empty();
-        let has_found_data = self.was_whole || self.has_reported || self.has_met_complete && has_data;
-        let unheard_seed = if has_found_data { UnheardSeed::default() } else { UnheardSeed::begin(replicas) };
+        let mut unheard_seed = core::mem::take(&mut self.unheard_seed);
+        unheard_seed.on_settled(replicas, self.has_reported);
         *self = CatchUp { is_unsaved, unheard_seed, was_whole: true, unreached, ..CatchUp::default() };
         self.review_unreached(replicas);
     }
 
-    /// The backlog for a page. Empty if `known` covers it and no replica is unreached.
+    /// The backlog for a page. Empty if `known` covers it, and no replica or seed is unreached.
     pub fn to_send(&self, known: &VersionVector) -> Vec<u8> {
         let backlog = self.backlog(known, SENT_WRITERS_MAX);
-        let is_done = backlog.is_empty() && backlog.sources.is_empty();
+        let is_done = backlog.is_empty() && backlog.sources.is_empty() && !self.unheard_seed.is_in_doubt();
         if is_done { Vec::new() } else { self.append(Vec::new(), &backlog) }
     }
 

@@ -126,8 +126,8 @@ impl Peers {
         self.catch_up.may_complete(&self.acks.replicas, known)
     }
 
-    pub fn end_catch_up(&mut self, has_data: bool) {
-        self.catch_up.end(&mut self.acks.replicas, has_data);
+    pub fn end_catch_up(&mut self) {
+        self.catch_up.end(&mut self.acks.replicas);
     }
 
     /// A live replica to fetch from, because this copy has not reached the earlier replicas.

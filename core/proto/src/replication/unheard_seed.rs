@@ -1,7 +1,8 @@
-//! A new copy that has settled without earlier data, while one of its seeds had not answered.
+//! A new copy that has found no earlier replica, while one of its seeds has not answered.
 //!
 //! Newcomers do not wait for every seed, because one may be gone for good. But that seed may be paused, or lead to the only replicas.
 //! So the copy warns once the seed counts as silent, and fetches from the next replicas that appear instead of waiting for anti-entropy.
+//! Its pages carry the doubt, so that other newcomers do not take it for an earlier replica.
 
 use super::enrollment::{Enrollment, Mutant};
 use crate::id::{NodeName, RunId};
@@ -12,6 +13,9 @@ const SOURCES: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct UnheardSeed {
+    is_unheard: bool,
+    /// It has started with stored data, or has fetched from a complete replica without this doubt.
+    has_origin: bool,
     may_warn: bool,
     /// The replicas that were live when it settled, or that it has fetched from since.
     known: SortedSet<NodeName>,
@@ -19,20 +23,35 @@ pub(super) struct UnheardSeed {
 }
 
 impl UnheardSeed {
-    pub fn begin(replicas: &Enrollment) -> UnheardSeed {
-        if !replicas.census().is_some_and(|census| census.seeds.has_unheard)
-            || replicas.rules.lack(Mutant::IgnoresSilentSeed)
-        {
-            return UnheardSeed::default();
-        }
-        let known = replicas.live().map(|peer| peer.name.clone()).collect();
-        UnheardSeed { may_warn: true, known, sources_left: SOURCES }
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_unheard && !self.has_origin
     }
 
+    pub fn on_origin(&mut self) {
+        (self.has_origin, self.may_warn, self.sources_left) = (true, false, 0);
+    }
+
+    pub fn on_fetched(&mut self, from: &NodeName) {
+        if self.sources_left > 0 && self.known.insert(from.clone()) {
+            self.sources_left -= 1;
+        }
+    }
+
+    /// `has_warned`: the application knows already that data may be missing.
+    pub fn on_settled(&mut self, replicas: &Enrollment, has_warned: bool) {
+        self.observe(replicas);
+        if self.is_in_doubt() {
+            self.known = replicas.live().map(|peer| peer.name.clone()).collect();
+            (self.may_warn, self.sources_left) = (!has_warned, SOURCES);
+        }
+    }
+
+    /// Call it after each input.
     pub fn take_warning(&mut self, replicas: &Enrollment) -> bool {
-        let Some(seeds) = replicas.census().map(|census| census.seeds).filter(|_| self.may_warn) else { return false };
-        self.may_warn = seeds.has_unheard && !seeds.has_silent;
-        seeds.has_silent
+        self.observe(replicas);
+        let is_due = self.may_warn && replicas.census().is_some_and(|census| census.seeds.has_silent);
+        self.may_warn &= self.is_unheard && !is_due;
+        is_due
     }
 
     pub fn next_source(&self, replicas: &Enrollment) -> Option<RunId> {
@@ -40,9 +59,8 @@ impl UnheardSeed {
         replicas.live().take_while(|_| self.sources_left > 0).find(|peer| is_new(&peer.name)).map(|peer| peer.run)
     }
 
-    pub fn on_fetched(&mut self, from: &NodeName) {
-        if self.sources_left > 0 && self.known.insert(from.clone()) {
-            self.sources_left -= 1;
-        }
+    fn observe(&mut self, replicas: &Enrollment) {
+        self.is_unheard = replicas.census().is_some_and(|census| census.seeds.has_unheard)
+            && !replicas.rules.lack(Mutant::IgnoresSilentSeed);
     }
 }

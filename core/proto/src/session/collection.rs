@@ -54,8 +54,7 @@ impl Replicated for Replica {
     }
 
     fn on_complete(&mut self) {
-        let has_data = !self.known().common().is_empty();
-        self.peers.end_catch_up(has_data);
+        self.peers.end_catch_up();
         self.save_replica_set();
     }
 

@@ -75,8 +75,7 @@ pub trait Replicated {
     fn last_write(&self) -> u64;
     fn is_complete(&self) -> bool;
     fn on_complete(&mut self) {
-        let has_data = self.has_data();
-        self.peers_mut().end_catch_up(has_data);
+        self.peers_mut().end_catch_up();
     }
     /// The next two are about damaged records, which only logs repair.
     fn is_repair_stalled(&self) -> bool {

@@ -51,7 +51,7 @@ fn every_copy_that_has_missed_the_only_store_warns() {
 
 #[test]
 fn newcomers_warn_of_a_paused_seed_and_catch_up_when_it_resumes() {
-    assert_check_passes(check_silent_seed, crate::seeds(8));
+    assert_check_passes(check_silent_seed, crate::seeds(32));
 }
 
 #[test]

@@ -24,18 +24,23 @@ pub fn check(plan: &Plan) -> Checked {
     let (is_log, is_paused) = (rng.chance(1, 2), rng.chance(3, 4));
     let mut world = World::new(plan.seed);
     let id = start(&mut world, plan, is_log).map_err(|error| error.text)?;
-    if is_log {
-        world.append(HOLDER, id, &[&[("", b"v")]]);
-    } else {
-        world.use_replica(HOLDER, id, |map, now| map.put(now, b"k", b"v", None));
-    }
+    let write = |world: &mut World, i: NodeIndex| match is_log {
+        true => drop(world.append(i, id, &[&[("", b"v")]])),
+        false => drop(world.use_replica(i, id, |map, now| map.put(now, &[i as u8], b"v", None))),
+    };
+    write(&mut world, HOLDER);
     world.run_for(Duration::from_secs(5));
     if is_paused {
         world.pause(HOLDER);
     }
-    for _ in NEWCOMERS {
+    let mut items = 1;
+    for i in NEWCOMERS {
         start(&mut world, plan, is_log).map_err(|error| error.text)?;
-        world.run_for(Duration::from_millis(1 << rng.below(12)));
+        if rng.chance(1, 2) {
+            write(&mut world, i);
+            items += 1;
+        }
+        world.run_for(Duration::from_millis(1 << rng.below(14)));
     }
     world.run_for(Duration::from_secs(12));
     for i in NEWCOMERS {
@@ -48,7 +53,8 @@ pub fn check(plan: &Plan) -> Checked {
         world.resume(HOLDER);
     }
     world.run_for(Duration::from_secs(5));
-    match NEWCOMERS.into_iter().find(|&i| world.session(i, id).is_none_or(|session| !session.replica.has_data())) {
+    let size = |i| world.event_log(i, id).map(|log| log.events()).or_else(|| Some(world.replica(i, id)?.len() as u64));
+    match NEWCOMERS.into_iter().find(|&i| size(i) != Some(items)) {
         Some(i) => Err(format!(
             "n{i} lacks the data of a seed that has resumed (log: {is_log}, live members: {})",
             world.live(i)
