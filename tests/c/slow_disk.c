@@ -201,10 +201,52 @@ void test_slow_disk(void) {
 }
 
 /* Whatever follows a non-blocking append finds its event stored. */
+/* A purge that waits for a silent seed must not take the appends behind it down with it. */
+static void end_before_catch_up(int exits) {
+    static struct call calls[2];
+    char directory[TEST_PATH_MAX], seed[32];
+    struct sockaddr_in at = {.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
+    socklen_t len = sizeof at;
+    int status, udp = socket(AF_INET, SOCK_DGRAM, 0), tcp = -1;
+    do {
+        close(tcp);
+        tcp = socket(AF_INET, SOCK_STREAM, 0), at.sin_port = 0;
+        CHECK(bind(tcp, (void *)&at, len) == 0 && getsockname(tcp, (void *)&at, &len) == 0 && listen(tcp, 64) == 0);
+    } while (bind(udp, (void *)&at, len) != 0);
+    snprintf(seed, sizeof seed, "127.0.0.1:%d", ntohs(at.sin_port));
+    test_directory(directory);
+    pid_t child = fork();
+    if (child == 0) {
+        bruit_write write = order(0);
+        bruit_config *config = test_config("loop", "manual");
+        OK(bruit_config_set(config, "data_dir", directory));
+        OK(bruit_config_add_seed(config, seed));
+        OK(bruit_node_new(config, &node));
+        OK(bruit_config_free(config));
+        OK(bruit_node_start(node));
+        OK(bruit_data_open(node, BRUIT_DATA_LOG, "orders", NULL, &orders));
+        OK(bruit_data_purge_async(orders, on_done, &calls[0], NULL));
+        OK(bruit_data_write_async(orders, &write, 1, 0, -1, on_done, &calls[1], NULL));
+        if (exits)
+            exit(0);
+        OK(bruit_node_free(node));
+        _exit(calls[0].status != BRUIT_E_TIMEOUT || calls[1].status != BRUIT_OK);
+    }
+    CHECK(waitpid(child, &status, 0) == child && status == 0);
+    OK(bruit_node_start(node = stored_in(directory)));
+    OK(bruit_data_open(node, BRUIT_DATA_LOG, "orders", NULL, &orders));
+    EQ(stored_events(orders), 1);
+    OK(bruit_data_close(orders));
+    OK(bruit_node_free(node));
+    close(udp), close(tcp);
+}
+
 void test_queued_appends(void) {
     enum { PUT, WAIT, CLOSE, LEAVE, STOP, FREE, RELEASE, EXIT, ENDINGS };
     static struct call calls[BURST];
     char directory[TEST_PATH_MAX];
+    end_before_catch_up(0);
+    end_before_catch_up(1);
     test_directory(directory);
     for (int ending = 0; ending < ENDINGS; ending++) {
         int status;

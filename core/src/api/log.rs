@@ -22,6 +22,7 @@ use crate::delivery::watch::WatchQueue;
 use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
+use bruit_os::clock;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::error::{Code, Error, Result};
@@ -135,7 +136,7 @@ impl Handle {
         }
         self.caller().stop_all();
         self.node.delivery.callbacks.remove_watches(self.id().0);
-        self.log.await_appends(&self.node, None);
+        self.log.await_appends(&self.node, None, clock::mono() + CATCH_UP);
         self.node.services.replicas.logs.close(&self.node, &self.log)
     }
 }

@@ -22,6 +22,9 @@ use bruit_proto::session::{Home, Replicated, Session};
 const FOR_PEERS: Duration = Duration::from_secs(2);
 const IN_ALL: Duration = Duration::from_secs(15);
 
+/// How long queued idempotent appends and purges may wait for their log's catch-up. Chosen: it leaves time for a join and for peers.
+const FOR_CATCH_UP: Duration = Duration::from_secs(3);
+
 /// After an `exit` in a signal handler, a flush that waits this long for neither the disk nor other members is stuck. Chosen.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
@@ -77,7 +80,7 @@ impl Shared {
         if self.is_forked() || self.state() != NodeState::Running || self.delivery.callbacks.inside() {
             return;
         }
-        self.services.replicas.logs.await_appends(self, deadline, |_| true);
+        self.services.replicas.logs.await_appends(self, deadline, FOR_CATCH_UP, |_| true);
         let unconfirmed = flush(&Member(self));
         for writes in &unconfirmed {
             let is_single = !writes.has_met_others && self.config.lock().seeds.is_empty();
@@ -89,7 +92,7 @@ impl Shared {
         }
     }
 
-    fn flush_at_exit(self: &Arc<Self>, awaits_peers: &AtomicBool) {
+    fn flush_at_exit(self: &Arc<Self>, catch_up: Duration, awaits_peers: &AtomicBool) {
         let for_peers = match self.state() {
             NodeState::Running | NodeState::Leaving => FOR_PEERS,
             NodeState::Left => Duration::ZERO,
@@ -98,7 +101,7 @@ impl Shared {
             NodeState::New | NodeState::Failed => return,
         };
         self.delivery.callbacks.close();
-        self.services.replicas.logs.await_appends(self, None, |home| home != Home::Application);
+        self.services.replicas.logs.await_appends(self, None, catch_up, |home| home != Home::Application);
         await_join(&Member(self));
         executor::all(&Member(self)).iter().for_each(|one| one.session(|_| ()));
         Member(self).peek(|_| awaits_peers.store(true, SeqCst));
@@ -145,6 +148,7 @@ fn at_exit() {
 fn start_flushes(is_in_handler: usize) {
     let registry = REGISTRY.find_or_create();
     let nodes = registry.nodes.lock().clone();
+    let catch_up = if is_in_handler == 0 { FOR_CATCH_UP } else { STALL_MAX * 3 / 4 };
     for node in nodes.iter().filter_map(Weak::upgrade) {
         // Dropping the last reference would run the application's destructors, whose data may be gone by now.
         let node = &*Box::leak(Box::new(node));
@@ -157,7 +161,7 @@ fn start_flushes(is_in_handler: usize) {
                     .for_each(|one| registry.start(move || exiting::store_at_once(&Member(node), &one)))
             });
         }
-        registry.start(move || node.flush_at_exit(&registry.awaits_peers));
+        registry.start(move || node.flush_at_exit(catch_up, &registry.awaits_peers));
     }
     registry.finish();
 }

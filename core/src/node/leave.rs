@@ -10,6 +10,7 @@ use crate::delivery::inbox::Item;
 use crate::delivery::receive::receive;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::session::appends::CATCH_UP;
 use bruit_proto::time::Duration;
 
 /// How long `leave(Wait::Now)` tries to notify peers.
@@ -31,7 +32,7 @@ impl Shared {
             Wait::Forever => FOREVER,
         };
         let (began, for_disk) = (Instant::now(), if wait == Wait::Now { DRAIN_TIME } else { timeout - timeout / 10 });
-        let is_stored = self.services.replicas.logs.await_appends(self, Some(began + for_disk), |_| true);
+        let is_stored = self.services.replicas.logs.await_appends(self, Some(began + for_disk), CATCH_UP, |_| true);
         let timeout =
             timeout.saturating_sub(Duration::from_millis(began.elapsed().as_millis() as u64)).max(timeout / 10);
         // Sends the unsent writes. The other half of the timeout is for their acknowledgement.

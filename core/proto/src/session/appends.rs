@@ -63,8 +63,9 @@ impl LogSession {
         self.appends.queued.push_back((change, now + CATCH_UP));
     }
 
-    /// The queued changes no longer wait for slow peers.
-    pub fn hurry_changes(&mut self) {
+    /// The queued changes no longer wait for slow peers, nor beyond `until` for the catch-up.
+    pub fn hurry_changes(&mut self, until: Instant) {
+        self.appends.queued.iter_mut().for_each(|(_, at)| *at = until.min(*at));
         self.appends.ignores_credit = !self.appends.queued.is_empty();
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
-use std::time::Instant as Clock;
+use std::time::{Duration, Instant as Clock};
 
 use super::collections::has_new_members;
 use super::log_worker::LogWorker;
@@ -10,6 +10,7 @@ use super::{Member, OpenLog, check_opening, check_running, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
+use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_os::standby::Standby;
 use bruit_proto::config::Config;
@@ -126,9 +127,18 @@ impl Logs {
     }
 
     /// Waits until the logs whose home is `wanted` have stored their queued appends. Returns false if the deadline passes first.
-    pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>, wanted: fn(Home) -> bool) -> bool {
+    /// They get `catch_up`, or half of the time that is left, to catch up.
+    pub fn await_appends(
+        &self,
+        node: &Shared,
+        deadline: Option<Clock>,
+        catch_up: Duration,
+        wanted: fn(Home) -> bool,
+    ) -> bool {
+        let half = deadline.map_or(catch_up, |at| at.saturating_duration_since(Clock::now()) / 2);
+        let catch_up_by = clock::mono() + catch_up.min(half);
         let is_wanted = |log: &&Arc<OpenLog>| wanted(log.session(|session| session.home()));
-        self.all().iter().filter(is_wanted).all(|log| log.await_appends(node, deadline))
+        self.all().iter().filter(is_wanted).all(|log| log.await_appends(node, deadline, catch_up_by))
     }
 
     pub(super) fn unlist(&self, node: &Shared, log: &OpenLog) {

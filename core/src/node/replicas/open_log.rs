@@ -28,6 +28,7 @@ use bruit_proto::log::replica::Log;
 use bruit_proto::session::appends::{Appended, Change};
 use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Actions, Home, Replicated, Session};
+use bruit_proto::time::Instant;
 
 /// `E_TIMEOUT` means that the replica has not caught up.
 pub type StoredFn = Box<dyn FnOnce(Result<Appended>) + Send>;
@@ -171,14 +172,15 @@ impl OpenLog {
         rx.receive(deadline).await != Err(RecvTimeoutError::Timeout)
     }
 
-    /// [`OpenLog::barrier`] before the log closes. It ignores slow peers and the thread's cancel check.
-    pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>) -> bool {
+    /// [`OpenLog::barrier`] before the log closes. It ignores slow peers and the thread's cancel check. A change that still lacks the
+    /// log's history at `catch_up_by` fails, so that those behind it are stored.
+    pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>, catch_up_by: Instant) -> bool {
         if self.inner.lock().unreported == 0 {
             return true;
         }
         let (tx, rx) = bounded(1);
         self.queue(node, Change::Barrier, Box::new(move |_| _ = tx.try_send(())));
-        self.inner.lock().log.hurry_changes();
+        self.inner.lock().log.hurry_changes(catch_up_by);
         self.wake_worker();
         receive(&rx, deadline) != Err(RecvTimeoutError::Timeout)
     }
