@@ -1,4 +1,4 @@
-//! The system's allocator, except that it [stops freeing](bruit_os::heap::stop_freeing) at an exit in a signal handler.
+//! The system's allocator, except that it [stops freeing](bruit_os::heap::Leaking) at an exit in a signal handler.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 

@@ -200,13 +200,17 @@ impl Last {
     }
 }
 
-/// Ends with its thread. `exit` also destroys it, and must not call the allocator in a signal handler.
+/// Ends with its thread. `exit` also destroys it, before any exit handler runs, and must not call the allocator in a signal handler.
 struct Freed(Option<Last>);
 
 impl Drop for Freed {
     fn drop(&mut self) {
+        if matches!(PLACE.get(), Place::Inside | Place::Plugin) {
+            standby::note_interruption();
+        }
         if (PLACE.get() != Place::Outside || standby::is_main_thread()) && standby::may_be_in_signal_handler() {
             std::mem::forget(self.0.take());
+            PLACE.set(if PLACE.get() == Place::Outside { Place::Exiting } else { PLACE.get() });
         }
     }
 }
@@ -232,7 +236,9 @@ pub enum Place {
     Callback,
     /// A store or a compressor of the application, which runs while bruit holds locks.
     Plugin,
-    /// `Inside` or `Plugin`, after a teardown from there has failed to finish.
+    /// `Outside`, in an `exit` that a signal handler seems to have called on the main thread.
+    Exiting,
+    /// `Inside`, `Plugin` or `Exiting`, after a teardown from there has failed to finish.
     Stuck,
 }
 
@@ -249,6 +255,11 @@ thread_local! {
 pub fn remember(error: &Error) {
     FIXED_TEXT.set(None);
     with_last(|last| last.keep(error));
+}
+
+/// Lets this thread notice the beginning of its `exit`.
+pub fn watch_exit() {
+    let _ = LAST.try_with(|_| ());
 }
 
 pub fn remember_text(text: &'static CStr) {
@@ -322,7 +333,7 @@ fn quiet_panics() {
 fn panic_is_ours() -> bool {
     match PLACE.try_with(Cell::get).unwrap_or(Place::Outside) {
         Place::Inside => true,
-        Place::Callback | Place::Plugin | Place::Stuck => false,
+        Place::Callback | Place::Plugin | Place::Exiting | Place::Stuck => false,
         Place::Outside => std::thread::current().name().is_some_and(|name| name.starts_with("bruit-")),
     }
 }

@@ -1,14 +1,15 @@
 //! Keeps exit handlers and static destructors from hanging.
 //!
-//! `exit` runs them on its caller's thread. If that is a signal handler that has interrupted bruit, or a custom store or compressor,
-//! the thread may hold locks that it never releases, including the allocator's. Calls that tear something down then run on another
-//! thread, which is abandoned if it does not finish. The caller does not allocate.
+//! `exit` runs them on its caller's thread. In a signal handler, a custom store or a compressor, that thread may hold locks that it
+//! never releases: bruit's, or the allocator's. Calls that tear something down then run on another thread, which is abandoned if it
+//! does not finish. The caller does not allocate.
 
 use std::ffi::{CStr, c_int};
 use std::mem::replace;
 use std::time::{Duration, Instant};
 
 use bruit_core::error::Result;
+use bruit_os::heap::Leaking;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::standby;
 
@@ -18,8 +19,8 @@ use crate::error::{BRUIT_E_DEADLOCK, Place, Running, caught, guard, remember_tex
 const PATIENCE: Duration = Duration::from_secs(5);
 
 const STUCK: &CStr =
-    c"the call cannot finish, because this thread is in a signal handler that has interrupted bruit, or in a store or \
-                       compressor; tear down from the main loop instead";
+    c"the call cannot finish, because this thread is in a signal handler, a store or a compressor, and holds a \
+                       lock; tear down from the main loop instead";
 
 /// The calls that run on other threads. Further ones count as stuck. The number is chosen.
 static SLOTS: Mutex<[Slot; 64]> = Mutex::new([const { Slot::Free }; 64]);
@@ -55,7 +56,8 @@ impl Teardown {
     pub fn run(self, body: Body) -> c_int {
         let result = match Running::place() {
             Place::Outside | Place::Callback => return guard(|| body(self).map(|()| 0)),
-            Place::Inside | Place::Plugin => self.run_on_other_thread(body),
+            Place::Exiting if !standby::is_held() => return guard(|| body(self).map(|()| 0)),
+            Place::Exiting | Place::Inside | Place::Plugin => self.run_on_other_thread(body),
             Place::Stuck => None,
         };
         let Some(result) = result else {
@@ -68,6 +70,7 @@ impl Teardown {
 
     fn run_on_other_thread(self, body: Body) -> Option<Result<()>> {
         let deadline = Instant::now() + PATIENCE + Duration::from_millis(self.timeout_ms.try_into().unwrap_or(0));
+        let _leaking = standby::may_be_in_signal_handler().then(Leaking::begin);
         let mut slots = SLOTS.lock_until(deadline)?;
         let index = slots.iter().position(|slot| matches!(slot, Slot::Free))?;
         slots[index] = Slot::Awaited(self, body);

@@ -3,16 +3,19 @@
 //! Daemons call `exit` in signal handlers. If the signal has interrupted `malloc`, the next allocation on that thread blocks forever, and
 //! creating a thread allocates. So an idle thread stands by while the process has data to save at its exit.
 
+use std::cell::Cell;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crate::fork::PerProcess;
 use crate::lock::{Condvar, Mutex};
 use crate::spawn;
-use crate::sys::thread::HAS_SIGNALS;
-pub use crate::sys::thread::{is_main_thread, may_be_in_signal_handler};
+pub use crate::sys::thread::is_main_thread;
+use crate::sys::thread::{HAS_SIGNALS, blocks_handled_signal};
 
 static SHARED: PerProcess<Shared> = PerProcess::new();
+
+thread_local!(static IS_INTERRUPTED: Cell<bool> = const { Cell::new(false) });
 
 /// Keeps the thread alive. Dropping the last one joins it.
 pub struct Standby(&'static Shared);
@@ -32,6 +35,16 @@ struct State {
     /// `None` without holders, or if it could not be started.
     thread: Option<JoinHandle<()>>,
     task: Option<Task>,
+}
+
+/// A guess, which misses a handler with `SA_NODEFER` unless [`note_interruption`] was called.
+pub fn may_be_in_signal_handler() -> bool {
+    IS_INTERRUPTED.get() || blocks_handled_signal()
+}
+
+/// This thread is exiting in the middle of bruit's code, and keeps whatever locks it holds.
+pub fn note_interruption() {
+    IS_INTERRUPTED.set(true);
 }
 
 /// Whether anything holds a [`Standby`], or may do so.

@@ -127,9 +127,7 @@ fn await_join(member: &Member<'_>) {
 fn at_exit() {
     let is_in_handler = standby::may_be_in_signal_handler();
     let Some(registry) = REGISTRY.find().filter(|_| !is_in_handler || standby::is_held()) else { return };
-    if is_in_handler {
-        heap::stop_freeing();
-    }
+    std::mem::forget(is_in_handler.then(heap::Leaking::begin));
     let until = Clock::now() + IN_ALL;
     registry.flushes.fetch_add(1, SeqCst);
     if !standby::spawn((start_flushes, is_in_handler.into()), until) {
@@ -152,7 +150,7 @@ fn start_flushes(is_in_handler: usize) {
     for node in nodes.iter().filter_map(Weak::upgrade) {
         // Dropping the last reference would run the application's destructors, whose data may be gone by now.
         let node = &*Box::leak(Box::new(node));
-        if is_in_handler != 0 && node.state() != NodeState::Stopped {
+        if is_in_handler != 0 {
             // One that the exiting thread has locked must not keep the others from being stored.
             registry.start(move || {
                 node.delivery.callbacks.close();

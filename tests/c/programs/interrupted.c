@@ -69,7 +69,7 @@ static void start(const char *directory) {
     bruit_config *config;
     CHECK(!bruit_config_new(&config) && !bruit_config_set(config, "bind", "127.0.0.1:0") && !bruit_config_set(config, "name", "a"));
     CHECK(!directory || !bruit_config_set(config, "data_dir", directory));
-    CHECK(!bruit_node_new(config, &node) && !bruit_node_start(node) && bruit_node_start(node) == BRUIT_E_STATE);
+    CHECK(!bruit_node_new(config, &node) && !bruit_node_start(node));
     CHECK(!directory || !bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy));
     CHECK(!directory || !bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
 }
@@ -141,6 +141,6 @@ int main(int argc, char **argv) {
     while (trial(argv[1], allocation))
         allocation++;
     tears_down = 1;
-    CHECK(allocation > 1 && trial(argv[1], 1));
+    CHECK(allocation > 1 && trial(argv[1], 1) && trial(argv[1], 0));
     return 0;
 }

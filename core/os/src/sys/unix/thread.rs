@@ -31,19 +31,20 @@ pub fn unblock_signals_if_ours() {
     }
 }
 
-/// Whether a signal that has a handler is blocked, as it is while that handler runs. A handler with `SA_NODEFER` may be running at any
-/// time, unless it is a crash reporter's. It is async-signal-safe.
-pub fn may_be_in_signal_handler() -> bool {
+/// Whether a signal that has a handler is blocked, as it is while that handler runs. It is async-signal-safe.
+pub fn blocks_handled_signal() -> bool {
     // SAFETY: sets and actions are plain numbers. The calls only write them, and fail for a signal that does not exist.
-    let is_handling = |signal| unsafe {
+    unsafe {
         let (mut mask, mut action): (libc::sigset_t, libc::sigaction) = std::mem::zeroed();
-        libc::sigaction(signal, std::ptr::null(), &mut action) == 0
-            && ![libc::SIG_DFL, libc::SIG_IGN].contains(&action.sa_sigaction)
-            && libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), &mut mask) == 0
-            && (libc::sigismember(&mask, signal) == 1
-                || action.sa_flags & libc::SA_NODEFER != 0 && !FAULTS.contains(&signal))
-    };
-    !IS_OURS.get() && (1..=64).any(is_handling)
+        libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), &mut mask);
+        let is_handled = |signal| {
+            libc::sigismember(&mask, signal) == 1
+                && libc::sigaction(signal, std::ptr::null(), &mut action) == 0
+                && (![libc::SIG_DFL, libc::SIG_IGN].contains(&action.sa_sigaction)
+                    || action.sa_flags & libc::SA_RESETHAND != 0)
+        };
+        !IS_OURS.get() && (1..=64).any(is_handled)
+    }
 }
 
 pub fn join(thread: JoinHandle<()>) -> bool {

@@ -32,7 +32,7 @@ pub fn is_main_thread() -> bool {
     false
 }
 
-pub fn may_be_in_signal_handler() -> bool {
+pub fn blocks_handled_signal() -> bool {
     false
 }
 
