@@ -1,6 +1,7 @@
 //! Saves a node's writes when the program ends without `leave`: by calling `exit`, by returning from `main`, or by stopping
 //! or dropping the node.
 
+use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant as Clock};
@@ -149,19 +150,23 @@ fn start_flushes(is_in_handler: usize) {
     let catch_up = if is_in_handler == 0 { FOR_CATCH_UP } else { STALL_MAX * 3 / 4 };
     for node in nodes.iter().filter_map(Weak::upgrade) {
         // Dropping the last reference would run the application's destructors, whose data may be gone by now.
-        let node = &*Box::leak(Box::new(node));
+        let node = ManuallyDrop::new(node);
         if is_in_handler != 0 {
-            // One that the exiting thread has locked must not keep the others from being stored.
-            registry.start(move || {
-                node.delivery.callbacks.close();
-                executor::all(&Member(node))
-                    .into_iter()
-                    .for_each(|one| registry.start(move || exiting::store_at_once(&Member(node), &one)))
-            });
+            let node = node.clone();
+            registry.start(move || store_separately(&node, registry));
         }
         registry.start(move || node.flush_at_exit(catch_up, &registry.awaits_peers));
     }
     registry.finish();
+}
+
+/// A collection that the exiting thread has locked must not keep the others from being stored.
+fn store_separately(node: &ManuallyDrop<Arc<Shared>>, registry: &'static Registry) {
+    node.delivery.callbacks.close();
+    for one in executor::all(&Member(node)) {
+        let node = node.clone();
+        registry.start(move || exiting::store_at_once(&Member(&node), &one));
+    }
 }
 
 impl Registry {
