@@ -121,7 +121,7 @@ test-compat: test-compat-loaded test-compat-idle
 
 PYTEST_FROZEN = $(PYTEST) -c python/pyproject.toml
 
-# This test fails if its thread is preempted between opening a counter and adding to it.
+# This test fails if its thread is preempted for 200 ms between opening a counter and adding to it.
 NEEDS_IDLE := test_writes_wait_as_coroutines
 
 test-compat-loaded: build-wheel test-tools

@@ -397,7 +397,7 @@ impl Collection {
     /// the collection, or no other live member has it open. It stays false on a node that starts without data and
     /// cannot reach its seeds.
     pub fn is_complete(&self) -> bool {
-        self.0.opened.read(Replica::is_complete)
+        self.0.opened.read(Replica::is_ready)
     }
 
     /// The error for a wait on [`Collection::is_complete`] that has timed out or was interrupted.

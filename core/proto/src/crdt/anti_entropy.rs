@@ -176,6 +176,12 @@ impl Replica {
         self.repair.is_complete
     }
 
+    /// Whether the application may consider it complete. If it has opened alone, an empty member does not end its wait for news:
+    /// that one has just opened the collection too, and may be about to write.
+    pub fn is_ready(&self) -> bool {
+        self.repair.is_complete && (self.repair.alone_until.is_none() || !self.known.common().is_empty())
+    }
+
     /// Whether it is complete, and not merely because the other replicas were out of reach.
     pub fn has_synced(&self) -> bool {
         self.repair.has_synced

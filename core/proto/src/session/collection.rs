@@ -53,6 +53,10 @@ impl Replicated for Replica {
         Replica::is_complete(self)
     }
 
+    fn is_ready(&self) -> bool {
+        Replica::is_ready(self)
+    }
+
     fn on_complete(&mut self) {
         self.peers.end_catch_up();
         self.save_replica_set();

@@ -53,6 +53,7 @@ pub struct Session<R: ?Sized> {
     /// The version of the member table that the replica has seen.
     members_version: Option<u64>,
     is_complete: bool,
+    is_ready: bool,
     /// When the journal is flushed next. `None` if nothing has changed since the last flush began.
     flush_at: Option<Instant>,
     /// A flush was due while writes were held back.
@@ -74,6 +75,10 @@ pub trait Replicated {
     /// The number of this opening's last write that other members can get.
     fn last_write(&self) -> u64;
     fn is_complete(&self) -> bool;
+    /// Whether the application may learn that it is complete.
+    fn is_ready(&self) -> bool {
+        self.is_complete()
+    }
     fn on_complete(&mut self) {
         self.peers_mut().end_catch_up();
     }
@@ -243,6 +248,7 @@ impl<R> Session<R> {
             batching: Batching::new(policy),
             members_version: None,
             is_complete: false,
+            is_ready: false,
             flush_at: None,
             is_flush_late: false,
             is_unsaved: false,
@@ -338,11 +344,14 @@ impl<R: Replicated + ?Sized> Session<R> {
         let last = self.replica.last_write();
         append(&mut self.news.failed, self.replica.peers_mut().acks.take_failed(last));
         if !self.is_complete && self.replica.is_complete() {
-            (self.is_complete, self.news.is_complete) = (true, true);
+            self.is_complete = true;
             // No application has heard of a parked copy's shortfall, so it passes its backlog on.
             if self.parked.is_none() {
                 self.replica.on_complete();
             }
+        }
+        if !self.is_ready && self.replica.is_ready() {
+            (self.is_ready, self.news.is_complete) = (true, true);
         }
         self.request_flush(now.mono);
         value

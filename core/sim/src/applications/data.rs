@@ -77,7 +77,7 @@ impl Data {
             for (name, id) in &self.opened.collections {
                 let keys = changed.iter().filter(|(of, _)| of == id);
                 self.notices.extend(keys.map(|(_, key)| Notice::Changed(name.clone(), key.clone())));
-                if self.syncing.contains(id) && world.replica(i, *id).is_some_and(Replica::is_complete) {
+                if self.syncing.contains(id) && world.replica(i, *id).is_some_and(Replica::is_ready) {
                     self.syncing.retain(|other| other != id);
                     self.notices.push(Notice::Ready(name.clone()));
                 }

@@ -432,6 +432,22 @@ fn newcomers_wait_for_a_silent_seed_until_an_operator_forgets_it() {
 }
 
 #[test]
+fn an_empty_newcomer_does_not_end_the_wait_for_news() {
+    let mut cluster = Cluster::new(1, None);
+    let reader = cluster.member(&[]);
+    let writer = cluster.member(&[reader]);
+    cluster.world.run_for(SECOND * 5);
+    for i in [reader, writer] {
+        cluster.open(i, Vec::new());
+        cluster.world.run_for(SECOND / 20);
+    }
+    assert!(!cluster.map(reader).is_ready());
+    cluster.put(writer);
+    cluster.world.run_for(SECOND / 10);
+    assert!(cluster.map(reader).is_ready() && cluster.map(reader).len() == 1);
+}
+
+#[test]
 fn a_wait_ends_when_enough_replicas_have_the_write() {
     let mut cluster = Cluster::of(5);
     assert!([Copies::Others(1), Copies::Majority, Copies::All].into_iter().all(|copies| cluster.confirms(0, copies)));

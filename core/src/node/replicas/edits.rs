@@ -98,7 +98,7 @@ impl OpenCollection {
         let mut inner = self.inner.lock();
         inner.edits.is_read = true;
         let mut is_ready = queue.prefix().is_empty() && queue.push(BEGINNING, Note::Key(Blob::new(&[])));
-        if inner.session.replica.is_complete() {
+        if inner.session.replica.is_ready() {
             is_ready |= queue.push(BEGINNING, Note::Ready);
         }
         inner.watches.push(queue.clone());

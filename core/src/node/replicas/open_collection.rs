@@ -107,7 +107,7 @@ impl Inner {
                 all.for_each(|entry| push(BEGINNING, Note::Key(entry.key.clone())));
             }
         }
-        if self.session.replica.is_complete() {
+        if self.session.replica.is_ready() {
             push(self.changes.next(), Note::Ready);
         }
         self.watches.push(queue.clone());
