@@ -182,6 +182,16 @@ def test_replicas_that_close_together_keep_the_data(reopens_at_once):
         assert [node.stats()["hand_overs_failed"] for node in (a, b)] == [0, 0]
 
 
+def test_a_member_parks_the_data_of_a_replica_that_left_before_its_first_view():
+    with alone(profile="wan", **OPTIONS) as node:
+        data = node.map("data")
+        with alone(seeds=[node.address], **OPTIONS) as other:
+            write(other, "map").wait(1, timeout=20)
+        data.close()
+        until(lambda: node.stats()["collections_parked"] == 1, 20)
+        assert len(node.map("data")) == 1
+
+
 @pytest.mark.parametrize("end", ["reopens", "leaves", "expires"])
 def test_the_only_remaining_member_parks_what_it_closes(peer, end):
     with alone(park_time="1s" if end == "expires" else "10m", **OPTIONS) as node:

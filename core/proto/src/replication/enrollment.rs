@@ -256,9 +256,9 @@ impl Enrollment {
         self.set.has_others()
     }
 
-    /// Whether it has ever had any.
+    /// Whether it has ever had any, or has heard from one that came and went before the member table was known.
     pub fn has_met_others(&self) -> bool {
-        self.set.version() > 0
+        self.set.version() > 0 || self.was_shared
     }
 
     pub fn remembers_others(&self) -> bool {
