@@ -233,6 +233,21 @@ def test_newcomers_warn_of_a_paused_seed_and_fetch_when_it_resumes(script, kind,
         until(lambda: settled_size(data) == 1, LIMIT)
 
 
+def test_newcomers_warn_of_a_stopped_seed_and_fetch_when_it_returns(kind, caplog, tmp_path):
+    slow = {"heal_interval": "1h", "sync_interval": "1h", "join_timeout": "1s"}
+    with alone("holder", data_dir=tmp_path) as holder:
+        data = getattr(holder, kind)("data")
+        data.append(b"v") if kind == "log" else data.put("k", b"v")
+        seed = holder.address
+    with alone("first", **slow) as first, alone("second", seeds=[seed, first.address], **slow) as second:
+        data = getattr(second, kind)("data")
+        assert settled_size(data) == 0
+        until(lambda: "may lack data" in caplog.text and "a seed does not answer" in caplog.text, LIMIT)
+        with alone("holder", data_dir=tmp_path, seeds=[first.address], **slow) as holder:
+            kept = getattr(holder, kind)("data")
+            until(lambda: settled_size(data) == settled_size(kept) == 1, LIMIT)
+
+
 @pytest.mark.slow
 def test_later_openings_and_copies_of_an_empty_copy_warn_too(script, source, keeper, kind, tmp_path):
     options = {"data_dir": str(tmp_path / "source"), "seeds": [keeper.address]}

@@ -23,6 +23,7 @@ use super::unreached::Unreached;
 use super::version_vector::{Dot, VersionVector};
 use crate::id::{NodeName, RunId};
 use crate::sorted::SortedSet;
+use crate::time::Instant;
 
 /// Further sources are not awaited. Chosen.
 const SOURCES_MAX: usize = 16;
@@ -91,7 +92,7 @@ pub enum Shortfall {
     Lost,
     /// It began empty, and neither it nor its sources have reached a complete replica, while these are down.
     Unreached(Vec<NodeName>),
-    /// It began empty and has found no earlier data, while a seed that it has never reached may be running.
+    /// It began empty and has found no earlier data, while it has never reached one of its seeds.
     SilentSeed,
 }
 
@@ -275,9 +276,13 @@ impl CatchUp {
         self.shortfall.is_none()
     }
 
-    /// A seed counts as silent only after `join_timeout`, so that shortfall can follow the end of the catch-up.
-    pub fn take_shortfall(&mut self, replicas: &Enrollment) -> Option<Shortfall> {
-        self.shortfall.take().or_else(|| self.unheard_seed.take_warning(replicas).then_some(Shortfall::SilentSeed))
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.unheard_seed.deadline()
+    }
+
+    /// A seed has `join_timeout` to answer, so that shortfall can follow the end of the catch-up.
+    pub fn take_shortfall(&mut self, now: Instant, replicas: &Enrollment) -> Option<Shortfall> {
+        self.shortfall.take().or_else(|| self.unheard_seed.take_warning(now, replicas).then_some(Shortfall::SilentSeed))
     }
 
     /// The replica is complete, and its store has the data no later than it drops the backlog.

@@ -31,6 +31,7 @@ pub struct Census {
     /// The live members that a newcomer asks which replicas they list.
     pub witnesses: Vec<Witness>,
     pub forget_dead: Duration,
+    pub join_timeout: Duration,
 }
 
 /// The kernel has reported the exit of a replica's process.
@@ -83,7 +84,7 @@ pub struct Seeds {
     pub has_any: bool,
     /// A seed neither answers nor refuses connections, so a member may be running there.
     pub has_silent: bool,
-    /// The same, or the first call to a seed is still in progress.
+    /// A seed has never been reached, for whatever reason.
     pub has_unheard: bool,
     /// The first round of calls, or a `join`, is still in progress.
     pub is_calling: bool,

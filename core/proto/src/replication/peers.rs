@@ -96,7 +96,7 @@ impl Peers {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.acks.deadline().into_iter().chain(self.exchanges.deadline()).min()
+        crate::time::earliest([self.acks.deadline(), self.exchanges.deadline(), self.catch_up.deadline()])
     }
 
     pub fn live(&self) -> impl Iterator<Item = &ReplicaPeer> {

@@ -1,12 +1,14 @@
 //! A new copy that has found no earlier replica, while one of its seeds has not answered.
 //!
-//! Newcomers do not wait for every seed, because one may be gone for good. But that seed may be paused, or lead to the only replicas.
-//! So the copy warns once the seed counts as silent, and fetches from the next replicas that appear instead of waiting for anti-entropy.
+//! Newcomers do not wait for every seed, because one may be gone for good. But that seed may be paused or restarting, and have the only
+//! copy. So the copy warns after `join_timeout`, and fetches from the next replicas that appear instead of waiting for anti-entropy.
 //! Its pages carry the doubt, so that other newcomers do not take it for an earlier replica.
 
+use super::census::Listed;
 use super::enrollment::{Enrollment, Mutant};
 use crate::id::{NodeName, RunId};
 use crate::sorted::SortedSet;
+use crate::time::Instant;
 
 /// How many later replicas it fetches from. Others may be newcomers too. Chosen.
 const SOURCES: usize = 16;
@@ -17,6 +19,8 @@ pub(super) struct UnheardSeed {
     /// It has started with stored data, or has fetched from a complete replica without this doubt.
     has_origin: bool,
     may_warn: bool,
+    /// When to warn of a seed that refuses connections. Members that boot together have answered by then.
+    warn_at: Option<Instant>,
     /// The replicas that were live when it settled, or that it has fetched from since.
     known: SortedSet<NodeName>,
     sources_left: usize,
@@ -46,12 +50,19 @@ impl UnheardSeed {
         }
     }
 
+    pub fn deadline(&self) -> Option<Instant> {
+        self.warn_at.filter(|_| self.may_warn)
+    }
+
     /// Call it after each input.
-    pub fn take_warning(&mut self, replicas: &Enrollment) -> bool {
+    pub fn take_warning(&mut self, now: Instant, replicas: &Enrollment) -> bool {
         self.observe(replicas);
-        let is_due = self.may_warn && replicas.census().is_some_and(|census| census.seeds.has_silent);
-        self.may_warn &= self.is_unheard && !is_due;
-        is_due
+        self.may_warn &= self.is_unheard;
+        let Some(census) = replicas.census().filter(|_| self.may_warn) else { return false };
+        let is_overdue = *self.warn_at.get_or_insert(now + census.join_timeout) <= now;
+        self.may_warn = !census.seeds.has_silent && !is_overdue;
+        // A node that is alone has warned that it cannot join.
+        census.seeds.has_silent || is_overdue && census.members.iter().any(Listed::is_live)
     }
 
     pub fn next_source(&self, replicas: &Enrollment) -> Option<RunId> {

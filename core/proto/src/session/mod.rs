@@ -333,7 +333,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         });
         let peers = self.replica.peers_mut();
         actions.forger = peers.take_forger();
-        actions.shortfall = peers.catch_up.take_shortfall(&peers.acks.replicas);
+        actions.shortfall = peers.catch_up.take_shortfall(now.mono, &peers.acks.replicas);
         actions.has_unsaved_backlog = peers.catch_up.is_unsaved();
         actions.has_new_state |= peers.acks.replicas.take_state_change() && self.home != Home::Memory;
     }

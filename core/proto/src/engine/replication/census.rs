@@ -133,6 +133,7 @@ impl Engine {
             redialed_at: self.redialed_at(),
             witnesses: oldest.iter().chain(seeds).map(witness).collect(),
             forget_dead: self.config.forget_dead,
+            join_timeout: self.config.join_timeout,
         })
     }
 
@@ -175,7 +176,7 @@ impl Engine {
             standing,
             has_any: seeds.others > 0,
             has_silent: seeds.has_silent,
-            has_unheard: seeds.has_unheard,
+            has_unheard: seeds.reached < seeds.others,
             is_calling: self.joining.contacts.is_calling() || !self.has_first_view(),
         }
     }

@@ -39,8 +39,6 @@ pub struct SeedCount {
     pub reached: usize,
     /// Some unreached seed neither replies nor refuses connections.
     pub has_silent: bool,
-    /// The same, or its first call is still in progress.
-    pub has_unheard: bool,
 }
 
 impl Reach {
@@ -90,7 +88,6 @@ impl Contacts {
             count.others += 1;
             count.reached += usize::from(is_reached);
             count.has_silent |= !is_reached && matches!(seed.silence, Silence::Silent | Silence::Undecided);
-            count.has_unheard |= count.has_silent || !is_reached && seed.silence == Silence::None;
         }
         count
     }

@@ -1,5 +1,5 @@
-//! Newcomers are a majority of their seeds, while the seed with the only copy is paused. They warn if they settle without its data, and
-//! get it as soon as the seed resumes.
+//! Newcomers are a majority of their seeds, while the seed with the only copy is paused or down. They warn if they settle without its
+//! data, and get it as soon as the seed resumes.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -21,7 +21,7 @@ const NEWCOMERS: [NodeIndex; 2] = [1, 2];
 
 pub fn check(plan: &Plan) -> Checked {
     let mut rng = Rng::new(plan.seed);
-    let (is_log, is_paused) = (rng.chance(1, 2), rng.chance(3, 4));
+    let (is_log, is_paused) = (rng.chance(1, 2), rng.chance(1, 2));
     let mut world = World::new(plan.seed);
     let id = start(&mut world, plan, is_log).map_err(|error| error.text)?;
     let write = |world: &mut World, i: NodeIndex| match is_log {
@@ -30,10 +30,13 @@ pub fn check(plan: &Plan) -> Checked {
     };
     write(&mut world, HOLDER);
     world.run_for(Duration::from_secs(5));
+    let is_killed = !is_paused && rng.chance(1, 2);
     if is_paused {
         world.pause(HOLDER);
+    } else if is_killed {
+        world.kill(HOLDER);
     }
-    let mut items = 1;
+    let mut items = u64::from(!is_killed);
     for i in NEWCOMERS {
         start(&mut world, plan, is_log).map_err(|error| error.text)?;
         if rng.chance(1, 2) {
@@ -45,8 +48,12 @@ pub fn check(plan: &Plan) -> Checked {
     world.run_for(Duration::from_secs(12));
     for i in NEWCOMERS {
         let reports = world.take_told(i).reports;
-        if reports.iter().filter(|report| report.text.contains("may lack data")).count() != usize::from(is_paused) {
-            return Err(format!("n{i} reports {reports:?} (log: {is_log}, paused seed: {is_paused})"));
+        if reports.iter().filter(|report| report.text.contains("may lack data")).count()
+            != usize::from(is_paused || is_killed)
+        {
+            return Err(format!(
+                "n{i} reports {reports:?} (log: {is_log}, paused seed: {is_paused}, killed: {is_killed})"
+            ));
         }
     }
     if is_paused {
