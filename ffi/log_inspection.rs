@@ -184,8 +184,8 @@ pub unsafe extern "C" fn bruit_data_readers(data: *const bruit_data, out: *mut *
 /// Removes the events that this member has from all replicas of a log. Concurrent appends stay. Right after opening, it
 /// blocks until this member has caught up.
 ///
-/// \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, BRUIT_E_IO, or BRUIT_E_TIMEOUT if this member
-///         has not caught up within 30 s.
+/// \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, BRUIT_E_TIMEOUT if this member has not
+///         caught up within 30 s, or BRUIT_E_IO if the purge has taken effect but is not saved yet.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_data_purge(data: *mut bruit_data) -> c_int {
     guard(|| with_log(data, EventLog::purge).map(|()| 0))

@@ -3661,8 +3661,8 @@ int bruit_data_readers(const bruit_data *data, bruit_entries **out);
  * Removes the events that this member has from all replicas of a log. Concurrent appends stay. Right after opening, it
  * blocks until this member has caught up.
  *
- * \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, BRUIT_E_IO, or BRUIT_E_TIMEOUT if this member
- *         has not caught up within 30 s.
+ * \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, BRUIT_E_TIMEOUT if this member has not
+ *         caught up within 30 s, or BRUIT_E_IO if the purge has taken effect but is not saved yet.
  */
 int bruit_data_purge(bruit_data *data);
 

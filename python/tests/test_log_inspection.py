@@ -121,6 +121,27 @@ def test_a_purge_reaches_a_member_that_was_down(tmp_path, order):
             assert b.log("log").consume("group").next(60).data == b"1"
 
 
+def test_a_purge_that_cannot_be_saved_says_so_and_is_saved_later():
+    class Failing(Store):
+        def set(self, name, value):
+            if self.full:
+                raise OSError("the store is full")
+            super().set(name, value)
+
+    store = Failing()
+    with alone("a") as node:
+        log = node.log("log", store=store)
+        fill(log, [1, 2])
+        store.full = True
+        with pytest.raises(OSError, match="the purge has taken effect"):
+            log.purge()
+        store.full = False
+        assert read(log) == []
+    until(lambda: store.closed == 1)
+    with alone("a") as node:
+        assert node.log("log", store=store).stats().events == 0
+
+
 def test_a_purge_erases_the_files(tmp_path):
     with alone("a", data_dir=tmp_path) as node:
         node.log("log").append(b"secret")

@@ -377,7 +377,12 @@ fn place_name(reader: &str) -> String {
 pub fn purge(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     log.lock(|log| log.session.check_open().and_then(|()| log.session.replica.purge()))?;
     host.wake(Wake::Logs);
-    log.serialize(Section::Checkpoint, || store_groups(log)).map(|()| tidy(host, log))
+    // It is not undone, because it may be what frees the full disk.
+    let explain = |error: Error| Error {
+        text: format!("{}; the purge has taken effect, and the node saves it once the disk works", error.text),
+        ..error
+    };
+    log.serialize(Section::Checkpoint, || store_groups(log)).map(|()| tidy(host, log)).map_err(explain)
 }
 
 /// Stores the positions of readers and a checkpoint, and applies retention.
