@@ -5,7 +5,7 @@ use std::ptr;
 use std::sync::{Arc, OnceLock};
 
 use bruit_core::error::Result;
-use bruit_core::runtime::{Completion, Copies, DoneFn, EventLog, StoredFn, Wait};
+use bruit_core::runtime::{Completion, Copies, Done, DoneFn, EventLog, StoredFn, Wait};
 use zeroize::Zeroizing;
 
 use crate::callback::{User, bruit_free_fn};
@@ -42,7 +42,7 @@ use crate::transaction::{bruit_condition, transaction_of};
 /// - BRUIT_E_INVALID: an argument is malformed. `timeout_ms` must be positive or -1; only a claim accepts 0.
 /// - BRUIT_E_UNSUPPORTED: the collection is of another kind.
 /// - BRUIT_E_STATE: the node has not started, or has stopped.
-/// - BRUIT_E_LIMIT: 16,384 calls on this node already await their callbacks.
+/// - BRUIT_E_LIMIT: 16,384 calls on this node already await their callbacks. For a close or a leave it is 32,768.
 /// - BRUIT_E_IO: the thread that serves all such calls of a node cannot be started.
 pub type bruit_done_fn = Option<unsafe extern "C" fn(status: c_int, result: u64, user: *mut c_void)>;
 
@@ -102,7 +102,10 @@ pub unsafe extern "C" fn bruit_data_claim_with_async(
         let completion = register(callback, user, free_fn, |done| {
             let (handle, key) = (shared.clone(), key.clone());
             let confirm = move |fence| handle.agreed()?.confirm(&key, fence);
-            shared.agreed()?.node.completion(Box::new(move |granted| done(granted.and_then(confirm))))
+            shared
+                .agreed()?
+                .node
+                .completion(Box::new(move |granted: Result<u64>| done(granted.and_then(confirm))) as DoneFn)
         })?;
         run(completion, async move { shared.agreed()?.claim_task(&key, permits, priority, wait).await })
     })
@@ -717,7 +720,7 @@ fn confirm(
     })
 }
 
-pub(crate) fn completion_of(shared: &Shared, done: DoneFn) -> Result<Completion> {
+pub(crate) fn completion_of(shared: &Shared, done: impl Into<Done>) -> Result<Completion> {
     match shared {
         Shared::Gossiped(collection) => collection.completion(done),
         Shared::Log(log) => log.completion(done),

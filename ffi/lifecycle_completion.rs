@@ -5,7 +5,7 @@ use std::ptr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bruit_core::error::{Code, Result};
-use bruit_core::runtime::Wait;
+use bruit_core::runtime::{Done, DoneFn, Wait};
 
 use crate::callback::{User, bruit_free_fn};
 use crate::completion::{bruit_done_fn, completion_of, register, run};
@@ -96,7 +96,7 @@ pub extern "C" fn bruit_data_close_async(
 
     guard(|| {
         let shared = shared_of(data)?;
-        let completion = register(callback, user, free_fn, |done| completion_of(&shared, done))?;
+        let completion = register(callback, user, free_fn, |done| completion_of(&shared, Done::of_ending(done)))?;
         let mut closing = Closing(Some(data.addr()));
         let closed = completion.offloader().run(move || closing.finish());
         run(completion, closed)
@@ -116,7 +116,7 @@ pub extern "C" fn bruit_node_leave_async(
 ) -> c_int {
     guard(|| {
         let (node, wait) = (node_of(node)?, nonzero_wait(timeout_ms)?);
-        let completion = register(callback, user, free_fn, |done| node.completion(done))?;
+        let completion = register(callback, user, free_fn, |done| node.completion(Done::of_ending(done)))?;
         let left = completion.offloader().run(move || node.leave(wait).map(|()| 0));
         run(completion, left)
     })
@@ -170,7 +170,7 @@ fn open_later(opening: Opening, callback: bruit_open_fn, user: *mut c_void, free
     let (callback, opened) = (function(callback)?, Arc::new(Mutex::new(None::<Shared>)));
     let taken = opened.clone();
     let completion = User::offer(user, free_fn, |user| {
-        opening.node.completion(Box::new(move |outcome| {
+        let done: DoneFn = Box::new(move |outcome| {
             let shared =
                 || taken.lock().unwrap_or_else(PoisonError::into_inner).take().expect("the task has succeeded");
             let (status, data) = match outcome.and_then(|_| new_handle(shared())).inspect_err(remember) {
@@ -180,7 +180,8 @@ fn open_later(opening: Opening, callback: bruit_open_fn, user: *mut c_void, free
             let _theirs = Running::a_callback();
             // SAFETY: the caller vouches for the callback and its data, which lives as long as `user`.
             unsafe { callback(status, data, user.data()) };
-        }))
+        });
+        opening.node.completion(done)
     })?;
     let open = completion.offloader().run(move || {
         let shared = opening.open()?;

@@ -4395,7 +4395,7 @@ int bruit_data_watch_since(bruit_data *data,
  * - BRUIT_E_INVALID: an argument is malformed. `timeout_ms` must be positive or -1; only a claim accepts 0.
  * - BRUIT_E_UNSUPPORTED: the collection is of another kind.
  * - BRUIT_E_STATE: the node has not started, or has stopped.
- * - BRUIT_E_LIMIT: 16,384 calls on this node already await their callbacks.
+ * - BRUIT_E_LIMIT: 16,384 calls on this node already await their callbacks. For a close or a leave it is 32,768.
  * - BRUIT_E_IO: the thread that serves all such calls of a node cannot be started.
  */
 typedef void (*bruit_done_fn)(int status, uint64_t result, void *user);

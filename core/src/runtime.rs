@@ -13,7 +13,7 @@ pub use crate::api::agreed::{AgreedEntry, AgreedKeys, AgreedWrite};
 pub use crate::api::cache::{Cache, CacheCall};
 pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, Flag, Nested, Register, SharedText, Watch};
 #[doc(hidden)]
-pub use crate::api::completion::{Completion, DoneFn, Offloader};
+pub use crate::api::completion::{Completion, Done, DoneFn, Offloader};
 pub use crate::api::gossip::GossipWatch;
 pub use crate::api::keys::{KeyId, KeyReport, KeyScope, MemberKeys};
 pub use crate::api::log::{

@@ -325,6 +325,7 @@ static void count_call(int status, uint64_t result, void *count) {
 
 void test_async_limit(void) {
     bruit_node *node = test_started("alone", "manual");
+    bruit_data *map = opened(node, BRUIT_DATA_MAP);
     int count = 0;
     OK(bruit_node_settled(node, PATIENCE_MS));
     for (int n = 0; n < 16384; n++)
@@ -332,8 +333,15 @@ void test_async_limit(void) {
     EQ(bruit_node_settled_async(node, -1, count_call, &count, NULL), BRUIT_E_LIMIT);
     EVENTUALLY(bruit_node_dispatch(node, 100) >= 0 && count > 0);
     OK(bruit_node_settled_async(node, -1, count_call, &count, NULL));
+
+    /* Closing and leaving work even at the limit. */
+    int calls = 16385;
+    while (bruit_node_settled_async(node, -1, count_call, &count, NULL) == BRUIT_OK)
+        calls++;
+    OK(bruit_data_close_async(map, count_call, &count, NULL));
+    OK(bruit_node_leave_async(node, PATIENCE_MS, count_call, &count, NULL));
+    EVENTUALLY(bruit_node_dispatch(node, 100) >= 0 && count == calls + 2);
     OK(bruit_node_free(node));
-    EQ(count, 16385);
 }
 
 /* A try-lock does not wait for voters that are known to be down. */

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::completion::{Completion, DoneFn};
+use super::completion::{Completion, Done};
 use crate::delivery::cancel_check;
 use crate::delivery::{oneshot, task};
 use crate::net::handoff::Awaited;
@@ -162,8 +162,8 @@ impl Cache {
     }
 
     #[doc(hidden)]
-    pub fn completion(&self, done: DoneFn) -> Result<Completion> {
-        Completion::new(&self.0.node, done)
+    pub fn completion(&self, done: impl Into<Done>) -> Result<Completion> {
+        Completion::new(&self.0.node, done.into())
     }
 
     fn call(&self, operations: Option<Vec<Operation>>) -> Result<CacheCall> {

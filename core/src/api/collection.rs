@@ -9,7 +9,7 @@ mod watch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 
-use super::completion::{Completion, DoneFn};
+use super::completion::{Completion, Done};
 use crate::delivery::task::block_on;
 use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_running};
 use crate::node::{Node, Shared};
@@ -266,8 +266,8 @@ impl Collection {
     }
 
     #[doc(hidden)]
-    pub fn completion(&self, done: DoneFn) -> Result<Completion> {
-        Completion::new(&self.0.node, done)
+    pub fn completion(&self, done: impl Into<Done>) -> Result<Completion> {
+        Completion::new(&self.0.node, done.into())
     }
 
     /// Non-blocking form of [`Collection::wait`]: calls `f`, which must not block, once enough members have the write.

@@ -19,6 +19,9 @@ const COMPLETIONS_MAX: usize = 16_384;
 
 pub type DoneFn = Box<dyn FnOnce(Result<u64>) + Send + Sync>;
 
+/// A callback, and how many calls may await theirs if it is to be registered.
+pub struct Done(DoneFn, usize);
+
 /// A registered callback that awaits its task. Dropping it schedules the callback.
 pub struct Completion {
     node: Arc<Shared>,
@@ -37,25 +40,38 @@ struct Callback {
     done: Option<DoneFn>,
 }
 
+impl From<DoneFn> for Done {
+    fn from(done: DoneFn) -> Done {
+        Done(done, COMPLETIONS_MAX)
+    }
+}
+
+impl Done {
+    /// For a close or a leave. They have a reserve, because an overloaded host needs them most.
+    pub fn of_ending(done: DoneFn) -> Done {
+        Done(done, 2 * COMPLETIONS_MAX)
+    }
+}
+
 impl Node {
     /// Registers a completion callback. It runs exactly once, unless this call fails.
     #[doc(hidden)]
-    pub fn completion(&self, done: DoneFn) -> Result<Completion> {
-        Completion::new(self.shared(), done)
+    pub fn completion(&self, done: impl Into<Done>) -> Result<Completion> {
+        Completion::new(self.shared(), done.into())
     }
 }
 
 impl Completion {
-    pub(super) fn new(node: &Arc<Shared>, done: DoneFn) -> Result<Completion> {
+    pub(super) fn new(node: &Arc<Shared>, Done(done, limit): Done) -> Result<Completion> {
         node.check()?;
         if matches!(node.state(), NodeState::New | NodeState::Stopped | NodeState::Failed) {
             return Err(node.state_error());
         }
         node.start_dispatcher()?;
         node.delivery.tasks.start()?;
-        let one_more = |count| (count < COMPLETIONS_MAX).then_some(count + 1);
+        let one_more = |count| (count < limit).then_some(count + 1);
         if node.delivery.completions.fetch_update(Relaxed, Relaxed, one_more).is_err() {
-            let text = format!("{COMPLETIONS_MAX} calls already await their completion callbacks; nothing was started");
+            let text = format!("{limit} calls already await their completion callbacks; nothing was started");
             return Err(Error::new(Code::Limit, text));
         }
         let (handler, ready) = WatchHandler::new(node);

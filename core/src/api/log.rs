@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Instant as Clock;
 
 use self::reader::Cursor;
-use super::completion::{Completion, DoneFn};
+use super::completion::{Completion, Done};
 use super::handlers::WatchHandler;
 use crate::delivery::cancel_check;
 use crate::delivery::task::{block_on, sleep};
@@ -318,8 +318,8 @@ impl EventLog {
     }
 
     #[doc(hidden)]
-    pub fn completion(&self, done: DoneFn) -> Result<Completion> {
-        Completion::new(&self.0.node, done)
+    pub fn completion(&self, done: impl Into<Done>) -> Result<Completion> {
+        Completion::new(&self.0.node, done.into())
     }
 
     /// Non-blocking form of [`EventLog::wait`]: calls `f`, which must not block, once enough members have the event. If
