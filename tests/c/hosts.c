@@ -47,28 +47,75 @@ static int option_of(int socket, int level, int option) {
     return value;
 }
 
-void test_hot_restart(void) {
+static struct sockaddr_in bind_both(int *udp, int *tcp) {
     struct sockaddr_in at;
     socklen_t len = sizeof at;
+    *udp = socket(AF_INET, SOCK_DGRAM, 0), *tcp = -1;
+    do {
+        close(*tcp);
+        *tcp = socket(AF_INET, SOCK_STREAM, 0);
+        at = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
+        CHECK(bind(*tcp, (void *)&at, len) == 0 && getsockname(*tcp, (void *)&at, &len) == 0 && listen(*tcp, 8) == 0);
+    } while (bind(*udp, (void *)&at, len) != 0);
+    return at;
+}
+
+static bruit_node *worker_on(int udp, int tcp, const bruit_node *seed) {
+    bruit_config *config = test_config("service", "thread");
+    OK(bruit_config_adopt_sockets(config, udp, tcp));
+    if (seed)
+        OK(bruit_config_add_seed(config, test_address(seed)));
+    return started(config);
+}
+
+static uint64_t epoch_of_service(bruit_node *peer) {
+    bruit_members *members;
+    OK(bruit_node_members(peer, &members));
+    const bruit_member *member = bruit_members_find(members, "service");
+    uint64_t epoch = member ? member->epoch : 0;
+    bruit_members_free(members);
+    return epoch;
+}
+
+/* Each worker writes and leaves after its successor has taken its name. */
+void test_hot_hand_over(void) {
+    int udp, tcp;
+    bruit_data *kept, *written;
+    bind_both(&udp, &tcp);
+    bruit_node *peer = test_started("peer", "thread"), *old = worker_on(udp, tcp, peer);
+    OK(bruit_data_open(peer, BRUIT_DATA_MAP, "map", NULL, &kept));
+    for (char key = 'a'; key < 'f'; key++) {
+        OK(bruit_data_open(old, BRUIT_DATA_MAP, "map", NULL, &written));
+        OK(bruit_data_put(written, "first", T, "v", T));
+        OK(bruit_data_wait(written, 0, 1, PATIENCE_MS));
+        uint64_t epoch = epoch_of_service(peer);
+        bruit_node *next = worker_on(udp, tcp, peer);
+        EVENTUALLY(epoch_of_service(peer) > epoch);
+        OK(bruit_data_put(written, &key, 1, "v", T));
+        OK(bruit_node_leave(old, PATIENCE_MS));
+        EQ(bruit_data_get(kept, &key, 1, NULL), 1);
+        OK(bruit_data_close(written));
+        OK(bruit_node_free(old));
+        old = next;
+    }
+    OK(bruit_data_close(kept));
+    OK(bruit_node_free(old));
+    OK(bruit_node_free(peer));
+    close(udp), close(tcp);
+}
+
+void test_hot_restart(void) {
+    int udp, tcp;
+    struct sockaddr_in at = bind_both(&udp, &tcp);
     bruit_node *workers[2], *peer = test_started("peer", "thread");
     uint64_t number;
-    int udp = socket(AF_INET, SOCK_DGRAM, 0), tcp = -1;
-    do {
-        close(tcp);
-        tcp = socket(AF_INET, SOCK_STREAM, 0);
-        at = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
-        CHECK(bind(tcp, (void *)&at, len) == 0 && getsockname(tcp, (void *)&at, &len) == 0 && listen(tcp, 8) == 0);
-    } while (bind(udp, (void *)&at, len) != 0);
-    for (int n = 0; n < 2; n++) {
-        bruit_config *config = test_config("service", "thread");
-        OK(bruit_config_adopt_sockets(config, udp, tcp));
-        workers[n] = started(config);
-    }
+    for (int n = 0; n < 2; n++)
+        workers[n] = worker_on(udp, tcp, NULL);
     OK(bruit_node_free(workers[0]));
 
     /* The old worker has restored the sockets, and the new one neither blocks on the listener nor goes without its options. */
     int client = socket(AF_INET, SOCK_STREAM, 0);
-    EQ(connect(client, (void *)&at, len), 0);
+    EQ(connect(client, (void *)&at, sizeof at), 0);
     EVENTUALLY(bruit_node_stat(workers[1], "links_accepted", &number) == BRUIT_OK && number > 0);
     test_join(peer, workers[1]);
     EVENTUALLY(option_of(udp, SOL_IP, IP_RECVERR) == 1);

@@ -29,6 +29,7 @@
     X(free_reports_loss) \
     X(no_descriptors) \
     X(hot_restart) \
+    X(hot_hand_over) \
     X(exit_from_anywhere) \
     X(programs_in_callbacks) \
     X(address_space) \

@@ -34,6 +34,8 @@ pub(crate) struct Sockets {
     /// `None`: all packets go by stream.
     pub udp: Option<Udp>,
     pub listener: Listed<Socket>,
+    /// The listener is the application's, so another process may accept from it too.
+    pub is_adopted: bool,
     pub links: LinkLimits,
     pub datagram_max: usize,
     /// Other members can connect to this node.

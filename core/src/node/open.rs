@@ -115,6 +115,7 @@ pub(super) fn open(
         pairing: identity.as_ref().map(|_| pairing()),
         envelope: RwLock::new(envelope),
         _lent: lent,
+        is_adopted: adopt.tcp.is_some(),
         zone: AtomicU32::new(zone_of(bound)),
         udp,
         listener,

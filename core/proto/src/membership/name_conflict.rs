@@ -23,6 +23,21 @@ pub fn holder_patience(config: &Config, probe: Duration) -> Duration {
 #[derive(Debug, Default)]
 pub struct NameConflicts(Vec<Conflict>);
 
+/// The run at this node's own address that it has last taken the name from, and when. If that run takes it back, both share sockets.
+#[derive(Debug, Default)]
+pub struct Overlap(Option<(RunId, Instant)>);
+
+impl Overlap {
+    /// Whether to take the name from that run now. It does so once per `pause`, because each change interrupts all traffic.
+    pub fn may_reclaim(&mut self, now: Instant, from: RunId, pause: Duration) -> bool {
+        let is_due = self.0.is_none_or(|(run, at)| run != from || at + pause <= now);
+        if is_due {
+            self.0 = Some((from, now));
+        }
+        is_due
+    }
+}
+
 #[derive(Debug)]
 struct Conflict {
     holder: RunId,

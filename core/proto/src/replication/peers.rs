@@ -167,8 +167,7 @@ impl Peers {
     pub fn accept_urgent(&mut self, asker: RunId, current: Option<(RunId, bool)>) -> bool {
         let replicas = &self.acks.replicas;
         let starts = current.is_none_or(|(source, is_overdue)| {
-            let is_dead = replicas.peers().iter().any(|peer| peer.run == source && !peer.is_live);
-            let is_stalled = is_dead || is_overdue && self.urgent_source != Some(source);
+            let is_stalled = !self.is_live(source) || is_overdue && self.urgent_source != Some(source);
             source != asker && is_stalled && !replicas.rules.lack(Mutant::AwaitsStalledSource)
         });
         if starts || current.is_some_and(|(source, _)| source == asker) {

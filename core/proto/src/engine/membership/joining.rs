@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::membership::admission::Admission;
 use crate::membership::join::Contacts;
 use crate::membership::join::advertised_address::AdvertisedAddress;
-use crate::membership::name_conflict::NameConflicts;
+use crate::membership::name_conflict::{NameConflicts, Overlap};
 use crate::time::Instant;
 use crate::wire::envelope::CookieJar;
 
@@ -14,6 +14,7 @@ pub(in crate::engine) struct Joining {
     pub cookies: CookieJar,
     pub contacts: Contacts,
     pub name_conflicts: NameConflicts,
+    pub overlap: Overlap,
     pub advertised_address: AdvertisedAddress,
     pub admission: Admission,
     /// Whether the initial member list is complete.
@@ -30,6 +31,7 @@ impl Joining {
             cookies: CookieJar::new(cookie_key),
             contacts: Contacts::new(now, config.seeds.len(), config.heal_interval, config.seed_retry_min),
             name_conflicts: NameConflicts::default(),
+            overlap: Overlap::default(),
             advertised_address: AdvertisedAddress::new(port),
             admission: Admission::default(),
             settled: false,

@@ -68,6 +68,8 @@ struct Closing {
     until: Instant,
     /// The end of the farewell that follows.
     end: Instant,
+    /// When to check that other members still list this run.
+    check_at: Instant,
 }
 
 impl Engine {
@@ -80,7 +82,7 @@ impl Engine {
         // There is always time for the farewell, so that members do not consider this node dead.
         let farewell = (timeout / 4).min(self.config.probe_timeout_min * (FAREWELL_ROUNDS + 1));
         let until = (end - farewell).min(now.mono + CLOSING_MAX);
-        self.leave.closing = Some(Closing { until, end });
+        self.leave.closing = Some(Closing { until, end, check_at: now.mono + self.config.gossip_interval });
         self.finish(now, out);
         Ok(())
     }
@@ -208,7 +210,7 @@ impl Engine {
 
     /// Begins the farewell as soon as all is finished, or the time for that is over.
     pub(in crate::engine) fn continue_closing(&mut self, now: Now, out: &mut Outbox) {
-        let Some(Closing { until, end }) = self.leave.closing else { return };
+        let Some(Closing { until, end, .. }) = self.leave.closing else { return };
         self.leave.unanswered.retain(|_, until| until.is_none_or(|until| now.mono < until));
         let is_working = self.has_claims() && self.is_awaiting_application();
         if !is_working || until <= now.mono {
@@ -220,7 +222,7 @@ impl Engine {
             || self.messaging.lanes.has(|item| is_owed(item) || is_deposit(item) || self.leave.has_failed(item));
         let waits = waits || self.is_retiring() || self.broadcasts.tree.has_parts_to_send() || !self.caches.is_empty();
         if now.mono < until && (waits || self.is_handing_over() || self.has_unheard_broadcasts(now, out)) {
-            return;
+            return self.check_listing(now, out);
         }
         self.end_caches(now, out);
         let lost = self.messaging.lanes.count(is_owed);
@@ -229,6 +231,25 @@ impl Engine {
         self.counters.leave_requests_failed += self.leave.unanswered() as u64;
         self.leave.closing = None;
         self.begin_farewell(now, end, out);
+    }
+
+    /// In a hot restart, a successor with the same name and sockets replaces this run at other members, who then ignore its hand-over.
+    /// A ping reveals that, and this run takes the name back. It goes by stream, because the successor reads some of the datagrams.
+    fn check_listing(&mut self, now: Now, out: &mut Outbox) {
+        let Some(closing) = self.leave.closing.as_mut().filter(|closing| closing.check_at <= now.mono) else { return };
+        closing.check_at = now.mono + self.config.gossip_interval;
+        if self.is_handing_over() {
+            let (me, mut drawn) = (self.run(), None);
+            let skip = |entry: &Entry| entry.run == me || !entry.is_live() || !entry.metadata.is_replica();
+            self.members.draw(&mut self.rng, 1, skip, |_, entry| drawn = Some(entry.to()));
+            if let Some(to) = drawn {
+                self.detection.probe.send_ping(
+                    cx!(self, now, out),
+                    &self.members,
+                    Destination { via: Via::Stream, ..to },
+                );
+            }
+        }
     }
 
     /// Whether this node has broadcast before its first join, which is still under way.
@@ -455,8 +476,12 @@ impl Leave {
         self.lost_messages
     }
 
-    pub(in crate::engine) fn deadline(&self) -> Option<Instant> {
+    pub(in crate::engine) fn closing_ends_at(&self) -> Option<Instant> {
         self.closing.map(|closing| closing.until)
+    }
+
+    pub(in crate::engine) fn deadline(&self) -> Option<Instant> {
+        self.closing.map(|closing| closing.until.min(closing.check_at))
     }
 }
 

@@ -71,7 +71,7 @@ impl Engine {
             return self.on_news_of_this_node(now, by, news, out);
         }
         if record.name == &*self.members.local().name {
-            return self.on_namesake(now, record, out);
+            return self.on_namesake(now, by, record, out);
         }
         if let Some(peer) = peer {
             self.update_member(now, peer, by, record, out);
@@ -542,7 +542,7 @@ impl Engine {
 
     /// The record of another run with this node's name. If that run is over, this node takes a higher epoch. If it is
     /// alive and ahead, or is a later start of this node's identity, this node has lost the name.
-    fn on_namesake(&mut self, now: Now, record: Record<'_>, out: &mut Outbox) {
+    fn on_namesake(&mut self, now: Now, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let started = self.order_of_own_runs(&record);
         if started == Some(Ordering::Greater) {
             // A member that lists that run accepts no earlier one, whatever its epoch is and even if that run is dead.
@@ -553,8 +553,14 @@ impl Engine {
             return;
         }
         if me.is_at(record.addr) || started == Some(Ordering::Less) {
-            // Only this node is at this address now, or its identity has started again. So the other run is over.
-            return self.raise_epoch_above(now, record.epoch);
+            // The other run is over, because this node has its address or its identity, unless both overlap in a hot restart.
+            if self.is_closing() || self.joining.overlap.may_reclaim(now.mono, record.run, self.config.probe_interval) {
+                self.raise_epoch_above(now, record.epoch);
+                // The sender has ignored this run's messages. A leave has no time for gossip and retransmission timeouts.
+                self.send_member(now, by.back, self.run(), out);
+                self.messaging.lanes.on_severed(cx!(self, now, out), by.run);
+            }
+            return;
         }
         let at = Destination { addr: record.addr, run: Some(record.run), via: Via::Datagram };
         // Other members list that run. If it were dead, they would find out within this time.

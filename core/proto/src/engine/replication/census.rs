@@ -272,7 +272,7 @@ impl Engine {
 
     /// When a leave stops waiting for the replicas, or `now` if it has stopped. `None` unless their verdicts are outstanding.
     pub fn hand_over_deadline(&self, now: Instant) -> Option<Instant> {
-        self.is_handing_over().then(|| self.leave.deadline().unwrap_or(now))
+        self.is_handing_over().then(|| self.leave.closing_ends_at().unwrap_or(now))
     }
 
     /// Resumes the leave. `has_lost_writes`: it ends with `E_TIMEOUT`.

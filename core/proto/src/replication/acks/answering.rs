@@ -94,7 +94,11 @@ impl Acks {
         let confirmed = if may_confirm { has } else { Dot { seq: 0, ..has } };
         if let Some(vector) = vector {
             let has_all = has.seq >= dot.seq && vector.is_covered_by(held);
-            outgoing.extend(self.have(asker, confirmed, (has_all && may_confirm).then(|| vector.digest())));
+            let answer = self.have(asker, confirmed, (has_all && may_confirm).then(|| vector.digest()));
+            // The question has been repeated, so datagrams may not reach the asker.
+            outgoing.extend(
+                answer.map(|answer| Outgoing { may_be_lost: answer.may_be_lost && !(is_urgent && has_all), ..answer }),
+            );
             if has_all {
                 self.copied = Some(run);
             } else {
