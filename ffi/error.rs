@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::{CStr, c_char, c_int};
 use std::mem::ManuallyDrop;
 use std::panic::{self, AssertUnwindSafe};
@@ -209,7 +209,7 @@ impl Drop for Freed {
             standby::note_interruption();
         }
         if (PLACE.get() != Place::Outside || standby::is_main_thread()) && standby::may_be_in_signal_handler() {
-            std::mem::forget(self.0.take());
+            self.0.take().into_iter().for_each(|last| std::mem::forget(LATE.with(|late| late.set(last))));
             PLACE.set(if PLACE.get() == Place::Outside { Place::Exiting } else { PLACE.get() });
         }
     }
@@ -245,7 +245,7 @@ pub enum Place {
 thread_local! {
     static LAST: Freed = Freed(Some(Last::new()));
     /// Takes over once `LAST` is destroyed, as it is in exit handlers. It is never freed.
-    static LATE: ManuallyDrop<Last> = ManuallyDrop::new(Last::new());
+    static LATE: ManuallyDrop<OnceCell<Last>> = const { ManuallyDrop::new(OnceCell::new()) };
     /// Overrides both, for an error that must not allocate.
     static FIXED_TEXT: Cell<Option<&'static CStr>> = const { Cell::new(None) };
     static PLACE: Cell<Place> = const { Cell::new(Place::Outside) };
@@ -267,7 +267,10 @@ pub fn remember_text(text: &'static CStr) {
 }
 
 fn with_last<T>(f: impl Fn(&Last) -> T) -> T {
-    LAST.try_with(|last| last.0.as_ref().map(&f)).ok().flatten().unwrap_or_else(|| LATE.with(|late| f(late)))
+    LAST.try_with(|last| last.0.as_ref().map(&f))
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| LATE.with(|late| f(late.get_or_init(Last::new))))
 }
 
 /// Marks, until it is dropped, whose code this thread runs. The panic hook reads the mark.

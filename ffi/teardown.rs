@@ -9,6 +9,7 @@ use std::mem::replace;
 use std::time::{Duration, Instant};
 
 use bruit_core::error::Result;
+use bruit_core::runtime::summon_standby;
 use bruit_os::heap::Leaking;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::standby;
@@ -54,7 +55,11 @@ impl Teardown {
 
     /// Like [`guard`].
     pub fn run(self, body: Body) -> c_int {
-        let result = match Running::place() {
+        let place = Running::place();
+        if matches!(place, Place::Exiting | Place::Inside | Place::Plugin) && standby::may_be_in_signal_handler() {
+            summon_standby();
+        }
+        let result = match place {
             Place::Outside | Place::Callback => return guard(|| body(self).map(|()| 0)),
             Place::Exiting if !standby::is_held() => return guard(|| body(self).map(|()| 0)),
             Place::Exiting | Place::Inside | Place::Plugin => self.run_on_other_thread(body),

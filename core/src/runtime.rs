@@ -45,6 +45,8 @@ pub use crate::files::identity::{certify, identity};
 pub use crate::fuzzing;
 pub use crate::net::dialer::check_connection;
 pub use crate::net::packing::unpack;
+#[doc(hidden)]
+pub use crate::node::exit::summon_standby;
 pub use crate::node::handle::WeakNode;
 pub use crate::node::replicas::Position;
 #[doc(hidden)]

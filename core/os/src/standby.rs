@@ -1,19 +1,23 @@
 //! A thread that spawns threads for callers that must not allocate.
 //!
 //! Daemons call `exit` in signal handlers. If the signal has interrupted `malloc`, the next allocation on that thread blocks forever, and
-//! creating a thread allocates. So an idle thread stands by while the process has data to save at its exit.
+//! creating a thread allocates. So an idle thread stands by while the process has data to save at its exit. Otherwise an I/O driver
+//! starts it [on demand](summon).
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::fork::PerProcess;
 use crate::lock::{Condvar, Mutex};
 use crate::spawn;
-pub use crate::sys::thread::is_main_thread;
 use crate::sys::thread::{HAS_SIGNALS, blocks_handled_signal};
+pub use crate::sys::thread::{is_main_thread, without_signals};
 
 static SHARED: PerProcess<Shared> = PerProcess::new();
+
+static IS_SUMMONED: AtomicBool = AtomicBool::new(false);
 
 thread_local!(static IS_INTERRUPTED: Cell<bool> = const { Cell::new(false) });
 
@@ -50,6 +54,23 @@ pub fn note_interruption() {
 /// Whether anything holds a [`Standby`], or may do so.
 pub fn is_held() -> bool {
     SHARED.find().is_some_and(|shared| shared.state.try_lock().is_none_or(|state| state.holders > 0))
+}
+
+/// Has another thread start the standby thread, for the rest of the process's life. `wake` must make one call [`answer_summons`], and
+/// returns false if there is none. The caller does not allocate.
+pub fn summon(deadline: Instant, wake: impl FnOnce() -> bool) {
+    IS_SUMMONED.store(true, SeqCst);
+    let is_coming = wake();
+    while is_coming && !is_held() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[inline]
+pub fn answer_summons() {
+    if IS_SUMMONED.load(Acquire) && IS_SUMMONED.swap(false, SeqCst) {
+        std::mem::forget(Standby::hold());
+    }
 }
 
 /// Runs the task on a new thread, unless that cannot be arranged by the deadline. The caller allocates only if no thread stands by.

@@ -349,6 +349,7 @@ impl<N: Driven> Driver<N> {
         if self.is_over() {
             return;
         }
+        bruit_os::standby::answer_summons();
         self.obey();
         let mut budget = Budget { left: DRAIN_MAX, until: None };
         for event in events.iter() {

@@ -143,6 +143,11 @@ impl<N: Driven> Threads<N> {
         }
     }
 
+    /// Unlike a command, it does not allocate.
+    pub(crate) fn wake_driver(&self) {
+        self.channel.poller.notify();
+    }
+
     /// Passes a node and its sockets to the driver. Returns the node's number.
     pub(crate) fn add(&self, node: &Arc<N>, sockets: Arc<Sockets>) -> io::Result<usize> {
         if let Some(carrier) = transport_thread::start(node)? {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant as Clock};
 
 use super::Shared;
-use super::replicas::Member;
+use super::replicas::{ExitMark, Member};
 use crate::delivery::logging::level;
 use crate::types::NodeState;
 use bruit_os::event_count::EventCount;
@@ -16,7 +16,7 @@ use bruit_os::lock::Mutex;
 use bruit_os::{heap, process_exit, progress, spawn, standby};
 use bruit_proto::engine::Engine;
 use bruit_proto::executor::exiting::{self, Unconfirmed};
-use bruit_proto::executor::{self, Host, SessionLock};
+use bruit_proto::executor::{self, Host, Open, SessionLock};
 use bruit_proto::session::{Home, Replicated, Session};
 
 /// The longest waits of a flush for other members, and of the exit for all flushes with their joins. Neither is derived.
@@ -123,6 +123,20 @@ fn await_join(member: &Member<'_>) {
     }
 }
 
+/// Prepares a teardown in a signal handler, which needs the [`standby`] thread. It does not allocate.
+#[doc(hidden)]
+pub fn summon_standby() {
+    let Some(registry) = REGISTRY.find().filter(|_| !standby::is_held()) else { return };
+    let deadline = Clock::now() + STALL_MAX / 2;
+    let wake = |node: &Weak<Shared>| {
+        let node = ManuallyDrop::new(node.upgrade()?);
+        node.control.lock_until(deadline)?.threads.as_ref().map(|threads| threads.wake_driver())
+    };
+    standby::summon(deadline, || {
+        registry.nodes.lock_until(deadline).is_some_and(|nodes| nodes.iter().filter_map(wake).count() > 0)
+    });
+}
+
 /// The hook at `exit`, which may have been called in a callback, or in a signal handler whose thread holds one of bruit's locks or the
 /// allocator's. So other threads flush, and this one only waits for them.
 fn at_exit() {
@@ -165,7 +179,10 @@ fn store_separately(node: &ManuallyDrop<Arc<Shared>>, registry: &'static Registr
     node.delivery.callbacks.close();
     for one in executor::all(&Member(node)) {
         let node = node.clone();
-        registry.start(move || exiting::store_at_once(&Member(&node), &one));
+        registry.start(move || {
+            let mark = if let Open::Collection(collection) = &one { ExitMark::set(collection) } else { None };
+            exiting::store_at_once(&Member(&node), &one, || drop(mark));
+        });
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) mod admin;
 mod configure;
 mod deliver;
 mod dispatch;
-mod exit;
+pub(crate) mod exit;
 pub(crate) mod handle;
 mod io;
 mod leave;

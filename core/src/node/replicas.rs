@@ -5,7 +5,7 @@
 //! | `collections`, `open_collection` | the list of collections and their worker; one collection's lock and watches |
 //! | `agenda`, `gate` | which collections the worker must visit, and which it must not |
 //! | `changes`, `edits` | the history from which watches resume |
-//! | `flusher` | the thread that writes their journals |
+//! | `flusher`, `exit_mark` | the thread that writes their journals; the trace of a last flush that has not ended |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
 //!
@@ -15,6 +15,7 @@ mod agenda;
 mod changes;
 mod collections;
 mod edits;
+mod exit_mark;
 mod flusher;
 mod gate;
 mod log_worker;
@@ -28,6 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::time::Instant as Clock;
 
 use self::collections::Collections;
+pub(super) use self::exit_mark::ExitMark;
 use self::logs::Logs;
 use super::{Live, Shared};
 use crate::delivery::logging::level;
@@ -35,7 +37,7 @@ use crate::stats::RuntimeCounters;
 use crate::types::NodeState;
 use bruit_os::event_count::EventCount;
 use bruit_os::lock::Mutex;
-use bruit_os::standby::Standby;
+use bruit_os::standby::{self, Standby};
 use bruit_os::{clock, spawn};
 use bruit_proto::Config;
 use bruit_proto::config::open_list::{self, Opened};
@@ -279,6 +281,10 @@ impl Host for Member<'_> {
 
     fn peek<T>(&self, look: impl FnOnce(&mut Engine) -> T) -> Option<T> {
         self.0.peek(|live| look(&mut live.engine))
+    }
+
+    fn without_signals<T>(&self, step: impl FnOnce() -> T) -> T {
+        standby::without_signals(step)
     }
 
     fn wake(&self, wake: Wake) {

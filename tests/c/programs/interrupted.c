@@ -14,20 +14,20 @@
 #define T BRUIT_TEXT
 #define CHECK(condition) ((condition) ? (void)0 : _exit(dprintf(2, "line %d: %s\n", __LINE__, bruit_last_error()) != 0))
 
-enum { EXITED = 7, NOT_REACHED = 8, DEADLOCKED = 9, UNLOCKED_FREE_MAX = 1024, MAPPED_OR_OTHER_ARENA = 6 };
+enum { EXITED = 7, NOT_REACHED = 8, DEADLOCKED = 9, UNLOCKED_FREE_MAX = 1024, MAPPED_OR_OTHER_ARENA = 6, LANES = 8 };
+enum call { OF_HOST, PUT, OPEN_AND_CLOSE };
 
 void *__libc_malloc(size_t), *__libc_calloc(size_t, size_t), *__libc_realloc(void *, size_t), __libc_free(void *);
 
 static _Thread_local int countdown, is_interrupted;
 static int tears_down;
+static _Atomic int warnings;
 
 static void enter_allocator(void) {
     if (is_interrupted)
         _exit(DEADLOCKED);
-    if (countdown > 0 && --countdown == 0) {
-        is_interrupted = 1;
+    if (countdown > 0 && --countdown == 0)
         raise(SIGTERM);
-    }
 }
 
 /* The flush would need the interrupted thread's lock to return a block to that thread's arena. */
@@ -65,10 +65,16 @@ void free(void *old) {
 static bruit_node *node;
 static bruit_data *busy, *quiet;
 
+static void count_warning(int level, const char *target, const char *text, void *user) {
+    (void)level, (void)target, (void)user;
+    warnings += strstr(text, "exit in a signal handler") == NULL ? 0 : strstr(text, "map \"busy\"") ? 1 : 100;
+}
+
 static void start(const char *directory) {
     bruit_config *config;
     CHECK(!bruit_config_new(&config) && !bruit_config_set(config, "bind", "127.0.0.1:0") && !bruit_config_set(config, "name", "a"));
     CHECK(!directory || !bruit_config_set(config, "data_dir", directory));
+    CHECK(!bruit_config_on_log(config, BRUIT_LEVEL_WARNING, count_warning, NULL, NULL));
     CHECK(!bruit_node_new(config, &node) && !bruit_node_start(node));
     CHECK(!directory || !bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy));
     CHECK(!directory || !bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
@@ -76,18 +82,20 @@ static void start(const char *directory) {
 
 static void exit_on_signal(int number) {
     (void)number;
+    is_interrupted = 1;
     exit(EXITED);
 }
 
 static void tear_down(void) {
     int closed = bruit_data_close(busy), freed = bruit_node_free(node);
-    CHECK(closed == BRUIT_OK || closed == BRUIT_E_DEADLOCK);
-    CHECK(freed == BRUIT_OK || (freed == BRUIT_E_DEADLOCK && strstr(bruit_last_error(), "signal handler")));
+    CHECK(busy ? closed == BRUIT_OK || closed == BRUIT_E_DEADLOCK : closed == BRUIT_E_HANDLE);
+    CHECK(freed == BRUIT_OK || (busy && freed == BRUIT_E_DEADLOCK && strstr(bruit_last_error(), "signal handler")));
 }
 
-/* The signal interrupts that allocation of a put, or with 0 one of the host's own. */
-static void serve(const char *directory, int allocation) {
+/* The signal interrupts that allocation of the call. */
+static void serve(const char *directory, enum call call, int allocation) {
     static char value[3000];
+    bruit_data *third;
     start(directory);
     if (directory) {
         CHECK(!bruit_data_put(busy, "confirmed", T, "v", T) && !bruit_data_wait_durable(busy, 0, 0, -1));
@@ -96,18 +104,26 @@ static void serve(const char *directory, int allocation) {
     if (tears_down)
         atexit(tear_down);
     signal(SIGTERM, exit_on_signal);
-    countdown = allocation ? allocation : 1;
-    if (allocation)
+    countdown = allocation;
+    if (call == PUT)
         bruit_data_put(busy, "interrupted", T, value, sizeof value);
+    else if (call == OPEN_AND_CLOSE)
+        CHECK(!bruit_data_open(node, BRUIT_DATA_MAP, "third", NULL, &third) && !bruit_data_close(third));
     else
         enter_allocator();
     _exit(NOT_REACHED);
 }
 
-static void check_stored(const char *directory, int allocation) {
+/* Only a put may cost its own map's writes, and then the next opening warns. */
+static void check_stored(const char *directory, enum call call) {
     start(directory);
     CHECK(bruit_data_get(busy, "confirmed", T, NULL) == 1 && bruit_data_get(quiet, "returned", T, NULL) == 1);
-    CHECK(allocation > 0 || bruit_data_get(busy, "returned", T, NULL) == 1);
+    int is_saved = bruit_data_get(busy, "returned", T, NULL) == 1;
+    CHECK(bruit_node_free(node) == BRUIT_OK);
+    CHECK(call == PUT ? warnings == 1 || (is_saved && warnings == 0) : is_saved && warnings == 0);
+    warnings = 0;
+    start(directory);
+    CHECK(bruit_node_free(node) == BRUIT_OK && warnings == 0);
     _exit(0);
 }
 
@@ -117,30 +133,46 @@ static int status_of(pid_t child) {
     return WEXITSTATUS(status);
 }
 
-/* Returns whether the put has that many allocations. */
-static int trial(const char *root, int allocation) {
+/* Returns whether the call has that many allocations. */
+static int trial(const char *root, enum call call, int allocation) {
     char directory[4096];
-    snprintf(directory, sizeof directory, "%s/%d-%d", root ? root : "", allocation, tears_down);
+    snprintf(directory, sizeof directory, "%s/%d-%d-%d", root ? root : "", call, allocation, tears_down);
     pid_t child = fork();
     if (child == 0)
-        serve(root ? directory : NULL, allocation);
+        serve(root ? directory : NULL, call, allocation);
     int status = status_of(child);
     if (status == NOT_REACHED)
         return 0;
+    if (status == EXITED && root) {
+        if ((child = fork()) == 0)
+            check_stored(directory, call);
+        status = status_of(child) == 0 ? EXITED : 1;
+    }
     if (status != EXITED)
         _exit(dprintf(2, "%s: exit status %d\n", directory, status) != 0);
-    if (root && (child = fork()) == 0)
-        check_stored(directory, allocation);
-    CHECK(!root || status_of(child) == 0);
     return 1;
 }
 
+/* Interrupts each allocation of the call in turn. A trial mostly waits, so several run at once. */
+static void try_all(const char *root, enum call call) {
+    pid_t lanes[LANES];
+    for (int lane = 0; lane < LANES; lane++)
+        if ((lanes[lane] = fork()) == 0) {
+            for (int allocation = 2 + lane; trial(root, call, allocation);)
+                allocation += LANES;
+            _exit(0);
+        }
+    CHECK(trial(root, call, 1));
+    for (int lane = 0; lane < LANES; lane++)
+        CHECK(status_of(lanes[lane]) == 0);
+}
+
 int main(int argc, char **argv) {
-    int allocation = 0;
-    CHECK(argc == 2 && trial(NULL, 0));
-    while (trial(argv[1], allocation))
-        allocation++;
-    tears_down = 1;
-    CHECK(allocation > 1 && trial(argv[1], 1) && trial(argv[1], 0));
+    CHECK(argc == 2);
+    try_all(argv[1], PUT);
+    try_all(argv[1], OPEN_AND_CLOSE);
+    for (tears_down = 0; tears_down < 2; tears_down++)
+        CHECK(trial(NULL, OF_HOST, 1) && trial(argv[1], OF_HOST, 1));
+    CHECK(trial(argv[1], PUT, 1));
     return 0;
 }

@@ -110,6 +110,16 @@ pub(super) fn execute(host: &impl Host, collection: &(impl CollectionLock + ?Siz
 /// Writes a collection's changes to its journal. After the call with `is_last`, further ones do nothing. It fails only if changes are
 /// lost, which is not known before that call.
 pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_last: bool) -> Result<()> {
+    flush_and(host, collection, is_last, || ())
+}
+
+/// The same. `on_written` runs before anything needs the engine.
+pub(super) fn flush_and(
+    host: &impl Host,
+    collection: &(impl CollectionLock + ?Sized),
+    is_last: bool,
+    on_written: impl FnOnce(),
+) -> Result<()> {
     let flushed = collection.journal(|slot| {
         let journal = slot.as_mut().filter(|_| is_last || !collection.lock(|session| session.postpone_flush()))?;
         let growth = collection.lock(|session| session.begin_flush());
@@ -121,6 +131,7 @@ pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_l
         slot.take_if(|_| is_last);
         Some((growth, synced, failure))
     });
+    on_written();
     let Some((growth, synced, failure)) = flushed.flatten() else { return Ok(()) };
     if !is_last && (growth.is_some() || synced.is_some()) {
         let mut actions = Actions::default();

@@ -34,12 +34,13 @@ fn store<H: Host>(host: &H, open: &OpenAt<H>) {
     }
 }
 
-/// [`store`] for an exit whose thread may hold the engine's lock, so that held writes cannot wait for their writer id.
-pub fn store_at_once<H: Host>(host: &H, open: &OpenAt<H>) {
-    if let Open::Collection(collection) = open {
-        collection.lock(|session| session.replica.choose_id());
-    }
-    store(host, open);
+/// [`store`] for an exit whose thread may hold the engine's lock, so that held writes cannot wait for their writer id. For the same
+/// reason it may not return after a collection's `on_written`.
+pub fn store_at_once<H: Host>(host: &H, open: &OpenAt<H>, on_written: impl FnOnce()) {
+    let Open::Collection(collection) = open else { return store(host, open) };
+    collection.lock(|session| session.replica.choose_id());
+    // It reports its own failure.
+    let _ = collections::flush_and(host, &**collection, false, on_written);
 }
 
 /// In-memory writes that end with this node.

@@ -67,6 +67,11 @@ pub trait Host {
     /// Uses the engine without sending anything.
     fn peek<T>(&self, look: impl FnOnce(&mut Engine) -> T) -> Option<T>;
 
+    /// Runs a short step that locks sessions which the caller has not named. An `exit` in a signal handler could not flush them.
+    fn without_signals<T>(&self, step: impl FnOnce() -> T) -> T {
+        step()
+    }
+
     fn wake(&self, wake: Wake);
     /// Blocks until `is_done` or the timeout, and returns its last result. It runs again after each [`Wake::Waiters`].
     fn wait(&self, timeout: Duration, is_done: impl FnMut() -> bool) -> bool;

@@ -167,9 +167,11 @@ pub fn window(kind: Kind, options: Option<&Config>) -> Result<Duration> {
 
 /// `E_STATE` if the application has the name open as another kind.
 pub fn check_kind(host: &impl Host, (kind, window): (Kind, Duration), name: &str) -> Result<()> {
+    let namesakes = [Kind::Map, Kind::Set, Kind::Counter, Kind::Text].map(|it| (collection_id(it, name, window), it));
     for collection in host.collections() {
-        let (other, phase) = collection.lock(|session| (session.replica.settings().kind, session.phase()));
-        if other != kind && phase != Phase::Lingering && collection.id() == collection_id(other, name, window) {
+        let is_rival = |&(id, other): &(CollectionId, Kind)| other != kind && id == collection.id();
+        let Some((_, other)) = namesakes.into_iter().find(is_rival) else { continue };
+        if collection.lock(|session| session.phase()) != Phase::Lingering {
             let text = format!("{name:?} is open here as a {}, not as a {}", other.name(), kind.name());
             return Err(Error::new(Code::State, text));
         }
@@ -276,7 +278,7 @@ pub(super) fn load_collection(
 pub fn announce_collections(host: &impl Host, new: Option<(CollectionId, Writer)>) -> Result<()> {
     let listed = host.collections();
     let listed = listed.iter().map(|collection| (collection.id(), collection.lock(|session| session.replica.writer())));
-    let open: Vec<_> = listed.chain(new).collect();
+    let open: Vec<_> = host.without_signals(|| listed.chain(new).collect());
     host.call(|engine, now, out| engine.open_collections(now, &open, out))?
 }
 

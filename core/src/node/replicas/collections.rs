@@ -10,12 +10,13 @@ use std::time::Instant as Clock;
 
 use super::agenda::Agenda;
 use super::flusher::Flusher;
-use super::{Member, OpenCollection, check_opening, opening};
+use super::{ExitMark, Member, OpenCollection, check_opening, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
 use bruit_os::file_lock::FileLock;
 use bruit_os::lock::Mutex;
+use bruit_os::standby::without_signals;
 use bruit_os::{clock, locker};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::{self, CollectionId};
@@ -59,7 +60,7 @@ pub(crate) struct Collections {
 
 impl Collections {
     pub(super) fn all(&self) -> Vec<Arc<OpenCollection>> {
-        self.open.lock().values().cloned().collect()
+        without_signals(|| self.open.lock().values().cloned().collect())
     }
 
     pub(super) fn is_open(&self, id: CollectionId) -> bool {
@@ -100,10 +101,9 @@ impl Collections {
             let locker = locker::claim(key, FileLock::created(&directory));
             session.replica.set_locker(locker, config.keep_writer_ids);
         }
-        Ok(self.list(
-            node,
-            OpenCollection::new(name, session, journal.zip(flusher), self.agenda.clone(), opening.random[2]),
-        ))
+        let opened = OpenCollection::new(name, session, journal.zip(flusher), self.agenda.clone(), opening.random[2]);
+        ExitMark::report(node, &opened);
+        Ok(self.list(node, opened))
     }
 
     pub(super) fn has_requests(&self) -> bool {
@@ -130,9 +130,11 @@ impl Collections {
 
     fn list(&self, node: &Arc<Shared>, collection: OpenCollection) -> Arc<OpenCollection> {
         let (id, collection) = (collection.id(), Arc::new(collection));
-        self.open.lock().insert(id, collection.clone());
-        // Delivers the request for the first flush, now that the flusher finds the collection.
-        collection.lock(|_| ());
+        without_signals(|| {
+            self.open.lock().insert(id, collection.clone());
+            // Delivers the request for the first flush, now that the flusher finds the collection.
+            collection.lock(|_| ());
+        });
         self.is_any.store(true, Release);
         self.visit_soon(node, id);
         collection
@@ -156,7 +158,7 @@ impl Collections {
     }
 
     pub(super) fn unlist(&self, node: &Shared, collection: &OpenCollection) {
-        self.open.lock().remove(&collection.id());
+        without_signals(|| self.open.lock().remove(&collection.id()));
         let (tally, counts) = (&node.tally, collection.read(Replica::counts));
         tally.collection_deltas.fetch_add(counts.deltas_in, Relaxed);
         tally.collection_deltas_dropped.fetch_add(counts.deltas_dropped, Relaxed);
@@ -236,7 +238,7 @@ impl Collections {
     pub fn work(&self, node: &Arc<Shared>) {
         while self.is_wanted.load(SeqCst) && !self.is_working.swap(true, SeqCst) {
             while self.is_wanted.swap(false, SeqCst) {
-                self.work_once(node);
+                without_signals(|| self.work_once(node));
             }
             self.is_working.store(false, SeqCst);
         }

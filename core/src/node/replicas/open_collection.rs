@@ -164,6 +164,10 @@ impl OpenCollection {
         }
     }
 
+    pub(super) fn flusher(&self) -> Option<&Flusher> {
+        self.journal.as_ref().map(|(_, flusher)| &**flusher)
+    }
+
     pub fn read<T>(&self, f: impl FnOnce(&Replica) -> T) -> T {
         f(&self.inner.lock().session.replica)
     }

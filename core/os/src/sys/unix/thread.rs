@@ -14,10 +14,14 @@ thread_local!(static IS_OURS: Cell<bool> = const { Cell::new(false) });
 
 /// Runs `spawn` so that its thread does not interfere with the host application.
 pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
-    let old = block_signals();
-    let thread = spawn();
-    restore_signals(&old);
-    thread
+    let _blocked = Blocked(block_signals());
+    spawn()
+}
+
+/// Defers the host's signal handlers until `step` has returned. On the host's threads that costs two system calls.
+pub fn without_signals<T>(step: impl FnOnce() -> T) -> T {
+    let _blocked = (!IS_OURS.get()).then(|| Blocked(block_signals()));
+    step()
 }
 
 pub fn mark_as_ours() {
@@ -82,7 +86,12 @@ fn block_signals() -> libc::sigset_t {
     }
 }
 
-fn restore_signals(old: &libc::sigset_t) {
-    // SAFETY: `old` came from pthread_sigmask.
-    unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, old, std::ptr::null_mut()) };
+/// Restores the mask that it holds.
+struct Blocked(libc::sigset_t);
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        // SAFETY: the set came from pthread_sigmask.
+        unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &self.0, std::ptr::null_mut()) };
+    }
 }

@@ -26,6 +26,10 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
     spawn()
 }
 
+pub fn without_signals<T>(step: impl FnOnce() -> T) -> T {
+    step()
+}
+
 pub fn mark_as_ours() {}
 
 pub fn is_main_thread() -> bool {
