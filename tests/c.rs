@@ -37,8 +37,8 @@ suite! {
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors foreign_files exit_flushes
     free_flushes
     free_reports_loss
-    hot_restart hot_hand_over exit_from_anywhere programs_in_callbacks address_space filtered_calls moving_hosts
-    slow_disk queued_appends
+    hot_restart hot_hand_over hot_only_copy exit_from_anywhere programs_in_callbacks address_space filtered_calls
+    moving_hosts slow_disk queued_appends
 }
 
 #[test]

@@ -60,8 +60,8 @@ static struct sockaddr_in bind_both(int *udp, int *tcp) {
     return at;
 }
 
-static bruit_node *worker_on(int udp, int tcp, const bruit_node *seed) {
-    bruit_config *config = test_config("service", "thread");
+static bruit_node *worker_on(const char *name, int udp, int tcp, const bruit_node *seed) {
+    bruit_config *config = test_config(name, "thread");
     OK(bruit_config_adopt_sockets(config, udp, tcp));
     if (seed)
         OK(bruit_config_add_seed(config, test_address(seed)));
@@ -82,14 +82,14 @@ void test_hot_hand_over(void) {
     int udp, tcp;
     bruit_data *kept, *written;
     bind_both(&udp, &tcp);
-    bruit_node *peer = test_started("peer", "thread"), *old = worker_on(udp, tcp, peer);
+    bruit_node *peer = test_started("peer", "thread"), *old = worker_on("service", udp, tcp, peer);
     OK(bruit_data_open(peer, BRUIT_DATA_MAP, "map", NULL, &kept));
     for (char key = 'a'; key < 'f'; key++) {
         OK(bruit_data_open(old, BRUIT_DATA_MAP, "map", NULL, &written));
         OK(bruit_data_put(written, "first", T, "v", T));
         OK(bruit_data_wait(written, 0, 1, PATIENCE_MS));
         uint64_t epoch = epoch_of_service(peer);
-        bruit_node *next = worker_on(udp, tcp, peer);
+        bruit_node *next = worker_on("service", udp, tcp, peer);
         EVENTUALLY(epoch_of_service(peer) > epoch);
         OK(bruit_data_put(written, &key, 1, "v", T));
         OK(bruit_node_leave(old, PATIENCE_MS));
@@ -104,13 +104,40 @@ void test_hot_hand_over(void) {
     close(udp), close(tcp);
 }
 
+/* The generations have different names, and the only copies of a log. Each must reach the other at its own address. */
+void test_hot_only_copy(void) {
+    int udp, tcp;
+    char name[] = "a";
+    bruit_data *log, *copy;
+    bind_both(&udp, &tcp);
+    bruit_node *peer = test_started("peer", "thread"), *old = worker_on(name, udp, tcp, peer);
+    OK(bruit_data_open(old, BRUIT_DATA_LOG, "log", NULL, &log));
+    for (name[0] = 'b'; name[0] < 'g'; name[0]++) {
+        bruit_node *next = worker_on(name, udp, tcp, peer);
+        OK(bruit_data_open(next, BRUIT_DATA_LOG, "log", NULL, &copy));
+        OK(bruit_data_put(log, "before", T, "v", T));
+        OK(bruit_data_wait(log, 0, 1, PATIENCE_MS));
+        OK(bruit_data_put(log, "last", T, "v", T));
+        OK(bruit_node_leave(old, PATIENCE_MS));
+        OK(bruit_data_close(log));
+        OK(bruit_node_free(old));
+        old = next, log = copy;
+    }
+    bruit_log_stats stats = {.size = sizeof stats};
+    EVENTUALLY(bruit_data_log_stats(log, &stats) == BRUIT_OK && stats.events == 10);
+    OK(bruit_data_close(log));
+    OK(bruit_node_free(old));
+    OK(bruit_node_free(peer));
+    close(udp), close(tcp);
+}
+
 void test_hot_restart(void) {
     int udp, tcp;
     struct sockaddr_in at = bind_both(&udp, &tcp);
     bruit_node *workers[2], *peer = test_started("peer", "thread");
     uint64_t number;
     for (int n = 0; n < 2; n++)
-        workers[n] = worker_on(udp, tcp, NULL);
+        workers[n] = worker_on("service", udp, tcp, NULL);
     OK(bruit_node_free(workers[0]));
 
     /* The old worker has restored the sockets, and the new one neither blocks on the listener nor goes without its options. */

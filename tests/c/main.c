@@ -30,6 +30,7 @@
     X(no_descriptors) \
     X(hot_restart) \
     X(hot_hand_over) \
+    X(hot_only_copy) \
     X(exit_from_anywhere) \
     X(programs_in_callbacks) \
     X(address_space) \

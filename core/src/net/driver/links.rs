@@ -144,8 +144,12 @@ impl<N: Driven> Driver<N> {
 
     fn dial(&mut self, slot: usize, addr: SocketAddr) -> Option<usize> {
         self.evict(slot, 1);
-        let now = clock::mono();
         let io = self.nodes.get(slot)?.as_ref()?;
+        // In a hot restart the other process has this address too. It must be the one that accepts.
+        if io.sockets.is_adopted && io.node.with_engine(|engine| engine.address()) == Some(addr) {
+            self.rest(Key::Listener(slot), slot);
+        }
+        let (now, io) = (clock::mono(), self.nodes.get(slot)?.as_ref()?);
         let (until, tally) = (now + io.sockets.links.timeout, io.node.tally());
         if let Some(carrier) = io.sockets.carrier.get().cloned() {
             tally.links_dialed.fetch_add(1, Relaxed);
@@ -570,7 +574,8 @@ impl<N: Driven> Driver<N> {
                 Err(reject) => {
                     io.node.reject(now.mono, peer, reject);
                     // In a hot restart, either process may accept a connection. The sooner its peer dials again, the better.
-                    foreign |= io.sockets.is_adopted && !is_proven && matches!(reject, Reject::Tag | Reject::Checksum);
+                    let is_misdirected = matches!(reject, Reject::Tag | Reject::Checksum | Reject::Loopback);
+                    foreign |= is_misdirected && io.sockets.is_adopted && !is_proven;
                     return false;
                 }
             };

@@ -240,7 +240,10 @@ impl Engine {
         closing.check_at = now.mono + self.config.gossip_interval;
         if self.is_handing_over() {
             let (me, mut drawn) = (self.run(), None);
-            let skip = |entry: &Entry| entry.run == me || !entry.is_live() || !entry.metadata.is_replica();
+            let is_other = |entry: &Entry| entry.run != me && entry.is_live();
+            let is_heir = |entry: &Entry| is_other(entry) && entry.metadata.is_replica();
+            let has_heir = self.members.live().any(|(_, entry)| is_heir(entry));
+            let skip = |entry: &Entry| if has_heir { !is_heir(entry) } else { !is_other(entry) };
             self.members.draw(&mut self.rng, 1, skip, |_, entry| drawn = Some(entry.to()));
             if let Some(to) = drawn {
                 self.detection.probe.send_ping(
