@@ -18,6 +18,7 @@ pub use crate::sys::thread::{is_main_thread, without_signals};
 static SHARED: PerProcess<Shared> = PerProcess::new();
 
 static IS_SUMMONED: AtomicBool = AtomicBool::new(false);
+static HAS_INTERRUPTION: AtomicBool = AtomicBool::new(false);
 
 thread_local!(static IS_INTERRUPTED: Cell<bool> = const { Cell::new(false) });
 
@@ -49,6 +50,13 @@ pub fn may_be_in_signal_handler() -> bool {
 /// This thread is exiting in the middle of bruit's code, and keeps whatever locks it holds.
 pub fn note_interruption() {
     IS_INTERRUPTED.set(true);
+    HAS_INTERRUPTION.store(true, SeqCst);
+}
+
+/// Whether any thread has called [`note_interruption`].
+#[inline]
+pub fn has_interruption() -> bool {
+    HAS_INTERRUPTION.load(Relaxed)
 }
 
 /// Whether anything holds a [`Standby`], or may do so.

@@ -167,6 +167,38 @@ static void try_all(const char *root, enum call call) {
         CHECK(status_of(lanes[lane]) == 0);
 }
 
+/* Both maps have a batch to send when the signal leaves one of them locked. */
+static void serve_in_memory(const char *seed) {
+    static char value[3000];
+    start(NULL);
+    CHECK(bruit_node_join(node, &seed, 1, -1) == 1 && !bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy));
+    CHECK(!bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
+    CHECK(!bruit_data_put(busy, "confirmed", T, "v", T) && !bruit_data_wait(busy, 0, 1, -1));
+    CHECK(!bruit_data_put(quiet, "confirmed", T, "v", T) && !bruit_data_wait(quiet, 0, 1, -1));
+    signal(SIGTERM, exit_on_signal);
+    for (int n = 0; n < 3; n++)
+        CHECK(!bruit_data_put(busy, "burst", T, "v", T) && !bruit_data_put(quiet, n < 2 ? "burst" : "last", T, "v", T));
+    countdown = 1;
+    bruit_data_put(busy, "interrupted", T, value, sizeof value);
+    _exit(NOT_REACHED);
+}
+
+/* It fails if the I/O thread reaches the lock between the signal and the exit, so it gets several attempts. */
+static void try_in_memory(void) {
+    bruit_config *config;
+    char seed[64];
+    CHECK(!bruit_config_new(&config) && !bruit_config_set(config, "bind", "127.0.0.1:0") && !bruit_node_new(config, &node));
+    CHECK(!bruit_node_start(node) && !bruit_node_address(node, seed, sizeof seed, NULL));
+    CHECK(!bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy) && !bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
+    for (int attempt = 0; bruit_data_get(quiet, "last", T, NULL) != 1; attempt++) {
+        CHECK(attempt < 5);
+        pid_t child = fork();
+        if (child == 0)
+            serve_in_memory(seed);
+        CHECK(status_of(child) == EXITED);
+    }
+}
+
 int main(int argc, char **argv) {
     CHECK(argc == 2);
     try_all(argv[1], PUT);
@@ -174,5 +206,7 @@ int main(int argc, char **argv) {
     for (tears_down = 0; tears_down < 2; tears_down++)
         CHECK(trial(NULL, OF_HOST, 1) && trial(argv[1], OF_HOST, 1));
     CHECK(trial(argv[1], PUT, 1));
-    return 0;
+    tears_down = 0;
+    try_in_memory();
+    _exit(0); /* release() would object to an ordinary exit */
 }

@@ -60,7 +60,9 @@ pub(crate) struct Collections {
 
 impl Collections {
     pub(super) fn all(&self) -> Vec<Arc<OpenCollection>> {
-        without_signals(|| self.open.lock().values().cloned().collect())
+        let mut all: Vec<_> = without_signals(|| self.open.lock().values().cloned().collect());
+        all.retain(|collection| !collection.is_stuck());
+        all
     }
 
     pub(super) fn is_open(&self, id: CollectionId) -> bool {
@@ -262,6 +264,7 @@ impl Collections {
             Member(node).start_reaper();
         }
         let mut open = self.with_work(&arrived);
+        open.retain(|collection| !collection.is_stuck());
         open.retain(|collection| {
             let Some(backlog) = collection.gate.enter() else {
                 for delivery in arrived.extract_if(.., |delivery| addressee(delivery) == Some(collection.id())) {

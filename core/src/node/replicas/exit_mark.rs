@@ -30,7 +30,7 @@ impl ExitMark {
         let name = file_name(collection);
         if matches!(files.open(&name), Ok(Some(_))) {
             node.warn(format!(
-                "{} {:?}: the previous run called exit in a signal handler during a call on it, so its last unconfirmed \
+                "{} {:?}: the previous run called exit in a signal handler and could not flush it, so its last unconfirmed \
                  writes may be lost; set a flag in the handler, and exit from the main loop",
                 collection.kind.name(),
                 collection.name

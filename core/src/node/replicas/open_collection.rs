@@ -2,20 +2,20 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use super::Member;
 use super::agenda::{Agenda, EVERY_RUN, Entries};
 use super::changes::Changes;
 use super::edits::Edits;
 use super::flusher::Flusher;
 use super::gate::Gate;
 use super::waiters::Waiters;
+use super::{ExitMark, Member};
 use crate::delivery::task::Finally;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
 use bruit_os::lock::{Mutex, MutexGuard};
-use bruit_os::{clock, heap};
+use bruit_os::{clock, heap, standby};
 use bruit_proto::blob::Blob;
 use bruit_proto::broadcast::window::BULK_KEEP;
 use bruit_proto::crdt::batch::{Operation, Write};
@@ -36,6 +36,9 @@ const BULK_MIN: usize = 2048;
 /// The heap is trimmed when a collection has shrunk by this many bytes, and by an eighth. Not derived.
 const TRIM_MIN: usize = 2 << 20;
 
+/// After an interrupted call, a lock that stays held for this long is that call's. Chosen.
+const STUCK_AFTER: Duration = Duration::from_millis(100);
+
 /// The position of entries that existed when a watch began. A watch that resumes from it starts over, because its reader has not
 /// seen all of them.
 pub(crate) const BEGINNING: u64 = 0;
@@ -54,6 +57,7 @@ pub(crate) struct OpenCollection {
     pub window: Duration,
     pub(super) handles: AtomicUsize,
     pub(super) inner: Mutex<Inner>,
+    was_stuck: AtomicBool,
     pub(super) waiters: Waiters,
     pub(super) gate: Gate,
     agenda: Arc<Agenda>,
@@ -157,11 +161,30 @@ impl OpenCollection {
                 edits: Edits::new(random >> 1),
                 watches: Vec::new(),
             }),
+            was_stuck: AtomicBool::new(false),
             waiters: Waiters::default(),
             gate: Gate::default(),
             agenda,
             journal: journal.map(|(journal, flusher)| (Mutex::new(Some(journal)), flusher)),
         }
+    }
+
+    /// Whether a thread that has called `exit` seems to hold the lock. Nothing else may wait for it then.
+    #[inline]
+    pub(super) fn is_stuck(&self) -> bool {
+        standby::has_interruption() && self.stays_locked()
+    }
+
+    #[cold]
+    fn stays_locked(&self) -> bool {
+        let was_stuck = self.was_stuck.load(Relaxed);
+        let patience = if was_stuck { Duration::ZERO } else { STUCK_AFTER };
+        let is_stuck = self.inner.lock_until(std::time::Instant::now() + patience).is_none();
+        if is_stuck && !was_stuck {
+            std::mem::forget(ExitMark::set(self));
+        }
+        self.was_stuck.store(is_stuck, Relaxed);
+        is_stuck
     }
 
     pub(super) fn flusher(&self) -> Option<&Flusher> {
@@ -281,7 +304,8 @@ impl OpenCollection {
         self.schedule_flush(wrote.flush_at);
         ready.iter().for_each(|watch| watch.announce());
         if wrote.dispatch != Dispatch::Joined {
-            collections::dispatch(&Member(node), self, wrote.dispatch);
+            // An exit in a signal handler needs the engine and the links for all other collections.
+            standby::without_signals(|| collections::dispatch(&Member(node), self, wrote.dispatch));
         }
         // Sending and waking are no pause of the writer.
         if wrote.dispatch != Dispatch::Joined || !ready.is_empty() {
