@@ -68,7 +68,7 @@ struct Closing {
     until: Instant,
     /// The end of the farewell that follows.
     end: Instant,
-    /// When to check that other members still list this run.
+    /// When to check that other members still list this run. Never after `until`.
     check_at: Instant,
 }
 
@@ -82,7 +82,7 @@ impl Engine {
         // There is always time for the farewell, so that members do not consider this node dead.
         let farewell = (timeout / 4).min(self.config.probe_timeout_min * (FAREWELL_ROUNDS + 1));
         let until = (end - farewell).min(now.mono + CLOSING_MAX);
-        self.leave.closing = Some(Closing { until, end, check_at: now.mono + self.config.gossip_interval });
+        self.leave.closing = Some(Closing { until, end, check_at: until.min(now.mono + self.config.gossip_interval) });
         self.finish(now, out);
         Ok(())
     }
@@ -237,7 +237,7 @@ impl Engine {
     /// A ping reveals that, and this run takes the name back. It goes by stream, because the successor reads some of the datagrams.
     fn check_listing(&mut self, now: Now, out: &mut Outbox) {
         let Some(closing) = self.leave.closing.as_mut().filter(|closing| closing.check_at <= now.mono) else { return };
-        closing.check_at = now.mono + self.config.gossip_interval;
+        closing.check_at = closing.until.min(now.mono + self.config.gossip_interval);
         if self.is_handing_over() {
             let (me, mut drawn) = (self.run(), None);
             let is_other = |entry: &Entry| entry.run != me && entry.is_live();
@@ -484,7 +484,7 @@ impl Leave {
     }
 
     pub(in crate::engine) fn deadline(&self) -> Option<Instant> {
-        self.closing.map(|closing| closing.until.min(closing.check_at))
+        self.closing.map(|closing| closing.check_at)
     }
 }
 
