@@ -49,7 +49,7 @@ use self::pair::{BULK, LANES, Pair, SMALL, STREAM, credit_in};
 use crate::cx::Cx;
 use crate::id::RunId;
 use crate::membership::table::Members;
-use crate::message::Body;
+use crate::message::{Body, DATA_TOPIC};
 use crate::outbox::{Destination, Via};
 use crate::time::Instant;
 use crate::view::about::{BothWays, Traffic};
@@ -76,6 +76,22 @@ pub struct LaneItem {
     pub status: u32,
     pub body: Body,
 }
+
+impl LaneItem {
+    fn account(&self) -> Account {
+        if self.body.is_under(DATA_TOPIC) { Account::Replicas } else { Account::Application }
+    }
+}
+
+/// Each has a `send_queue` of its own, so that a catch-up refuses no message of the application, and a flood of those drops no page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Account {
+    Application,
+    Replicas,
+}
+
+/// Queued bytes, by [`Account`].
+type Queued = [usize; 2];
 
 /// The receive credit for one lane of each kind, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -457,7 +473,7 @@ impl Lanes {
             }
             pair.due = next;
         }
-        let streaming = pair.out[STREAM].as_ref().map_or(0, |out| out.bytes);
+        let streaming = pair.out[STREAM].as_ref().map_or(0, |out| out.bytes.iter().sum());
         self.streaming = self.streaming + streaming - pair.streaming;
         pair.streaming = streaming;
     }

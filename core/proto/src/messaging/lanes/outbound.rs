@@ -2,7 +2,7 @@
 
 use alloc::collections::VecDeque;
 
-use super::{DOUBLINGS, LaneItem};
+use super::{DOUBLINGS, LaneItem, Queued};
 use crate::cx::Cx;
 use crate::message::{Body, WEIGHT};
 use crate::outbox::{Destination, Via};
@@ -21,7 +21,7 @@ pub(super) struct Outbound {
     /// The next item to send.
     sent: u64,
     pub queue: VecDeque<QueuedItem>,
-    pub bytes: usize,
+    pub bytes: Queued,
     /// The bytes from `acked` to `sent`.
     pub in_flight: usize,
     /// The bytes from `sent` on.
@@ -50,7 +50,7 @@ impl Outbound {
             acked: 0,
             sent: 0,
             queue: VecDeque::new(),
-            bytes: 0,
+            bytes: [0; 2],
             in_flight: 0,
             unsent: 0,
             room: INITIAL_CREDIT,
@@ -73,7 +73,7 @@ impl Outbound {
     }
 
     fn add(&mut self, part: QueuedItem) {
-        self.bytes += part.len();
+        self.bytes[part.message.account() as usize] += part.len();
         self.unsent += part.len();
         self.queue.push_back(part);
     }
@@ -165,7 +165,8 @@ impl Outbound {
             if self.base + parts as u64 > upto {
                 break;
             }
-            self.bytes -= self.queue.drain(..parts).map(|part| part.len()).sum::<usize>();
+            let account = self.queue[0].message.account();
+            self.bytes[account as usize] -= self.queue.drain(..parts).map(|part| part.len()).sum::<usize>();
             self.base += parts as u64;
         }
         self.by_datagram &= self.in_flight > 0;

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::inbound::{EarlyItem, Inbound};
 use super::outbound::Outbound;
 use super::waiting::{CLASSES, Class, Waiting};
-use super::{ArrivedMessage, Credit, Full, LaneItem, SMALL_MAX};
+use super::{Account, ArrivedMessage, Credit, Full, LaneItem, SMALL_MAX};
 use crate::config::Config;
 use crate::cx::Cx;
 use crate::message::WEIGHT;
@@ -76,7 +76,7 @@ impl Pair {
 
     /// The unacknowledged bytes of messages.
     pub(super) fn waiting(&self) -> usize {
-        self.out[..STREAM].iter().flatten().map(|out| out.bytes).sum::<usize>() + self.waiting.all_bytes()
+        self.out[..STREAM].iter().flatten().flat_map(|out| out.bytes).sum::<usize>() + self.waiting.all_bytes()
     }
 
     /// All pending messages, each once.
@@ -97,13 +97,13 @@ impl Pair {
         self.out[which].get_or_insert_with(Outbound::new)
     }
 
-    /// Queues a message, unless that would take its class beyond `most` bytes. An empty queue accepts any message.
+    /// Queues a message, unless that would take its class and account beyond `most` bytes. An empty queue accepts any message.
     /// Returns whether its lane can send now.
     pub(super) fn push(&mut self, message: LaneItem, most: usize) -> Result<bool, Full> {
-        let size = message.body.len() + WEIGHT;
+        let (size, account) = (message.body.len() + WEIGHT, message.account());
         if is_answer(message.kind) {
             let which = if message.body.len() > SMALL_MAX { LARGE_ANSWER } else { ANSWER };
-            let bytes = self.lane_bytes(which);
+            let bytes = self.lane_bytes(which, account);
             // Receipts are small, and the application could not resend them.
             let most = if message.kind == ItemKind::HEARD { 2 * most } else { most };
             if bytes > 0 && bytes + size > most {
@@ -115,9 +115,9 @@ impl Pair {
         }
         let is_held = self.waiting.holds_any() && self.waiting.is_held(message.body.topic());
         let class = if is_held { Class::Held } else { Class::of(&message) };
-        let bytes = self.bytes(class);
+        let bytes = self.bytes(class, account);
         if bytes > 0 && bytes + size > most {
-            self.refused[class as usize] = true;
+            self.refused[class as usize] |= account == Account::Application;
             return Err(if is_held { Full::Held } else { Full::Queue });
         }
         let which = if class == Class::Large || has_topic(&self.out[BULK], &message) { BULK } else { SMALL };
@@ -135,23 +135,23 @@ impl Pair {
         (self.out, self.waiting, self.refused, self.asks) = Default::default();
     }
 
-    fn lane_bytes(&self, which: usize) -> usize {
-        self.out[which].as_ref().map_or(0, |out| out.bytes)
+    fn lane_bytes(&self, which: usize, account: Account) -> usize {
+        self.out[which].as_ref().map_or(0, |out| out.bytes[account as usize])
     }
 
-    fn bytes(&self, class: Class) -> usize {
+    fn bytes(&self, class: Class, account: Account) -> usize {
         let lane = match class {
-            Class::Small => self.lane_bytes(SMALL),
-            Class::Large => self.lane_bytes(BULK),
+            Class::Small => self.lane_bytes(SMALL, account),
+            Class::Large => self.lane_bytes(BULK, account),
             Class::Held => 0,
         };
-        lane + self.waiting.bytes(class)
+        lane + self.waiting.bytes(class, account)
     }
 
     /// Whether a queue that refused a message has space again.
     pub(super) fn has_room_again(&mut self, most: usize) -> bool {
-        let classes = [Class::Small, Class::Large, Class::Held].map(|class| self.bytes(class));
-        let answers = [ANSWER, LARGE_ANSWER].map(|which| self.lane_bytes(which));
+        let classes = [Class::Small, Class::Large, Class::Held].map(|class| self.bytes(class, Account::Application));
+        let answers = [ANSWER, LARGE_ANSWER].map(|which| self.lane_bytes(which, Account::Application));
         let mut has_room = false;
         for (refused, bytes) in self.refused.iter_mut().zip(classes.into_iter().chain(answers)) {
             if *refused && bytes <= most / 2 {

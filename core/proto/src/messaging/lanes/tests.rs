@@ -315,6 +315,21 @@ fn a_full_queue_refuses_and_an_empty_one_takes_anything() {
 }
 
 #[test]
+fn replicas_and_the_application_do_not_fill_each_others_queue() {
+    let data = || LaneItem { body: Body::read(DATA_TOPIC, &[0; 60_000]), ..message("", b"") };
+    let own = || message("", &[0; 60_000]);
+    for (first, second) in [(data(), own()), (own(), data())] {
+        let mut two = Two::new(1);
+        two.config.send_queue = 100_000;
+        assert!(two.push(0, first.clone()) && !two.push(0, first));
+        assert!(two.push(0, second.clone()) && !two.push(0, second));
+        two.run(LONG);
+        assert_eq!(two.got[1].len(), 2);
+        assert!(two.push(0, data()) && two.push(0, own()));
+    }
+}
+
+#[test]
 fn nothing_is_sent_without_room_for_it() {
     let mut two = Two::new(1);
     two.room = [Credit::default(); 2];

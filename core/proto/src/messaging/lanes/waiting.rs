@@ -7,7 +7,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{LaneItem, SMALL_MAX};
+use super::{Account, LaneItem, Queued, SMALL_MAX};
 use crate::message::WEIGHT;
 use crate::sorted::SortedMap;
 
@@ -36,7 +36,7 @@ pub(super) struct Waiting {
     spare: Vec<usize>,
     /// The runnable topics, by the size of their next message: small, large.
     turns: [VecDeque<usize>; 2],
-    bytes: [usize; CLASSES],
+    bytes: [Queued; CLASSES],
     held: usize,
     /// The topic of the last message. The next message often has the same one.
     last: Option<usize>,
@@ -62,12 +62,12 @@ fn weight(message: &LaneItem) -> usize {
 }
 
 impl Waiting {
-    pub(super) fn bytes(&self, class: Class) -> usize {
-        self.bytes[class as usize]
+    pub(super) fn bytes(&self, class: Class, account: Account) -> usize {
+        self.bytes[class as usize][account as usize]
     }
 
     pub(super) fn all_bytes(&self) -> usize {
-        self.bytes.iter().sum()
+        self.bytes.iter().flatten().sum()
     }
 
     pub(super) fn is_held(&self, topic: &str) -> bool {
@@ -91,7 +91,7 @@ impl Waiting {
     pub(super) fn push(&mut self, message: LaneItem) {
         let i = self.queue_of(message.body.topic());
         let class = if self.topics[i].is_held { Class::Held } else { Class::of(&message) };
-        self.bytes[class as usize] += weight(&message);
+        self.bytes[class as usize][message.account() as usize] += weight(&message);
         self.topics[i].messages.push_back(message);
         self.take_turn(i);
         self.last = Some(i);
@@ -191,7 +191,7 @@ impl Waiting {
 
     fn pop(&mut self, i: usize) -> Option<LaneItem> {
         let message = self.topics[i].messages.pop_front()?;
-        self.bytes[Class::of(&message) as usize] -= weight(&message);
+        self.bytes[Class::of(&message) as usize][message.account() as usize] -= weight(&message);
         self.take_turn(i);
         self.drop_if_idle(i);
         Some(message)
@@ -212,8 +212,8 @@ impl Waiting {
         for message in &self.topics[i].messages {
             let (own, held) = (Class::of(message) as usize, Class::Held as usize);
             let (from, to) = if is_held { (own, held) } else { (held, own) };
-            self.bytes[from] -= weight(message);
-            self.bytes[to] += weight(message);
+            self.bytes[from][message.account() as usize] -= weight(message);
+            self.bytes[to][message.account() as usize] += weight(message);
         }
     }
 }
@@ -255,7 +255,10 @@ mod tests {
         assert!(waiting.hold("a") && waiting.hold("a"));
         waiting.push(message("a", 6, 10));
         assert_eq!(drain(&mut waiting), [("b".into(), 1), ("b".into(), 3), ("b".into(), 5)]);
-        assert_eq!((waiting.bytes(Class::Held), waiting.all_bytes()), (4 * (11 + WEIGHT), 4 * (11 + WEIGHT)));
+        assert_eq!(
+            (waiting.bytes(Class::Held, Account::Application), waiting.all_bytes()),
+            (4 * (11 + WEIGHT), 4 * (11 + WEIGHT))
+        );
         assert_eq!((waiting.messages().count(), waiting.is_clear()), (4, true));
         waiting.free("a");
         waiting.push(message("a", 7, 10));
