@@ -9,6 +9,8 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::{LazyLock, Once};
 
 use bruit_core::error::{Code, Error, Result};
+use bruit_core::runtime::before_exit_handlers;
+use bruit_os::allocator::Leaking;
 use bruit_os::descriptors::{self, CDescriptor, RawDescriptor};
 use bruit_os::standby;
 
@@ -201,16 +203,18 @@ impl Last {
 }
 
 /// Ends with its thread. `exit` also destroys it, before any exit handler runs, and must not call the allocator in a signal handler.
-struct Freed(Option<Last>);
+struct Freed(OnceCell<Last>);
 
 impl Drop for Freed {
     fn drop(&mut self) {
         if matches!(PLACE.get(), Place::Inside | Place::Plugin) {
             standby::note_interruption();
+            std::mem::forget(Leaking::begin());
         }
         if (PLACE.get() != Place::Outside || standby::is_main_thread()) && standby::may_be_in_signal_handler() {
             self.0.take().into_iter().for_each(|last| std::mem::forget(LATE.with(|late| late.set(last))));
             PLACE.set(if PLACE.get() == Place::Outside { Place::Exiting } else { PLACE.get() });
+            before_exit_handlers();
         }
     }
 }
@@ -243,11 +247,12 @@ pub enum Place {
 }
 
 thread_local! {
-    static LAST: Freed = Freed(Some(Last::new()));
+    static LAST: Freed = const { Freed(OnceCell::new()) };
     /// Takes over once `LAST` is destroyed, as it is in exit handlers. It is never freed.
     static LATE: ManuallyDrop<OnceCell<Last>> = const { ManuallyDrop::new(OnceCell::new()) };
     /// Overrides both, for an error that must not allocate.
     static FIXED_TEXT: Cell<Option<&'static CStr>> = const { Cell::new(None) };
+    static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
     static PLACE: Cell<Place> = const { Cell::new(Place::Outside) };
     static PANICKED_AT: RefCell<String> = const { RefCell::new(String::new()) };
 }
@@ -257,8 +262,15 @@ pub fn remember(error: &Error) {
     with_last(|last| last.keep(error));
 }
 
+/// Allocates this thread's last error now, because a teardown in a signal handler cannot.
+pub fn reserve_last_error() {
+    with_last(|_| ());
+}
+
 /// Lets this thread notice the beginning of its `exit`.
-pub fn watch_exit() {
+#[cold]
+fn watch_exit() {
+    IS_WATCHED.set(true);
     let _ = LAST.try_with(|_| ());
 }
 
@@ -267,10 +279,8 @@ pub fn remember_text(text: &'static CStr) {
 }
 
 fn with_last<T>(f: impl Fn(&Last) -> T) -> T {
-    LAST.try_with(|last| last.0.as_ref().map(&f))
-        .ok()
-        .flatten()
-        .unwrap_or_else(|| LATE.with(|late| f(late.get_or_init(Last::new))))
+    LAST.try_with(|last| f(last.0.get_or_init(Last::new)))
+        .unwrap_or_else(|_| LATE.with(|late| f(late.get_or_init(Last::new))))
 }
 
 /// Marks, until it is dropped, whose code this thread runs. The panic hook reads the mark.
@@ -278,6 +288,9 @@ pub struct Running(Place);
 
 impl Running {
     fn ours() -> Running {
+        if !IS_WATCHED.get() {
+            watch_exit();
+        }
         quiet_panics();
         Running::set(Place::Inside)
     }

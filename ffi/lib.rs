@@ -7,7 +7,6 @@
 #![allow(non_camel_case_types, reason = "C names")]
 #![allow(clippy::missing_safety_doc, reason = "each function's comment states its contract for C callers")]
 
-mod allocator;
 mod convert;
 mod filled;
 mod handle;
@@ -197,3 +196,6 @@ pub use {
     stats::*, store::*, stream::*, testing::*, text::*, transaction::*, transport::*, vector_clock::*, version::*,
     work_queue::*,
 };
+
+#[global_allocator]
+static ALLOCATOR: bruit_os::allocator::Allocator = bruit_os::allocator::Allocator;

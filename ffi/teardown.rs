@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bruit_core::error::Result;
 use bruit_core::runtime::summon_standby;
-use bruit_os::heap::Leaking;
+use bruit_os::allocator::Leaking;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::standby;
 

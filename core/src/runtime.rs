@@ -46,7 +46,7 @@ pub use crate::fuzzing;
 pub use crate::net::dialer::check_connection;
 pub use crate::net::packing::unpack;
 #[doc(hidden)]
-pub use crate::node::exit::summon_standby;
+pub use crate::node::exit::{before_exit_handlers, summon_standby};
 pub use crate::node::handle::WeakNode;
 pub use crate::node::replicas::Position;
 #[doc(hidden)]

@@ -1,35 +1,11 @@
-//! Returns free heap memory to the operating system, or keeps it during an exit.
+//! Returns free heap memory to the operating system.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use crate::{fork, spawn, sys};
 
 /// The number of unserved requests in the lower half, and their process's fork generation in the upper.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
-
-static LEAKERS: AtomicUsize = AtomicUsize::new(0);
-
-/// While one exists, libbruit frees nothing. A thread in a signal handler may hold the lock of its arena. Other threads allocate from
-/// their own, but would need that lock to free its blocks.
-pub struct Leaking(());
-
-impl Leaking {
-    pub fn begin() -> Leaking {
-        LEAKERS.fetch_add(1, SeqCst);
-        Leaking(())
-    }
-}
-
-impl Drop for Leaking {
-    fn drop(&mut self) {
-        LEAKERS.fetch_sub(1, SeqCst);
-    }
-}
-
-#[inline]
-pub fn is_freeing() -> bool {
-    LEAKERS.load(Relaxed) == 0
-}
 
 /// Call it after freeing many small allocations, which glibc would keep. A short-lived thread does the work, because it takes
 /// time in proportion to the whole heap.

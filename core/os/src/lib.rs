@@ -16,12 +16,14 @@
 //! | `signal` | a readiness descriptor for the application's own poll loop |
 //! | `spawn` | starting and identifying threads |
 //! | `standby` | starting a thread from a signal handler |
+//! | `interruptible` | locks that an `exit` in a signal handler may leave held |
 //! | `progress` | telling a slow disk from a stuck flush |
 //! | `thread_exit` | surviving a `pthread_exit` in code that bruit calls |
 //! | `fork` | fork detection, and cleanup in the child |
 //! | `process` | proof that another process has exited |
 //! | `locker` | shared memory that keeps a writer id across a crash |
 //! | `heap` | returning free memory to the system |
+//! | `allocator` | libbruit's allocator, which survives an `exit` inside `malloc` |
 //! | `symbols` | functions that the host program may have |
 //! | `random` | random bytes |
 //! | `private` | files and directories that only their owner can access |
@@ -51,6 +53,7 @@ pub mod file_lock;
 pub mod fork;
 pub mod heap;
 pub mod interfaces;
+pub mod interruptible;
 pub mod job;
 pub mod lock;
 pub mod poll;
@@ -68,4 +71,4 @@ pub mod tasks;
 pub mod udp;
 pub mod wakeup;
 
-pub use sys::{locker, process, process_exit, terminal, thread_exit};
+pub use sys::{allocator, locker, process, process_exit, terminal, thread_exit};

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use crate::fork::PerProcess;
 use crate::lock::{Condvar, Mutex};
 use crate::spawn;
+pub use crate::sys::thread::{Deferred, defer_signals, is_main_thread};
 use crate::sys::thread::{HAS_SIGNALS, blocks_handled_signal};
-pub use crate::sys::thread::{is_main_thread, without_signals};
 
 static SHARED: PerProcess<Shared> = PerProcess::new();
 
@@ -40,6 +40,11 @@ struct State {
     /// `None` without holders, or if it could not be started.
     thread: Option<JoinHandle<()>>,
     task: Option<Task>,
+}
+
+pub fn without_signals<T>(step: impl FnOnce() -> T) -> T {
+    let _deferred = defer_signals();
+    step()
 }
 
 /// A guess, which misses a handler with `SA_NODEFER` unless [`note_interruption`] was called.

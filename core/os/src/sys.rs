@@ -11,6 +11,7 @@
 //!
 //! With the feature `portable`, Linux uses that module too, so that its tests cover what the other platforms run.
 
+pub mod allocator;
 pub mod datagram;
 pub mod process_exit;
 pub mod readiness;

@@ -6,14 +6,18 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant as Clock};
 
+use crossbeam_channel::bounded;
+
 use super::Shared;
 use super::replicas::{ExitMark, Member};
 use crate::delivery::logging::level;
+use crate::delivery::receive::receive;
 use crate::types::NodeState;
+use bruit_os::allocator::Leaking;
 use bruit_os::event_count::EventCount;
 use bruit_os::fork::PerProcess;
 use bruit_os::lock::Mutex;
-use bruit_os::{heap, process_exit, progress, spawn, standby};
+use bruit_os::{process_exit, progress, spawn, standby};
 use bruit_proto::engine::Engine;
 use bruit_proto::executor::exiting::{self, Unconfirmed};
 use bruit_proto::executor::{self, Host, Open, SessionLock};
@@ -29,6 +33,9 @@ const FOR_CATCH_UP: Duration = Duration::from_secs(3);
 /// After an `exit` in a signal handler, a flush that waits this long for neither the disk nor other members is stuck. Chosen.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
+/// Such an exit warns if a running replica has not confirmed the in-memory writes by then. Chosen: several round trips.
+const WARN_AFTER: Duration = Duration::from_millis(600);
+
 /// Nothing signals a failed join or a stall, so the exit checks this often.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -43,6 +50,8 @@ struct Registry {
     nodes: Mutex<Vec<Weak<Shared>>>,
     /// The threads that the exit waits for.
     flushes: AtomicUsize,
+    /// The same in [`before_exit_handlers`].
+    early_flushes: AtomicUsize,
     finished: EventCount,
     /// A flush has found its node's data unlocked, and may wait for other members.
     awaits_peers: AtomicBool,
@@ -93,6 +102,23 @@ impl Shared {
         }
     }
 
+    /// Sends the in-memory writes, and warns if that stalls or misses some. Any lock may be stuck, so the flush gets a thread of its own.
+    fn flush_early(self: &Arc<Self>) {
+        let (node, (tx, rx)) = (ManuallyDrop::new(self.clone()), bounded(1));
+        let flush = move || {
+            exiting::before_stop(&Member(&node), WARN_AFTER * 5 / 4);
+            let _ = tx.send(());
+        };
+        let deadline = Clock::now() + WARN_AFTER;
+        let has_ended = spawn::spawn("bruit-exit", flush).is_ok() && receive(&rx, Some(deadline)).is_ok();
+        if !has_ended || self.services.replicas.has_stuck_in_memory() {
+            let text = "exit in a signal handler keeps this node from sending its last writes, and unconfirmed ones may be lost; \
+                        set a flag in the handler, and exit from the main loop";
+            self.log(level::WARNING, "bruit::node", || text.into());
+            self.await_warnings(None);
+        }
+    }
+
     fn flush_at_exit(self: &Arc<Self>, catch_up: Duration, awaits_peers: &AtomicBool) {
         let for_peers = match self.state() {
             NodeState::Running | NodeState::Leaving => FOR_PEERS,
@@ -137,12 +163,31 @@ pub fn summon_standby() {
     });
 }
 
+/// Begins an `exit` in a signal handler, before the program's exit handlers can destroy its log sink. It does not allocate.
+#[doc(hidden)]
+pub fn before_exit_handlers() {
+    let Some(registry) = REGISTRY.find().filter(|_| standby::is_held()) else { return };
+    let _leaking = Leaking::begin();
+    registry.early_flushes.fetch_add(1, SeqCst);
+    if standby::spawn((start_early_flushes, 0), Clock::now() + STALL_MAX) {
+        registry.finished.wait(Some(WARN_AFTER + STALL_MAX * 2), || registry.early_flushes.load(SeqCst) == 0);
+    }
+}
+
+fn start_early_flushes(_: usize) {
+    let registry = REGISTRY.find_or_create();
+    for node in registry.nodes().filter(|node| node.state() == NodeState::Running) {
+        registry.start(&registry.early_flushes, move || node.flush_early());
+    }
+    registry.finish(&registry.early_flushes);
+}
+
 /// The hook at `exit`, which may have been called in a callback, or in a signal handler whose thread holds one of bruit's locks or the
 /// allocator's. So other threads flush, and this one only waits for them.
 fn at_exit() {
     let is_in_handler = standby::may_be_in_signal_handler();
     let Some(registry) = REGISTRY.find().filter(|_| !is_in_handler || standby::is_held()) else { return };
-    std::mem::forget(is_in_handler.then(heap::Leaking::begin));
+    std::mem::forget(is_in_handler.then(Leaking::begin));
     let until = Clock::now() + IN_ALL;
     registry.flushes.fetch_add(1, SeqCst);
     if !standby::spawn((start_flushes, is_in_handler.into()), until) {
@@ -160,18 +205,15 @@ fn at_exit() {
 
 fn start_flushes(is_in_handler: usize) {
     let registry = REGISTRY.find_or_create();
-    let nodes = registry.nodes.lock().clone();
     let catch_up = if is_in_handler == 0 { FOR_CATCH_UP } else { STALL_MAX * 3 / 4 };
-    for node in nodes.iter().filter_map(Weak::upgrade) {
-        // Dropping the last reference would run the application's destructors, whose data may be gone by now.
-        let node = ManuallyDrop::new(node);
+    for node in registry.nodes() {
         if is_in_handler != 0 {
             let node = node.clone();
-            registry.start(move || store_separately(&node, registry));
+            registry.start(&registry.flushes, move || store_separately(&node, registry));
         }
-        registry.start(move || node.flush_at_exit(catch_up, &registry.awaits_peers));
+        registry.start(&registry.flushes, move || node.flush_at_exit(catch_up, &registry.awaits_peers));
     }
-    registry.finish();
+    registry.finish(&registry.flushes);
 }
 
 /// A collection that the exiting thread has locked must not keep the others from being stored.
@@ -179,7 +221,7 @@ fn store_separately(node: &ManuallyDrop<Arc<Shared>>, registry: &'static Registr
     node.delivery.callbacks.close();
     for one in executor::all(&Member(node)) {
         let node = node.clone();
-        registry.start(move || {
+        registry.start(&registry.flushes, move || {
             let mark = if let Open::Collection(collection) = &one { ExitMark::set(collection) } else { None };
             exiting::store_at_once(&Member(&node), &one, || drop(mark));
         });
@@ -187,18 +229,24 @@ fn store_separately(node: &ManuallyDrop<Arc<Shared>>, registry: &'static Registr
 }
 
 impl Registry {
-    /// Without a thread, the exit is like a crash.
-    fn start(&'static self, flush: impl FnOnce() + Send + 'static) {
-        self.flushes.fetch_add(1, SeqCst);
-        let run = move || {
-            flush();
-            self.finish();
-        };
-        spawn::spawn("bruit-exit", run).map_or_else(|_| self.finish(), drop);
+    /// Dropping the last reference would run the application's destructors, whose data may be gone by now.
+    fn nodes(&self) -> impl Iterator<Item = ManuallyDrop<Arc<Shared>>> {
+        let nodes = self.nodes.lock().clone();
+        nodes.into_iter().filter_map(|node| node.upgrade().map(ManuallyDrop::new))
     }
 
-    fn finish(&self) {
-        self.flushes.fetch_sub(1, SeqCst);
+    /// Without a thread, the exit is like a crash.
+    fn start(&'static self, running: &'static AtomicUsize, flush: impl FnOnce() + Send + 'static) {
+        running.fetch_add(1, SeqCst);
+        let run = move || {
+            flush();
+            self.finish(running);
+        };
+        spawn::spawn("bruit-exit", run).map_or_else(|_| self.finish(running), drop);
+    }
+
+    fn finish(&self, running: &AtomicUsize) {
+        running.fetch_sub(1, SeqCst);
         self.finished.advance();
     }
 }

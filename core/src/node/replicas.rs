@@ -7,6 +7,7 @@
 //! | `changes`, `edits` | the history from which watches resume |
 //! | `flusher`, `exit_mark` | the thread that writes their journals; the trace of a last flush that has not ended |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
+//! | `recent_writes` | when calls on the engine defer signals |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
 //!
 //! Order of locks: the engine's lock and a session's lock are never held together, and storage runs without either.
@@ -22,6 +23,7 @@ mod log_worker;
 mod logs;
 mod open_collection;
 mod open_log;
+mod recent_writes;
 mod waiters;
 
 use std::sync::Arc;
@@ -68,6 +70,7 @@ type Replicated = Open<Arc<OpenCollection>, Arc<OpenLog>>;
 pub(crate) struct Replicas {
     pub collections: Collections,
     pub logs: Logs,
+    pub recent_writes: recent_writes::RecentWrites,
     hand_overs: HandOvers,
     /// The first loss that makes `leave` fail.
     loss: Mutex<Option<String>>,
@@ -110,6 +113,11 @@ impl Replicas {
         };
         executor::all(&Member(node)).iter().any(has_data)
             || self.logs.all().iter().any(|log| log.read(|log| log.groups.has_contributed))
+    }
+
+    /// Whether a thread that has called `exit` holds the lock of a collection or log that has no files.
+    pub fn has_stuck_in_memory(&self) -> bool {
+        self.collections.has_stuck_in_memory() || self.logs.has_stuck_in_memory()
     }
 
     /// Opens what the option `open` names. Nothing closes these handles.

@@ -14,14 +14,15 @@
 #define T BRUIT_TEXT
 #define CHECK(condition) ((condition) ? (void)0 : _exit(dprintf(2, "line %d: %s\n", __LINE__, bruit_last_error()) != 0))
 
-enum { EXITED = 7, NOT_REACHED = 8, DEADLOCKED = 9, UNLOCKED_FREE_MAX = 1024, MAPPED_OR_OTHER_ARENA = 6, LANES = 8 };
-enum call { OF_HOST, PUT, OPEN_AND_CLOSE };
+enum { EXITED = 7, NOT_REACHED = 8, DEADLOCKED = 9, WARNED = 10 };
+enum { FASTBIN_MAX = 128, UNLOCKED_FREE_MAX = 1024, MAPPED_OR_OTHER_ARENA = 6, LANES = 8, SLOW_HANDLER_MS = 1500 };
+enum call { OF_HOST, PUT, OPEN_AND_CLOSE, APPEND, BROADCAST };
 
 void *__libc_malloc(size_t), *__libc_calloc(size_t, size_t), *__libc_realloc(void *, size_t), __libc_free(void *);
 
 static _Thread_local int countdown, is_interrupted;
 static int tears_down;
-static _Atomic int warnings;
+static _Atomic int warnings, is_arena_locked, is_flusher_blocked;
 
 static void enter_allocator(void) {
     if (is_interrupted)
@@ -34,8 +35,14 @@ static void enter_allocator(void) {
 static void release(void *block) {
     char name[16];
     int is_of_main_arena = block != NULL && (((size_t *)block)[-1] & MAPPED_OR_OTHER_ARENA) == 0;
-    if (is_of_main_arena && !tears_down && prctl(PR_GET_NAME, name) == 0 && strcmp(name, "bruit-exit") == 0)
+    if (!is_of_main_arena || tears_down || prctl(PR_GET_NAME, name) != 0)
+        return;
+    if (strcmp(name, "bruit-exit") == 0)
         _exit(DEADLOCKED);
+    while (is_arena_locked && strncmp(name, "bruit-", 6) == 0 && malloc_usable_size(block) > FASTBIN_MAX) {
+        is_flusher_blocked |= strcmp(name, "bruit-disk") == 0;
+        pause();
+    }
 }
 
 void *malloc(size_t size) {
@@ -63,21 +70,25 @@ void free(void *old) {
 }
 
 static bruit_node *node;
-static bruit_data *busy, *quiet;
+static bruit_data *busy, *quiet, *events;
 
 static void count_warning(int level, const char *target, const char *text, void *user) {
     (void)level, (void)target, (void)user;
     warnings += strstr(text, "exit in a signal handler") == NULL ? 0 : strstr(text, "map \"busy\"") ? 1 : 100;
 }
 
-static void start(const char *directory) {
+static void start_as(const char *name, const char *directory) {
     bruit_config *config;
-    CHECK(!bruit_config_new(&config) && !bruit_config_set(config, "bind", "127.0.0.1:0") && !bruit_config_set(config, "name", "a"));
+    CHECK(!bruit_config_new(&config) && !bruit_config_set(config, "bind", "127.0.0.1:0") && !bruit_config_set(config, "name", name));
     CHECK(!directory || !bruit_config_set(config, "data_dir", directory));
     CHECK(!bruit_config_on_log(config, BRUIT_LEVEL_WARNING, count_warning, NULL, NULL));
     CHECK(!bruit_node_new(config, &node) && !bruit_node_start(node));
     CHECK(!directory || !bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy));
     CHECK(!directory || !bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
+}
+
+static void start(const char *directory) {
+    start_as("a", directory);
 }
 
 static void exit_on_signal(int number) {
@@ -167,36 +178,89 @@ static void try_all(const char *root, enum call call) {
         CHECK(status_of(lanes[lane]) == 0);
 }
 
-/* Both maps have a batch to send when the signal leaves one of them locked. */
-static void serve_in_memory(const char *seed) {
+static void wait_and_exit(int number) {
+    /* A handler that logs takes this long, and meanwhile bruit's threads run into the lock. */
+    for (int ms = 0; ms < SLOW_HANDLER_MS && !is_flusher_blocked; ms += 10)
+        usleep(10000);
+    exit_on_signal(number);
+}
+
+/* The flusher's regular turn comes between the signal and the exit. */
+static void try_locked_arena(const char *root) {
+    char directory[4096], key[16];
+    snprintf(directory, sizeof directory, "%s/arena", root);
+    pid_t child = fork();
+    if (child == 0) {
+        start(directory);
+        CHECK(!bruit_data_put(busy, "confirmed", T, "v", T) && !bruit_data_wait_durable(busy, 0, 0, -1));
+        for (int n = 0; n < 200; n++)
+            CHECK(!bruit_data_put(busy, key, (size_t)sprintf(key, "%d", n), "v", T) && !bruit_data_put(quiet, key, T, "v", T));
+        CHECK(!bruit_data_put(busy, "returned", T, "v", T) && !bruit_data_put(quiet, "returned", T, "v", T));
+        signal(SIGTERM, wait_and_exit);
+        is_arena_locked = 1;
+        raise(SIGTERM);
+    }
+    CHECK(status_of(child) == EXITED);
+    if ((child = fork()) == 0)
+        check_stored(directory, OF_HOST);
+    CHECK(status_of(child) == 0);
+}
+
+static void open_in_memory(void) {
+    CHECK(!bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy) && !bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
+    CHECK(!bruit_data_open(node, BRUIT_DATA_LOG, "events", NULL, &events));
+}
+
+static void report_warning(void) {
+    if (warnings > 0)
+        _exit(WARNED);
+}
+
+/* Both maps have a batch to send when the signal interrupts that allocation of the call. */
+static void serve_in_memory(const char *seed, const char *name, enum call call, int allocation) {
     static char value[3000];
-    start(NULL);
-    CHECK(bruit_node_join(node, &seed, 1, -1) == 1 && !bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy));
-    CHECK(!bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
+    start_as(name, NULL);
+    CHECK(bruit_node_join(node, &seed, 1, -1) == 1);
+    open_in_memory();
     CHECK(!bruit_data_put(busy, "confirmed", T, "v", T) && !bruit_data_wait(busy, 0, 1, -1));
     CHECK(!bruit_data_put(quiet, "confirmed", T, "v", T) && !bruit_data_wait(quiet, 0, 1, -1));
-    signal(SIGTERM, exit_on_signal);
+    atexit(report_warning);
+    signal(SIGTERM, wait_and_exit);
     for (int n = 0; n < 3; n++)
-        CHECK(!bruit_data_put(busy, "burst", T, "v", T) && !bruit_data_put(quiet, n < 2 ? "burst" : "last", T, "v", T));
-    countdown = 1;
-    bruit_data_put(busy, "interrupted", T, value, sizeof value);
+        CHECK(!bruit_data_put(busy, "burst", T, "v", T) && !bruit_data_put(quiet, n < 2 ? "burst" : name, T, "v", T));
+    countdown = allocation;
+    if (call == BROADCAST)
+        bruit_node_broadcast(node, "topic", value, sizeof value, 0);
+    else
+        bruit_data_put(call == PUT ? busy : events, "interrupted", T, value, sizeof value);
     _exit(NOT_REACHED);
 }
 
-/* It fails if the I/O thread reaches the lock between the signal and the exit, so it gets several attempts. */
-static void try_in_memory(void) {
-    bruit_config *config;
-    char seed[64];
-    CHECK(!bruit_config_new(&config) && !bruit_config_set(config, "bind", "127.0.0.1:0") && !bruit_node_new(config, &node));
-    CHECK(!bruit_node_start(node) && !bruit_node_address(node, seed, sizeof seed, NULL));
-    CHECK(!bruit_data_open(node, BRUIT_DATA_MAP, "busy", NULL, &busy) && !bruit_data_open(node, BRUIT_DATA_MAP, "quiet", NULL, &quiet));
-    for (int attempt = 0; bruit_data_get(quiet, "last", T, NULL) != 1; attempt++) {
-        CHECK(attempt < 5);
-        pid_t child = fork();
-        if (child == 0)
-            serve_in_memory(seed);
-        CHECK(status_of(child) == EXITED);
-    }
+/* Another map's writes arrive, and a put that leaves its own map locked is reported before the exit handlers run. */
+static void try_in_memory(enum call call, int allocation) {
+    char seed[64], name[32];
+    start_as("seed", NULL);
+    CHECK(!bruit_node_address(node, seed, sizeof seed, NULL));
+    open_in_memory();
+    snprintf(name, sizeof name, "%d-%d", call, allocation);
+    pid_t child = fork();
+    if (child == 0)
+        serve_in_memory(seed, name, call, allocation);
+    int status = status_of(child);
+    CHECK(status == WARNED || (call != PUT && (status == EXITED || status == NOT_REACHED)));
+    for (int ms = 0; status != NOT_REACHED && bruit_data_get(quiet, name, T, NULL) != 1; ms += 10)
+        CHECK(ms < 10000 && !usleep(10000));
+    _exit(0);
+}
+
+static void try_all_in_memory(void) {
+    static const int cases[][2] = {{PUT, 1}, {APPEND, 1}, {APPEND, 2}, {APPEND, 3}, {BROADCAST, 1}, {BROADCAST, 2}, {BROADCAST, 3}};
+    pid_t lanes[sizeof cases / sizeof *cases];
+    for (size_t n = 0; n < sizeof lanes / sizeof *lanes; n++)
+        if ((lanes[n] = fork()) == 0)
+            try_in_memory((enum call)cases[n][0], cases[n][1]);
+    for (size_t n = 0; n < sizeof lanes / sizeof *lanes; n++)
+        CHECK(status_of(lanes[n]) == 0);
 }
 
 int main(int argc, char **argv) {
@@ -207,6 +271,7 @@ int main(int argc, char **argv) {
         CHECK(trial(NULL, OF_HOST, 1) && trial(argv[1], OF_HOST, 1));
     CHECK(trial(argv[1], PUT, 1));
     tears_down = 0;
-    try_in_memory();
+    try_locked_arena(argv[1]);
+    try_all_in_memory();
     _exit(0); /* release() would object to an ordinary exit */
 }

@@ -49,6 +49,10 @@ pub trait LogLock: SessionLock {
     fn defer(&self, actions: Actions) -> Option<Actions> {
         Some(actions)
     }
+    /// A host with several workers need not wake them all.
+    fn wake_own_worker(&self, host: &impl Host) {
+        host.wake(Wake::Logs);
+    }
     /// Runs `write` while no other caller is in that section, so that an older value never replaces a newer one.
     fn serialize<T>(&self, section: Section, write: impl FnOnce() -> T) -> T;
 }
@@ -321,10 +325,10 @@ pub(super) fn write_queued(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     let (wrote, is_leading) = log.lock(|log| (log.session.on_write(host.now().mono, false), log.awaits_events()));
     if wrote.dispatch == Dispatch::Now {
-        send_writes(host, log);
+        host.without_signals(|| send_writes(host, log));
     }
     if wrote.dispatch != Dispatch::Now || is_leading {
-        host.wake(Wake::Logs);
+        log.wake_own_worker(host);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The deadlines of all open collections, so that the worker visits only those that are due.
 
 use bruit_os::lock::Mutex;
+use bruit_os::standby::without_signals;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::Instant;
@@ -19,9 +20,11 @@ impl Agenda {
     /// Replaces a collection's entries.
     pub fn update(&self, id: CollectionId, listed: &mut Entries, wanted: Entries) {
         if *listed != wanted {
-            let mut all = self.0.lock();
-            std::mem::replace(listed, wanted).into_iter().flatten().for_each(|at| _ = all.remove(&(at, id)));
-            all.extend(wanted.into_iter().flatten().map(|at| (at, id)));
+            without_signals(|| {
+                let mut all = self.0.lock();
+                std::mem::replace(listed, wanted).into_iter().flatten().for_each(|at| _ = all.remove(&(at, id)));
+                all.extend(wanted.into_iter().flatten().map(|at| (at, id)));
+            });
         }
     }
 

@@ -14,7 +14,9 @@ use super::{ExitMark, Member, OpenCollection, check_opening, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
+use bruit_os::allocator::deferring_frees;
 use bruit_os::file_lock::FileLock;
+use bruit_os::interruptible::unless_stuck;
 use bruit_os::lock::Mutex;
 use bruit_os::standby::without_signals;
 use bruit_os::{clock, locker};
@@ -63,6 +65,11 @@ impl Collections {
         let mut all: Vec<_> = without_signals(|| self.open.lock().values().cloned().collect());
         all.retain(|collection| !collection.is_stuck());
         all
+    }
+
+    pub(super) fn has_stuck_in_memory(&self) -> bool {
+        let listed: Vec<_> = self.open.lock().values().cloned().collect();
+        listed.iter().any(|collection| collection.flusher().is_none() && collection.is_stuck())
     }
 
     pub(super) fn is_open(&self, id: CollectionId) -> bool {
@@ -240,7 +247,7 @@ impl Collections {
     pub fn work(&self, node: &Arc<Shared>) {
         while self.is_wanted.load(SeqCst) && !self.is_working.swap(true, SeqCst) {
             while self.is_wanted.swap(false, SeqCst) {
-                without_signals(|| self.work_once(node));
+                without_signals(|| deferring_frees(|| self.work_once(node)));
             }
             self.is_working.store(false, SeqCst);
         }
@@ -275,7 +282,11 @@ impl Collections {
             arrived.splice(..0, backlog);
             true
         });
-        collections::visit(&Member(node), &open, &arrived);
+        if !unless_stuck(|| collections::visit(&Member(node), &open, &arrived)) {
+            // The messages are lost, as they may be on the network. The next run visits all other collections.
+            self.has_new_members.store(true, SeqCst);
+            self.is_wanted.store(true, SeqCst);
+        }
         open.iter().for_each(|collection| collection.gate.leave());
     }
 

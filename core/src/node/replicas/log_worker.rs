@@ -1,10 +1,13 @@
 //! A thread that runs the worker for logs. It may wait for a store, which the I/O driver and the dispatcher never do.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
+use bruit_os::allocator::deferring_frees;
 use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::standby::without_signals;
 use bruit_os::{clock, spawn};
 use bruit_proto::error::{Error, Result};
 use bruit_proto::message::Delivery;
@@ -16,6 +19,8 @@ const ARRIVED_MAX: usize = 32 << 20;
 #[derive(Default)]
 pub(super) struct LogWorker {
     work: Mutex<Work>,
+    /// Changes only under that lock.
+    is_wanted: AtomicBool,
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -24,7 +29,6 @@ pub(super) struct LogWorker {
 struct Work {
     arrived: Vec<Delivery>,
     arrived_bytes: usize,
-    is_wanted: bool,
     is_last: bool,
     has_ended: bool,
 }
@@ -41,7 +45,7 @@ impl LogWorker {
             while !is_last {
                 let arrived;
                 (arrived, is_last) = own.await_work(next);
-                next = turn(&own, arrived, is_last);
+                next = deferring_frees(|| turn(&own, arrived, is_last));
             }
             own.work.lock().has_ended = true;
             own.changed.notify_all();
@@ -63,11 +67,18 @@ impl LogWorker {
 
     /// Unless `always`, only if messages are waiting.
     pub fn wake(&self, always: bool) {
-        let mut work = self.work.lock();
-        if (always || !work.arrived.is_empty()) && !std::mem::replace(&mut work.is_wanted, true) {
-            drop(work);
-            self.changed.notify_all();
+        if self.is_wanted.load(SeqCst) {
+            return;
         }
+        // The I/O driver takes this lock too.
+        without_signals(|| {
+            let work = self.work.lock();
+            if always || !work.arrived.is_empty() {
+                self.is_wanted.store(true, SeqCst);
+                drop(work);
+                self.changed.notify_all();
+            }
+        });
     }
 
     /// The thread takes one more turn.
@@ -97,7 +108,7 @@ impl LogWorker {
 
     fn await_work(&self, until: Option<Instant>) -> (Vec<Delivery>, bool) {
         let mut work = self.work.lock();
-        while !work.is_wanted && !work.is_last {
+        while !self.is_wanted.load(SeqCst) && !work.is_last {
             match until.map(|at| at.since(clock::mono())) {
                 None => self.changed.wait(&mut work),
                 Some(left) if left.is_zero() || self.changed.wait_until(&mut work, Clock::now() + left).timed_out() => {
@@ -106,7 +117,8 @@ impl LogWorker {
                 Some(_) => {}
             }
         }
-        (work.is_wanted, work.arrived_bytes) = (false, 0);
+        self.is_wanted.store(false, SeqCst);
+        work.arrived_bytes = 0;
         (std::mem::take(&mut work.arrived), work.is_last)
     }
 }

@@ -43,6 +43,16 @@ pub(crate) struct Logs {
 
 impl Logs {
     pub(super) fn all(&self) -> Vec<Arc<OpenLog>> {
+        let mut all = self.listed();
+        all.retain(|log| !log.is_stuck());
+        all
+    }
+
+    pub(super) fn has_stuck_in_memory(&self) -> bool {
+        self.listed().iter().any(|log| log.storage.files.is_none() && log.is_stuck())
+    }
+
+    fn listed(&self) -> Vec<Arc<OpenLog>> {
         self.open.lock().values().cloned().collect()
     }
 

@@ -14,7 +14,8 @@ use super::{ExitMark, Member};
 use crate::delivery::task::Finally;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
-use bruit_os::lock::{Mutex, MutexGuard};
+use bruit_os::interruptible::{Guard, Interruptible};
+use bruit_os::lock::Mutex;
 use bruit_os::{clock, heap, standby};
 use bruit_proto::blob::Blob;
 use bruit_proto::broadcast::window::BULK_KEEP;
@@ -36,9 +37,6 @@ const BULK_MIN: usize = 2048;
 /// The heap is trimmed when a collection has shrunk by this many bytes, and by an eighth. Not derived.
 const TRIM_MIN: usize = 2 << 20;
 
-/// After an interrupted call, a lock that stays held for this long is that call's. Chosen.
-const STUCK_AFTER: Duration = Duration::from_millis(100);
-
 /// The position of entries that existed when a watch began. A watch that resumes from it starts over, because its reader has not
 /// seen all of them.
 pub(crate) const BEGINNING: u64 = 0;
@@ -56,8 +54,9 @@ pub(crate) struct OpenCollection {
     /// Zero unless it is a windowed counter.
     pub window: Duration,
     pub(super) handles: AtomicUsize,
-    pub(super) inner: Mutex<Inner>,
-    was_stuck: AtomicBool,
+    pub(super) inner: Interruptible<Inner>,
+    /// It was found stuck, and has an [`ExitMark`].
+    is_marked: AtomicBool,
     pub(super) waiters: Waiters,
     pub(super) gate: Gate,
     agenda: Arc<Agenda>,
@@ -152,7 +151,7 @@ impl OpenCollection {
             name: name.into(),
             window,
             handles: AtomicUsize::new(1),
-            inner: Mutex::new(Inner {
+            inner: Interruptible::new(Inner {
                 session,
                 scheduled: Entries::default(),
                 peak_bytes: 0,
@@ -161,7 +160,7 @@ impl OpenCollection {
                 edits: Edits::new(random >> 1),
                 watches: Vec::new(),
             }),
-            was_stuck: AtomicBool::new(false),
+            is_marked: AtomicBool::new(false),
             waiters: Waiters::default(),
             gate: Gate::default(),
             agenda,
@@ -172,18 +171,10 @@ impl OpenCollection {
     /// Whether a thread that has called `exit` seems to hold the lock. Nothing else may wait for it then.
     #[inline]
     pub(super) fn is_stuck(&self) -> bool {
-        standby::has_interruption() && self.stays_locked()
-    }
-
-    #[cold]
-    fn stays_locked(&self) -> bool {
-        let was_stuck = self.was_stuck.load(Relaxed);
-        let patience = if was_stuck { Duration::ZERO } else { STUCK_AFTER };
-        let is_stuck = self.inner.lock_until(std::time::Instant::now() + patience).is_none();
-        if is_stuck && !was_stuck {
+        let is_stuck = self.inner.is_stuck();
+        if is_stuck && !self.is_marked.swap(true, Relaxed) {
             std::mem::forget(ExitMark::set(self));
         }
-        self.was_stuck.store(is_stuck, Relaxed);
         is_stuck
     }
 
@@ -212,8 +203,8 @@ impl OpenCollection {
             return f(&mut inner);
         }
         drop(inner);
-        self.gate.begin_bulk();
-        let _end = Finally(|| self.end_bulk(node));
+        standby::without_signals(|| self.gate.begin_bulk());
+        let _end = Finally(|| standby::without_signals(|| self.end_bulk(node)));
         let mut inner = self.inner.lock();
         // An expired timer would keep waking the worker.
         self.agenda.update(self.id, &mut inner.scheduled, Entries::default());
@@ -304,6 +295,7 @@ impl OpenCollection {
         self.schedule_flush(wrote.flush_at);
         ready.iter().for_each(|watch| watch.announce());
         if wrote.dispatch != Dispatch::Joined {
+            node.services.replicas.recent_writes.note(clock::mono());
             // An exit in a signal handler needs the engine and the links for all other collections.
             standby::without_signals(|| collections::dispatch(&Member(node), self, wrote.dispatch));
         }
@@ -320,7 +312,7 @@ impl OpenCollection {
     }
 
     /// Queues the changes for the watches, releases the lock, and wakes their readers and the waiting callers.
-    fn deliver(&self, mut inner: MutexGuard<'_, Inner>) {
+    fn deliver(&self, mut inner: Guard<'_, Inner>) {
         self.review(&mut inner);
         let Some(News { changed, edits, confirmed, exchanged, flush_at, is_complete, is_closed, .. }) =
             inner.session.take_news()

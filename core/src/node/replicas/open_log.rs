@@ -18,11 +18,12 @@ use crate::delivery::{cancel_check, oneshot};
 use crate::node::Shared;
 use crate::types::NodeState;
 use bruit_os::clock;
+use bruit_os::interruptible::StuckCheck;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::error::Result;
-use bruit_proto::executor::SessionLock;
 use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
+use bruit_proto::executor::{Host, SessionLock};
 use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::replica::Log;
 use bruit_proto::session::appends::{Appended, Change};
@@ -41,6 +42,7 @@ pub(crate) struct OpenLog {
     pub(super) worker: Arc<LogWorker>,
     pub(super) handles: AtomicUsize,
     inner: Mutex<Inner>,
+    stuck_check: StuckCheck,
     /// A batch is stored, events have left, or the log is closed.
     progressed: Condvar,
     pub(super) waiters: Waiters,
@@ -76,6 +78,7 @@ impl OpenLog {
                 readers: Vec::new(),
                 observers: Vec::new(),
             }),
+            stuck_check: StuckCheck::default(),
             progressed: Condvar::new(),
             waiters: Waiters::default(),
             checkpointing: Mutex::default(),
@@ -85,6 +88,11 @@ impl OpenLog {
 
     pub fn name(&self) -> &str {
         &self.storage.name
+    }
+
+    /// Whether a thread that has called `exit` seems to hold the lock.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.stuck_check.is_stuck(&self.inner)
     }
 
     pub fn read<T>(&self, f: impl FnOnce(&Log) -> T) -> T {
@@ -117,6 +125,7 @@ impl OpenLog {
         loop {
             if let Some(result) = inner.log.appended(&ticket) {
                 drop(inner);
+                node.services.replicas.recent_writes.note(now.mono);
                 return result.inspect(|_| logs::dispatch(&host, self)).map(|last| (last, ticket.is_duplicate));
             }
             match inner.log.begin_write() {
@@ -293,6 +302,10 @@ impl LogLock for OpenLog {
         }
         inner.deferred.push(actions);
         None
+    }
+
+    fn wake_own_worker(&self, _: &impl Host) {
+        self.wake_worker();
     }
 
     fn storage(&self) -> &Storage {

@@ -10,7 +10,10 @@ pub use crate::sys::kernel::{is_main_thread, stack_overhead};
 
 pub const HAS_SIGNALS: bool = true;
 
-thread_local!(static IS_OURS: Cell<bool> = const { Cell::new(false) });
+thread_local! {
+    static IS_OURS: Cell<bool> = const { Cell::new(false) };
+    static IS_DEFERRING: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Runs `spawn` so that its thread does not interfere with the host application.
 pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
@@ -18,10 +21,13 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
     spawn()
 }
 
-/// Defers the host's signal handlers until `step` has returned. On the host's threads that costs two system calls.
-pub fn without_signals<T>(step: impl FnOnce() -> T) -> T {
-    let _blocked = (!IS_OURS.get()).then(|| Blocked(block_signals()));
-    step()
+/// Defers the host's signal handlers until the result is dropped. That costs two system calls, unless they are deferred already.
+pub fn defer_signals() -> Option<Deferred> {
+    (!IS_OURS.get() && !IS_DEFERRING.get()).then(|| {
+        let _blocked = Blocked(block_signals());
+        IS_DEFERRING.set(true);
+        Deferred { _blocked }
+    })
 }
 
 pub fn mark_as_ours() {
@@ -83,6 +89,16 @@ fn block_signals() -> libc::sigset_t {
         }
         libc::pthread_sigmask(libc::SIG_SETMASK, all.as_ptr(), old.as_mut_ptr());
         old.assume_init()
+    }
+}
+
+pub struct Deferred {
+    _blocked: Blocked,
+}
+
+impl Drop for Deferred {
+    fn drop(&mut self) {
+        IS_DEFERRING.set(false);
     }
 }
 

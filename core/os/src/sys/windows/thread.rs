@@ -26,8 +26,10 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
     spawn()
 }
 
-pub fn without_signals<T>(step: impl FnOnce() -> T) -> T {
-    step()
+pub struct Deferred;
+
+pub fn defer_signals() -> Option<Deferred> {
+    None
 }
 
 pub fn mark_as_ours() {}
