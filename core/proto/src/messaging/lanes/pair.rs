@@ -116,7 +116,9 @@ impl Pair {
         let is_held = self.waiting.holds_any() && self.waiting.is_held(message.body.topic());
         let class = if is_held { Class::Held } else { Class::of(&message) };
         let bytes = self.bytes(class, account);
-        if bytes > 0 && bytes + size > most {
+        // The request for a page can overtake the acknowledgement of the previous one, and a dropped page costs seconds.
+        let needed = if account == Account::Replicas { bytes } else { bytes + size };
+        if bytes > 0 && needed > most {
             self.refused[class as usize] |= account == Account::Application;
             return Err(if is_held { Full::Held } else { Full::Queue });
         }

@@ -316,16 +316,18 @@ fn a_full_queue_refuses_and_an_empty_one_takes_anything() {
 
 #[test]
 fn replicas_and_the_application_do_not_fill_each_others_queue() {
-    let data = || LaneItem { body: Body::read(DATA_TOPIC, &[0; 60_000]), ..message("", b"") };
-    let own = || message("", &[0; 60_000]);
-    for (first, second) in [(data(), own()), (own(), data())] {
+    let page = LaneItem { body: Body::read(DATA_TOPIC, &[0; 60_000]), ..message("", b"") };
+    // Replicas may exceed the limit by one message.
+    let accounts = [(page, 2), (message("", &[0; 60_000]), 1)];
+    for order in [[0, 1], [1, 0]] {
         let mut two = Two::new(1);
         two.config.send_queue = 100_000;
-        assert!(two.push(0, first.clone()) && !two.push(0, first));
-        assert!(two.push(0, second.clone()) && !two.push(0, second));
+        for (item, expected) in order.map(|n| &accounts[n]) {
+            assert_eq!((0..5).take_while(|_| two.push(0, item.clone())).count(), *expected);
+        }
         two.run(LONG);
-        assert_eq!(two.got[1].len(), 2);
-        assert!(two.push(0, data()) && two.push(0, own()));
+        assert_eq!(two.got[1].len(), 3);
+        assert!(accounts.iter().all(|(item, _)| two.push(0, item.clone())));
     }
 }
 
