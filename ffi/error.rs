@@ -124,14 +124,14 @@ pub unsafe extern "C" fn bruit_err_descs(count: *mut usize) -> *const bruit_err_
 ///         the middle.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_error() -> *const c_char {
-    FIXED_TEXT.get().map_or_else(|| with_last(|last| last.text.as_ptr().cast()), CStr::as_ptr)
+    FIXED.get().map_or_else(|| with_last(|last| last.text.as_ptr().cast()), |fixed| fixed.text.as_ptr())
 }
 
 /// Returns the errno of the last failed call on this thread, such as EADDRINUSE or EACCES, or 0 if it had none.
 /// On Windows it is a GetLastError() code, such as WSAEADDRINUSE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_errno() -> c_int {
-    if FIXED_TEXT.get().is_some() { 0 } else { with_last(|last| last.errno.get()) }
+    FIXED.get().map_or_else(|| with_last(|last| last.errno.get()), |fixed| fixed.errno)
 }
 
 /// Runs the body of a call. An error becomes its code and this thread's last error; a panic becomes `E_PANIC`.
@@ -211,7 +211,10 @@ impl Drop for Freed {
             standby::note_interruption();
             std::mem::forget(Leaking::begin());
         }
-        if (PLACE.get() != Place::Outside || standby::is_main_thread()) && standby::may_be_in_signal_handler() {
+        // Any other thread may merely be ending.
+        let is_exit = PLACE.get() != Place::Outside || standby::is_main_thread();
+        let is_in_handler = if is_exit { standby::may_be_in_signal_handler() } else { standby::is_in_signal_handler() };
+        if is_in_handler {
             self.0.take().into_iter().for_each(|last| std::mem::forget(LATE.with(|late| late.set(last))));
             PLACE.set(if PLACE.get() == Place::Outside { Place::Exiting } else { PLACE.get() });
             before_exit_handlers();
@@ -240,7 +243,7 @@ pub enum Place {
     Callback,
     /// A store or a compressor of the application, which runs while bruit holds locks.
     Plugin,
-    /// `Outside`, in an `exit` that a signal handler seems to have called on the main thread.
+    /// `Outside`, in an `exit` that a signal handler seems to have called.
     Exiting,
     /// `Inside`, `Plugin` or `Exiting`, after a teardown from there has failed to finish.
     Stuck,
@@ -251,20 +254,15 @@ thread_local! {
     /// Takes over once `LAST` is destroyed, as it is in exit handlers. It is never freed.
     static LATE: ManuallyDrop<OnceCell<Last>> = const { ManuallyDrop::new(OnceCell::new()) };
     /// Overrides both, for an error that must not allocate.
-    static FIXED_TEXT: Cell<Option<&'static CStr>> = const { Cell::new(None) };
+    static FIXED: Cell<Option<FixedError>> = const { Cell::new(None) };
     static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
     static PLACE: Cell<Place> = const { Cell::new(Place::Outside) };
     static PANICKED_AT: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 pub fn remember(error: &Error) {
-    FIXED_TEXT.set(None);
+    FIXED.set(None);
     with_last(|last| last.keep(error));
-}
-
-/// Allocates this thread's last error now, because a teardown in a signal handler cannot.
-pub fn reserve_last_error() {
-    with_last(|_| ());
 }
 
 /// Lets this thread notice the beginning of its `exit`.
@@ -274,8 +272,25 @@ fn watch_exit() {
     let _ = LAST.try_with(|_| ());
 }
 
-pub fn remember_text(text: &'static CStr) {
-    FIXED_TEXT.set(Some(text));
+/// An error that a signal handler can report without the allocator.
+#[derive(Clone, Copy)]
+pub struct FixedError {
+    pub code: c_int,
+    pub text: &'static CStr,
+    pub errno: c_int,
+}
+
+impl FixedError {
+    pub fn leak(error: Error) -> FixedError {
+        let text = Box::leak(c_string(&shortened(&error.text)).into_boxed_c_str());
+        FixedError { code: error.code as c_int, text, errno: error.errno }
+    }
+
+    /// Makes it this thread's last error, and returns its code.
+    pub fn report(self) -> c_int {
+        FIXED.set(Some(self));
+        self.code
+    }
 }
 
 fn with_last<T>(f: impl Fn(&Last) -> T) -> T {

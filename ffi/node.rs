@@ -89,7 +89,6 @@ pub unsafe extern "C" fn bruit_node_new(config: *const bruit_config, out: *mut *
 ///         - BRUIT_E_BUSY: another process is using "data_dir".
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_node_start(node: *mut bruit_node) -> c_int {
-    crate::error::reserve_last_error();
     guard(|| handle_of(node)?.start().map(|()| 0))
 }
 

@@ -4,6 +4,7 @@
 //! never releases: bruit's, or the allocator's. Calls that tear something down then run on another thread, which is abandoned if it
 //! does not finish. The caller does not allocate.
 
+use std::cell::Cell;
 use std::ffi::{CStr, c_int};
 use std::mem::replace;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use bruit_os::allocator::Leaking;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::standby;
 
-use crate::error::{BRUIT_E_DEADLOCK, Place, Running, caught, guard, remember_text};
+use crate::error::{BRUIT_E_DEADLOCK, FixedError, Place, Running, caught, guard};
 
 /// How long such a call may take beyond its own timeout. Chosen: `bruit_node_free` waits up to 4 s for peers and the log callback.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -27,6 +28,11 @@ const STUCK: &CStr =
 static SLOTS: Mutex<[Slot; 64]> = Mutex::new([const { Slot::Free }; 64]);
 static FINISHED: Condvar = Condvar::new();
 
+thread_local! {
+    /// [`Place::Stuck`] for a handler that may return: it holds only in handlers.
+    static WAS_STUCK: Cell<bool> = const { Cell::new(false) };
+}
+
 /// A call that an exit handler is likely to make.
 #[derive(Clone, Copy, Default)]
 pub struct Teardown {
@@ -37,10 +43,12 @@ pub struct Teardown {
 
 type Body = fn(Teardown) -> Result<()>;
 
+type Outcome = std::result::Result<(), FixedError>;
+
 enum Slot {
     Free,
     Awaited(Teardown, Body),
-    Done(Result<()>),
+    Done(Outcome),
     Abandoned(Teardown, Body),
 }
 
@@ -55,7 +63,16 @@ impl Teardown {
 
     /// Like [`guard`].
     pub fn run(self, body: Body) -> c_int {
-        let place = Running::place();
+        let place = match Running::place() {
+            Place::Outside if standby::is_in_signal_handler() => {
+                if WAS_STUCK.get() {
+                    Place::Stuck
+                } else {
+                    Place::Exiting
+                }
+            }
+            place => place,
+        };
         if matches!(place, Place::Exiting | Place::Inside | Place::Plugin) && standby::may_be_in_signal_handler() {
             summon_standby();
         }
@@ -66,14 +83,17 @@ impl Teardown {
             Place::Stuck => None,
         };
         let Some(result) = result else {
-            Running::give_up();
-            remember_text(STUCK);
-            return BRUIT_E_DEADLOCK;
+            if Running::place() == Place::Outside {
+                WAS_STUCK.set(true)
+            } else {
+                Running::give_up()
+            }
+            return FixedError { code: BRUIT_E_DEADLOCK, text: STUCK, errno: 0 }.report();
         };
-        guard(|| result.map(|()| 0))
+        result.map_or_else(FixedError::report, |()| 0)
     }
 
-    fn run_on_other_thread(self, body: Body) -> Option<Result<()>> {
+    fn run_on_other_thread(self, body: Body) -> Option<Outcome> {
         let deadline = Instant::now() + PATIENCE + Duration::from_millis(self.timeout_ms.try_into().unwrap_or(0));
         let _leaking = standby::may_be_in_signal_handler().then(Leaking::begin);
         let mut slots = SLOTS.lock_until(deadline)?;
@@ -98,7 +118,7 @@ impl Teardown {
 /// The allocator may block, so nothing is allocated or freed under the lock.
 fn run_slot(index: usize) {
     let (Slot::Awaited(call, body) | Slot::Abandoned(call, body)) = SLOTS.lock()[index] else { return };
-    let result = caught(|| body(call));
+    let result = caught(|| body(call)).map_err(FixedError::leak);
     let mut slots = SLOTS.lock();
     if matches!(replace(&mut slots[index], Slot::Free), Slot::Awaited(..)) {
         slots[index] = Slot::Done(result);

@@ -13,7 +13,7 @@ use crate::fork::PerProcess;
 use crate::lock::{Condvar, Mutex};
 use crate::spawn;
 pub use crate::sys::thread::{Deferred, defer_signals, is_main_thread};
-use crate::sys::thread::{HAS_SIGNALS, blocks_handled_signal};
+use crate::sys::thread::{HAS_SIGNALS, blocks_handled_signal, has_signal_frame};
 
 static SHARED: PerProcess<Shared> = PerProcess::new();
 
@@ -50,6 +50,11 @@ pub fn without_signals<T>(step: impl FnOnce() -> T) -> T {
 /// A guess, which misses a handler with `SA_NODEFER` unless [`note_interruption`] was called.
 pub fn may_be_in_signal_handler() -> bool {
     IS_INTERRUPTED.get() || blocks_handled_signal()
+}
+
+/// No guess: worker threads often block signals for their whole life. It can miss a handler, though.
+pub fn is_in_signal_handler() -> bool {
+    blocks_handled_signal() && has_signal_frame()
 }
 
 /// This thread is exiting in the middle of bruit's code, and keeps whatever locks it holds.

@@ -3,6 +3,7 @@
 #include <bruit.h>
 
 #include <malloc.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,7 +17,7 @@
 
 enum { EXITED = 7, NOT_REACHED = 8, DEADLOCKED = 9, WARNED = 10 };
 enum { FASTBIN_MAX = 128, UNLOCKED_FREE_MAX = 1024, MAPPED_OR_OTHER_ARENA = 6, LANES = 8, SLOW_HANDLER_MS = 1500 };
-enum call { OF_HOST, PUT, OPEN_AND_CLOSE, APPEND, BROADCAST };
+enum call { OF_HOST, OF_WORKER, PUT, OPEN_AND_CLOSE, APPEND, BROADCAST };
 
 void *__libc_malloc(size_t), *__libc_calloc(size_t, size_t), *__libc_realloc(void *, size_t), __libc_free(void *);
 
@@ -103,10 +104,18 @@ static void tear_down(void) {
     CHECK(freed == BRUIT_OK || (busy && freed == BRUIT_E_DEADLOCK && strstr(bruit_last_error(), "signal handler")));
 }
 
+/* It has never called bruit. */
+static void *allocate(void *unused) {
+    countdown = 1;
+    enter_allocator();
+    return unused;
+}
+
 /* The signal interrupts that allocation of the call. */
 static void serve(const char *directory, enum call call, int allocation) {
     static char value[3000];
     bruit_data *third;
+    pthread_t worker;
     start(directory);
     if (directory) {
         CHECK(!bruit_data_put(busy, "confirmed", T, "v", T) && !bruit_data_wait_durable(busy, 0, 0, -1));
@@ -115,6 +124,8 @@ static void serve(const char *directory, enum call call, int allocation) {
     if (tears_down)
         atexit(tear_down);
     signal(SIGTERM, exit_on_signal);
+    if (call == OF_WORKER)
+        CHECK(!pthread_create(&worker, NULL, allocate, NULL) && !pthread_join(worker, NULL));
     countdown = allocation;
     if (call == PUT)
         bruit_data_put(busy, "interrupted", T, value, sizeof value);
@@ -268,7 +279,8 @@ int main(int argc, char **argv) {
     try_all(argv[1], PUT);
     try_all(argv[1], OPEN_AND_CLOSE);
     for (tears_down = 0; tears_down < 2; tears_down++)
-        CHECK(trial(NULL, OF_HOST, 1) && trial(argv[1], OF_HOST, 1));
+        for (enum call call = OF_HOST; call <= OF_WORKER; call++)
+            CHECK(trial(NULL, call, 1) && trial(argv[1], call, 1));
     CHECK(trial(argv[1], PUT, 1));
     tears_down = 0;
     try_locked_arena(argv[1]);

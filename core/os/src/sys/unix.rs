@@ -8,6 +8,7 @@ pub mod guard;
 pub mod host;
 pub mod job;
 pub mod net;
+mod signal_frame;
 mod signals;
 pub mod terminal;
 pub mod thread;

@@ -5,6 +5,7 @@ use std::mem::MaybeUninit;
 use std::os::unix::thread::JoinHandleExt;
 use std::thread::JoinHandle;
 
+pub use super::signal_frame::has_signal_frame;
 use super::signals::Signals;
 pub use crate::sys::kernel::{is_main_thread, stack_overhead};
 

@@ -38,6 +38,10 @@ pub fn is_main_thread() -> bool {
     false
 }
 
+pub fn has_signal_frame() -> bool {
+    false
+}
+
 pub fn blocks_handled_signal() -> bool {
     false
 }
