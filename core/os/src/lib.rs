@@ -17,6 +17,7 @@
 //! | `spawn` | starting and identifying threads |
 //! | `standby` | starting a thread from a signal handler |
 //! | `interruptible` | locks that an `exit` in a signal handler may leave held |
+//! | `recent_writes` | when such an `exit` would cost unsent writes |
 //! | `progress` | telling a slow disk from a stuck flush |
 //! | `thread_exit` | surviving a `pthread_exit` in code that bruit calls |
 //! | `fork` | fork detection, and cleanup in the child |
@@ -60,6 +61,7 @@ pub mod poll;
 pub mod private;
 pub mod progress;
 pub mod random;
+pub mod recent_writes;
 pub mod signal;
 pub mod socket;
 pub mod spawn;

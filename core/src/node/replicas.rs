@@ -7,7 +7,6 @@
 //! | `changes`, `edits` | the history from which watches resume |
 //! | `flusher`, `exit_mark` | the thread that writes their journals; the trace of a last flush that has not ended |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
-//! | `recent_writes` | when calls on the engine defer signals |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
 //!
 //! Order of locks: the engine's lock and a session's lock are never held together, and storage runs without either.
@@ -23,7 +22,6 @@ mod log_worker;
 mod logs;
 mod open_collection;
 mod open_log;
-mod recent_writes;
 mod waiters;
 
 use std::sync::Arc;
@@ -70,7 +68,6 @@ type Replicated = Open<Arc<OpenCollection>, Arc<OpenLog>>;
 pub(crate) struct Replicas {
     pub collections: Collections,
     pub logs: Logs,
-    pub recent_writes: recent_writes::RecentWrites,
     hand_overs: HandOvers,
     /// The first loss that makes `leave` fail.
     loss: Mutex<Option<String>>,

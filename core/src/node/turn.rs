@@ -16,9 +16,9 @@ use crate::net::sockets::Sockets;
 use crate::net::trace;
 use crate::pending::Wake;
 use crate::types::NodeState;
-use bruit_os::clock;
 use bruit_os::lock::MutexGuard;
 use bruit_os::udp::{Called, Udp};
+use bruit_os::{clock, recent_writes};
 use bruit_proto::engine::Input;
 use bruit_proto::error::Result;
 use bruit_proto::outbox::Outbox;
@@ -70,7 +70,7 @@ impl Shared {
     /// Not generic, because a turn is large and has well over a hundred callers.
     #[inline(never)]
     fn call_dyn(self: &Arc<Self>, origin: Origin, f: &mut dyn FnMut(&mut Live, &mut Outbox, Now)) -> Option<()> {
-        let (_deferred, now) = (self.services.replicas.recent_writes.protect(), clock::now());
+        let (_deferred, now) = (recent_writes::protect(), clock::now());
         let mut out = self.runtime.outbox(self.datagram_max);
         let none = &mut Replies::default();
         let turned = self.turn_as(origin, &mut out, now, &[], none, |live, out| f(live, out, now));
@@ -96,7 +96,7 @@ impl Shared {
 
     /// Runs `f` under the engine's lock, and sends nothing. Returns `None` if there is no engine.
     pub fn peek<T>(self: &Arc<Self>, f: impl FnOnce(&mut Live) -> T) -> Option<T> {
-        let _deferred = self.services.replicas.recent_writes.protect();
+        let _deferred = recent_writes::protect();
         let mut guard = self.live.lock();
         let live = guard.as_mut()?;
         match catch_unwind(AssertUnwindSafe(|| f(live))) {

@@ -1,11 +1,12 @@
 //! libbruit's allocator: the system's, except for when it frees.
 //!
 //! A thread in a signal handler may hold the lock of its arena, and keeps it for good if the handler calls `exit`. Other threads allocate
-//! from their own arenas, but need that lock to free or resize its blocks. So workers [defer](deferring_frees) that until they hold no
+//! from their own arenas, but need that lock to free or resize its blocks. So threads [defer](Deferring) that until they hold no
 //! locks, and an exit [stops](Leaking) it.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::marker::PhantomData;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 
@@ -30,18 +31,31 @@ struct Block {
     layout: Layout,
 }
 
-struct Deferring;
+/// Until it is dropped, its thread defers freeing. Without [`Allocator`] it does nothing.
+pub struct Deferring(PhantomData<*mut Block>);
 
-/// Runs `step`, and frees its blocks afterwards. Without [`Allocator`] it only runs `step`.
 pub fn deferring_frees<T>(step: impl FnOnce() -> T) -> T {
-    let _outermost = (DEFERRED.get() == (0, null_mut())).then(|| {
-        DEFERRED.set((DEFERRED_MAX, null_mut()));
-        Deferring
-    });
+    let _deferring = Deferring::begin();
     step()
 }
 
+impl Deferring {
+    /// `None` if the thread is deferring already.
+    #[inline]
+    pub fn begin() -> Option<Deferring> {
+        (DEFERRED.get().0 == 0).then(|| {
+            DEFERRED.set((DEFERRED_MAX, null_mut()));
+            Deferring(PhantomData)
+        })
+    }
+
+    pub fn bytes(&self) -> usize {
+        DEFERRED_MAX - DEFERRED.get().0
+    }
+}
+
 impl Drop for Deferring {
+    #[inline]
     fn drop(&mut self) {
         let (_, mut block) = DEFERRED.replace((0, null_mut()));
         while !block.is_null() {

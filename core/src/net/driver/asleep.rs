@@ -18,10 +18,11 @@ impl<N: Driven> Asleep<N> {
     }
 
     /// [`Driver::round`] for the thread "bruit-io". No signal handler runs on it, so its wait never ends in a forked child.
-    pub(crate) fn round(&self, mut driver: Box<Driver<N>>) -> Option<Box<Driver<N>>> {
+    pub(crate) fn round(&self, mut driver: Box<Driver<N>>, on_wake: impl FnOnce()) -> Option<Box<Driver<N>>> {
         let (channel, timeout, mut events) = (driver.channel.clone(), driver.patience(None), driver.take_events());
         *self.0.lock() = Some(driver);
         let waited = channel.poller.wait(&mut events, timeout);
+        on_wake();
         let driver = self.0.lock().take().expect("other threads leave it there");
         driver.finish_round(events, waited)
     }

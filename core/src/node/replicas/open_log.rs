@@ -17,9 +17,10 @@ use crate::delivery::watch::WatchQueue;
 use crate::delivery::{cancel_check, oneshot};
 use crate::node::Shared;
 use crate::types::NodeState;
-use bruit_os::clock;
+use bruit_os::allocator::Deferring;
 use bruit_os::interruptible::StuckCheck;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
+use bruit_os::{clock, recent_writes};
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::error::Result;
 use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
@@ -101,7 +102,7 @@ impl OpenLog {
 
     /// Appends a batch, and returns the number of its last event once the store has all of it, and whether it was a duplicate.
     pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Appended> {
-        let (host, now) = (Member(node), clock::precise());
+        let (host, now, _deferring) = (Member(node), clock::precise(), Deferring::begin());
         let mut inner = self.inner.lock();
         if inner.unreported > 0 {
             drop(inner);
@@ -125,7 +126,7 @@ impl OpenLog {
         loop {
             if let Some(result) = inner.log.appended(&ticket) {
                 drop(inner);
-                node.services.replicas.recent_writes.note(now.mono);
+                recent_writes::note(now.mono);
                 return result.inspect(|_| logs::dispatch(&host, self)).map(|last| (last, ticket.is_duplicate));
             }
             match inner.log.begin_write() {
