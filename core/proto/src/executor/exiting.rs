@@ -94,23 +94,25 @@ fn leave_groups<H: Host>(host: &H, open: &[OpenAt<H>], until: Instant) {
     host.wake(Wake::Logs);
 }
 
-/// Sends this node's writes, and waits at most `timeout` until another replica has them and all handovers have ended.
+/// Sends this node's writes, and waits at most `timeout` until another replica has them and all handovers have ended. It does not
+/// wait for later writes, because a thread that keeps writing is always ahead of the acknowledgements.
 fn await_copies<H: Host>(host: &H, open: &[OpenAt<H>], timeout: Duration) {
     let (until, demand) = (host.now().mono + timeout, Demand::from(Copies::Others(1)));
     closing::drain_all(host, timeout / 2);
+    let written: Vec<_> = open.iter().map(|one| (one, one.session(|session| session.replica.last_write()))).collect();
     for one in open.iter().filter(|one| one.session(|session| session.has_written())) {
         // After an error there is nothing to wait for.
         let _ = one.begin_wait(host, 0, demand, |_| {});
     }
     let is_alone = host.peek(|engine| engine.alone_since().is_some()) == Some(true);
-    let is_flushed = |one: &_| {
-        SessionLock::session(one, |session| {
-            let (acks, last) = (session.acks(), session.replica.last_write());
+    let is_flushed = |&(one, last): &(&OpenAt<H>, u64)| {
+        one.session(|session| {
+            let acks = session.acks();
             let has_no_peer = acks.replicas.live().next().is_none() && !acks.replicas.is_searching(&|_| true);
             (has_no_peer || is_copied(acks, last)) && !acks.is_handing_over() && !session.replica.is_flushing()
         })
     };
-    let wait = |until: Instant| host.wait(until.since(host.now().mono), || is_alone || open.iter().all(is_flushed));
+    let wait = |until: Instant| host.wait(until.since(host.now().mono), || is_alone || written.iter().all(is_flushed));
     if !wait(until - timeout / 2) {
         open.iter().for_each(|one| hurry(host, one));
         wait(until);
