@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use crate::{fork, spawn, sys};
+use crate::{fork, reclaimer, spawn, sys};
 
 /// The number of unserved requests in the lower half, and their process's fork generation in the upper.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
@@ -16,6 +16,7 @@ pub fn trim_soon() {
     let serve = move || {
         loop {
             let served = REQUESTS.load(SeqCst);
+            reclaimer::free_listed();
             trim();
             if REQUESTS.compare_exchange(served, idle, SeqCst, SeqCst).is_ok() {
                 return;

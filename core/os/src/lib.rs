@@ -25,6 +25,7 @@
 //! | `locker` | shared memory that keeps a writer id across a crash |
 //! | `heap` | returning free memory to the system |
 //! | `allocator` | libbruit's allocator, which survives an `exit` inside `malloc` |
+//! | `reclaimer` | the thread that frees for that allocator |
 //! | `symbols` | functions that the host program may have |
 //! | `random` | random bytes |
 //! | `private` | files and directories that only their owner can access |
@@ -62,6 +63,7 @@ pub mod private;
 pub mod progress;
 pub mod random;
 pub mod recent_writes;
+mod reclaimer;
 pub mod signal;
 pub mod socket;
 pub mod spawn;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::fork::PerProcess;
 use crate::lock::{Condvar, Mutex};
+use crate::reclaimer::Reclaimer;
 use crate::spawn;
 pub use crate::sys::thread::{Deferred, defer_signals, is_main_thread};
 use crate::sys::thread::{HAS_SIGNALS, blocks_handled_signal, has_signal_frame};
@@ -40,6 +41,8 @@ struct State {
     /// `None` without holders, or if it could not be started.
     thread: Option<JoinHandle<()>>,
     task: Option<Task>,
+    /// It is needed for the same exits.
+    reclaimer: Option<Reclaimer>,
 }
 
 pub fn without_signals<T>(step: impl FnOnce() -> T) -> T {
@@ -122,6 +125,7 @@ impl Standby {
         state.holders += 1;
         if HAS_SIGNALS && state.thread.is_none() {
             state.thread = spawn::spawn("bruit-standby", || shared.serve()).ok();
+            state.reclaimer = state.reclaimer.take().or_else(Reclaimer::start);
         }
         Standby(shared)
     }
@@ -134,7 +138,9 @@ impl Drop for Standby {
         }
         let mut state = self.0.state.lock();
         state.holders -= 1;
-        let thread = if state.holders == 0 { state.thread.take() } else { None };
+        let (thread, reclaimer) =
+            if state.holders == 0 { (state.thread.take(), state.reclaimer.take()) } else { (None, None) };
+        reclaimer.iter().for_each(Reclaimer::retire);
         drop(state);
         self.0.changed.notify_all();
         thread.map(spawn::join);

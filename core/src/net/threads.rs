@@ -15,13 +15,9 @@ use super::handoff::{Awaited, Handoff};
 use super::sockets::Sockets;
 use super::{burst, transport_thread};
 use crate::delivery::notifier::EventLoop;
-use bruit_os::allocator::Deferring;
 use bruit_os::lock::{Condvar, Mutex};
-use bruit_os::{recent_writes, spawn};
+use bruit_os::spawn;
 use bruit_proto::error::Result;
-
-/// How many bytes the driver leaves unfreed while it has [`recent_writes`] to send. Chosen: they stay in the processor's cache.
-const DEFERRED_ACROSS_ROUNDS: usize = 256 << 10;
 
 pub(crate) struct Threads<N> {
     channel: Arc<Channel<N>>,
@@ -74,15 +70,8 @@ impl<N: Driven> Threads<N> {
     /// The thread "bruit-io". It stands by while another thread runs the event loop.
     fn run_driver(&self) {
         let mut driver = Box::new(Driver::new(self.channel.clone()));
-        let mut deferring: Option<Deferring> = None;
         while !driver.is_ending() {
-            deferring.take_if(|it| !recent_writes::may_be_unsent() || it.bytes() > DEFERRED_ACROSS_ROUNDS);
-            let on_wake = || {
-                if deferring.is_none() && recent_writes::may_be_unsent() {
-                    deferring = Deferring::begin();
-                }
-            };
-            let passed = self.asleep.round(driver, on_wake).and_then(|driver| self.handoff.pass_round(driver));
+            let passed = self.asleep.round(driver, || ()).and_then(|driver| self.handoff.pass_round(driver));
             let Some(back) = passed else { return };
             driver = back;
         }

@@ -14,7 +14,6 @@ use super::{ExitMark, Member, OpenCollection, check_opening, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
-use bruit_os::allocator::deferring_frees;
 use bruit_os::file_lock::FileLock;
 use bruit_os::interruptible::unless_stuck;
 use bruit_os::lock::Mutex;
@@ -247,7 +246,7 @@ impl Collections {
     pub fn work(&self, node: &Arc<Shared>) {
         while self.is_wanted.load(SeqCst) && !self.is_working.swap(true, SeqCst) {
             while self.is_wanted.swap(false, SeqCst) {
-                without_signals(|| deferring_frees(|| self.work_once(node)));
+                without_signals(|| self.work_once(node));
             }
             self.is_working.store(false, SeqCst);
         }

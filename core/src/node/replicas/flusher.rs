@@ -7,7 +7,6 @@ use std::time::Instant as Clock;
 use super::Member;
 use crate::files::data_dir::Ownership;
 use crate::node::Shared;
-use bruit_os::allocator::deferring_frees;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::standby::Standby;
 use bruit_os::{clock, spawn};
@@ -127,7 +126,7 @@ impl Flusher {
 
 fn flush_all(node: &Arc<Shared>, is_last: bool) {
     for collection in node.services.replicas.collections.all() {
-        deferring_frees(|| collections::flush(&Member(node), &*collection, is_last))
+        collections::flush(&Member(node), &*collection, is_last)
             .unwrap_or_else(|error| node.services.data_dir.report_at_stop(error));
     }
 }

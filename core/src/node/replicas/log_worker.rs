@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::JoinHandle;
 use std::time::Instant as Clock;
 
-use bruit_os::allocator::deferring_frees;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::standby::without_signals;
 use bruit_os::{clock, spawn};
@@ -45,7 +44,7 @@ impl LogWorker {
             while !is_last {
                 let arrived;
                 (arrived, is_last) = own.await_work(next);
-                next = deferring_frees(|| turn(&own, arrived, is_last));
+                next = turn(&own, arrived, is_last);
             }
             own.work.lock().has_ended = true;
             own.changed.notify_all();

@@ -14,7 +14,6 @@ use super::{ExitMark, Member};
 use crate::delivery::task::Finally;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
-use bruit_os::allocator::Deferring;
 use bruit_os::interruptible::{Guard, Interruptible};
 use bruit_os::lock::Mutex;
 use bruit_os::{clock, heap, recent_writes, standby};
@@ -273,7 +272,7 @@ impl OpenCollection {
         is_bulk: impl FnOnce(&Replica) -> bool,
         f: impl FnOnce(&mut Inner, &mut Vec<Arc<WatchQueue>>) -> Result<T>,
     ) -> Result<T> {
-        let (mut ready, _deferring) = (Vec::new(), Deferring::begin());
+        let mut ready = Vec::new();
         let (written, wrote) = self.locked(node, is_bulk, |inner| {
             inner.session.check_open()?;
             f(inner, &mut ready).map(|written| (written, self.on_write(inner)))
@@ -284,6 +283,7 @@ impl OpenCollection {
 
     fn on_write(&self, inner: &mut Inner) -> Wrote {
         let now = clock::mono();
+        recent_writes::note(now);
         let wrote = inner.session.on_write(now, now < WROTE.replace(now) + BURST_GAP);
         if wrote.dispatch == Dispatch::Scheduled {
             self.review(inner);
@@ -296,7 +296,6 @@ impl OpenCollection {
         self.schedule_flush(wrote.flush_at);
         ready.iter().for_each(|watch| watch.announce());
         if wrote.dispatch != Dispatch::Joined {
-            recent_writes::note(clock::mono());
             // An exit in a signal handler needs the engine and the links for all other collections.
             standby::without_signals(|| collections::dispatch(&Member(node), self, wrote.dispatch));
         }

@@ -17,7 +17,6 @@ use crate::delivery::watch::WatchQueue;
 use crate::delivery::{cancel_check, oneshot};
 use crate::node::Shared;
 use crate::types::NodeState;
-use bruit_os::allocator::Deferring;
 use bruit_os::interruptible::StuckCheck;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_os::{clock, recent_writes};
@@ -102,7 +101,7 @@ impl OpenLog {
 
     /// Appends a batch, and returns the number of its last event once the store has all of it, and whether it was a duplicate.
     pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Appended> {
-        let (host, now, _deferring) = (Member(node), clock::precise(), Deferring::begin());
+        let (host, now) = (Member(node), clock::precise());
         let mut inner = self.inner.lock();
         if inner.unreported > 0 {
             drop(inner);
