@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use crate::descriptors::{BorrowedDescriptor, RawDescriptor, raw};
-use crate::lock::Mutex;
+use crate::recent_writes::Protected;
 use crate::sys::signal::Signal;
 
 /// A signal that mirrors a condition. Its descriptor is created on first use.
@@ -14,7 +14,7 @@ pub struct Level {
     signal: OnceLock<Signal>,
     /// The state of the signal. This lock is taken before the condition is read, and held while the signal changes. So
     /// a thread that changes the condition under the engine's lock never waits for a system call.
-    raised: Mutex<bool>,
+    raised: Protected<bool>,
     /// It was raised without the lock, so `raised` may be wrong.
     forced: AtomicBool,
 }

@@ -13,7 +13,7 @@ use crate::fork::PerProcess;
 use crate::lock::{Condvar, Mutex};
 use crate::reclaimer::Reclaimer;
 use crate::spawn;
-pub use crate::sys::thread::{Deferred, defer_signals, is_main_thread};
+pub use crate::sys::thread::{Deferred, allowing_signals, defer_signals, is_main_thread};
 use crate::sys::thread::{HAS_SIGNALS, blocks_handled_signal, has_signal_frame};
 
 static SHARED: PerProcess<Shared> = PerProcess::new();

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use crate::sys::futex;
+use crate::sys::thread::allowing_signals;
 
 #[derive(Debug, Default)]
 pub struct EventCount {
@@ -54,12 +55,13 @@ impl EventCount {
             return Slept::TimedOut;
         }
         self.sleepers.fetch_add(1, SeqCst);
-        let slept = match futex::wait(&self.notifications, count, left.unwrap_or(LONGEST).min(LONGEST)) {
-            Err(e) if e.kind() == ErrorKind::TimedOut => Slept::TimedOut,
-            Err(e) if e.kind() == ErrorKind::Interrupted => Slept::Signal,
-            // It was woken, or the count had changed already.
-            _ => Slept::Notified,
-        };
+        let slept =
+            match allowing_signals(|| futex::wait(&self.notifications, count, left.unwrap_or(LONGEST).min(LONGEST))) {
+                Err(e) if e.kind() == ErrorKind::TimedOut => Slept::TimedOut,
+                Err(e) if e.kind() == ErrorKind::Interrupted => Slept::Signal,
+                // It was woken, or the count had changed already.
+                _ => Slept::Notified,
+            };
         self.sleepers.fetch_sub(1, SeqCst);
         // After the longest sleep the caller checks its condition, and sleeps again.
         if slept == Slept::TimedOut && deadline.is_none_or(|at| Instant::now() < at) { Slept::Notified } else { slept }

@@ -9,12 +9,10 @@ use crossbeam_channel::RecvTimeoutError;
 use super::completion::{Completion, Done};
 use crate::delivery::cancel_check;
 use crate::delivery::{oneshot, task};
-use crate::net::handoff::Awaited;
 use crate::node::replicas::check_running;
 use crate::node::{Node, Shared};
 use crate::pending::caches::Outcomes;
 use crate::types::Wait;
-use bruit_os::spawn;
 use bruit_proto::cache::{Settings, Stats};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
@@ -209,15 +207,7 @@ impl CacheCall {
     pub fn wait_until(&mut self, deadline: Option<Instant>) -> Option<Outcomes> {
         let received = match &self.state {
             Some(State::Running(_, receiver)) => {
-                let look =
-                    |_| receiver.is_ready().then(|| receiver.try_receive().ok_or(RecvTimeoutError::Disconnected));
-                let receive = async { Ok(receiver.receive(deadline).await) };
-                let sleep = || task::block_on(receive).unwrap_or_else(|canceled| Ok(Err(canceled)));
-                self.cache
-                    .0
-                    .node
-                    .attend(Awaited::Answer(spawn::current()), deadline, look, sleep)
-                    .unwrap_or_else(|e| Ok(Err(e)))
+                self.cache.0.node.attend_answer(receiver, deadline).unwrap_or_else(|e| Ok(Err(e)))
             }
             _ => return Some(self.take(None)),
         };

@@ -4,11 +4,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-use crossbeam_channel::{RecvTimeoutError, TryRecvError, bounded};
+use crossbeam_channel::RecvTimeoutError;
 
-use crate::delivery::receive::receive;
 use crate::delivery::{cancel_check, oneshot};
-use crate::net::handoff::Awaited;
 use crate::node::turn::Origin;
 use crate::node::{FOREVER, Live, Node, Shared};
 use crate::pending::requests::Requester;
@@ -56,24 +54,21 @@ impl Node {
             shared.check_not_in_callback()?;
         }
         let (deadline, timeout) = (wait.deadline(), request_timeout(wait)?);
-        let (tx, rx) = bounded(1);
+        let (tx, rx) = oneshot::channel();
         let own = spawn::current();
         let id = self.start_request(Origin::Sender, Requester::Thread(own, tx), |live, out, now| {
             live.engine.request(now, to, body, timeout, out)
         })?;
-        let look = |_| match rx.try_recv() {
-            Err(TryRecvError::Empty) => None,
-            found => Some(found.map_err(|_| RecvTimeoutError::Disconnected)),
-        };
-        let attend = |until| match shared.attend(Awaited::Answer(own), until, look, || receive(&rx, until)) {
-            Ok(Ok(answer)) => Some(answer),
+        let attend = |until| match shared.attend_answer(&rx, until) {
+            Ok(Ok(answer)) => Some(Ok(answer)),
             Ok(Err(RecvTimeoutError::Timeout)) => None,
-            Ok(Err(RecvTimeoutError::Disconnected)) => Some(Err(shared.interrupted())),
-            Err(forked) => Some(Err(forked)),
+            Ok(Err(RecvTimeoutError::Disconnected)) => Some(Ok(Err(shared.interrupted()))),
+            Err(error) => Some(Err(error)),
         };
         cancel_check::sleep(deadline, attend)
+            .and_then(Option::transpose)
             .inspect_err(|_| _ = self.cancel(id))?
-            .unwrap_or_else(|| self.time_out_request(to, id, &|| rx.try_recv().ok()))
+            .unwrap_or_else(|| self.time_out_request(to, id, &|| rx.try_receive()))
     }
 
     /// Non-blocking form of [`Node::request`]: `f` runs as a callback with the reply, or is dropped uncalled if the

@@ -16,7 +16,8 @@ use super::message::{AnswerFn, Message, MessageFn, VerdictFn};
 use super::stream::{Stream, StreamFn};
 use super::topics::{self, Topics};
 use super::watch::WatchQueue;
-use bruit_os::lock::{Condvar, Mutex, MutexGuard};
+use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::recent_writes::{Guard, Protected};
 use bruit_proto::error;
 use bruit_proto::message::{Body, Verdict};
 use bruit_proto::sorted::SortedMap;
@@ -61,7 +62,7 @@ impl std::fmt::Debug for LogSink {
 
 pub(crate) struct Callbacks {
     node: u64,
-    handlers: Mutex<Handlers>,
+    handlers: Protected<Handlers>,
     sink: Mutex<Option<Arc<LogSink>>>,
     /// The event masks of all handlers together.
     mask: AtomicU32,
@@ -186,7 +187,7 @@ impl Handler {
 }
 
 /// The registered handlers, locked.
-pub(crate) struct Listeners<'a>(MutexGuard<'a, Handlers>);
+pub(crate) struct Listeners<'a>(Guard<'a, Handlers>);
 
 impl Listeners<'_> {
     pub(crate) fn any_for(&self, topic: &str) -> bool {
@@ -225,7 +226,7 @@ impl Callbacks {
     pub(crate) fn new(node: u64, sink: Option<LogSink>) -> Callbacks {
         Callbacks {
             node,
-            handlers: Mutex::new(Handlers::default()),
+            handlers: Protected::new(Handlers::default()),
             sink: Mutex::new(sink.map(Arc::new)),
             mask: AtomicU32::new(0),
             next: AtomicU64::new(FIRST_SUBSCRIPTION),

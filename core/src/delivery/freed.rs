@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::*};
 
-use bruit_os::lock::Mutex;
+use bruit_os::recent_writes::Protected;
 use bruit_proto::message::{Account, Read, Weight};
 
 pub(crate) struct Freed {
     /// The bytes of messages, queries, answers and broadcasts.
     bytes: [AtomicUsize; 4],
     /// Messages under topics that the application is behind with.
-    topics: Mutex<Vec<(Account, usize)>>,
+    topics: Protected<Vec<(Account, usize)>>,
     /// The engine is informed when this many bytes of one sort are free.
     worth: usize,
     is_worth: AtomicBool,
@@ -17,7 +17,7 @@ pub(crate) struct Freed {
 
 impl Freed {
     pub(crate) fn new(worth: usize) -> Freed {
-        Freed { bytes: Default::default(), topics: Mutex::new(Vec::new()), worth, is_worth: AtomicBool::new(false) }
+        Freed { bytes: Default::default(), topics: Protected::new(Vec::new()), worth, is_worth: AtomicBool::new(false) }
     }
 
     #[inline]

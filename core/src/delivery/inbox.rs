@@ -18,7 +18,7 @@ use super::answer::{Progress, QueryHandler};
 use super::message::{AnswerFn, Message};
 use super::stream::Stream;
 use bruit_os::descriptors::{BorrowedDescriptor, RawDescriptor};
-use bruit_os::lock::Mutex;
+use bruit_os::recent_writes::Protected;
 use bruit_os::signal::Level;
 use bruit_os::tasks::Tasks;
 use bruit_os::wakeup::{EventCount, Slept};
@@ -84,7 +84,7 @@ impl Item {
 
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    state: Mutex<State>,
+    state: Protected<State>,
     /// `wakeup` was called, and no reader has noticed it yet. Outside the lock, because a signal handler sets it.
     woken: AtomicBool,
     event_count: EventCount,
@@ -143,7 +143,7 @@ impl Inbox {
             ends_readable,
         };
         Inbox {
-            state: Mutex::new(state),
+            state: Protected::new(state),
             woken: AtomicBool::new(false),
             event_count: EventCount::default(),
             level: Level::default(),

@@ -4,7 +4,6 @@
 //! again after each notification. Waiters keep no other state, so a wait can be abandoned at any time.
 
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::task::{Poll, Wake};
 use std::time::{Duration, Instant};
@@ -13,8 +12,9 @@ use super::cancel_check;
 use super::watch::ReadyFn;
 use crate::types::Wait;
 use bruit_os::fork;
-use bruit_os::lock::{Condvar, Mutex};
+use bruit_os::lock::Mutex;
 use bruit_os::tasks::Tasks;
+use bruit_os::wakeup::EventCount;
 use bruit_proto::error::Result;
 
 /// How often a blocked call checks whether it now runs in a forked child. Chosen: the check is nearly free, and few programs fork
@@ -41,9 +41,7 @@ pub(crate) struct Notifier {
     /// With the process that it belongs to.
     event_loop: Option<(Weak<dyn EventLoop>, u32)>,
     /// Counts notifications. A thread sleeps only if none has come since its attempt began, so no wake-up is lost.
-    count: AtomicU64,
-    sleeping: Mutex<()>,
-    notified: Condvar,
+    notified: EventCount,
     tasks: Tasks,
     callback: Mutex<Option<ReadyFn>>,
 }
@@ -57,8 +55,8 @@ impl Notifier {
     /// Wakes every waiter. This runs the application's wakers and callback, so the caller must not hold the engine's lock.
     pub fn notify(&self) {
         match self.event_loop() {
-            Some(event_loop) => event_loop.notify(self.key(), &|| self.wake_threads()),
-            None => self.wake_threads(),
+            Some(event_loop) => event_loop.notify(self.key(), &|| self.notified.notify()),
+            None => self.notified.notify(),
         }
         self.tasks.wake();
         self.callback.lock().iter().for_each(|f| f());
@@ -70,13 +68,6 @@ impl Notifier {
 
     fn key(&self) -> usize {
         &raw const *self as usize
-    }
-
-    fn wake_threads(&self) {
-        self.count.fetch_add(1, SeqCst);
-        // A thread that has read the old count holds the lock until it sleeps.
-        drop(self.sleeping.lock());
-        self.notified.notify_all();
     }
 
     /// Blocks until `attempt` succeeds or fails. Returns `None` if `wait` expires first. `attempt` must fail in a forked child.
@@ -106,12 +97,12 @@ impl Notifier {
         *self.callback.lock() = Some(f);
     }
 
-    pub(super) fn count(&self) -> u64 {
-        self.count.load(SeqCst)
+    pub(super) fn count(&self) -> u32 {
+        self.notified.count()
     }
 
     /// Sleeps until the count changes or the process forks. Returns false if the deadline passes first.
-    pub(super) fn sleep(&self, count: u64, deadline: Option<Instant>) -> bool {
+    pub(super) fn sleep(&self, count: u32, deadline: Option<Instant>) -> bool {
         let sleep = || self.park(count, deadline);
         // A thread that only polls must not be given the loop.
         match self.event_loop().filter(|_| deadline.is_none_or(|at| Instant::now() < at)) {
@@ -120,16 +111,15 @@ impl Notifier {
         }
     }
 
-    fn park(&self, count: u64, deadline: Option<Instant>) -> bool {
+    fn park(&self, count: u32, deadline: Option<Instant>) -> bool {
         let process = fork::generation();
-        let mut sleeping = self.sleeping.lock();
-        while self.count.load(SeqCst) == count && fork::generation() == process {
+        while self.count() == count && fork::generation() == process {
             let now = Instant::now();
             if deadline.is_some_and(|at| at <= now) {
                 return false;
             }
             let until = deadline.into_iter().fold(now + FORK_CHECK_INTERVAL, Instant::min);
-            self.notified.wait_until(&mut sleeping, until);
+            self.notified.sleep(count, Some(until));
         }
         true
     }

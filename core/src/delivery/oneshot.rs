@@ -11,11 +11,11 @@ use crossbeam_channel::RecvTimeoutError;
 
 use super::task::timeout;
 use bruit_os::fork;
-use bruit_os::lock::Mutex;
+use bruit_os::recent_writes::Protected;
 
-pub(crate) struct Sender<T>(Arc<Mutex<Slot<T>>>);
+pub(crate) struct Sender<T>(Arc<Protected<Slot<T>>>);
 
-pub(crate) struct Receiver<T>(Arc<Mutex<Slot<T>>>);
+pub(crate) struct Receiver<T>(Arc<Protected<Slot<T>>>);
 
 struct Slot<T> {
     value: Option<T>,
@@ -25,7 +25,7 @@ struct Slot<T> {
 }
 
 pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
-    let slot = Arc::new(Mutex::new(Slot { value: None, is_closed: false, waker: None }));
+    let slot = Arc::new(Protected::new(Slot { value: None, is_closed: false, waker: None }));
     (Sender(slot.clone()), Receiver(slot))
 }
 

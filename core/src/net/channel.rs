@@ -12,6 +12,7 @@ use bruit_os::fork::Born;
 use bruit_os::lock::Mutex;
 use bruit_os::poll::{Interest, OwnPoller};
 use bruit_os::process::ExitHandle;
+use bruit_os::recent_writes::Protected;
 use bruit_os::udp::Udp;
 use bruit_proto::id::RunId;
 
@@ -71,7 +72,7 @@ pub(crate) enum Command<N> {
 pub(crate) struct Channel<N> {
     pub poller: OwnPoller,
     /// `None`: the driver has ended.
-    commands: Mutex<Option<Vec<Command<N>>>>,
+    commands: Protected<Option<Vec<Command<N>>>>,
     slots: Mutex<Slots>,
     /// The process in which the driver runs.
     pub born: Born,
@@ -88,7 +89,7 @@ impl<N> Channel<N> {
     pub(super) fn new() -> io::Result<Channel<N>> {
         let born = Born::default();
         born.here();
-        let (commands, slots) = (Mutex::new(Some(Vec::new())), Mutex::new(Slots::default()));
+        let (commands, slots) = (Protected::new(Some(Vec::new())), Mutex::new(Slots::default()));
         Ok(Channel { poller: OwnPoller::new()?, commands, slots, born })
     }
 

@@ -24,7 +24,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-pub(super) use self::asleep::Asleep;
+pub(super) use self::asleep::{Asleep, Round};
 use super::channel::{Channel, Command, Key};
 use super::driven::Driven;
 use super::outgoing::Outgoing;
@@ -221,14 +221,6 @@ impl<N: Driven> Driver<N> {
         }
     }
 
-    /// One round: waits for at most `limit`, and then does what is due. Returns `None` if it has panicked, and then the
-    /// driver has ended.
-    pub(crate) fn round(mut self: Box<Driver<N>>, limit: Option<Duration>) -> Option<Box<Driver<N>>> {
-        let mut events = self.take_events();
-        let waited = self.channel.poller.wait(&mut events, self.patience(limit));
-        self.finish_round(events, waited)
-    }
-
     /// How long a round may wait for events.
     fn patience(&self, limit: Option<Duration>) -> Option<Duration> {
         let timer = self.timers.first().map(|&(at, _)| at.since(clock::mono()));
@@ -239,7 +231,7 @@ impl<N: Driven> Driver<N> {
         self.events.take().unwrap_or_else(Events::new)
     }
 
-    /// The part of a round that follows its wait.
+    /// The part of a round that follows its wait. Returns `None` if it has panicked, and then the driver has ended.
     fn finish_round(mut self: Box<Driver<N>>, events: Events, waited: io::Result<bool>) -> Option<Box<Driver<N>>> {
         let fault = match catch_unwind(AssertUnwindSafe(|| self.work(events, waited))) {
             Ok(()) if self.is_robbed => ROBBED.into(),
@@ -263,11 +255,6 @@ impl<N: Driven> Driver<N> {
     /// A signal handler has ended the wait of the last round.
     pub(crate) fn has_signal(&self) -> bool {
         self.has_signal
-    }
-
-    /// The wait of the last round has ended in a forked child.
-    pub(crate) fn is_elsewhere(&self) -> bool {
-        self.elsewhere
     }
 
     /// All nodes fail: after a panic outside the engines' locks the links may be in any state, and without a poller

@@ -25,10 +25,11 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use super::driven::Driven;
-use super::driver::Driver;
+use super::driver::{Asleep, Driver, Round};
 use bruit_os::fork::forked;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
-use bruit_os::spawn;
+use bruit_os::standby::Deferred;
+use bruit_os::{recent_writes, spawn};
 use bruit_proto::error::Result;
 
 /// Unit tests stretch SOON and PATIENCE, because unoptimised code on a busy machine hardly ever meets them.
@@ -57,6 +58,7 @@ pub(crate) struct Handoff<N> {
     state: Mutex<State<N>>,
     /// Wakes our own thread while it stands by.
     ours: Condvar,
+    pub(super) asleep: Asleep<N>,
 }
 
 /// What a thread waits for, so that only the right one is woken.
@@ -107,6 +109,12 @@ enum Holder<N> {
 thread_local! {
     /// When this thread last stopped waiting, and at which runtime.
     static LEFT: Cell<Option<(usize, Instant)>> = const { Cell::new(None) };
+    static IS_GUEST: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread is in a round of some event loop, as a guest.
+pub(crate) fn is_guest() -> bool {
+    IS_GUEST.get()
 }
 
 impl<N: Driven> Handoff<N> {
@@ -123,7 +131,7 @@ impl<N: Driven> Handoff<N> {
             given_back: 0,
             given_back_before: 0,
         };
-        Handoff { state: Mutex::new(state), ours: Condvar::new() }
+        Handoff { state: Mutex::new(state), ours: Condvar::new(), asleep: Asleep::new() }
     }
 
     // --- our own thread ---
@@ -170,7 +178,7 @@ impl<N: Driven> Handoff<N> {
     // --- waiting threads ---
 
     /// Waits until `look` finds something. Meanwhile this thread runs the event loop if that is faster, and otherwise it
-    /// calls `sleep`. The argument of `look` says whether a signal handler has run on this thread. A thread that makes
+    /// calls `sleep`, which must allow signals while it blocks. The argument of `look` says whether a signal handler has run on this thread. A thread that makes
     /// something available must do so through [`Handoff::call`].
     pub(crate) fn attend<T>(
         &self,
@@ -179,13 +187,14 @@ impl<N: Driven> Handoff<N> {
         mut look: impl FnMut(bool) -> Option<T>,
         sleep: impl FnOnce() -> T,
     ) -> Result<T> {
+        let mut deferred = recent_writes::protect();
         if let Some(found) = look(false) {
             self.pass_by(awaited);
             return Ok(found);
         }
         // The visit lasts until the end of the sleep.
         let mut visit = self.visit(awaited);
-        let found = visit.drive(deadline, &mut look)?;
+        let found = visit.drive(deadline, &mut deferred, &mut look)?;
         Ok(found.unwrap_or_else(sleep))
     }
 
@@ -235,6 +244,13 @@ impl<N: Driven> Handoff<N> {
             self.hurry(&mut state);
         } else if state.asleep {
             self.ours.notify_one();
+        }
+    }
+
+    /// For a signal handler that has interrupted a guest's poll, and may never return to it. It does not allocate.
+    pub(crate) fn evict_this_thread(&self, deadline: Instant) {
+        if let Some(driver) = self.asleep.take_own(deadline) {
+            self.give_back(driver, true);
         }
     }
 
@@ -296,7 +312,12 @@ impl<N: Driven> Visit<'_, N> {
     /// If this thread has the event loop, it runs it until `look` finds something or the deadline has come. Returns
     /// `None` if nothing was found. The argument of `look` says whether a signal handler has run on this thread since
     /// the last call. `E_FORKED`: this is a forked child now.
-    fn drive<T>(&mut self, deadline: Option<Instant>, mut look: impl FnMut(bool) -> Option<T>) -> Result<Option<T>> {
+    fn drive<T>(
+        &mut self,
+        deadline: Option<Instant>,
+        deferred: &mut Option<Deferred>,
+        mut look: impl FnMut(bool) -> Option<T>,
+    ) -> Result<Option<T>> {
         let (mut has_signal, mut rounds) = (false, 0);
         while let Some(driver) = self.driver.take() {
             let found = look(has_signal);
@@ -307,16 +328,19 @@ impl<N: Driven> Visit<'_, N> {
                 return Ok(found);
             }
             rounds += 1;
-            match driver.round(left) {
-                Some(driver) if driver.is_elsewhere() => {
-                    std::mem::forget(driver);
-                    return Err(forked());
-                }
-                Some(driver) => {
+            // Another thread may write during the poll.
+            let protect = || *deferred = deferred.take().or_else(recent_writes::protect);
+            IS_GUEST.set(true);
+            let round = self.handoff.asleep.round(driver, left, protect);
+            IS_GUEST.set(false);
+            match round {
+                Round::Done(driver) => {
                     has_signal = driver.has_signal();
                     self.driver = Some(driver);
                 }
-                None => self.handoff.end(),
+                Round::Failed => self.handoff.end(),
+                Round::Forked => return Err(forked()),
+                Round::Evicted => return Ok(look(true)),
             }
         }
         Ok(None)

@@ -10,7 +10,7 @@ use super::callback_thread::Dispatcher;
 pub(crate) use super::channel::Command;
 use super::channel::{Channel, Key};
 use super::driven::Driven;
-use super::driver::{Asleep, Driver};
+use super::driver::{Driver, Round};
 use super::handoff::{Awaited, Handoff};
 use super::sockets::Sockets;
 use super::{burst, transport_thread};
@@ -21,7 +21,6 @@ use bruit_proto::error::Result;
 
 pub(crate) struct Threads<N> {
     channel: Arc<Channel<N>>,
-    asleep: Asleep<N>,
     pub handoff: Handoff<N>,
     pub dispatcher: Dispatcher<N>,
     living: Mutex<Living>,
@@ -57,7 +56,6 @@ impl<N: Driven> Threads<N> {
     pub(crate) fn start() -> io::Result<Arc<Threads<N>>> {
         let threads = Arc::new(Threads {
             channel: Arc::new(Channel::new()?),
-            asleep: Asleep::new(),
             handoff: Handoff::new(),
             dispatcher: Dispatcher::new(),
             living: Mutex::new(Living::default()),
@@ -71,8 +69,8 @@ impl<N: Driven> Threads<N> {
     fn run_driver(&self) {
         let mut driver = Box::new(Driver::new(self.channel.clone()));
         while !driver.is_ending() {
-            let passed = self.asleep.round(driver, || ()).and_then(|driver| self.handoff.pass_round(driver));
-            let Some(back) = passed else { return };
+            let Round::Done(done) = self.handoff.asleep.round(driver, None, || ()) else { return };
+            let Some(back) = self.handoff.pass_round(done) else { return };
             driver = back;
         }
         driver.end();
@@ -121,7 +119,7 @@ impl<N: Driven> Threads<N> {
 
     /// Writes the packets that a node has for links, if no thread is busy with the event loop. False: the driver has to be woken.
     pub(crate) fn write(&self, slot: usize, node: &Arc<N>) -> bool {
-        self.asleep.write(slot, node) || self.handoff.while_free(|driver| driver.write_for(slot, node))
+        self.handoff.asleep.write(slot, node) || self.handoff.while_free(|driver| driver.write_for(slot, node))
     }
 
     /// To be called when something has arrived for which a thread may wait in [`Threads::attend`]. `wake` ends its sleep.

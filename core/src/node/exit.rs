@@ -12,6 +12,8 @@ use super::Shared;
 use super::replicas::{ExitMark, Member};
 use crate::delivery::logging::level;
 use crate::delivery::receive::receive;
+use crate::net::handoff;
+use crate::net::threads::Threads;
 use crate::types::NodeState;
 use bruit_os::allocator::Leaking;
 use bruit_os::event_count::EventCount;
@@ -149,18 +151,15 @@ fn await_join(member: &Member<'_>) {
     }
 }
 
-/// Prepares a teardown in a signal handler, which needs the [`standby`] thread. It does not allocate.
+/// Prepares a teardown in a signal handler, which needs the event loop and the [`standby`] thread. It does not allocate.
 #[doc(hidden)]
 pub fn summon_standby() {
-    let Some(registry) = REGISTRY.find().filter(|_| !standby::is_held()) else { return };
-    let deadline = Clock::now() + STALL_MAX / 2;
-    let wake = |node: &Weak<Shared>| {
-        let node = ManuallyDrop::new(node.upgrade()?);
-        node.control.lock_until(deadline)?.threads.as_ref().map(|threads| threads.wake_driver())
-    };
-    standby::summon(deadline, || {
-        registry.nodes.lock_until(deadline).is_some_and(|nodes| nodes.iter().filter_map(wake).count() > 0)
-    });
+    let Some(registry) = REGISTRY.find() else { return };
+    registry.release_event_loop();
+    if !standby::is_held() {
+        let deadline = Clock::now() + STALL_MAX / 2;
+        standby::summon(deadline, || registry.for_each_runtime(deadline, |threads| threads.wake_driver()));
+    }
 }
 
 /// Begins an `exit` in a signal handler, before the program's exit handlers can destroy its log sink. It does not allocate.
@@ -168,6 +167,7 @@ pub fn summon_standby() {
 pub fn before_exit_handlers() {
     let Some(registry) = REGISTRY.find().filter(|_| standby::is_held()) else { return };
     let _leaking = Leaking::begin();
+    registry.release_event_loop();
     registry.early_flushes.fetch_add(1, SeqCst);
     if standby::spawn((start_early_flushes, 0), Clock::now() + STALL_MAX) {
         registry.finished.wait(Some(WARN_AFTER + STALL_MAX * 2), || registry.early_flushes.load(SeqCst) == 0);
@@ -188,6 +188,7 @@ fn at_exit() {
     let is_in_handler = standby::may_be_in_signal_handler();
     let Some(registry) = REGISTRY.find().filter(|_| !is_in_handler || standby::is_held()) else { return };
     std::mem::forget(is_in_handler.then(Leaking::begin));
+    registry.release_event_loop();
     let until = Clock::now() + IN_ALL;
     registry.flushes.fetch_add(1, SeqCst);
     if !standby::spawn((start_flushes, is_in_handler.into()), until) {
@@ -229,6 +230,23 @@ fn store_separately(node: &ManuallyDrop<Arc<Shared>>, registry: &'static Registr
 }
 
 impl Registry {
+    /// A signal may have interrupted this thread while it ran an event loop.
+    fn release_event_loop(&self) {
+        if handoff::is_guest() {
+            let deadline = Clock::now() + STALL_MAX / 4;
+            self.for_each_runtime(deadline, |threads| threads.handoff.evict_this_thread(deadline));
+        }
+    }
+
+    /// Returns false if there is none. It neither allocates nor waits for a lock beyond the deadline.
+    fn for_each_runtime(&self, deadline: Clock, f: impl Fn(&Threads<Shared>)) -> bool {
+        let visit = |node: &Weak<Shared>| {
+            let node = ManuallyDrop::new(node.upgrade()?);
+            node.control.lock_until(deadline)?.threads.as_deref().map(&f)
+        };
+        self.nodes.lock_until(deadline).is_some_and(|nodes| nodes.iter().filter_map(visit).count() > 0)
+    }
+
     /// Dropping the last reference would run the application's destructors, whose data may be gone by now.
     fn nodes(&self) -> impl Iterator<Item = ManuallyDrop<Arc<Shared>>> {
         let nodes = self.nodes.lock().clone();

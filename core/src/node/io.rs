@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::time::Instant as Clock;
 
+use crossbeam_channel::RecvTimeoutError;
+
 use super::Shared;
 use super::runtime::Threads;
 use crate::delivery::notifier::Notifier;
-use crate::delivery::task;
+use crate::delivery::{oneshot, task};
 use crate::net::burst;
 use crate::net::handoff::Awaited;
 use crate::net::threads::Command;
-use bruit_os::clock;
 use bruit_os::process::{ExitHandle, Marker};
+use bruit_os::{clock, recent_writes, spawn};
 use bruit_proto::error::Result;
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Packet;
@@ -36,10 +38,14 @@ impl Shared {
     }
 
     pub(super) fn with_threads(&self, f: impl FnOnce(&Arc<Threads>)) {
-        let threads = self.control.lock().threads.clone();
-        if let Some(threads) = threads {
+        if let Some(threads) = self.current_threads() {
             f(&threads);
         }
+    }
+
+    fn current_threads(&self) -> Option<Arc<Threads>> {
+        let _deferred = recent_writes::protect();
+        self.control.lock().threads.clone()
     }
 
     /// Queues a packet that the engine did not produce for a link. Returns false if the driver's queue is full.
@@ -76,17 +82,28 @@ impl Shared {
         look: impl FnMut(bool) -> Option<T>,
         sleep: impl FnOnce() -> T,
     ) -> Result<T> {
-        let threads = self.control.lock().threads.clone();
-        match threads {
+        let _deferred = recent_writes::protect();
+        match self.current_threads() {
             Some(threads) => threads.attend(awaited, deadline, look, sleep),
             // The node has not started, or has stopped.
             None => Ok(sleep()),
         }
     }
 
+    /// Waits as in [`Shared::attend`] for a result that is addressed to this thread.
+    pub(crate) fn attend_answer<T>(
+        &self,
+        answer: &oneshot::Receiver<T>,
+        deadline: Option<Clock>,
+    ) -> Result<std::result::Result<T, RecvTimeoutError>> {
+        let look = |_| answer.is_ready().then(|| Ok(answer.try_receive().ok_or(RecvTimeoutError::Disconnected)));
+        let sleep = || task::block_on(async { Ok(answer.receive(deadline).await) });
+        self.attend(Awaited::Answer(spawn::current()), deadline, look, sleep)?
+    }
+
     /// A notifier whose blocked threads wait as in [`Shared::attend`].
     pub fn notifier(&self) -> Notifier {
-        let threads = if self.is_forked() { None } else { self.control.lock().threads.as_ref().map(Arc::downgrade) };
+        let threads = if self.is_forked() { None } else { self.current_threads().as_ref().map(Arc::downgrade) };
         threads.map_or_else(Notifier::default, |threads| Notifier::of(threads))
     }
 
@@ -97,8 +114,8 @@ impl Shared {
 
     /// Tells a thread in [`Shared::attend`] that its input has arrived. `wake` ends its sleep.
     pub(super) fn call_waiter(&self, awaited: Awaited, wake: impl FnOnce()) {
-        let threads = self.control.lock().threads.clone();
-        match threads {
+        let _deferred = recent_writes::protect();
+        match self.current_threads() {
             Some(threads) => threads.call(awaited, wake),
             None => wake(),
         }

@@ -136,7 +136,7 @@ impl Shared {
                 Wake::Answered(waiter, answer) => waiter.send(answer),
                 Wake::Admission => self.schedule_admission(),
                 Wake::Replied(thread, waiter, answer) => {
-                    self.call_waiter(Awaited::Answer(thread), || _ = waiter.try_send(answer));
+                    self.call_waiter(Awaited::Answer(thread), || waiter.send(answer));
                 }
                 Wake::Cached(thread, waiter, outcomes) => {
                     self.call_waiter(Awaited::Answer(thread), || waiter.send(outcomes))

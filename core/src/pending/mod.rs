@@ -65,7 +65,7 @@ pub(crate) enum Wake {
     Admission,
     /// The voter has something to store.
     VoterStore,
-    Replied(spawn::Id, Sender<Result<Body>>, Result<Body>),
+    Replied(spawn::Id, oneshot::Sender<Result<Body>>, Result<Body>),
     Cached(spawn::Id, oneshot::Sender<Outcomes>, Outcomes),
     /// The reply to a ping or a sync.
     Answered(oneshot::Sender<Result<Body>>, Result<Body>),

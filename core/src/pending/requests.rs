@@ -1,7 +1,5 @@
 //! Requests that await their reply.
 
-use crossbeam_channel::Sender;
-
 use super::Wake;
 use crate::delivery::inbox::Inbox;
 use crate::delivery::message::AnswerFn;
@@ -13,7 +11,7 @@ use bruit_proto::sorted::SortedMap;
 
 /// The recipient of a reply.
 pub(crate) enum Requester {
-    Thread(spawn::Id, Sender<Result<Body>>),
+    Thread(spawn::Id, oneshot::Sender<Result<Body>>),
     Task(oneshot::Sender<Result<Body>>),
     Handler(AnswerFn),
 }

@@ -1,35 +1,73 @@
-//! Lets other threads write directly to links while "bruit-io" is blocked in its poll.
+//! Holds the driver while the thread that runs the event loop is blocked in its poll.
 //!
-//! Waking a thread often takes longer than delivering the packet, so "bruit-io" parks the driver in [`Asleep`] while it
-//! waits. Another thread may use it there only to write to open links: anything else needs node locks that the thread
-//! may already hold.
+//! Waking a thread often takes longer than delivering the packet, so other threads may use the driver there. They only write to open
+//! links: anything else needs node locks that they may already hold. And if a signal handler ends the poll and calls `exit`, the loop
+//! can move to another thread.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use super::{Driven, Driver};
 use bruit_os::lock::Mutex;
+use bruit_os::spawn;
 
-pub(crate) struct Asleep<N>(Mutex<Option<Box<Driver<N>>>>);
+/// The driver, and the thread that polls for it.
+pub(crate) struct Asleep<N>(Mutex<Option<(spawn::Id, Box<Driver<N>>)>>);
+
+/// How a round has ended.
+pub(crate) enum Round<N> {
+    Done(Box<Driver<N>>),
+    /// It has panicked, and the driver has ended.
+    Failed,
+    /// A signal handler has forked, and this is the child.
+    Forked,
+    /// A signal handler has [given the driver away](Asleep::take_own).
+    Evicted,
+}
 
 impl<N: Driven> Asleep<N> {
     pub(crate) fn new() -> Asleep<N> {
         Asleep(Mutex::new(None))
     }
 
-    /// [`Driver::round`] for the thread "bruit-io". No signal handler runs on it, so its wait never ends in a forked child.
-    pub(crate) fn round(&self, mut driver: Box<Driver<N>>, on_wake: impl FnOnce()) -> Option<Box<Driver<N>>> {
-        let (channel, timeout, mut events) = (driver.channel.clone(), driver.patience(None), driver.take_events());
-        *self.0.lock() = Some(driver);
+    /// Waits for at most `limit`, and then does what is due.
+    pub(crate) fn round(
+        &self,
+        mut driver: Box<Driver<N>>,
+        limit: Option<Duration>,
+        on_wake: impl FnOnce(),
+    ) -> Round<N> {
+        let (channel, timeout, mut events) = (driver.channel.clone(), driver.patience(limit), driver.take_events());
+        *self.0.lock() = Some((spawn::current(), driver));
         let waited = channel.poller.wait(&mut events, timeout);
+        // In the child, locked locks stay locked.
+        if channel.born.elsewhere() {
+            return Round::Forked;
+        }
         on_wake();
-        let driver = self.0.lock().take().expect("other threads leave it there");
-        driver.finish_round(events, waited)
+        let Some((_, driver)) = self.0.lock().take_if(|(thread, _)| *thread == spawn::current()) else {
+            return Round::Evicted;
+        };
+        match driver.finish_round(events, waited) {
+            Some(driver) if driver.elsewhere => {
+                std::mem::forget(driver);
+                Round::Forked
+            }
+            driver => driver.map_or(Round::Failed, Round::Done),
+        }
     }
 
-    /// [`Driver::write_for`], if "bruit-io" waits for events.
+    /// For a signal handler: takes the driver if this thread was polling for it.
+    pub(crate) fn take_own(&self, deadline: Instant) -> Option<Box<Driver<N>>> {
+        Some(self.0.lock_until(deadline)?.take_if(|(thread, _)| *thread == spawn::current())?.1)
+    }
+
+    /// [`Driver::write_for`], if the event loop waits for events.
     pub(crate) fn write(&self, slot: usize, node: &Arc<N>) -> bool {
-        self.0.try_lock().is_some_and(|mut asleep| asleep.as_mut().is_some_and(|driver| driver.write_for(slot, node)))
+        self.0
+            .try_lock()
+            .is_some_and(|mut asleep| asleep.as_mut().is_some_and(|(_, driver)| driver.write_for(slot, node)))
     }
 }
 

@@ -110,7 +110,8 @@ impl Poller {
     /// Waits for events, for at most `timeout` (`None`: for ever). It may end early. Returns true if it ended
     /// because a signal handler has run on this thread. An error means that the program has closed the descriptor.
     pub fn wait(&self, events: &mut Events, timeout: Option<Duration>) -> io::Result<bool> {
-        let n = self.wait_precisely(events, timeout).unwrap_or_else(|| self.wait_coarsely(events, timeout));
+        let mut wait = || self.wait_precisely(events, timeout).unwrap_or_else(|| self.wait_coarsely(events, timeout));
+        let n = if timeout == Some(Duration::ZERO) { wait() } else { crate::sys::thread::allowing_signals(wait) };
         events.len = usize::try_from(n).unwrap_or(0);
         if n < 0 {
             let e = io::Error::last_os_error();

@@ -72,7 +72,7 @@ impl Poller {
         #[cfg(unix)]
         let timeout = match timeout.unwrap_or(Duration::MAX) {
             short if short < Duration::from_millis(1) => timeout,
-            long => match net::wait_readable(&**self.queue, long) {
+            long => match crate::sys::thread::allowing_signals(|| net::wait_readable(&**self.queue, long)) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => return Ok(true),
                 Err(_) => timeout,
                 Ok(_) => Some(Duration::ZERO),

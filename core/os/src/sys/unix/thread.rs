@@ -1,6 +1,7 @@
 //! Thread ids, and the stack and signal mask of new threads.
 
 use std::cell::Cell;
+use std::marker::PhantomData;
 use std::mem::MaybeUninit;
 use std::os::unix::thread::JoinHandleExt;
 use std::thread::JoinHandle;
@@ -13,7 +14,8 @@ pub const HAS_SIGNALS: bool = true;
 
 thread_local! {
     static IS_OURS: Cell<bool> = const { Cell::new(false) };
-    static IS_DEFERRING: Cell<bool> = const { Cell::new(false) };
+    /// The host's mask, while signals are deferred.
+    static HOST_MASK: Cell<Option<libc::sigset_t>> = const { Cell::new(None) };
 }
 
 /// Runs `spawn` so that its thread does not interfere with the host application.
@@ -24,11 +26,20 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
 
 /// Defers the host's signal handlers until the result is dropped. That costs two system calls, unless they are deferred already.
 pub fn defer_signals() -> Option<Deferred> {
-    (!IS_OURS.get() && !IS_DEFERRING.get()).then(|| {
-        let _blocked = Blocked(block_signals());
-        IS_DEFERRING.set(true);
-        Deferred { _blocked }
+    (!IS_OURS.get() && HOST_MASK.get().is_none()).then(|| {
+        HOST_MASK.set(Some(block_signals()));
+        Deferred(PhantomData)
     })
+}
+
+/// Suspends [`defer_signals`] for a sleep, or for the host's code. The caller must hold no lock. It preserves `errno`.
+pub fn allowing_signals<T>(step: impl FnOnce() -> T) -> T {
+    let was_deferring = HOST_MASK.take().map(Blocked).is_some();
+    let result = step();
+    if was_deferring {
+        HOST_MASK.set(Some(block_signals()));
+    }
+    result
 }
 
 pub fn mark_as_ours() {
@@ -93,13 +104,11 @@ fn block_signals() -> libc::sigset_t {
     }
 }
 
-pub struct Deferred {
-    _blocked: Blocked,
-}
+pub struct Deferred(PhantomData<*const ()>);
 
 impl Drop for Deferred {
     fn drop(&mut self) {
-        IS_DEFERRING.set(false);
+        drop(HOST_MASK.take().map(Blocked));
     }
 }
 

@@ -32,6 +32,10 @@ pub fn defer_signals() -> Option<Deferred> {
     None
 }
 
+pub fn allowing_signals<T>(step: impl FnOnce() -> T) -> T {
+    step()
+}
+
 pub fn mark_as_ours() {}
 
 pub fn is_main_thread() -> bool {
