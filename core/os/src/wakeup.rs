@@ -10,8 +10,8 @@ use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use crate::sys::futex;
 use crate::sys::thread::allowing_signals;
+use crate::sys::{fork, futex};
 
 #[derive(Debug, Default)]
 pub struct EventCount {
@@ -55,13 +55,17 @@ impl EventCount {
             return Slept::TimedOut;
         }
         self.sleepers.fetch_add(1, SeqCst);
-        let slept =
-            match allowing_signals(|| futex::wait(&self.notifications, count, left.unwrap_or(LONGEST).min(LONGEST))) {
-                Err(e) if e.kind() == ErrorKind::TimedOut => Slept::TimedOut,
-                Err(e) if e.kind() == ErrorKind::Interrupted => Slept::Signal,
-                // It was woken, or the count had changed already.
-                _ => Slept::Notified,
-            };
+        // A handler that runs just before the wait, or just after a wake-up, does not interrupt it. But it may have forked.
+        let (process, timeout) = (fork::generation(), left.unwrap_or(LONGEST).min(LONGEST));
+        let is_child = || fork::generation() != process;
+        let wait = || if is_child() { Ok(()) } else { futex::wait(&self.notifications, count, timeout) };
+        let slept = match allowing_signals(wait) {
+            _ if is_child() => Slept::Signal,
+            Err(e) if e.kind() == ErrorKind::TimedOut => Slept::TimedOut,
+            Err(e) if e.kind() == ErrorKind::Interrupted => Slept::Signal,
+            // It was woken, or the count had changed already.
+            _ => Slept::Notified,
+        };
         self.sleepers.fetch_sub(1, SeqCst);
         // After the longest sleep the caller checks its condition, and sleeps again.
         if slept == Slept::TimedOut && deadline.is_none_or(|at| Instant::now() < at) { Slept::Notified } else { slept }

@@ -544,7 +544,7 @@ impl Pipe {
         }
         let until = super::cancel_check::next_check(deadline)?;
         match event_count.sleep(count, until) {
-            Slept::Signal if self.born.elsewhere() => Err(forked()),
+            _ if self.born.elsewhere() => Err(forked()),
             Slept::TimedOut if until == deadline && !is_so(&self.state.lock()) => Err(Error::new(Code::Timeout, text)),
             Slept::Notified | Slept::TimedOut | Slept::Signal => Ok(()),
         }

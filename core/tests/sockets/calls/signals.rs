@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use super::*;
-use crate::support::system::thread_id;
+use crate::support::system::{is_asleep, thread_id};
 
 fn install(signal: i32, handler: extern "C" fn(i32), flags: i32) {
     // SAFETY: a valid action of zeros, and the handler makes async-signal-safe calls only.
@@ -112,6 +112,17 @@ fn a_wait_ends_in_a_forked_child() {
     in_own_process(module_path!(), "forks_in_a_signal_handler");
 }
 
+/// A thread also sleeps on a contended mutex, which would stay locked in a child. Only that sleep is a futex without a timeout.
+fn is_in_wait(thread: i32) -> bool {
+    // Some sandboxes lack this file.
+    let call = std::fs::read_to_string(format!("/proc/self/task/{thread}/syscall")).unwrap_or_default();
+    match call.split_whitespace().collect::<Vec<_>>()[..] {
+        ["running", ..] => false,
+        [number, _, _, _, "0x0", ..] if number.parse() == Ok(libc::SYS_futex) => false,
+        _ => is_asleep(thread),
+    }
+}
+
 /// The name of the call, the call, and what ends it in the parent process.
 type ForkedCall<'a> = (&'a str, &'a (dyn Fn() -> Code + Sync), &'a dyn Fn());
 
@@ -168,10 +179,7 @@ fn forks_in_a_signal_handler() {
                 }
             });
             let thread = told.recv().unwrap();
-            until("it waits", || {
-                let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap();
-                stat.rsplit_once(')').unwrap().1.trim_start().starts_with('S')
-            });
+            until("it waits", || is_in_wait(thread));
             send_signal(thread, libc::SIGUSR1);
             let mut status = 0;
             until("the child has ended", || {
