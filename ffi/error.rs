@@ -2,9 +2,8 @@
 
 use std::any::Any;
 use std::borrow::Cow;
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, c_char, c_int};
-use std::mem::ManuallyDrop;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{LazyLock, Once};
 
@@ -12,7 +11,7 @@ use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::before_exit_handlers;
 use bruit_os::allocator::Leaking;
 use bruit_os::descriptors::{self, CDescriptor, RawDescriptor};
-use bruit_os::standby;
+use bruit_os::{standby, thread_buffer};
 
 use crate::convert::c_string;
 use crate::thread_sanitizer::Sanitizer;
@@ -124,14 +123,16 @@ pub unsafe extern "C" fn bruit_err_descs(count: *mut usize) -> *const bruit_err_
 ///         the middle.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_error() -> *const c_char {
-    FIXED.get().map_or_else(|| with_last(|last| last.text.as_ptr().cast()), |fixed| fixed.text.as_ptr())
+    let text =
+        FIXED.get().map(|fixed| fixed.text.as_ptr()).or_else(|| thread_buffer::with(|text| text.as_ptr().cast()));
+    text.unwrap_or(c"no message: the process has run out of memory or pthread keys".as_ptr())
 }
 
 /// Returns the errno of the last failed call on this thread, such as EADDRINUSE or EACCES, or 0 if it had none.
 /// On Windows it is a GetLastError() code, such as WSAEADDRINUSE.
 #[unsafe(no_mangle)]
 pub extern "C" fn bruit_last_errno() -> c_int {
-    FIXED.get().map_or_else(|| with_last(|last| last.errno.get()), |fixed| fixed.errno)
+    FIXED.get().map_or(LAST_ERRNO.get(), |fixed| fixed.errno)
 }
 
 /// Runs the body of a call. An error becomes its code and this thread's last error; a panic becomes `E_PANIC`.
@@ -179,33 +180,12 @@ fn panic_text(payload: &(dyn Any + Send)) -> &str {
 }
 
 /// The size of the per-thread message buffer, including the NUL. Most messages are under 200 bytes.
-const TEXT_SIZE: usize = 4096;
-
-/// A thread's last error. The application may read the text at any time while the thread lives, so the buffer neither
-/// moves nor grows. The first error of a thread allocates it.
-struct Last {
-    text: Box<[Cell<u8>; TEXT_SIZE]>,
-    errno: Cell<c_int>,
-}
-
-impl Last {
-    fn new() -> Last {
-        Last { text: Box::new([const { Cell::new(0) }; TEXT_SIZE]), errno: Cell::new(0) }
-    }
-
-    fn keep(&self, error: &Error) {
-        let text = shortened(&error.text);
-        // An interior NUL would truncate the C string. It can only come from a peer.
-        let bytes = text.bytes().map(|byte| if byte == 0 { b'?' } else { byte });
-        self.text.iter().zip(bytes.chain([0])).for_each(|(place, byte)| place.set(byte));
-        self.errno.set(error.errno);
-    }
-}
+const TEXT_SIZE: usize = thread_buffer::SIZE;
 
 /// Ends with its thread. `exit` also destroys it, before any exit handler runs, and must not call the allocator in a signal handler.
-struct Freed(OnceCell<Last>);
+struct ExitWatch;
 
-impl Drop for Freed {
+impl Drop for ExitWatch {
     fn drop(&mut self) {
         if matches!(PLACE.get(), Place::Inside | Place::Plugin) {
             standby::note_interruption();
@@ -215,7 +195,6 @@ impl Drop for Freed {
         let is_exit = PLACE.get() != Place::Outside || standby::is_main_thread();
         let is_in_handler = if is_exit { standby::may_be_in_signal_handler() } else { standby::is_in_signal_handler() };
         if is_in_handler {
-            self.0.take().into_iter().for_each(|last| std::mem::forget(LATE.with(|late| late.set(last))));
             PLACE.set(if PLACE.get() == Place::Outside { Place::Exiting } else { PLACE.get() });
             before_exit_handlers();
         }
@@ -250,10 +229,9 @@ pub enum Place {
 }
 
 thread_local! {
-    static LAST: Freed = const { Freed(OnceCell::new()) };
-    /// Takes over once `LAST` is destroyed, as it is in exit handlers. It is never freed.
-    static LATE: ManuallyDrop<OnceCell<Last>> = const { ManuallyDrop::new(OnceCell::new()) };
-    /// Overrides both, for an error that must not allocate.
+    static EXIT_WATCH: ExitWatch = const { ExitWatch };
+    static LAST_ERRNO: Cell<c_int> = const { Cell::new(0) };
+    /// Overrides the last error, for one that must not allocate.
     static FIXED: Cell<Option<FixedError>> = const { Cell::new(None) };
     static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
     static PLACE: Cell<Place> = const { Cell::new(Place::Outside) };
@@ -262,14 +240,18 @@ thread_local! {
 
 pub fn remember(error: &Error) {
     FIXED.set(None);
-    with_last(|last| last.keep(error));
+    LAST_ERRNO.set(error.errno);
+    let text = shortened(&error.text);
+    // An interior NUL would truncate the C string. It can only come from a peer.
+    let bytes = text.bytes().map(|byte| if byte == 0 { b'?' } else { byte }).chain([0]);
+    thread_buffer::with(|buffer| buffer.iter().zip(bytes).for_each(|(place, byte)| place.set(byte)));
 }
 
 /// Lets this thread notice the beginning of its `exit`.
 #[cold]
 fn watch_exit() {
     IS_WATCHED.set(true);
-    let _ = LAST.try_with(|_| ());
+    let _ = EXIT_WATCH.try_with(|_| ());
 }
 
 /// An error that a signal handler can report without the allocator.
@@ -291,11 +273,6 @@ impl FixedError {
         FIXED.set(Some(self));
         self.code
     }
-}
-
-fn with_last<T>(f: impl Fn(&Last) -> T) -> T {
-    LAST.try_with(|last| f(last.0.get_or_init(Last::new)))
-        .unwrap_or_else(|_| LATE.with(|late| f(late.get_or_init(Last::new))))
 }
 
 /// Marks, until it is dropped, whose code this thread runs. The panic hook reads the mark.

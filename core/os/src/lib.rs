@@ -19,6 +19,7 @@
 //! | `interruptible` | locks that an `exit` in a signal handler may leave held |
 //! | `recent_writes` | when such an `exit` would cost unsent writes |
 //! | `progress` | telling a slow disk from a stuck flush |
+//! | `thread_buffer` | the memory of a thread's last error |
 //! | `thread_exit` | surviving a `pthread_exit` in code that bruit calls |
 //! | `fork` | fork detection, and cleanup in the child |
 //! | `process` | proof that another process has exited |
@@ -75,4 +76,4 @@ pub mod tasks;
 pub mod udp;
 pub mod wakeup;
 
-pub use sys::{allocator, locker, process, process_exit, terminal, thread_exit};
+pub use sys::{allocator, locker, process, process_exit, terminal, thread_buffer, thread_exit};

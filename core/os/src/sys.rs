@@ -2,7 +2,7 @@
 //!
 //! | interface | Linux | macOS, FreeBSD | Windows |
 //! |---|---|---|---|
-//! | `clock` `command` `fork` `fs` `guard` `host` `job` `net` `terminal` `thread` | `unix` | `unix` | `windows` |
+//! | `clock` `command` `fork` `fs` `guard` `host` `job` `net` `terminal` `thread` `thread_buffer` | `unix` | `unix` | `windows` |
 //! | `kernel`: the differences that `unix` needs | `linux` | `macos`, `freebsd`, both on `bsd` | |
 //! | `futex` | `linux` | `macos`, `freebsd` | `windows` |
 //! | `poller` `signal` `udp` | `linux` | `portable` | `portable` |

@@ -12,3 +12,4 @@ mod signal_frame;
 mod signals;
 pub mod terminal;
 pub mod thread;
+pub mod thread_buffer;

@@ -13,6 +13,7 @@ pub mod process;
 mod security;
 pub mod terminal;
 pub mod thread;
+pub mod thread_buffer;
 mod win32;
 
 /// The heap returns free memory by itself.
