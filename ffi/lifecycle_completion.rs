@@ -4,8 +4,8 @@ use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bruit_core::error::{Code, Result};
-use bruit_core::runtime::{Done, DoneFn, Wait};
+use bruit_core::error::Result;
+use bruit_core::runtime::{Done, DoneFn};
 
 use crate::callback::{User, bruit_free_fn};
 use crate::completion::{bruit_done_fn, completion_of, register, run};
@@ -141,8 +141,11 @@ pub extern "C" fn bruit_node_start_async(
     })
 }
 
-/// Calls bruit_node_stop() with a timeout of 0, and reports when the node has stopped and its files are flushed. After
-/// that, bruit_node_free() does not block. The callback runs as for bruit_node_start_async().
+/// Like bruit_node_stop(), without blocking, and safe in callbacks. Pending completion callbacks end at once, and no other
+/// callback starts. A running node keeps replicating until another replica has its in-memory writes, for up to 200 ms.
+///
+/// The callback runs as for bruit_node_start_async(). Whatever its `status`, the node has stopped, and bruit_node_free()
+/// no longer blocks. BRUIT_E_TIMEOUT means that in-memory writes are unconfirmed and may be lost.
 ///
 /// \return as for bruit_node_start_async().
 #[unsafe(no_mangle)]
@@ -155,13 +158,10 @@ pub extern "C" fn bruit_node_stop_async(
     guard(|| {
         let (handle, (begin, begun)) = (handle_of(node)?, std::sync::mpsc::channel::<Result<()>>());
         let stopping = handle.node.clone();
-        let finish = move || match begun.recv() {
-            Ok(Err(error)) if error.code != Code::Timeout => Err(error),
-            _ => stopping.stop(Wait::Forever),
-        };
+        let finish = move || begun.recv().unwrap_or(Ok(())).and_then(|()| stopping.finish_stop());
         register(callback, user, free_fn, |done| handle.own_threads.clone().run(done, finish))?;
         // The pending completion callbacks run here, where a manual node expects them.
-        let _ = begin.send(handle.node.stop(Wait::Now));
+        let _ = begin.send(handle.node.begin_stop());
         Ok(BRUIT_OK)
     })
 }

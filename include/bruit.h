@@ -4811,12 +4811,18 @@ int bruit_node_leave_async(bruit_node *node,
 int bruit_node_start_async(bruit_node *node, bruit_done_fn callback, void *user, bruit_free_fn free_fn);
 
 /**
- * Calls bruit_node_stop() with a timeout of 0, and reports when the node has stopped and its files are flushed. After
- * that, bruit_node_free() does not block. The callback runs as for bruit_node_start_async().
+ * Like bruit_node_stop(), without blocking, and safe in callbacks. Pending completion callbacks end at once, and no other
+ * callback starts. A running node keeps replicating until another replica has its in-memory writes, for up to 200 ms.
+ *
+ * The callback runs as for bruit_node_start_async(). Whatever its `status`, the node has stopped, and bruit_node_free()
+ * no longer blocks. BRUIT_E_TIMEOUT means that in-memory writes are unconfirmed and may be lost.
  *
  * \return as for bruit_node_start_async().
  */
-int bruit_node_stop_async(bruit_node *node, bruit_done_fn callback, void *user, bruit_free_fn free_fn);
+int bruit_node_stop_async(bruit_node *node,
+                          bruit_done_fn callback,
+                          void *user,
+                          bruit_free_fn free_fn);
 
 /**
  * Makes the calling thread's blocking calls cancelable, on all nodes. A call runs `check` on this thread before it

@@ -36,7 +36,7 @@ suite! {
     conditions guarded_writes lifetimes revision_watches async_transactions async_cluster_calls
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors foreign_files exit_flushes
     free_flushes
-    free_reports_loss
+    free_reports_loss async_stop_sends_writes
     hot_restart hot_hand_over hot_only_copy exit_from_anywhere programs_in_callbacks address_space filtered_calls
     moving_hosts slow_disk queued_appends
 }
@@ -366,6 +366,7 @@ const NOT_UNDER_VALGRIND: &[&str] = &[
     "exit_flushes",
     "free_flushes",
     "free_reports_loss",
+    "async_stop_sends_writes",
     "no_descriptors",
     "exit_from_anywhere",
     "programs_in_callbacks",

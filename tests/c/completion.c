@@ -440,3 +440,41 @@ void test_async_lifecycle(void) {
     EVENTUALLY(store_freed_count(own) == 2);
     store_free(own);
 }
+
+enum replica { OPEN, CLOSING, ABSENT };
+
+/* Writes, stops the node at once, and returns the stop's status. After BRUIT_OK the peer must have every write. */
+static int stop_after_writes(enum replica mode) {
+    struct call stopped, closed;
+    const int writes = 200;
+    bruit_node *peer = test_started("peer", "thread"), *node = test_started("loop", "manual");
+    test_join(node, peer);
+    bruit_data *map = opened(node, BRUIT_DATA_MAP), *copy = mode == ABSENT ? NULL : opened(peer, BRUIT_DATA_MAP);
+    OK(bruit_data_put(map, "first", T, "1", T));
+    CHECK(copy == NULL || bruit_data_wait(map, 0, 1, PATIENCE_MS) >= 0);
+    for (int n = 0; n < writes; n++)
+        OK(bruit_data_put(map, &n, sizeof n, "1", T));
+    if (mode == CLOSING)
+        OK(bruit_data_close_async(map, TO(&closed)));
+    OK(bruit_node_stop_async(node, TO(&stopped)));
+    EQ(bruit_node_dispatch(node, 0), BRUIT_E_STATE);
+    int status = status_of(NULL, &stopped);
+    EQ(bruit_node_state(node), BRUIT_NODE_STOPPED);
+    for (int n = 0; status == BRUIT_OK && n < writes; n++) {
+        const bruit_entry *entry;
+        EQ(bruit_data_get(copy, &n, sizeof n, &entry), 1);
+        bruit_entry_unref(entry);
+    }
+    CHECK(mode == CLOSING || bruit_data_close(map) == BRUIT_OK);
+    CHECK(copy == NULL || bruit_data_close(copy) == BRUIT_OK);
+    OK(bruit_node_free(node));
+    OK(bruit_node_free(peer));
+    return status;
+}
+
+/* On a busy machine the confirmation can come too late for the stop. */
+void test_async_stop_sends_writes(void) {
+    EVENTUALLY(stop_after_writes(OPEN) == BRUIT_OK);
+    EVENTUALLY(stop_after_writes(CLOSING) == BRUIT_OK);
+    EQ(stop_after_writes(ABSENT), BRUIT_E_TIMEOUT);
+}

@@ -137,6 +137,7 @@
     X(async_endings) \
     X(async_limit) \
     X(async_lifecycle) \
+    X(async_stop_sends_writes) \
     X(canceled_calls) \
     X(hopeless_try_lock) \
     X(conditions) \

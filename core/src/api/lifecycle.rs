@@ -43,6 +43,26 @@ impl Node {
         self.shut_down(deadline.map_or(Wait::Forever, |at| Wait::For(at.saturating_duration_since(Clock::now()))))
     }
 
+    /// The first half of a non-blocking stop: no further callback starts, and pending completions end on this thread. A running
+    /// node keeps replicating until [`Node::finish_stop`].
+    #[doc(hidden)]
+    pub fn begin_stop(&self) -> Result<()> {
+        let shared = self.shared();
+        shared.check()?;
+        if shared.state() == NodeState::Running {
+            shared.end_callbacks();
+            return Ok(());
+        }
+        self.shut_down(Wait::Now).or_else(|error| if error.code == Code::Timeout { Ok(()) } else { Err(error) })
+    }
+
+    /// The second half, which blocks. The log sink is gone by now, so unconfirmed in-memory writes are an `E_TIMEOUT`.
+    #[doc(hidden)]
+    pub fn finish_stop(&self) -> Result<()> {
+        let copied = self.shared().await_copies_or_fail();
+        self.shut_down(Wait::Forever).and(copied)
+    }
+
     fn shut_down(&self, wait: Wait) -> Result<()> {
         let (shared, deadline) = (self.shared(), wait.deadline());
         shared.stop(wait)?;

@@ -437,7 +437,7 @@ impl Callbacks {
         true
     }
 
-    fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.gate.lock().open
     }
 

@@ -21,6 +21,7 @@ use bruit_os::fork::PerProcess;
 use bruit_os::lock::Mutex;
 use bruit_os::{process_exit, progress, spawn, standby};
 use bruit_proto::engine::Engine;
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::exiting::{self, Unconfirmed};
 use bruit_proto::executor::{self, Host, Open, SessionLock};
 use bruit_proto::session::{Home, Replicated, Session};
@@ -88,20 +89,40 @@ impl Shared {
         self.flush_and_warn(deadline, |member| exiting::before_stop(member, timeout));
     }
 
+    /// The same with an error in place of the warning.
+    pub fn await_copies_or_fail(self: &Arc<Self>) -> Result<()> {
+        let unconfirmed = self.flush(None, |member| exiting::before_stop(member, AT_STOP));
+        let lost = unconfirmed.iter().find(|writes| !self.is_single(writes));
+        lost.map_or(Ok(()), |writes| Err(Error::new(Code::Timeout, format!("the node has stopped; {}", writes.text))))
+    }
+
     fn flush_and_warn(self: &Arc<Self>, deadline: Option<Clock>, flush: impl FnOnce(&Member<'_>) -> Vec<Unconfirmed>) {
-        if self.is_forked() || self.state() != NodeState::Running || self.delivery.callbacks.inside() {
-            return;
-        }
-        self.services.replicas.logs.await_appends(self, deadline, FOR_CATCH_UP, |_| true);
-        let unconfirmed = flush(&Member(self));
+        let unconfirmed = self.flush(deadline, flush);
         for writes in &unconfirmed {
-            let is_single = !writes.has_met_others && self.config.lock().seeds.is_empty();
-            self.log(if is_single { level::INFO } else { level::WARNING }, "bruit::node", || writes.text.clone());
+            let level = if self.is_single(writes) { level::INFO } else { level::WARNING };
+            self.log(level, "bruit::node", || writes.text.clone());
         }
         if !unconfirmed.is_empty() {
             // The wait takes half of the time that is left. A short timeout must not discard the only report of a loss.
             self.await_warnings(deadline.map(|at| at.max(Clock::now() + AT_STOP * 2)));
         }
+    }
+
+    fn flush(
+        self: &Arc<Self>,
+        deadline: Option<Clock>,
+        flush: impl FnOnce(&Member<'_>) -> Vec<Unconfirmed>,
+    ) -> Vec<Unconfirmed> {
+        if self.is_forked() || self.state() != NodeState::Running || self.delivery.callbacks.inside() {
+            return Vec::new();
+        }
+        self.services.replicas.logs.await_appends(self, deadline, FOR_CATCH_UP, |_| true);
+        flush(&Member(self))
+    }
+
+    /// A node that is alone by intent expects no copy of its writes.
+    fn is_single(&self, writes: &Unconfirmed) -> bool {
+        !writes.has_met_others && self.config.lock().seeds.is_empty()
     }
 
     /// Sends the in-memory writes, and warns if that stalls or misses some. Any lock may be stuck, so the flush gets a thread of its own.

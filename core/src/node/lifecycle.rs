@@ -191,7 +191,7 @@ impl Shared {
 
     /// A stop discards queued log lines, and the last ones may be the only report of lost writes.
     pub(super) fn await_warnings(&self, deadline: Option<Clock>) {
-        if !self.delivery.is_manual && self.control.lock().phase == Phase::Live {
+        if !self.delivery.is_manual && self.delivery.callbacks.is_open() && self.control.lock().phase == Phase::Live {
             let half = deadline.map(|at| at.saturating_duration_since(Clock::now()) / 2);
             self.delivery.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));
         }
@@ -200,6 +200,13 @@ impl Shared {
     pub fn release(self: &Arc<Self>) {
         self.work_while_callbacks_run();
         self.begin_stop();
+        self.delivery.callbacks.clear_if_idle();
+    }
+
+    /// Ends the callbacks of a node that keeps running. Never blocks.
+    pub fn end_callbacks(self: &Arc<Self>) {
+        self.work_while_callbacks_run();
+        self.delivery.callbacks.close();
         self.delivery.callbacks.clear_if_idle();
     }
 

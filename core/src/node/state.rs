@@ -76,6 +76,7 @@ impl Shared {
             NodeState::Failed => Error::new(Code::Failed, "the node has failed; stop it and make a new one"),
             NodeState::New => Error::new(Code::State, "the node is not started"),
             NodeState::Stopped => Error::new(Code::State, "the node is stopped"),
+            _ if !self.delivery.callbacks.is_open() => Error::new(Code::State, "the node is stopping"),
             state => Error::new(Code::State, format!("not possible while the node is {state:?}")),
         }
     }
