@@ -48,16 +48,16 @@ void test_tables(void) {
     STREQ(bruit_member_state_name(0), "UNKNOWN");
 }
 
-static void fail(void *unused) {
-    (void)unused;
+/* A key's destructor can read the thread's last error, and fail again. The leak checkers see whether that message is freed. */
+static void fail_again(void *text) {
+    CHECK(text == bruit_last_error() && bruit_last_error()[0] != '\0');
     EQ(bruit_config_free(NULL), BRUIT_E_HANDLE);
-    CHECK(bruit_last_error()[0] != '\0');
 }
 
-/* The second failure, in a key's destructor, once leaked its message. The leak checkers see that. */
 static void *fails(void *key) {
-    fail(NULL);
-    CHECK(pthread_setspecific(*(pthread_key_t *)key, key) == 0);
+    EQ(bruit_config_free(NULL), BRUIT_E_HANDLE);
+    CHECK(bruit_last_error()[0] != '\0');
+    CHECK(pthread_setspecific(*(pthread_key_t *)key, bruit_last_error()) == 0);
     return NULL;
 }
 
@@ -102,7 +102,7 @@ void test_options(void) {
     pthread_t other;
     pthread_key_t at_end;
     snprintf(before, sizeof before, "%s", bruit_last_error());
-    CHECK(pthread_key_create(&at_end, fail) == 0 && pthread_create(&other, NULL, fails, &at_end) == 0);
+    CHECK(pthread_key_create(&at_end, fail_again) == 0 && pthread_create(&other, NULL, fails, &at_end) == 0);
     pthread_join(other, NULL);
     OK(bruit_config_set(config, "gossip_fanout", "4"));
     STREQ(bruit_last_error(), before);
