@@ -4,8 +4,8 @@ use std::ffi::{c_char, c_int, c_void};
 use std::ptr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bruit_core::error::Result;
-use bruit_core::runtime::{Done, DoneFn};
+use bruit_core::error::{Code, Error, Result};
+use bruit_core::runtime::{Done, DoneFn, FinishStop};
 
 use crate::callback::{User, bruit_free_fn};
 use crate::completion::{bruit_done_fn, completion_of, register, run};
@@ -144,8 +144,9 @@ pub extern "C" fn bruit_node_start_async(
 /// Like bruit_node_stop(), without blocking, and safe in callbacks. Pending completion callbacks end at once, and no other
 /// callback starts. A running node keeps replicating until another replica has its in-memory writes, for up to 200 ms.
 ///
-/// The callback runs as for bruit_node_start_async(). Whatever its `status`, the node has stopped, and bruit_node_free()
-/// no longer blocks. BRUIT_E_TIMEOUT means that in-memory writes are unconfirmed and may be lost.
+/// The callback runs as for bruit_node_start_async(). Whatever its `status`, the node has stopped, its port is free, and bruit_node_free()
+/// no longer blocks. BRUIT_E_TIMEOUT means that in-memory writes are unconfirmed and may be lost; a node that has neither
+/// seeds nor other members reports BRUIT_OK.
 ///
 /// \return as for bruit_node_start_async().
 #[unsafe(no_mangle)]
@@ -156,9 +157,12 @@ pub extern "C" fn bruit_node_stop_async(
     free_fn: bruit_free_fn,
 ) -> c_int {
     guard(|| {
-        let (handle, (begin, begun)) = (handle_of(node)?, std::sync::mpsc::channel::<Result<()>>());
-        let stopping = handle.node.clone();
-        let finish = move || begun.recv().unwrap_or(Ok(())).and_then(|()| stopping.finish_stop());
+        let (handle, (begin, begun)) = (handle_of(node)?, std::sync::mpsc::channel::<Result<FinishStop>>());
+        let finish = move || {
+            begun
+                .recv()
+                .map_or_else(|_| Err(Error::new(Code::Panic, "bug in bruit: the stop panicked")), |rest| rest?())
+        };
         register(callback, user, free_fn, |done| handle.own_threads.clone().run(done, finish))?;
         // The pending completion callbacks run here, where a manual node expects them.
         let _ = begin.send(handle.node.begin_stop());

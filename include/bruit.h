@@ -4814,8 +4814,9 @@ int bruit_node_start_async(bruit_node *node, bruit_done_fn callback, void *user,
  * Like bruit_node_stop(), without blocking, and safe in callbacks. Pending completion callbacks end at once, and no other
  * callback starts. A running node keeps replicating until another replica has its in-memory writes, for up to 200 ms.
  *
- * The callback runs as for bruit_node_start_async(). Whatever its `status`, the node has stopped, and bruit_node_free()
- * no longer blocks. BRUIT_E_TIMEOUT means that in-memory writes are unconfirmed and may be lost.
+ * The callback runs as for bruit_node_start_async(). Whatever its `status`, the node has stopped, its port is free, and bruit_node_free()
+ * no longer blocks. BRUIT_E_TIMEOUT means that in-memory writes are unconfirmed and may be lost; a node that has neither
+ * seeds nor other members reports BRUIT_OK.
  *
  * \return as for bruit_node_start_async().
  */

@@ -16,6 +16,8 @@ pub use crate::api::collection::{Change, Collection, DataEntry, EntryView, Flag,
 pub use crate::api::completion::{Completion, Done, DoneFn, Offloader};
 pub use crate::api::gossip::GossipWatch;
 pub use crate::api::keys::{KeyId, KeyReport, KeyScope, MemberKeys};
+#[doc(hidden)]
+pub use crate::api::lifecycle::FinishStop;
 pub use crate::api::log::{
     ActivityReader, Consumer, EventLog, JobHandler, LogEvent, LogNews, LogReader, Place, Projection,
 };

@@ -441,40 +441,58 @@ void test_async_lifecycle(void) {
     store_free(own);
 }
 
-enum replica { OPEN, CLOSING, ABSENT };
+static size_t size_of(bruit_data *data, uint32_t kind) {
+    bruit_log_stats stats = {.size = sizeof stats};
+    bruit_entries *entries;
+    if (kind == BRUIT_DATA_LOG) {
+        OK(bruit_data_log_stats(data, &stats));
+        return (size_t)stats.events;
+    }
+    OK(bruit_data_list(data, "", 0, &entries));
+    size_t count = bruit_entries_len(entries);
+    bruit_entries_free(entries);
+    return count;
+}
+
+enum ending { ALONE, AFTER_CLOSE, AFTER_LEAVE, BEFORE_RELEASE, WITHOUT_REPLICA };
 
 /* Writes, stops the node at once, and returns the stop's status. After BRUIT_OK the peer must have every write. */
-static int stop_after_writes(enum replica mode) {
-    struct call stopped, closed;
+static int stop_after_writes(uint32_t kind, enum ending mode) {
+    struct call stopped, earlier;
     const int writes = 200;
     bruit_node *peer = test_started("peer", "thread"), *node = test_started("loop", "manual");
-    test_join(node, peer);
-    bruit_data *map = opened(node, BRUIT_DATA_MAP), *copy = mode == ABSENT ? NULL : opened(peer, BRUIT_DATA_MAP);
-    OK(bruit_data_put(map, "first", T, "1", T));
-    CHECK(copy == NULL || bruit_data_wait(map, 0, 1, PATIENCE_MS) >= 0);
-    for (int n = 0; n < writes; n++)
-        OK(bruit_data_put(map, &n, sizeof n, "1", T));
-    if (mode == CLOSING)
-        OK(bruit_data_close_async(map, TO(&closed)));
+    test_join(peer, node);
+    bruit_data *data = opened(node, kind), *copy = mode == WITHOUT_REPLICA ? NULL : opened(peer, kind);
+    OK(bruit_data_put(data, "first", T, "1", T));
+    CHECK(copy == NULL || bruit_data_wait(data, 0, 1, PATIENCE_MS) >= 0);
+    for (int n = 0; n < writes; n++) {
+        char key[16];
+        snprintf(key, sizeof key, "%d", n);
+        OK(bruit_data_put(data, key, T, "1", T));
+    }
+    CHECK(mode != AFTER_CLOSE || bruit_data_close_async(data, TO(&earlier)) == BRUIT_OK);
+    CHECK(mode != AFTER_LEAVE || bruit_node_leave_async(node, PATIENCE_MS, TO(&earlier)) == BRUIT_OK);
     OK(bruit_node_stop_async(node, TO(&stopped)));
     EQ(bruit_node_dispatch(node, 0), BRUIT_E_STATE);
+    CHECK(mode != BEFORE_RELEASE || bruit_node_release(node) == BRUIT_OK);
     int status = status_of(NULL, &stopped);
-    EQ(bruit_node_state(node), BRUIT_NODE_STOPPED);
-    for (int n = 0; status == BRUIT_OK && n < writes; n++) {
-        const bruit_entry *entry;
-        EQ(bruit_data_get(copy, &n, sizeof n, &entry), 1);
-        bruit_entry_unref(entry);
-    }
-    CHECK(mode == CLOSING || bruit_data_close(map) == BRUIT_OK);
+    CHECK(status != BRUIT_OK || size_of(copy, kind) == (size_t)writes + 1);
+    CHECK(mode == AFTER_CLOSE || bruit_data_close(data) == BRUIT_OK);
     CHECK(copy == NULL || bruit_data_close(copy) == BRUIT_OK);
-    OK(bruit_node_free(node));
+    CHECK(mode == BEFORE_RELEASE || bruit_node_free(node) == BRUIT_OK);
     OK(bruit_node_free(peer));
     return status;
 }
 
 /* On a busy machine the confirmation can come too late for the stop. */
 void test_async_stop_sends_writes(void) {
-    EVENTUALLY(stop_after_writes(OPEN) == BRUIT_OK);
-    EVENTUALLY(stop_after_writes(CLOSING) == BRUIT_OK);
-    EQ(stop_after_writes(ABSENT), BRUIT_E_TIMEOUT);
+    const uint32_t kinds[] = {BRUIT_DATA_MAP, BRUIT_DATA_LOG};
+    for (int n = 0; n < 2; n++) {
+        EVENTUALLY(stop_after_writes(kinds[n], ALONE) == BRUIT_OK);
+        EVENTUALLY(stop_after_writes(kinds[n], AFTER_CLOSE) == BRUIT_OK);
+        EVENTUALLY(stop_after_writes(kinds[n], AFTER_LEAVE) == BRUIT_OK);
+        int status = stop_after_writes(kinds[n], BEFORE_RELEASE);
+        CHECK(status == BRUIT_OK || status == BRUIT_E_TIMEOUT);
+        EQ(stop_after_writes(kinds[n], WITHOUT_REPLICA), BRUIT_E_TIMEOUT);
+    }
 }

@@ -4,9 +4,14 @@ use std::net::SocketAddr;
 use std::time::Instant as Clock;
 
 use crate::node::Node;
+use crate::node::exit::LastReplicas;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
+
+/// The blocking half of a stop. See [`Node::begin_stop`].
+#[doc(hidden)]
+pub type FinishStop = Box<dyn FnOnce() -> Result<()> + Send>;
 
 impl Node {
     /// Opens the sockets, starts the threads and begins joining the seeds, which it retries indefinitely.
@@ -43,24 +48,25 @@ impl Node {
         self.shut_down(deadline.map_or(Wait::Forever, |at| Wait::For(at.saturating_duration_since(Clock::now()))))
     }
 
-    /// The first half of a non-blocking stop: no further callback starts, and pending completions end on this thread. A running
-    /// node keeps replicating until [`Node::finish_stop`].
+    /// Begins a stop without blocking: no further callback starts, and pending completions end on this thread. Returns the rest of
+    /// the stop, which blocks. The log sink is gone by then, so unconfirmed in-memory writes are an `E_TIMEOUT`.
     #[doc(hidden)]
-    pub fn begin_stop(&self) -> Result<()> {
-        let shared = self.shared();
+    pub fn begin_stop(&self) -> Result<FinishStop> {
+        let (node, shared) = (self.clone(), self.shared());
         shared.check()?;
-        if shared.state() == NodeState::Running {
+        // Listed now, because another stop may overtake this one.
+        let mut replicas = LastReplicas::default();
+        replicas.add(shared);
+        if shared.is_replicating() {
             shared.end_callbacks();
-            return Ok(());
+        } else {
+            self.shut_down(Wait::Now).or_else(|error| if error.code == Code::Timeout { Ok(()) } else { Err(error) })?;
         }
-        self.shut_down(Wait::Now).or_else(|error| if error.code == Code::Timeout { Ok(()) } else { Err(error) })
-    }
-
-    /// The second half, which blocks. The log sink is gone by now, so unconfirmed in-memory writes are an `E_TIMEOUT`.
-    #[doc(hidden)]
-    pub fn finish_stop(&self) -> Result<()> {
-        let copied = self.shared().await_copies_or_fail();
-        self.shut_down(Wait::Forever).and(copied)
+        Ok(Box::new(move || {
+            node.shared().await_copies_briefly(None);
+            replicas.add(node.shared());
+            node.shut_down(Wait::Forever).and_then(|()| replicas.check_copied())
+        }))
     }
 
     fn shut_down(&self, wait: Wait) -> Result<()> {

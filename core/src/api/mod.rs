@@ -29,7 +29,7 @@ pub(crate) mod gossip;
 mod handlers;
 mod join;
 pub(crate) mod keys;
-mod lifecycle;
+pub(crate) mod lifecycle;
 pub(crate) mod log;
 mod members;
 pub(crate) mod messages;

@@ -23,7 +23,7 @@ use bruit_os::{process_exit, progress, spawn, standby};
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::exiting::{self, Unconfirmed};
-use bruit_proto::executor::{self, Host, Open, SessionLock};
+use bruit_proto::executor::{self, Host, Open, OpenAt, SessionLock};
 use bruit_proto::session::{Home, Replicated, Session};
 
 /// The longest waits of a flush for other members, and of the exit for all flushes with their joins. Neither is derived.
@@ -60,6 +60,27 @@ struct Registry {
     awaits_peers: AtomicBool,
 }
 
+/// The collections and logs of a stopping node. Once it has stopped, they tell which writes no other member has confirmed.
+#[derive(Default)]
+pub struct LastReplicas {
+    open: Vec<OpenAt<Member<'static>>>,
+    expects_others: bool,
+}
+
+impl LastReplicas {
+    pub fn add(&mut self, node: &Arc<Shared>) {
+        if node.is_replicating() || node.state() == NodeState::Left {
+            self.open.extend(executor::all(&Member(node)));
+            self.expects_others |= node.expects_others();
+        }
+    }
+
+    pub fn check_copied(self) -> Result<()> {
+        let lost = exiting::unconfirmed(&self.open).into_iter().find(|it| it.has_met_others || self.expects_others);
+        lost.map_or(Ok(()), |writes| Err(Error::new(Code::Timeout, format!("the node has stopped; {}", writes.text))))
+    }
+}
+
 impl Shared {
     pub(super) fn register_for_exit(self: &Arc<Self>) {
         let mut nodes = REGISTRY.find_or_create().nodes.lock();
@@ -89,18 +110,15 @@ impl Shared {
         self.flush_and_warn(deadline, |member| exiting::before_stop(member, timeout));
     }
 
-    /// The same with an error in place of the warning.
-    pub fn await_copies_or_fail(self: &Arc<Self>) -> Result<()> {
-        let unconfirmed = self.flush(None, |member| exiting::before_stop(member, AT_STOP));
-        let lost = unconfirmed.iter().find(|writes| !self.is_single(writes));
-        lost.map_or(Ok(()), |writes| Err(Error::new(Code::Timeout, format!("the node has stopped; {}", writes.text))))
-    }
-
     fn flush_and_warn(self: &Arc<Self>, deadline: Option<Clock>, flush: impl FnOnce(&Member<'_>) -> Vec<Unconfirmed>) {
-        let unconfirmed = self.flush(deadline, flush);
+        if self.is_forked() || !self.is_replicating() || self.delivery.callbacks.inside() {
+            return;
+        }
+        self.services.replicas.logs.await_appends(self, deadline, FOR_CATCH_UP, |_| true);
+        let unconfirmed = flush(&Member(self));
         for writes in &unconfirmed {
-            let level = if self.is_single(writes) { level::INFO } else { level::WARNING };
-            self.log(level, "bruit::node", || writes.text.clone());
+            let is_single = !writes.has_met_others && !self.expects_others();
+            self.log(if is_single { level::INFO } else { level::WARNING }, "bruit::node", || writes.text.clone());
         }
         if !unconfirmed.is_empty() {
             // The wait takes half of the time that is left. A short timeout must not discard the only report of a loss.
@@ -108,21 +126,13 @@ impl Shared {
         }
     }
 
-    fn flush(
-        self: &Arc<Self>,
-        deadline: Option<Clock>,
-        flush: impl FnOnce(&Member<'_>) -> Vec<Unconfirmed>,
-    ) -> Vec<Unconfirmed> {
-        if self.is_forked() || self.state() != NodeState::Running || self.delivery.callbacks.inside() {
-            return Vec::new();
-        }
-        self.services.replicas.logs.await_appends(self, deadline, FOR_CATCH_UP, |_| true);
-        flush(&Member(self))
+    pub fn is_replicating(&self) -> bool {
+        matches!(self.state(), NodeState::Running | NodeState::Leaving)
     }
 
-    /// A node that is alone by intent expects no copy of its writes.
-    fn is_single(&self, writes: &Unconfirmed) -> bool {
-        !writes.has_met_others && self.config.lock().seeds.is_empty()
+    /// A node without seeds and without other members is alone by intent, and expects no copy of its writes.
+    fn expects_others(self: &Arc<Self>) -> bool {
+        Member(self).peek(|engine| engine.alone_since().is_none()) == Some(true)
     }
 
     /// Sends the in-memory writes, and warns if that stalls or misses some. Any lock may be stuck, so the flush gets a thread of its own.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::*;
 use std::time::{Duration, Instant as Clock};
 
 use super::open::{self, Opened};
+use super::replicas::Member;
 use super::runtime::Threads;
 use super::{Last, Live, Shared, Started};
 use crate::delivery::logging::level;
@@ -16,6 +17,7 @@ use bruit_os::random::random;
 use bruit_os::{clock, interfaces};
 use bruit_proto::config::exposure;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::{Host, Wake};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::{Event, EventKind};
 
@@ -243,6 +245,8 @@ impl Shared {
             self.services.voter.end(live.engine.take_voter_flush());
         }
         self.end_engine(live);
+        // A close or a leave may be waiting for credit.
+        Member(self).wake(Wake::Waiters);
         self.delivery.inbox.drop_answers();
         self.services.remembered.end(self.last.lock().view.as_deref());
         threads.iter().for_each(|threads| threads.call_all());

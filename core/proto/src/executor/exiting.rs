@@ -68,7 +68,8 @@ pub fn before_stop(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
     unconfirmed(&open)
 }
 
-fn unconfirmed(open: &[impl SessionLock]) -> Vec<Unconfirmed> {
+/// The in-memory writes that no other member has confirmed.
+pub fn unconfirmed(open: &[impl SessionLock]) -> Vec<Unconfirmed> {
     let unconfirmed = |one: &_| {
         SessionLock::session(one, |session| {
             let (acks, last) = (session.acks(), session.replica.last_write());
