@@ -13,7 +13,7 @@ use crate::convert::{self, Out, bytes_or_text, check_flags, function, invalid, n
 use crate::data::{bruit_data, cache_of};
 use crate::entry::{BRUIT_ENTRY_PUT, Entry, Parts, bruit_entry, bruit_entry_unref};
 use crate::error::guard;
-use crate::filled::{Filled, FilledArray, up_to};
+use crate::sized_structs::{Filled, FilledArray, up_to};
 
 /// bruit_cache_op.kind: read the value. Succeeds if the key exists.
 pub const BRUIT_CACHE_GET: u32 = 1;

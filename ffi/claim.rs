@@ -11,9 +11,9 @@ use crate::callback::{User, bruit_free_fn};
 use crate::convert::{Out, bytes_or_text, function, put_text, text, texts, wait};
 use crate::data::{bruit_data, bruit_entry_fn, report_to, reporter, with_agreed};
 use crate::error::{Running, guard};
-use crate::filled::{Filled, filled, up_to};
 use crate::members::{Shown, bruit_member};
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::{Filled, filled, up_to};
 
 /// Acquires a distributed lock. This handle holds it until bruit_data_release() or bruit_data_close(), or until the
 /// lease expires because the node has been cut off from the voters for the option "quorum_lease". Waiters are served

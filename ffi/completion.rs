@@ -17,10 +17,10 @@ use crate::data::{
 use crate::entry::{Entry, bruit_entry};
 use crate::error::{BRUIT_OK, Running, guard, remember};
 use crate::exchange::{exchange_task, no_exchanges};
-use crate::filled::FilledArray;
 use crate::keys::{bruit_keys, scope};
 use crate::message::{BRUIT_LOOPBACK, BRUIT_ORDERED, to_all, topic_of};
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::FilledArray;
 use crate::transaction::{bruit_condition, transaction_of};
 
 /// Receives the outcome of a call whose name ends in _async. `status` is BRUIT_OK or an error of the blocking form,

@@ -17,9 +17,9 @@ use crate::convert::{Out, bytes_or_text, check_flags, function, invalid, text, w
 use crate::entry::{Entry, bruit_entries, bruit_entry};
 use crate::error::{Running, guard};
 use crate::events::{on_event, topic_text, unsupported};
-use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::{Filled, FilledArray, up_to};
 use crate::teardown::Teardown;
 use bruit_core::log::store::Store;
 use bruit_core::runtime::Node;

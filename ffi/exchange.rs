@@ -13,7 +13,7 @@ use crate::data::{Shared, bruit_data, not_in_cache, with_log, with_shared};
 use crate::entry::bruit_entry;
 use crate::error::{Running, guard};
 use crate::events::{event_entry, topic_text};
-use crate::filled::{Filled, FilledArray, up_to};
+use crate::sized_structs::{Filled, FilledArray, up_to};
 
 /// bruit_data_choose_by(): a random member. This is the default.
 pub const BRUIT_CHOOSE_ANY: u32 = 0;

@@ -10,8 +10,8 @@ use bruit_core::view::About;
 use crate::callback::{User, bruit_free_fn};
 use crate::convert::{Out, c_string, function, text};
 use crate::error::{Running, guard};
-use crate::filled::{Filled, FilledArray, up_to};
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::{Filled, FilledArray, up_to};
 
 /// This node's statistics about one member, from bruit_node_about(). Set `size` before the call.
 ///

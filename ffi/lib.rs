@@ -8,9 +8,9 @@
 #![allow(clippy::missing_safety_doc, reason = "each function's comment states its contract for C callers")]
 
 mod convert;
-mod filled;
 mod handle;
 mod own_threads;
+mod sized_structs;
 mod teardown;
 mod thread_sanitizer;
 
@@ -77,7 +77,7 @@ mod stream;
 // # Custom discovery and transports
 //
 // Supply seeds, name resolution, connections or packet delivery yourself. See docs/operations/transports.md.
-mod finding;
+mod discovery;
 
 mod transport;
 
@@ -190,11 +190,11 @@ mod insight;
 mod testing;
 
 pub use {
-    cache::*, callback::*, cancellation::*, claim::*, completion::*, config::*, data::*, entry::*, error::*, event::*,
-    event_log::*, exchange::*, finding::*, group::*, insight::*, keys::*, lifecycle_completion::*, log_inspection::*,
-    members::*, membership::*, message::*, metadata::*, node::*, ping_and_sync::*, query::*, ring::*, runtime::*,
-    stats::*, store::*, stream::*, testing::*, text::*, transaction::*, transport::*, vector_clock::*, version::*,
-    work_queue::*,
+    cache::*, callback::*, cancellation::*, claim::*, completion::*, config::*, data::*, discovery::*, entry::*,
+    error::*, event::*, event_log::*, exchange::*, group::*, insight::*, keys::*, lifecycle_completion::*,
+    log_inspection::*, members::*, membership::*, message::*, metadata::*, node::*, ping_and_sync::*, query::*,
+    ring::*, runtime::*, stats::*, store::*, stream::*, testing::*, text::*, transaction::*, transport::*,
+    vector_clock::*, version::*, work_queue::*,
 };
 
 #[global_allocator]

@@ -13,8 +13,8 @@ use crate::config::bruit_config;
 use crate::convert::{function, nonzero_wait, text};
 use crate::data::{Opening, Shared, bruit_data, close, new_handle, shared_of};
 use crate::error::{BRUIT_OK, Running, guard, remember};
-use crate::filled::filled;
 use crate::node::{bruit_node, handle_of, node_of};
+use crate::sized_structs::filled;
 use crate::store::{bruit_store, custom_store};
 
 /// Like bruit_done_fn, for an opened collection. `data` is NULL after an error; otherwise you own it.

@@ -11,7 +11,7 @@ use crate::data::{bruit_data, bruit_entry_fn, report_to, with_log};
 use crate::entry::{BRUIT_ENTRY_PUT, BRUIT_IS_GROUP, Entry, Parts, bruit_entries, bruit_entry};
 use crate::error::guard;
 use crate::events::{entry_of, event_entry};
-use crate::filled::{Filled, FilledArray, filled, up_to};
+use crate::sized_structs::{Filled, FilledArray, filled, up_to};
 
 /// bruit_selection.flags: start at the end, or `last` events before it.
 pub const BRUIT_SELECT_FROM_END: u32 = 1;

@@ -15,8 +15,8 @@ use bruit_core::runtime::{Each, Message, Node, Parcel, Sent, To, Wait};
 use crate::callback::{User, bruit_free_fn};
 use crate::convert::{Out, array, bytes, c_string, check_flags, count, function, invalid, put_text, text, texts, wait};
 use crate::error::{Running, guard, remember};
-use crate::filled::{Filled, FilledArray, filled, up_to};
 use crate::node::{bruit_node, handle_of, node_of};
+use crate::sized_structs::{Filled, FilledArray, filled, up_to};
 
 /// The maximum length of a topic in bytes, excluding the NUL. It will never change.
 ///

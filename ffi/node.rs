@@ -13,9 +13,9 @@ use bruit_os::descriptors::{self, OwnedDescriptor};
 use crate::config::{Settings, bruit_config, meta_value, settings_of};
 use crate::convert::{Out, array, invalid, put_text, text, texts, wait};
 use crate::error::{BRUIT_E_FORKED, BRUIT_E_HANDLE, BRUIT_E_STATE, BRUIT_OK, guard};
-use crate::filled::{Filled, FilledArray, up_to};
 use crate::handle::Slab;
 use crate::own_threads::OwnThreads;
+use crate::sized_structs::{Filled, FilledArray, up_to};
 use crate::teardown::Teardown;
 
 /// bruit_node_state(): created but not started.

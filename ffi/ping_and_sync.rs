@@ -7,8 +7,8 @@ use bruit_core::runtime::Synced;
 
 use crate::convert::{Out, put_text, text, wait};
 use crate::error::guard;
-use crate::filled::{Filled, FilledArray, up_to};
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::{Filled, FilledArray, up_to};
 
 /// The result of bruit_node_sync(). Set `size` before the call.
 #[repr(C)]

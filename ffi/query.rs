@@ -10,9 +10,9 @@ use bruit_core::runtime::{Progress, Wait};
 use crate::callback::{User, bruit_free_fn};
 use crate::convert::{Out, bytes, c_string, check_flags, function, invalid, texts, wait};
 use crate::error::{Running, bruit_strerror, guard};
-use crate::filled::{Filled, filled, up_to};
 use crate::message::{BRUIT_LOOPBACK, ShownMessage, bruit_message, topic_of};
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::{Filled, filled, up_to};
 
 /// bruit_query.flags: every member acknowledges the query with BRUIT_ANSWER_HEARD, whether or not it answers.
 pub const BRUIT_ACKS: u32 = 32;

@@ -11,8 +11,8 @@ use bruit_core::runtime::Stats;
 
 use crate::convert::{Out, c_string, count, invalid, put_text, table, text};
 use crate::error::{guard, guard_ptr};
-use crate::filled::{Filled, FilledArray, up_to};
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::{Filled, FilledArray, up_to};
 
 /// The counters of version 0.1, as a struct that will never change. Prefer bruit_node_counters(), which includes
 /// later ones.

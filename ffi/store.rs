@@ -17,8 +17,8 @@ use crate::convert::{Out, invalid, is_marker, text};
 use crate::data::{BRUIT_DATA_LOG, Opening, bruit_data, new_handle};
 use crate::error::{Running, bruit_err_name, guard};
 use crate::events::unsupported;
-use crate::filled::{Filled, filled, up_to};
 use crate::node::{bruit_node, node_of};
+use crate::sized_structs::{Filled, filled, up_to};
 
 /// bruit_record.len: the record exists but is unreadable.
 pub const BRUIT_DAMAGED: usize = -1isize as usize;

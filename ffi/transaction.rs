@@ -15,7 +15,7 @@ use crate::data::{
 };
 use crate::entry::bruit_entry;
 use crate::error::guard;
-use crate::filled::{Filled, FilledArray, up_to};
+use crate::sized_structs::{Filled, FilledArray, up_to};
 
 /// bruit_condition.kind: compare the key's version with `version`. A key with neither a value nor a holder has
 /// version 0.

@@ -13,7 +13,7 @@ use crate::entry::{Entry, Parts, bruit_entry};
 use crate::error::guard;
 use crate::event_log::dot_of;
 use crate::events::{entry_of, event_parts};
-use crate::filled::{Filled, FilledArray, filled, up_to};
+use crate::sized_structs::{Filled, FilledArray, filled, up_to};
 
 /// bruit_consumer.flags: deliver an event only after the earlier ones of its topic are finished.
 pub const BRUIT_CONSUME_ORDERED: u32 = 1;

@@ -258,7 +258,7 @@ fn rust_types_that_came_later_can_grow() {
     let words = |text: &str| text.split(|c: char| !c.is_alphanumeric()).map(str::to_owned).collect::<Vec<_>>();
     let (known, reexported) = (words(&known), words(&reexported));
     let mut checked = 0;
-    for (file, text) in ["core/proto/src", "core/src"].iter().flat_map(|source| rust_files(&root().join(source))) {
+    for (file, text) in ["core/base/src", "core/src"].iter().flat_map(|source| rust_files(&root().join(source))) {
         let is_for_applications =
             ["config.rs", "error.rs", "id.rs", "message.rs", "view.rs"].iter().any(|name| file == *name);
         // From a blank line to the next one: an item with its attributes.

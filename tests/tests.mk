@@ -66,15 +66,18 @@ build-check: tools
 
 ## The stages of `make test`. Tests with real nodes mostly wait, so they get more threads than there are cores.
 
+# The unit tests of the crates without I/O.
+SANS_IO := $(addprefix bruit_,base gossip consensus data log cache proto)
+
 FROZEN := compat:: released_api:: released_commands::
 
 test-rust: test-core test-simulated test-c test-rustdoc
 
 test-core: build-rust
-	$(RUN_DEV) --without c simulated bruit_proto --threads 4 --skip $(FROZEN)
+	$(RUN_DEV) --without c simulated $(SANS_IO) --threads 4 --skip $(FROZEN)
 
 test-simulated: build-rust
-	$(HUGE_PAGES) $(RUN_DEV) --programs bruit_proto simulated
+	$(HUGE_PAGES) $(RUN_DEV) --programs $(SANS_IO) simulated
 
 test-c: build-rust
 	$(RUN_DEV) --programs c --threads 4 --skip $(FROZEN)
@@ -184,7 +187,7 @@ test-wheel: test-python test-python-slow demo test-compat test-docs test-faults 
 
 # The tests that fail first after a wrong change in the engine or the runtime.
 quick: build-rust
-	@$(RUN_DEV) --programs bruit_proto bruit_core bruit_os bruit_sim
+	@$(RUN_DEV) --programs $(SANS_IO) bruit_core bruit_os bruit_sim
 	@$(RUN_DEV) --programs runtime simulated --only source:: transcripts:: vectors:: membership:: pressure::
 
 # The same for Python.
@@ -225,4 +228,4 @@ sanitizers: tools
 # Miri runs no C and no assembly, so the files that use ring are left out.
 miri: tools
 	MIRIFLAGS=-Zmiri-disable-isolation PROPTEST_CASES=4 PROPTEST_DISABLE_FAILURE_PERSISTENCE=true \
-	  $(CARGO) +nightly miri test --package bruit-proto --lib -- wire:: --skip wire::envelope
+	  $(CARGO) +nightly miri test --package bruit-base --lib -- wire:: --skip wire::envelope

@@ -131,7 +131,7 @@ def lock(cluster: Cluster) -> None:
     cluster.figures["latency"] = follower.call("lock", cluster.count)
 
 
-# In core/proto, these are `Tuning::message`, `Tuning::log_page`, `PART_MAX`, `GRANT_BYTES` and `UNSETTLED_MAX`.
+# In the core, these are `Tuning::message`, `Tuning::log_page`, `PART_MAX`, `GRANT_BYTES` and `UNSETTLED_MAX`.
 MESSAGE, LOG_PAGE, SNAPSHOT_PART, GRANT, PUTS_PER_REQUEST = 48 << 10, 256 << 10, 96 << 10, 128 << 10, 64
 
 WORKLOADS = {

@@ -9,9 +9,15 @@
 //!
 //! | crate | directory | contents |
 //! |---|---|---|
-//! | `bruit-proto` | `core/proto` | every protocol, as `no_std` state machines. This crate re-exports its modules |
+//! | `bruit-base` | `core/base` | basic types, the table of options, the wire format with its encryption, and the outbox |
+//! | `bruit-gossip` | `core/gossip` | SWIM and HyParView; ordered lanes, requests and streams; Plumtree |
+//! | `bruit-consensus` | `core/consensus` | Raft, leases, locks and agreed keys |
+//! | `bruit-data` | `core/data` | replica sets and acknowledgements; maps, sets, counters and texts |
+//! | `bruit-log` | `core/log` | the event log, its total order and its consumer groups. It uses `bruit-data` |
+//! | `bruit-cache` | `core/cache` | the partitioned cache |
+//! | `bruit-proto` | `core/proto` | the engine, where these protocols meet. It and the crates above are `no_std`; this crate re-exports their modules |
 //! | `bruit-os` | `core/os` | the platform layer: clocks, sockets, polling, files, processes. `sys.rs` lists the platforms |
-//! | `bruit-secrets` | `core/os/secrets` | its part below `bruit-proto`: key memory, and the permissions of key files |
+//! | `bruit-secrets` | `core/os/secrets` | its part below `bruit-base`: key memory, and the permissions of key files |
 //! | `bruit-store` | `core/store` | a log's segments, and the real disk |
 //! | `bruit-core` | `core/src` | the runtime: threads, sockets, and the [`Node`] handle |
 //! | `bruit-sim` | `core/sim` | the simulator and the swarm. It does not depend on the runtime |
@@ -21,17 +27,16 @@
 //!
 //! Within a crate, a module uses only those listed before it. `core/tests/source/layers.rs` enforces that.
 //!
-//! | `bruit-proto` | |
+//! | `bruit-base` | |
 //! |---|---|
 //! | [`time`] [`rng`] [`sorted`] [`error`] [`id`] [`config`] [`message`] | basic types, and the table of options |
 //! | [`wire`] | frames, sealed packets, records on a stream |
 //! | [`view`] [`outbox`] [`link`] [`cx`] | what applications see; the output of one call; one end of a connection; a protocol's context |
 //! | [`storage`] | the file interface that the real and the simulated disk implement |
-//! | [`replication`] [`crdt`] [`log`] | replica sets and acknowledgements; maps, sets, counters and texts; the event log and its sequencer |
-//! | [`rate_limit`] | admits requests against a sliding-window counter |
+//!
+//! | `bruit-proto` | |
+//! |---|---|
 //! | [`session`] | one open collection or log: batching, waits, flushes and the hand-over |
-//! | [`cache`] | the partitioned cache. Unlike a session it runs inside the engine: it has no disk, and passes values by reference |
-//! | [`membership`] [`messaging`] [`broadcast`] [`consensus`] | SWIM and HyParView; ordered lanes, requests and streams; Plumtree; Raft, leases and locks. None calls another |
 //! | [`engine`] | the only place where protocols meet |
 //! | [`executor`] | carries out the sessions' actions, for the runtime, the simulator and the endpoint |
 //! | [`application`] | the `App` traits, which run on a real node and in the simulator |

@@ -45,8 +45,8 @@ pub use crate::files::certificates::{install_certificate, issue_certificate, iss
 pub use crate::files::identity::{certify, identity};
 #[cfg(feature = "testing")]
 pub use crate::fuzzing;
+pub use crate::net::compression::unpack;
 pub use crate::net::dialer::check_connection;
-pub use crate::net::packing::unpack;
 #[doc(hidden)]
 pub use crate::node::exit::{before_exit_handlers, summon_standby};
 pub use crate::node::handle::WeakNode;
@@ -74,7 +74,7 @@ pub use bruit_proto::log::selection::Selection;
 pub use bruit_proto::log::stats::{LogStats, ReaderStats};
 pub use bruit_proto::replication::partners::Choice;
 pub use bruit_proto::replication::peers::Copies;
-pub use bruit_proto::view::about::GossipEvent;
+pub use bruit_proto::view::member_stats::GossipEvent;
 pub use bruit_proto::wire::agreement::Compare;
 pub use bruit_proto::wire::cache::{
     Action as CacheAction, Operation as CacheOperation, Outcome as CacheOutcome, Value as CacheValue,

@@ -96,7 +96,7 @@ cross-arm32: EMULATED := $(ARM32)
 cross-s390x: EMULATED := $(S390X)
 cross-arm32 cross-s390x:
 	PROPTEST_CASES=16 BRUIT_SEEDS=2 BRUIT_HISTORIES=20 $(WITH) $(EMULATED) cargo test --quiet --profile plain --no-fail-fast \
-	  $(addprefix --package bruit-,proto store sim) --lib --test simulated \
+	  $(addprefix --package bruit-,base gossip consensus data log cache proto store sim) --lib --test simulated \
 	  -- --include-ignored --skip a_hundred_million_random_datagrams_are_read_without_a_panic \
 	  wire:: codec:: vectors:: transcripts:: storage:: segments:: durability:: files:: journals:: store_faults::
 	@here=$$($(CARGO) $(SWARM_HASH)) && there=$$($(WITH) $(EMULATED) cargo $(SWARM_HASH)) && \

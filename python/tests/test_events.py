@@ -95,7 +95,7 @@ def test_events_are_values(event):
 
 
 def test_events_are_written_as_json():
-    # core/proto/src/view/json.rs expects the same texts.
+    # core/base/src/view/json.rs expects the same texts.
     assert bruit.Settled(3).to_json() == '{"kind":"SETTLED","view":3}'
     assert bruit.Gap(None, 7, 2, 3).to_json() == '{"kind":"GAP","member":null,"first":7,"count":2,"view":3}'
     joined = bruit.MemberJoined(B, None, bruit.Changed.STATE | bruit.Changed.META, 3).to_json()

@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::interfaces;
-pub use bruit_proto::config::DEFAULT_PORT;
-use bruit_proto::config::address::{brackets_needed, expected, port_alone};
-use bruit_proto::error::{Code, Error, Result};
+pub use bruit_base::config::DEFAULT_PORT;
+use bruit_base::config::address::{brackets_needed, expected, port_alone};
+use bruit_base::error::{Code, Error, Result};
 
 /// An address, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Reads the system clocks.
 
-use bruit_proto::time::{Instant, Now, Wall};
+use bruit_base::time::{Instant, Now, Wall};
 
 use crate::sys::clock;
 pub use crate::sys::uptime;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::*};
 
 use crate::sys::fork::this_process;
 pub use crate::sys::fork::{Listed, generation, install};
-use bruit_proto::error::{Code, Error};
+use bruit_base::error::{Code, Error};
 
 /// Records a process, to detect later whether the current one is a forked child of it. A process id is not enough: a
 /// container's first process and a child in its own PID namespace both have id 1.

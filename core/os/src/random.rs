@@ -1,6 +1,6 @@
 //! Random bytes from the system.
 
-use bruit_proto::error::{Code, Error, Result};
+use bruit_base::error::{Code, Error, Result};
 
 pub fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];

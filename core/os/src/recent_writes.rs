@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use crate::clock;
 use crate::lock::{Mutex, MutexGuard};
 use crate::standby::{Deferred, defer_signals};
-use bruit_proto::time::{Duration, Instant};
+use bruit_base::time::{Duration, Instant};
 
 /// Twice the time that a write waits for its batch and for the longest default `gossip_flush`.
 const UNSENT_FOR: Duration = Duration::from_millis(50);

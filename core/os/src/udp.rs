@@ -17,7 +17,7 @@ use crate::lock::Mutex;
 pub use crate::sys::datagram::{BATCH, Failures, Report, Sent, unmapped};
 use crate::sys::datagram::{DATAGRAM_MAX, Got, NOWHERE, send_one};
 use crate::sys::{self, net};
-use bruit_proto::outbox::Packet;
+use bruit_base::outbox::Packet;
 
 /// The receive batch size when there is no sign of a backlog.
 const FEW: usize = 4;
@@ -342,7 +342,7 @@ pub fn local(socket: &Socket) -> io::Result<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bruit_proto::outbox::{Destination, Via};
+    use bruit_base::outbox::{Destination, Via};
 
     fn packet(to: SocketAddr, len: usize) -> Packet {
         Packet { to: Destination { addr: to, run: None, via: Via::Datagram }, buf: vec![7; len] }

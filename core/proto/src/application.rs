@@ -12,18 +12,18 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::blob::Blob;
-use crate::config::Config;
-use crate::crdt::batch::Write;
-use crate::crdt::entry_view::DataEntry;
-use crate::crdt::replica::Kind;
 use crate::engine::Claim;
-use crate::error::{Code, Error, Result};
-use crate::id::NodeName;
-use crate::log::reader::LogNews;
-use crate::replication::peers::Copies;
-use crate::time::{Duration, Now};
-use crate::view::{Event, View};
+use bruit_base::blob::Blob;
+use bruit_base::config::Config;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
+use bruit_base::time::{Duration, Now};
+use bruit_base::view::{Event, View};
+use bruit_data::crdt::batch::Write;
+use bruit_data::crdt::entry_view::DataEntry;
+use bruit_data::crdt::replica::Kind;
+use bruit_data::replication::peers::Copies;
+use bruit_log::reader::LogNews;
 
 /// An event-driven application. Callbacks run one at a time, in event order, and must not block. Every method has a
 /// default implementation.

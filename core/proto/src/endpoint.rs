@@ -1,6 +1,6 @@
 //! The sans-io API: a member that uses your sockets, clock and threads.
 //!
-//! An [`Endpoint`] combines the [engine](crate::engine), the [envelope](crate::wire::envelope) and the links. You pass
+//! An [`Endpoint`] combines the [engine](crate::engine), the [envelope](bruit_base::wire::envelope) and the links. You pass
 //! in received bytes and the current time. The endpoint returns the bytes to send, its next deadline and its events. It
 //! is deterministic: the same calls, times and seed give the same results. `docs/guides/sans-io.md` lists what your
 //! program must do.
@@ -40,13 +40,15 @@ pub use self::events::{EndpointEvent, IncomingMessage};
 pub use self::links::LinkId;
 use self::links::Links;
 use crate::application::claims::Claims;
-use crate::config::{Config, Transport};
 use crate::engine::{Counters, Engine, Identity, Inbound, Input};
-use crate::error::{Code, Error, Result};
-use crate::id::{Epoch, NodeName, RunId};
-use crate::outbox::{Outbox, Packet, Via};
-use crate::time::{Duration, Instant, Now, earliest};
-use crate::wire::envelope::{Envelope, HEADER, Keyring, Limits, Opened, Reject, Replies, Sessions, TAG, datagram_max};
+use bruit_base::config::{Config, Transport};
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{Epoch, NodeName, RunId};
+use bruit_base::outbox::{Outbox, Packet, Via};
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_base::wire::envelope::{
+    Envelope, HEADER, Keyring, Limits, Opened, Reject, Replies, Sessions, TAG, datagram_max,
+};
 
 /// How many datagrams may wait for [`Endpoint::poll_transmit`]. Further ones are dropped and counted, and the protocols
 /// repeat them. Chosen: far more than one call produces.
@@ -149,7 +151,7 @@ impl Endpoint {
             return Err(Error::new(Code::Invalid, text));
         }
         if let Some(name) = config.seeds.iter().find(|seed| seed.parse::<SocketAddr>().is_err()) {
-            let name = crate::config::redact(name);
+            let name = bruit_base::config::redact(name);
             let text =
                 format!("seed {name:?}: expected an IP address with a port, because an endpoint resolves no names");
             return Err(Error::new(Code::Address, text));

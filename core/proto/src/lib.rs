@@ -1,7 +1,8 @@
-//! Everything in bruit that decides: membership, messaging, consensus, CRDTs and the log, as state machines without I/O.
+//! Everything in bruit that decides, as state machines without I/O: the engine, where the protocols meet, and the sessions of
+//! collections and logs. The protocols are in one crate per subject, and are re-exported here.
 //!
-//! Time and randomness are arguments, so the same inputs give the same outputs. The crate is `no_std`, which keeps clocks, sockets
-//! and threads out of it. The architecture is described in `bruit-core`. Programs use the crate `bruit`; these modules are unstable.
+//! Time and randomness are arguments, so the same inputs give the same outputs. These crates are `no_std`, which keeps clocks, sockets
+//! and threads out of them. The architecture is described in `bruit-core`. Programs use the crate `bruit`; these modules are unstable.
 
 #![cfg_attr(not(feature = "std"), no_std)]
 #![deny(unsafe_code)]
@@ -9,40 +10,20 @@
 extern crate alloc;
 
 pub mod application;
-pub mod blob;
-pub mod broadcast;
-pub mod cache;
-pub mod config;
-pub mod consensus;
-pub mod crdt;
-pub mod cx;
 pub mod endpoint;
 pub mod engine;
-pub mod error;
 pub mod executor;
-mod footprint;
-pub mod hex;
-pub mod id;
-#[allow(unsafe_code)]
-pub mod key_memory;
-pub mod link;
-pub mod log;
-pub mod membership;
-pub mod message;
-pub mod messaging;
-pub mod mutation;
-pub mod outbox;
-mod pace;
-pub mod rate_limit;
-pub mod replication;
-pub mod rng;
 pub mod session;
-pub mod sorted;
-pub mod storage;
-pub mod time;
-pub mod vector_clock;
-pub mod view;
-pub mod wire;
+
+pub use bruit_base::{
+    blob, config, cx, error, hex, id, key_memory, link, message, mutation, outbox, rng, sorted, storage, time,
+    vector_clock, view, wire,
+};
+pub use bruit_cache as cache;
+pub use bruit_consensus as consensus;
+pub use bruit_data::{crdt, rate_limit, replication};
+pub use bruit_gossip::{membership, messaging, plumtree as broadcast};
+pub use bruit_log as log;
 
 pub use config::Config;
 pub use error::{Code, Error, Result};

@@ -20,7 +20,7 @@ use bruit_proto::hex::hex;
 use bruit_proto::log::selection::Selection;
 use bruit_proto::sorted::{sort, sort_by_key};
 use bruit_proto::time::Duration;
-use bruit_proto::view::about::About;
+use bruit_proto::view::member_stats::About;
 use bruit_proto::view::{Listed, MemberState, View};
 
 /// The maximum number of members on the page, which reports how many it omits. A heuristic.

@@ -9,7 +9,7 @@ use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::view::about::GossipEvent;
+use bruit_proto::view::member_stats::GossipEvent;
 
 impl Node {
     /// Calls a handler for each gossip round and anti-entropy exchange, until [`Node::unsubscribe`]. While exchanges

@@ -27,7 +27,7 @@
 
 use std::sync::Arc;
 
-use crate::net::cuts::{Cuts, Dropped};
+use crate::net::partitions::{Cuts, Dropped};
 use crate::net::sockets::Sockets;
 use crate::node::Node;
 use bruit_proto::error::{Code, Error, Result};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use super::backlog::{Backlog, Lossy};
 use super::watch::{ReadyFn, WatchQueue};
 use bruit_os::lock::Mutex;
-use bruit_proto::view::about::GossipEvent;
+use bruit_proto::view::member_stats::GossipEvent;
 
 #[derive(Default)]
 pub(crate) struct GossipWatches {

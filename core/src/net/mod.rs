@@ -18,10 +18,10 @@
 //! | `access` | bearer tokens and host checks for both HTTP listeners |
 //! | `tls` | certificates, and the bytes of a connection with or without TLS |
 //! | `outgoing` | packets for links, which wait for the driver |
-//! | `packing` | compression of packets |
+//! | `compression` | compression of packets |
 //! | `key_rotation` | changes of the cluster's keys |
 //! | `throughput`, `trace`, `foreign` | rates and their peaks; log lines for each frame; log lines for packets under an unknown key |
-//! | `cuts` | tests of applications break the network between nodes |
+//! | `partitions` | tests of applications break the network between nodes |
 //! | `driven` | what the threads need of a node |
 
 #[cfg(any(feature = "http", feature = "websocket"))]
@@ -30,7 +30,7 @@ pub(crate) mod bind;
 pub(crate) mod burst;
 pub(crate) mod callback_thread;
 mod channel;
-pub(crate) mod cuts;
+pub(crate) mod compression;
 pub(crate) mod dial;
 pub(crate) mod dialer;
 pub(crate) mod driven;
@@ -39,8 +39,8 @@ pub(crate) mod foreign;
 pub(crate) mod handoff;
 pub(crate) mod key_rotation;
 pub(crate) mod outgoing;
-pub(crate) mod packing;
 pub(crate) mod pairing;
+pub(crate) mod partitions;
 pub(crate) mod pins;
 pub(crate) mod proxy;
 pub(crate) mod sockets;

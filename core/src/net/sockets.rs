@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWrite
 
 use socket2::Socket;
 
-use super::cuts::Cuts;
-use super::packing::Packing;
+use super::compression::Packing;
 use super::pairing::{Pairing, RunKey};
+use super::partitions::Cuts;
 use crate::delivery::carrier::{Carrier, Kind};
 use crate::net::tcp::Lent;
 use crate::stats::Tally;

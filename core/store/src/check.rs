@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
-use bruit_proto::log::store::{Found, Store, Stored};
+use bruit_log::store::{Found, Store, Stored};
 
 /// The store, and what should be in it.
 struct Trial<'a> {

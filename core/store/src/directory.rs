@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use bruit_base::storage::files::{File, Files};
+use bruit_log::store::{StoreError, Stored};
 use bruit_os::anchor::Anchor;
 use bruit_os::file::{FileExt, StoredFile, id_at, id_of};
 use bruit_os::file_lock::{FileLock, LockError};
 use bruit_os::{durable, private, progress, spawn};
-use bruit_proto::log::store::{StoreError, Stored};
-use bruit_proto::storage::files::{File, Files};
 
 /// How many zeros are written at once.
 const ZEROS: usize = 1 << 20;

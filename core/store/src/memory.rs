@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use bruit_log::memory::{self, Records};
+use bruit_log::store::{Found, Store, Stored};
 use bruit_os::lock::Mutex;
-use bruit_proto::log::memory::{self, Records};
-use bruit_proto::log::store::{Found, Store, Stored};
 
 #[derive(Default)]
 pub struct Memory(Mutex<Records>);

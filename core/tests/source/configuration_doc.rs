@@ -145,7 +145,7 @@ fn introduction() -> String {
     format!(
         r#"# Configuration
 
-<!-- Generated from core/proto/src/config/options.rs by core/tests/source/configuration_doc.rs. Edit those files. -->
+<!-- Generated from core/base/src/config/options.rs by core/tests/source/configuration_doc.rs. Edit those files. -->
 
 A node needs only a key and a seed. Set any other option by name:
 

@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 /// The top-level modules of a crate, from the bottom up. A module may use only those before it.
 type Layers = &'static [&'static str];
 
-const PROTO: Layers = &[
+const BASE: Layers = &[
     "time",
     "rng",
     "footprint",
+    "hex",
+    "blob",
     "sorted",
     "error",
     "key_memory",
@@ -26,21 +28,10 @@ const PROTO: Layers = &[
     "cx",
     "pace",
     "storage",
-    "replication",
-    "crdt",
-    "log",
-    "rate_limit",
-    "session",
-    "cache",
-    "membership",
-    "messaging",
-    "broadcast",
-    "consensus",
-    "engine",
-    "executor",
-    "application",
-    "endpoint",
 ];
+const GOSSIP: Layers = &["membership", "messaging", "plumtree"];
+const DATA: Layers = &["replication", "crdt", "rate_limit"];
+const PROTO: Layers = &["session", "engine", "executor", "application", "endpoint"];
 
 const RUNTIME: Layers = &[
     "until",
@@ -62,7 +53,7 @@ const RUNTIME: Layers = &[
 ];
 
 /// Protocols meet only in the engine. They may share only these modules.
-const PROTOCOLS: &[&str] = &["membership", "messaging", "broadcast", "consensus"];
+const PROTOCOLS: &[&str] = GOSSIP;
 const SHARED_BY_PROTOCOLS: &[&str] = &["table", "metadata", "entry_frames", "gossip_schedule"];
 
 pub fn root() -> &'static Path {
@@ -175,7 +166,10 @@ fn violation(layers: Layers, user: &[String], path: &[String]) -> Option<String>
 
 #[test]
 fn no_module_uses_a_layer_above_its_own() {
-    for (source, layers) in [(root().join("proto/src"), PROTO), (root().join("src"), RUNTIME)] {
+    let crates =
+        [("base/src", BASE), ("gossip/src", GOSSIP), ("data/src", DATA), ("proto/src", PROTO), ("src", RUNTIME)];
+    for (source, layers) in crates {
+        let source = root().join(source);
         let (mut sources, mut violations, mut looked_at) = (Vec::new(), Vec::new(), 0);
         files(&source, &mut sources);
         for file in sources {
@@ -188,7 +182,7 @@ fn no_module_uses_a_layer_above_its_own() {
             looked_at += used.len();
             violations.extend(used.iter().filter_map(|path| violation(layers, &user, path)));
         }
-        assert!(looked_at > 100, "{looked_at} paths");
+        assert!(looked_at > 50, "{looked_at} paths");
         assert!(violations.is_empty(), "{violations:#?}");
     }
 }
@@ -219,10 +213,10 @@ fn the_paths_of_imports_are_read_correctly() {
     let found: Vec<String> = paths(&user, &code).iter().map(|path| path.join("::")).collect();
     assert_eq!(found, ["engine::Engine::new", "membership::table", "time", "wire::frame", "wire::frame::Frame"]);
 
-    assert!(violation(PROTO, &user, &path("engine::Engine")).is_some());
-    assert!(violation(PROTO, &user, &path("membership::rumor::Rumors")).is_some());
-    assert!(violation(PROTO, &user, &path("membership::table::Members")).is_none());
-    assert!(violation(PROTO, &path("consensus::raft"), &path("messaging::lanes")).is_some());
+    assert!(violation(GOSSIP, &user, &path("plumtree::Tree")).is_some());
+    assert!(violation(GOSSIP, &user, &path("membership::rumor::Rumors")).is_some());
+    assert!(violation(GOSSIP, &user, &path("membership::table::Members")).is_none());
+    assert!(violation(GOSSIP, &path("plumtree::flow"), &path("messaging::lanes")).is_some());
     assert!(violation(RUNTIME, &path("net::driver"), &path("node::Shared")).is_some());
     assert!(violation(RUNTIME, &path("delivery::inbox"), &path("delivery::message::Message")).is_none());
 }

@@ -4,8 +4,23 @@ use std::fs;
 
 use super::layers::{code, files, root};
 
-const SHIPPED: [&str; 9] =
-    ["src", "os/src", "proto/src", "sim/src", "store/src", "../cli/src", "../ffi", "../python/rust", "../rust/src"];
+const SHIPPED: [&str; 15] = [
+    "src",
+    "base/src",
+    "cache/src",
+    "consensus/src",
+    "data/src",
+    "gossip/src",
+    "log/src",
+    "os/src",
+    "proto/src",
+    "sim/src",
+    "store/src",
+    "../cli/src",
+    "../ffi",
+    "../python/rust",
+    "../rust/src",
+];
 const CONDITIONS: [&str; 7] =
     ["unix", "windows", "target_os", "target_family", "target_env", "target_vendor", "target_pointer_width"];
 const PATHS: [&str; 4] = ["libc::", "std::os::", "windows_sys", "polling::"];

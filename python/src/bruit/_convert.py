@@ -279,7 +279,7 @@ def to_meta(value: Union[str, bool, int, float, datetime, dict[str, Any], list[A
 
     Raises `InvalidError` for an integer that exceeds 64 bits, or a datetime that is naive or before 1970.
     """
-    # Must match the encoding in core/proto/src/view/meta_value.rs.
+    # Must match the encoding in core/base/src/view/meta_value.rs.
     if isinstance(value, str):
         return value
     if isinstance(value, bool):

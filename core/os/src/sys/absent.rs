@@ -2,7 +2,7 @@
 
 /// Without shared memory for writer ids, a collection that was not handed over reopens with a new id.
 pub mod locker {
-    use bruit_proto::crdt::succession::Locker;
+    use bruit_data::crdt::writer_ids::Locker;
 
     pub fn claim(_key: u64, _copy: u64) -> Option<Box<dyn Locker>> {
         None
@@ -16,8 +16,8 @@ pub mod process {
 
     use crate::sys::poller::Poller;
     use crate::sys::readiness::Interest;
-    use bruit_proto::id::RunId;
-    use bruit_proto::wire::announcement::Process;
+    use bruit_base::id::RunId;
+    use bruit_base::wire::announcement::Process;
 
     pub struct Marker(Never);
     pub struct ExitHandle(Never);

@@ -7,12 +7,12 @@ use alloc::format;
 use alloc::string::String;
 
 use crate::engine::Engine;
-use crate::error::{Code, Error, Result};
-use crate::id::NodeName;
-use crate::outbox::Agreed;
-use crate::sorted::SortedMap;
-use crate::time::Now;
-use crate::wire::agreement::{Answer, Bytes, Refusal};
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
+use bruit_base::outbox::Agreed;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::Now;
+use bruit_base::wire::agreement::{Answer, Bytes, Refusal};
 
 /// The claims that the application has not released, by the engine's numbers.
 #[derive(Default)]

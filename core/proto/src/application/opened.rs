@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::error::{Code, Error, Result};
+use bruit_base::error::{Code, Error, Result};
 
 /// `C` and `L` are the driver's handles of a collection and of a log.
 pub struct Opened<C, L> {

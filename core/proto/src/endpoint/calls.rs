@@ -7,10 +7,10 @@ use core::net::SocketAddr;
 
 use super::{Endpoint, IncomingMessage};
 use crate::engine::{AnswerContent, Sending};
-use crate::error::{Code, Error, Result};
-use crate::message::{Body, Manner, ToAll};
-use crate::time::{Duration, Now};
-use crate::view::View;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::message::{Body, Manner, ToAll};
+use bruit_base::time::{Duration, Now};
+use bruit_base::view::View;
 
 impl Endpoint {
     /// Joins the cluster through these addresses; one answer is enough. Returns the ID of the `JOINED` event that

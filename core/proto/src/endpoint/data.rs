@@ -29,20 +29,20 @@ use self::host::{OpenReplica, Replicas, Turn};
 use self::waits::Waits;
 use super::events::Unread;
 use super::{Endpoint, EndpointEvent, SOONEST};
-use crate::config::Config;
-use crate::crdt::messages;
 use crate::engine::Engine;
-use crate::error::{Code, Error, Result};
 use crate::executor::{Host, closing, collections, logs, parking};
-use crate::message::Delivery;
-use crate::outbox::Outbox;
-use crate::replication::store_names;
-use crate::rng::Rng;
-use crate::sorted::SortedMap;
-use crate::storage::StoreError;
-use crate::storage::files::Files;
-use crate::time::{Duration, Instant, Now, earliest};
-use crate::view::{Event, EventKind};
+use bruit_base::config::Config;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::message::Delivery;
+use bruit_base::outbox::Outbox;
+use bruit_base::rng::Rng;
+use bruit_base::sorted::SortedMap;
+use bruit_base::storage::StoreError;
+use bruit_base::storage::files::Files;
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_base::view::{Event, EventKind};
+use bruit_data::crdt::messages;
+use bruit_data::replication::store_names;
 
 /// Identifies a collection or a log that an endpoint has opened. An endpoint never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,13 +4,13 @@ use alloc::collections::VecDeque;
 use alloc::format;
 
 use super::{DataEvent, Endpoint, ReplicaId};
-use crate::error::{Code, Result};
-use crate::id::{NodeName, RunId};
-use crate::message::{Body, Delivery, Manner, Read};
-use crate::outbox::{Completion, Streamed};
-use crate::time::Now;
-use crate::view::{Event, EventKind};
-use crate::wire::envelope::{KEYS_TOPIC, Keyring};
+use bruit_base::error::{Code, Result};
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::message::{Body, Delivery, Manner, Read};
+use bruit_base::outbox::{Completion, Streamed};
+use bruit_base::time::Now;
+use bruit_base::view::{Event, EventKind};
+use bruit_base::wire::envelope::{KEYS_TOPIC, Keyring};
 
 /// An event from [`Endpoint::poll_event`].
 #[derive(Clone, Debug)]

@@ -1,20 +1,20 @@
 //! An endpoint's links: byte streams to other members, for packets that are too large for a datagram or must not be
 //! lost. The application opens and closes the connections and moves their bytes. This file assigns packets to links by
-//! the rules of [`crate::link`].
+//! the rules of [`bruit_base::link`].
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 use super::{Endpoint, Transmit, unmapped};
-use crate::config::Config;
 use crate::engine::{Inbound, Input};
-use crate::id::RunId;
-use crate::link::{ANSWERS, LinkEnd, LinkLimits, STRANGERS_MAX, STRANGERS_OF_ONE, Stage};
-use crate::outbox::{Destination, Packet, Via};
-use crate::sorted::SortedMap;
-use crate::time::{Instant, Now};
-use crate::wire::envelope::{Handshake, Opened, Reject, network};
-use crate::wire::stream::write_record;
+use bruit_base::config::Config;
+use bruit_base::id::RunId;
+use bruit_base::link::{ANSWERS, LinkEnd, LinkLimits, STRANGERS_MAX, STRANGERS_OF_ONE, Stage};
+use bruit_base::outbox::{Destination, Packet, Via};
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Instant, Now};
+use bruit_base::wire::envelope::{Handshake, Opened, Reject, network};
+use bruit_base::wire::stream::write_record;
 
 /// Written bytes are removed from the output of a link when there are so many. They are then removed at once, and not
 /// after each write.

@@ -3,8 +3,8 @@
 use super::Endpoint;
 use crate::application::claims::prefix;
 use crate::engine::Claim;
-use crate::error::Result;
-use crate::time::Now;
+use bruit_base::error::Result;
+use bruit_base::time::Now;
 
 impl Endpoint {
     /// Asks the voters for a lock, and returns the ID of the [`Locked`](super::EndpointEvent::Locked) event that follows. Pass

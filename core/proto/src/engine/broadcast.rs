@@ -10,21 +10,21 @@ use super::faults::mutants::Mutant;
 use super::frames::Sender;
 use super::membership::partial_view::Neighbourhood;
 use super::{Counters, Engine, Life, cx};
-use crate::broadcast::flow::limit;
-use crate::broadcast::large;
-use crate::broadcast::{Counts, LINKS_MAX, Lost, Plumtree};
-use crate::config::{Broadcast, Config, Membership};
-use crate::cx::Cx;
-use crate::error::{Code, Error, Result};
-use crate::id::{NodeName, Peer, RunId};
-use crate::membership::hyparview::{Change, Hyparview, NEIGHBOURS_MAX};
-use crate::message::{Body, DATA_TOPIC, Delivery, Listener, Manner, ToAll, ValidationResult, Verdict};
-use crate::outbox::{Destination, Outbox, Via};
-use crate::time::{Instant, Now};
-use crate::view::{Event, EventKind};
-use crate::wire::certificate::Role;
-use crate::wire::frame::{Frame, Record};
-use crate::wire::query_terms::{Except, TERMS_MAX, Terms, Texts};
+use bruit_base::config::{Broadcast, Config, Membership};
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{NodeName, Peer, RunId};
+use bruit_base::message::{Body, DATA_TOPIC, Delivery, Listener, Manner, ToAll, ValidationResult, Verdict};
+use bruit_base::outbox::{Destination, Outbox, Via};
+use bruit_base::time::{Instant, Now};
+use bruit_base::view::{Event, EventKind};
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::frame::{Frame, Record};
+use bruit_base::wire::query_terms::{Except, TERMS_MAX, Terms, Texts};
+use bruit_gossip::membership::hyparview::{Change, Hyparview, NEIGHBOURS_MAX};
+use bruit_gossip::plumtree::flow::limit;
+use bruit_gossip::plumtree::large;
+use bruit_gossip::plumtree::{Counts, LINKS_MAX, Lost, Plumtree};
 
 /// A broadcast that the applications of some members do not get. `E_INVALID`: a name cannot be one. `E_TOO_BIG`: the names
 /// have more than 16 KiB.
@@ -69,7 +69,7 @@ impl Engine {
     /// way. That is more than a quarter of `link_queue`, or half of `broadcast_window`, that a neighbour has yet to
     /// confirm, or (`broadcast = rumor`) that was sent to no member yet. For a broadcast that travels in parts it is also
     /// an earlier one whose parts are not all sent.
-    /// [`Completion::Writable`](crate::outbox::Completion) for this node itself reports when that is over. After an
+    /// [`Completion::Writable`](bruit_base::outbox::Completion) for this node itself reports when that is over. After an
     /// error nothing was sent.
     pub fn broadcast(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> Result<u64> {
         // Writes that were accepted before a leave began are still sent.

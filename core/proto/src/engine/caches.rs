@@ -1,4 +1,4 @@
-//! Runs the open [caches](crate::cache): gives them the member table, carries their packets, and ends them after their hand-over.
+//! Runs the open [caches](bruit_cache): gives them the member table, carries their packets, and ends them after their hand-over.
 //!
 //! A cache is announced like a collection, so only members that know caches are ever sent its packets. When its last member leaves, a few
 //! others *park* it: they open it without an application, for `park_time`.
@@ -10,18 +10,18 @@ use alloc::vec::Vec;
 
 use super::application::view::Warning;
 use super::{Counters, Engine};
-use crate::cache::mutants::Rules;
-use crate::cache::{Cache, Listing, Loss, Output, PAUSE_MAX, Settings, Stats};
-use crate::crdt::messages::CollectionId;
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::membership::table::Entry;
-use crate::outbox::{Completion, Outbox};
-use crate::replication::version_vector::Writer;
-use crate::time::{Duration, Instant, Now};
-use crate::wire::cache::{Action, KEY_MAX, Operation, Packet, Rank, VALUE_MAX};
-use crate::wire::certificate::Role;
-use crate::wire::frame::LISTS_REPLICAS;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::outbox::{Completion, Outbox};
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::wire::cache::{Action, KEY_MAX, Operation, Packet, Rank, VALUE_MAX};
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::frame::LISTS_REPLICAS;
+use bruit_cache::mutants::Rules;
+use bruit_cache::{Cache, Listing, Loss, Output, PAUSE_MAX, Settings, Stats};
+use bruit_data::crdt::messages::CollectionId;
+use bruit_data::replication::version_vector::Writer;
+use bruit_gossip::membership::table::Entry;
 
 /// The unfinished operations of one cache. Further calls fail with `E_LIMIT`. Chosen.
 const IN_FLIGHT_MAX: usize = 1 << 20;

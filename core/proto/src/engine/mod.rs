@@ -53,19 +53,19 @@ pub use messaging::stream::FIRST_ROOM;
 pub use stats::counters::Counters;
 pub use stats::loads::Load;
 
-use crate::config::{Config, Detector};
-use crate::cx::Cx;
-use crate::id::{Epoch, Incarnation, NodeName, RunId, Version};
-use crate::membership::entry_frames::EntryFrames;
-pub use crate::membership::join::{of_other_family, unanswered};
-use crate::membership::suspicion_clock::Pace;
-use crate::membership::table::{self, Members};
-use crate::outbox::{Outbox, ToolNews, Via};
-use crate::rng::Rng;
-use crate::time::{Instant, Now, earliest};
-use crate::view::MemberState;
-use crate::wire::PROTOCOL_MAX;
-use crate::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits, compressor_flags};
+use bruit_base::config::{Config, Detector};
+use bruit_base::cx::Cx;
+use bruit_base::id::{Epoch, Incarnation, NodeName, RunId, Version};
+use bruit_base::outbox::{Outbox, ToolNews, Via};
+use bruit_base::rng::Rng;
+use bruit_base::time::{Instant, Now, earliest};
+use bruit_base::view::MemberState;
+use bruit_base::wire::PROTOCOL_MAX;
+use bruit_base::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits, compressor_flags};
+use bruit_gossip::membership::entry_frames::EntryFrames;
+pub use bruit_gossip::membership::join::{of_other_family, unanswered};
+use bruit_gossip::membership::suspicion_clock::Pace;
+use bruit_gossip::membership::table::{self, Members};
 
 /// The identity of this node in this run.
 #[derive(Clone, Debug)]
@@ -171,7 +171,7 @@ impl Engine {
     pub fn new(config: Arc<Config>, me: Identity, now: Now, seed: [u8; 32]) -> Engine {
         let mut rng = Rng::new(
             seed.chunks_exact(8)
-                .fold(0, |all, c| crate::rng::mix(all ^ u64::from_le_bytes(c.try_into().expect("eight bytes")))),
+                .fold(0, |all, c| bruit_base::rng::mix(all ^ u64::from_le_bytes(c.try_into().expect("eight bytes")))),
         );
         let max_message = config.max_message as u64;
         let max_message = if max_message == MAX_MESSAGE_DEFAULT { 0 } else { max_message };
@@ -344,7 +344,7 @@ impl Engine {
     }
 
     /// Reports that the driver did not run for `lost`. Peers' deadlines move by that much, and local health worsens.
-    pub fn stalled(&mut self, lost: crate::time::Duration) {
+    pub fn stalled(&mut self, lost: bruit_base::time::Duration) {
         self.counters.stalls += 1;
         self.detection.stalls.on_own_stall(lost);
         self.give_back(lost);
@@ -352,12 +352,12 @@ impl Engine {
     }
 
     /// How long the messages that arrive now may have waited in the sockets because of a stall.
-    pub fn recent_stall(&self, now: Instant) -> crate::time::Duration {
+    pub fn recent_stall(&self, now: Instant) -> bruit_base::time::Duration {
         self.stall.delay(now, &self.config)
     }
 
     /// Extends deadlines by `lost`, during which this node could not have received replies.
-    fn give_back(&mut self, lost: crate::time::Duration) {
+    fn give_back(&mut self, lost: bruit_base::time::Duration) {
         self.detection.give_back(lost);
         self.joining.name_conflicts.give_back(lost);
     }

@@ -3,16 +3,16 @@
 use super::application::view::Warning;
 use super::faults::mutants::Mutant;
 use super::{Engine, Life, cx};
-use crate::cx::Cx;
-use crate::membership::anti_entropy::Due;
-use crate::membership::join::CallFrame;
-use crate::membership::reprobe::Due as Reprobed;
-use crate::membership::suspicion::ExpiredSuspicion;
-use crate::outbox::{Destination, Outbox};
-use crate::time::Now;
-use crate::view::{Event, EventKind};
-use crate::wire::frame::{Frame, SHOWS_METADATA};
-use crate::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
+use bruit_base::cx::Cx;
+use bruit_base::outbox::{Destination, Outbox};
+use bruit_base::time::Now;
+use bruit_base::view::{Event, EventKind};
+use bruit_base::wire::frame::{Frame, SHOWS_METADATA};
+use bruit_base::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
+use bruit_gossip::membership::anti_entropy::Due;
+use bruit_gossip::membership::join::CallFrame;
+use bruit_gossip::membership::reprobe::Due as Reprobed;
+use bruit_gossip::membership::suspicion::ExpiredSuspicion;
 
 impl Engine {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox) {

@@ -12,12 +12,12 @@ use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use super::collections::{self, CollectionLock};
 use super::logs::{self, LogLock};
 use super::{Host, Open, OpenAt, SessionLock, Wake, all, member_updates, opening, parking, send_writes};
-use crate::crdt::messages::CollectionId;
 use crate::engine::Engine;
-use crate::error::Result;
-use crate::membership::metadata::COLLECTIONS_MAX;
 use crate::session::{Home, Input, Phase, Sent};
-use crate::time::{Duration, Instant};
+use bruit_base::error::Result;
+use bruit_base::time::{Duration, Instant};
+use bruit_data::crdt::messages::CollectionId;
+use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 
 /// How long a closed session's own writes may wait for credit, and then for a replica.
 const OWN_WRITES: Duration = Duration::from_secs(5);

@@ -6,14 +6,14 @@ use alloc::vec::Vec;
 
 use super::closing::BRIEFLY;
 use super::{Counter, Host, SessionLock, Wake, member_updates, parking, report_incidents, send, send_writes};
-use crate::crdt::journal::{JournalFile, Source};
-use crate::crdt::messages;
-use crate::crdt::replica::{Outgoing, Replica};
-use crate::error::Result;
-use crate::message::Delivery;
 use crate::session::batching::Dispatch;
 use crate::session::{Actions, Input, Session};
-use crate::time::{Duration, Instant};
+use bruit_base::error::Result;
+use bruit_base::message::Delivery;
+use bruit_base::time::{Duration, Instant};
+use bruit_data::crdt::journal::{JournalFile, Source};
+use bruit_data::crdt::messages;
+use bruit_data::crdt::replica::{Outgoing, Replica};
 
 /// The session of a collection behind its lock, and its journal.
 pub trait CollectionLock: SessionLock {

@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 use super::collections::CollectionLock;
 use super::logs::{self, LogLock};
 use super::{Host, Open, OpenAt, SessionLock, Wake, all, closing, collections, send_writes};
-use crate::replication::acks::{Acks, Goal};
-use crate::replication::peers::{Copies, Demand};
 use crate::session::{Home, Phase};
-use crate::time::{Duration, Instant};
+use bruit_base::time::{Duration, Instant};
+use bruit_data::replication::acks::{Acks, Goal};
+use bruit_data::replication::peers::{Copies, Demand};
 
 /// Stores all changes, and waits at most `timeout` until another replica has this node's writes and acknowledged jobs.
 pub fn flush<H: Host>(host: &H, timeout: Duration) {

@@ -10,23 +10,23 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Counter, Host, SessionLock, Wake, member_updates, report_incidents, send, send_writes};
-use crate::crdt::messages;
-use crate::error::{Code, Error, Result};
-use crate::log::REPLICA_SET;
-use crate::log::batch::Batch;
-use crate::log::groups::{GROUPS, GroupKey};
-use crate::log::idempotency;
-use crate::log::pages::Job;
-use crate::log::reader::Reader;
-use crate::log::sequencer::{Lock, Step};
-use crate::log::store::{Store, StoreError, Stored};
-use crate::message::Delivery;
 use crate::session::appends::Errand;
 use crate::session::batching::Dispatch;
 use crate::session::log::LogSession;
 use crate::session::{Actions, Input, Phase};
-use crate::storage::files::Files;
-use crate::time::{Duration, Instant};
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::message::Delivery;
+use bruit_base::storage::files::Files;
+use bruit_base::time::{Duration, Instant};
+use bruit_data::crdt::messages;
+use bruit_log::REPLICA_SET;
+use bruit_log::batch::Batch;
+use bruit_log::groups::{GROUPS, GroupKey};
+use bruit_log::idempotency;
+use bruit_log::pages::Job;
+use bruit_log::reader::Reader;
+use bruit_log::sequencer::{Lock, Step};
+use bruit_log::store::{Store, StoreError, Stored};
 
 /// The prefix of the values that hold the positions of named readers.
 pub(super) const PLACES: &str = "reader/";
@@ -34,7 +34,7 @@ pub(super) const PLACES: &str = "reader/";
 /// The value that lists their names, one per line.
 const READERS: &str = "reader/\u{1}names";
 
-/// The value with the [holes](crate::replication::holes). Under this prefix it outlasts damage to other values.
+/// The value with the [holes](bruit_data::replication::holes). Under this prefix it outlasts damage to other values.
 pub(super) const HOLES: &str = "reader/\u{1}holes";
 
 /// How many transitions a sequencer makes before the worker serves the other logs: about two cuts.
@@ -377,7 +377,7 @@ fn place_name(reader: &str) -> String {
 
 // --- checkpoints ---
 
-/// See [`Log::purge`](crate::log::replica::Log::purge). After `E_IO` the purge stands, but a crash may undo it.
+/// See [`Log::purge`](bruit_log::replica::Log::purge). After `E_IO` the purge stands, but a crash may undo it.
 pub fn purge(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     log.lock(|log| log.session.check_open().and_then(|()| log.session.replica.purge()))?;
     host.wake(Wake::Logs);

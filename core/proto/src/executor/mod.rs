@@ -29,15 +29,15 @@ use core::ops::Deref;
 use self::closing::HandOvers;
 use self::collections::CollectionLock;
 use self::logs::LogLock;
-use crate::crdt::messages::CollectionId;
-use crate::crdt::replica::Outgoing;
 use crate::engine::Engine;
-use crate::error::Result;
-use crate::id::NodeName;
-use crate::outbox::Outbox;
-use crate::replication::peers::Demand;
 use crate::session::{Actions, Input, Replicated, Report, Sent, Session};
-use crate::time::{Duration, Now};
+use bruit_base::error::Result;
+use bruit_base::id::NodeName;
+use bruit_base::outbox::Outbox;
+use bruit_base::time::{Duration, Now};
+use bruit_data::crdt::messages::CollectionId;
+use bruit_data::crdt::replica::Outgoing;
+use bruit_data::replication::peers::Demand;
 
 /// How many deltas a caller sends before it leaves the rest to the worker.
 const DELTAS_AT_ONCE: u32 = 8;

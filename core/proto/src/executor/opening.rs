@@ -14,28 +14,28 @@ use siphasher::sip::SipHasher13;
 use super::collections::CollectionLock;
 use super::logs::{HOLES, LogLock, PLACES, Storage};
 use super::{Counter, Host, SessionLock, parking};
-use crate::config::Config;
-use crate::crdt::journal::{self, JournalFile};
-use crate::crdt::messages::CollectionId;
-use crate::crdt::replica::{self, Kind, Replica};
-use crate::error::{Code, Error, Result};
-use crate::id::NodeName;
-use crate::log::REPLICA_SET;
-use crate::log::access::Access;
-use crate::log::record::Record;
-use crate::log::replica::Log;
-use crate::log::retention::{Keep, MEMORY_BYTES};
-use crate::log::store::{Found, Store, StoreError, Stored};
-use crate::replication::enrollment::{self, Enrollment};
-use crate::replication::store_names;
-use crate::replication::version_vector::Writer;
 use crate::session::batching::Policy;
 use crate::session::log::LogSession;
 use crate::session::parked::Descriptor;
 use crate::session::{Home, Phase, Session};
-use crate::sorted::SortedSet;
-use crate::storage::files::Files;
-use crate::time::{Duration, nanos};
+use bruit_base::config::Config;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
+use bruit_base::sorted::SortedSet;
+use bruit_base::storage::files::Files;
+use bruit_base::time::{Duration, nanos};
+use bruit_data::crdt::journal::{self, JournalFile};
+use bruit_data::crdt::messages::CollectionId;
+use bruit_data::crdt::replica::{self, Kind, Replica};
+use bruit_data::replication::enrollment::{self, Enrollment};
+use bruit_data::replication::store_names;
+use bruit_data::replication::version_vector::Writer;
+use bruit_log::REPLICA_SET;
+use bruit_log::access::Access;
+use bruit_log::record::Record;
+use bruit_log::replica::Log;
+use bruit_log::retention::{Keep, MEMORY_BYTES};
+use bruit_log::store::{Found, Store, StoreError, Stored};
 
 /// How much of each end of a log is searched for the names of writers. Chosen, to keep opening fast.
 const SAMPLE_RECORDS: u64 = 1024;
@@ -53,7 +53,7 @@ pub struct Opening<'a> {
     pub options: &'a Config,
     /// The writer's id, the replica's seed, and the first position of a log.
     pub random: [u64; 3],
-    /// See [`HybridClock::offset`](crate::crdt::clock::HybridClock::offset).
+    /// See [`HybridClock::offset`](bruit_data::crdt::clock::HybridClock::offset).
     pub clock_offset: Option<u64>,
     pub tuning: Tuning,
 }
@@ -72,9 +72,9 @@ pub struct Tuning {
     /// How many records a span of a log's index describes.
     pub span: u64,
     pub enrollment_rules: enrollment::Rules,
-    pub replica_rules: crate::crdt::mutants::Rules,
+    pub replica_rules: bruit_data::crdt::mutants::Rules,
     pub journal_rules: journal::Rules,
-    pub log_rules: crate::log::mutants::Rules,
+    pub log_rules: bruit_log::mutants::Rules,
 }
 
 impl Default for Tuning {
@@ -324,7 +324,7 @@ pub fn open_log(
     };
     // A page that does not fit into the queue to its member is lost, and is requested again only after a while.
     let storage = Storage { name: name.into(), store, files, page: tuning.log_page.min(config.send_queue / 4) };
-    let settings = crate::log::replica::Settings {
+    let settings = bruit_log::replica::Settings {
         id: log_id(name),
         writer: opening.writer(),
         name: opening.member.clone(),

@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 use super::collections::CollectionLock;
 use super::opening::{self, Opening};
 use super::{Host, Open, OpenAt, SessionLock, all, closing};
-use crate::crdt::messages::{self, PARK};
-use crate::crdt::replica::{Kind, Replica};
-use crate::membership::metadata::COLLECTIONS_MAX;
-use crate::message::Delivery;
-use crate::replication::ack_messages;
-use crate::replication::enrollment::Mutant;
-use crate::replication::hand_over::Verdict;
-use crate::replication::parking::Parking;
 use crate::session::parked::{Descriptor, Parked};
 use crate::session::{Home, Phase, Replicated, Session};
-use crate::time::{Duration, Instant};
+use bruit_base::message::Delivery;
+use bruit_base::time::{Duration, Instant};
+use bruit_data::crdt::messages::{self, PARK};
+use bruit_data::crdt::replica::{Kind, Replica};
+use bruit_data::replication::ack_messages;
+use bruit_data::replication::enrollment::Mutant;
+use bruit_data::replication::hand_over::Verdict;
+use bruit_data::replication::parking::Parking;
+use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 
 /// How long an expired collection looks for another replica. Chosen.
 const LAST_HAND_OVER: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ const LAST_HAND_OVER: Duration = Duration::from_secs(5);
 /// Above a request with the longest names.
 const REQUEST_MAX: usize = 1024;
 
-/// The body of PARK. A [backlog](crate::replication::catch_up::CatchUp::announce) follows.
+/// The body of PARK. A [backlog](bruit_data::replication::catch_up::CatchUp::announce) follows.
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
     collection: Descriptor,

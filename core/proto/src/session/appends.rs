@@ -12,10 +12,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::log::{LogSession, Ticket};
-use crate::error::{Code, Error, Result};
-use crate::log::idempotency::Key;
-use crate::log::mutants::Mutant;
-use crate::time::{Duration, Instant, Now};
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_log::idempotency::Key;
+use bruit_log::mutants::Mutant;
 
 /// How long an idempotent append or a purge waits until the replica has caught up.
 pub const CATCH_UP: Duration = Duration::from_secs(30);

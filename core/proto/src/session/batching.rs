@@ -3,7 +3,7 @@
 //! A lone write leaves on the writer's thread. In a burst, writes wait for each other, because every broadcast costs each member
 //! some microseconds. One broadcast is in flight at a time, so writes leave in order.
 
-use crate::time::{Duration, Instant};
+use bruit_base::time::{Duration, Instant};
 
 /// A collection's writes this close together start a burst.
 pub const BURST_GAP: Duration = Duration::from_micros(30);

@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use crate::crdt::replica::{Outcome, Replica, ReplicaPeer};
-use crate::id::NodeName;
-use crate::message::Delivery;
-use crate::replication::peers::Peers;
-use crate::replication::version_vector::VersionVector;
 use crate::session::{Actions, Broadcast, Output, Replicated, Session, append};
-use crate::time::{Instant, Now};
+use bruit_base::id::NodeName;
+use bruit_base::message::Delivery;
+use bruit_base::time::{Instant, Now};
+use bruit_data::crdt::replica::{Outcome, Replica, ReplicaPeer};
+use bruit_data::replication::peers::Peers;
+use bruit_data::replication::version_vector::VersionVector;
 
 impl Session<Replica> {
     /// A flush has stored the replica set as of [`Session::begin_flush`], or has reported that it cannot.

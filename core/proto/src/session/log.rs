@@ -7,23 +7,23 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::crdt::replica::ReplicaPeer;
-use crate::error::{Code, Error, Result};
-use crate::id::NodeName;
-use crate::log::batch::Batch;
-use crate::log::idempotency::{Key, Keys};
-use crate::log::pages::Done;
-use crate::log::record::Tag;
-use crate::log::replica::{Log, Outcome};
-use crate::log::sequencer::{Sequencer, Status, Step};
-use crate::log::store::Stored;
-use crate::log::total_order::CUT_TOPIC;
-use crate::message::Delivery;
-use crate::replication::peers::Peers;
 use crate::session::appends::Appends;
 use crate::session::{Actions, Broadcast, Output, Phase, Replicated, Session, append};
-use crate::sorted::SortedMap;
-use crate::time::{Duration, Instant, Now, earliest};
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
+use bruit_base::message::Delivery;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_data::crdt::replica::ReplicaPeer;
+use bruit_data::replication::peers::Peers;
+use bruit_log::batch::Batch;
+use bruit_log::idempotency::{Key, Keys};
+use bruit_log::pages::Done;
+use bruit_log::record::Tag;
+use bruit_log::replica::{Log, Outcome};
+use bruit_log::sequencer::{Sequencer, Status, Step};
+use bruit_log::store::Stored;
+use bruit_log::total_order::CUT_TOPIC;
 
 /// Appends block while local events of this size wait to be sent.
 const OUTGOING_MAX: usize = 4 << 20;

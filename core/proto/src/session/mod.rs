@@ -24,21 +24,21 @@ use alloc::vec::Vec;
 use self::batching::{Batching, Dispatch, Policy};
 use self::parked::{Descriptor, Parked};
 pub use self::report::{Report, Severity};
-use crate::blob::Blob;
-use crate::crdt::replica::{Outgoing, ReplicaPeer};
-use crate::crdt::text::order::Edit;
-use crate::error::{Code, Error, Result};
-use crate::id::{NodeName, RunId};
-use crate::log::batch::Batch;
-use crate::log::pages::Job;
-use crate::message::Delivery;
-use crate::replication::acks::{Acks, Goal};
-use crate::replication::catch_up::Shortfall;
-use crate::replication::census::Census;
-use crate::replication::exchange::{EXCHANGES_MAX, Ended};
-use crate::replication::peers::{Copies, Demand, Peers};
-use crate::time::{Duration, Instant, Now, earliest};
-use crate::wire::certificate::Role;
+use bruit_base::blob::Blob;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::message::Delivery;
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_base::wire::certificate::Role;
+use bruit_data::crdt::replica::{Outgoing, ReplicaPeer};
+use bruit_data::crdt::text::order::Edit;
+use bruit_data::replication::acks::{Acks, Goal};
+use bruit_data::replication::catch_up::Shortfall;
+use bruit_data::replication::census::Census;
+use bruit_data::replication::exchange::{EXCHANGES_MAX, Ended};
+use bruit_data::replication::peers::{Copies, Demand, Peers};
+use bruit_log::batch::Batch;
+use bruit_log::pages::Job;
 
 /// How long a change of a collection waits for more, so that they share one fsync.
 const FLUSH_DELAY: Duration = Duration::from_millis(200);
@@ -100,7 +100,7 @@ pub trait Replicated {
     fn forget(&mut self, now: Now, name: &NodeName, out: Output<'_>) -> bool;
     fn exchange(&mut self, now: Now, with: Option<NodeName>, out: Output<'_>) -> Option<u64>;
     fn hand_over(&mut self, now: Now, until: Instant, out: Output<'_>);
-    /// The next three are about [inherited writer ids](crate::crdt::succession), which only collections have.
+    /// The next three are about [inherited writer ids](bruit_data::crdt::writer_ids), which only collections have.
     fn is_holding(&self) -> bool {
         false
     }
@@ -167,7 +167,7 @@ pub struct Actions {
     pub shortfall: Option<Shortfall>,
     /// A log must store its backlog before the events that it has just fetched.
     pub has_unsaved_backlog: bool,
-    /// The stored copy has become [provisional](crate::replication::holdings::CopyState::Provisional), or has stopped being so.
+    /// The stored copy has become [provisional](bruit_data::replication::holdings::CopyState::Provisional), or has stopped being so.
     pub has_new_state: bool,
 }
 

@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::{Duration, Instant};
+use bruit_base::time::{Duration, Instant};
 
 /// The replicas that have parked a collection are gone within this time. Chosen: twice the default timeout of `leave`.
 const DEPARTURE: Duration = Duration::from_secs(10);

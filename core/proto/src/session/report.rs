@@ -5,11 +5,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Home, Phase, Replicated, Session};
-use crate::id::NodeName;
-use crate::replication::catch_up::Shortfall;
-use crate::replication::hand_over::Verdict;
-use crate::replication::parking::Parking;
-use crate::view::MemberState;
+use bruit_base::id::NodeName;
+use bruit_base::view::MemberState;
+use bruit_data::replication::catch_up::Shortfall;
+use bruit_data::replication::hand_over::Verdict;
+use bruit_data::replication::parking::Parking;
 
 /// A hand-over that has not placed this node's data, or a catch-up that has not brought all of it.
 #[derive(Clone, Debug)]

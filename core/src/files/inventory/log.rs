@@ -8,7 +8,7 @@ use bruit_proto::log::index::Index;
 use bruit_proto::log::record::{Event, Record};
 use bruit_proto::log::store::{Store, Stored};
 use bruit_proto::log::total_order::CUT_TOPIC;
-use bruit_proto::log::{census, positions};
+use bruit_proto::log::{loss_detection, positions};
 use bruit_proto::replication::store_names::LOG_PREFIX;
 use bruit_store::segments::audit::{Audit, Defect};
 
@@ -60,13 +60,13 @@ pub(super) fn read(path: &Path, entry: &mut Entry) -> Stored<()> {
     if is_dense && (index.first().is_some() || index.floor().is_empty()) {
         audit.expect_start(index.first());
     }
-    let is_repaired = || census::is_fully_repaired(&Audit::open(path)?.recovered()?);
+    let is_repaired = || loss_detection::is_fully_repaired(&Audit::open(path)?.recovered()?);
     audit.ignore_repaired(|| !before.has_lost_tail && is_repaired().unwrap_or(false));
     if !is_readable && audit.defects.is_empty() {
         audit.defects.push(("values".into(), Defect::Records));
     }
     // A running node writes a checkpoint before it removes records.
-    let has_lost = || Stored::Ok(census::has_lost_records(&audit.recovered()?)? && audit.is_unchanged()?);
+    let has_lost = || Stored::Ok(loss_detection::has_lost_records(&audit.recovered()?)? && audit.is_unchanged()?);
     if audit.defects.is_empty() && !is_dense && has_lost().unwrap_or(false) {
         audit.defects.push(("segment-*".into(), Defect::Records));
     }
@@ -79,7 +79,7 @@ pub(super) fn read(path: &Path, entry: &mut Entry) -> Stored<()> {
 impl Promises {
     fn read(audit: &Audit<'_>) -> Stored<Promises> {
         let store = audit.recovered_tail()?;
-        let checkpoint = census::committed(&store)?;
+        let checkpoint = loss_detection::committed(&store)?;
         Ok(Promises {
             index: Index::load(&store)?,
             start: positions::stored_start(&store),

@@ -12,8 +12,8 @@ use super::blocks;
 use super::format::{self, FILE_HEAD, FileHead, Link, RecordHead, Sums};
 use super::index::Index;
 use super::walk::{Item, Walk, find_zeros};
-use bruit_proto::log::store::Stored;
-use bruit_proto::storage::files::File;
+use bruit_base::storage::files::File;
+use bruit_log::store::Stored;
 
 /// The footprint of two marks.
 pub(super) const MARKS: u64 = 64;

@@ -13,7 +13,7 @@ use super::listing::Listing;
 use super::patches::{self, Patches};
 use super::walk::{Item, Walk};
 use super::{SIZES, Segments, blocks, segment, values};
-use bruit_proto::log::store::Stored;
+use bruit_log::store::Stored;
 
 /// What is wrong with a file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use super::blocks;
 use super::format::{FILE_HEAD, FileHead, Link, Opened};
 use super::values::HALF_MADE;
 use super::walk::{Item, Walk};
-use bruit_proto::log::store::Stored;
-use bruit_proto::storage::files::Files;
+use bruit_base::storage::files::Files;
+use bruit_log::store::Stored;
 
 pub(super) const NAME: &str = "values.backup";
 

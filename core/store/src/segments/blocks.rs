@@ -3,8 +3,8 @@
 //! The bytes of such a block count as zeros, so its records are damaged like others. A disk takes a bad block out of use when it is
 //! written as a whole, which happens when its records are repaired.
 
-use bruit_proto::log::store::Stored;
-use bruit_proto::storage::files::File;
+use bruit_base::storage::files::File;
+use bruit_log::store::Stored;
 
 /// What systems read and write at once.
 const BLOCK: u64 = 4096;

@@ -18,7 +18,7 @@ use super::listing::{ATTEMPTS, Listing, too_busy};
 use super::walk::Item;
 use super::{backup, open, patches, segment, values};
 use crate::directory::failed;
-use bruit_proto::log::store::Stored;
+use bruit_log::store::Stored;
 
 struct Copied {
     is_sealed: bool,

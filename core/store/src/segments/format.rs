@@ -35,7 +35,7 @@
 //! of a record may contain the bytes of another one, and nobody shall find those after some damage. Why checksums of other
 //! records: when a sector is lost, the records in it can be told by those that follow.
 
-pub(super) use bruit_proto::log::store::short_sum;
+pub(super) use bruit_log::store::short_sum;
 
 pub(super) const VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"bruitlog";

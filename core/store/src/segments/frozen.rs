@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use super::walk::find_zeros;
 use crate::directory::{failed, read_fully};
+use bruit_base::storage::files::{File, Files};
+use bruit_log::store::Stored;
 use bruit_os::file::FileExt;
-use bruit_proto::log::store::Stored;
-use bruit_proto::storage::files::{File, Files};
 
 /// How much is copied at once.
 const CHUNK: usize = 256 << 10;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::frozen::Frozen;
 use super::segment;
 use crate::directory::Directory;
-use bruit_proto::log::store::{StoreError, Stored};
-use bruit_proto::storage::files::Files;
+use bruit_base::storage::files::Files;
+use bruit_log::store::{StoreError, Stored};
 
 /// How often a step is tried that the store's owner can invalidate. Not derived.
 pub(super) const ATTEMPTS: usize = 200;

@@ -55,10 +55,10 @@ use self::patches::Patches;
 use self::segment::{Extent, Segment};
 use self::values::Values;
 use crate::directory::Directory;
+use bruit_base::storage::files::{File, Files};
+use bruit_log::retention::PARTS;
+use bruit_log::store::{Found, Store, StoreError, Stored};
 use bruit_os::lock::{Mutex, MutexGuard};
-use bruit_proto::log::retention::PARTS;
-use bruit_proto::log::store::{Found, Store, StoreError, Stored};
-use bruit_proto::storage::files::{File, Files};
 
 /// The length of segments, unless the caller gives another one. Each is twice as long as the one before.
 const SIZES: RangeInclusive<u64> = 256 << 10..=16 << 20;

@@ -9,9 +9,9 @@ use super::patches::{self, Patches};
 use super::segment::{self, Segment};
 use super::values::{self, Values};
 use super::walk;
-use bruit_proto::log::store::{StoreError, Stored};
-use bruit_proto::sorted::sort_by_key;
-use bruit_proto::storage::files::Files;
+use bruit_base::sorted::sort_by_key;
+use bruit_base::storage::files::Files;
+use bruit_log::store::{StoreError, Stored};
 
 pub(super) struct Found {
     pub salt: u32,

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use super::format::{self, Link, Sums};
 use super::walk::{Item, Walk};
+use bruit_base::storage::files::Files;
+use bruit_log::store::Stored;
 use bruit_os::lock::Mutex;
-use bruit_proto::log::store::Stored;
-use bruit_proto::storage::files::Files;
 
 pub(super) const HALF_MADE: &str = "patch.new";
 

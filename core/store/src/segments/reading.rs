@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::Segments;
 use super::segment::Went;
-use bruit_proto::log::store::{Found, Stored};
+use bruit_log::store::{Found, Stored};
 
 impl Segments {
     /// Looks for patches again after each refill, because the segments may then drop the records that it has replaced.

@@ -9,9 +9,9 @@ use super::blocks;
 use super::format::{self, FAR, FILE_HEAD, FileHead, HEAD, Link, Sums};
 use super::index::Index;
 use super::walk::{Item, Walk};
+use bruit_base::storage::files::{File, Files};
+use bruit_log::store::{Found, StoreError, Stored};
 use bruit_os::lock::Mutex;
-use bruit_proto::log::store::{Found, StoreError, Stored};
-use bruit_proto::storage::files::{File, Files};
 
 pub(super) struct Segment {
     pub number: u64,

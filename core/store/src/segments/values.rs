@@ -11,10 +11,10 @@ use super::backup::{self, Backup};
 use super::format::{self, FILE_HEAD, FileHead, Link};
 use super::segment;
 use super::walk::{Item, Walk};
+use bruit_base::sorted::{SortedMap, SortedSet, sort};
+use bruit_base::storage::files::Files;
+use bruit_log::store::{StoreError, Stored};
 use bruit_os::lock::Mutex;
-use bruit_proto::log::store::{StoreError, Stored};
-use bruit_proto::sorted::{SortedMap, SortedSet, sort};
-use bruit_proto::storage::files::Files;
 
 pub(super) const NAME: &str = "values";
 pub(super) const HALF_MADE: &str = "values.new";

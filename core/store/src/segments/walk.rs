@@ -2,8 +2,8 @@
 
 use super::blocks;
 use super::format::{HEAD, Link, RecordHead};
-use bruit_proto::log::store::Stored;
-use bruit_proto::storage::files::File;
+use bruit_base::storage::files::File;
+use bruit_log::store::Stored;
 
 /// How much is read at once: first for a single record, then for many.
 const FIRST: usize = 32 << 10;

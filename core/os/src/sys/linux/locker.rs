@@ -13,8 +13,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
 use crate::sys::clock;
-use bruit_proto::crdt::succession::{Buffers, Locker};
-use bruit_proto::replication::version_vector::{Dot, Writer};
+use bruit_data::crdt::writer_ids::{Buffers, Locker};
+use bruit_data::replication::version_vector::{Dot, Writer};
 
 /// Claims the slot of `key`, or else an empty one. `None` if the system has no such table. `copy` must change when the data is restored
 /// from a backup, so that no later write returns from the buffers.

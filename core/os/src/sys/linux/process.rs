@@ -18,8 +18,8 @@ use crate::sys::fork::Listed;
 use crate::sys::net::wait_readable;
 use crate::sys::poller::Poller;
 use crate::sys::readiness::Interest;
-use bruit_proto::id::RunId;
-use bruit_proto::wire::announcement::Process;
+use bruit_base::id::RunId;
+use bruit_base::wire::announcement::Process;
 
 /// Shows that a run lives in this process. Forked children close it.
 pub struct Marker(Listed<OwnedFd>);

@@ -14,7 +14,7 @@ use libc::c_int;
 use socket2::{SockAddr, Socket};
 
 use crate::sys::datagram::{BATCH, DATAGRAM_MAX, Failures, Got, NOWHERE, Report, Sent, unmapped};
-use bruit_proto::outbox::Packet;
+use bruit_base::outbox::Packet;
 
 /// The buffer for the control messages of one datagram.
 const CONTROL: usize = 128;

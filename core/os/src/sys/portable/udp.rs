@@ -11,7 +11,7 @@ use socket2::Socket;
 
 use crate::sys::datagram::{DATAGRAM_MAX, Failures, Got, NOWHERE, Report, Sent, send_one, unmapped};
 use crate::sys::net;
-use bruit_proto::outbox::Packet;
+use bruit_base::outbox::Packet;
 
 /// The maximum number of ICMP errors in one batch, so that a flood of them cannot hold the driver. Not derived.
 const ERRORS_MAX: usize = 64;

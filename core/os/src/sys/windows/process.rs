@@ -20,8 +20,8 @@ use windows_sys::Win32::System::Threading::{
 use super::win32::{check, owned, wide};
 use crate::sys::poller::Poller;
 use crate::sys::readiness::Interest;
-use bruit_proto::id::RunId;
-use bruit_proto::wire::announcement::Process;
+use bruit_base::id::RunId;
+use bruit_base::wire::announcement::Process;
 
 /// Shows that a run lives in this process.
 pub struct Marker(OwnedHandle);

@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::ReplicaId;
-use crate::blob::Blob;
-use crate::crdt::text::order::Edit;
 use crate::session::News;
+use bruit_base::blob::Blob;
+use bruit_data::crdt::text::order::Edit;
 
 /// A notification about a collection or a log.
 #[derive(Clone, Debug, PartialEq, Eq)]

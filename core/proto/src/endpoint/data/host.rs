@@ -9,20 +9,20 @@ use try_lock::{Locked, TryLock};
 
 use super::ReplicaId;
 use super::events::Notifications;
-use crate::crdt::journal::JournalFile;
-use crate::crdt::messages::CollectionId;
-use crate::crdt::replica::Replica;
 use crate::engine::Engine;
-use crate::error::Result;
 use crate::executor::closing::HandOvers;
 use crate::executor::collections::{self, CollectionLock};
 use crate::executor::logs::{LogLock, Section, Storage};
 use crate::executor::{Counter, Host, Open, SessionLock, Wake};
-use crate::outbox::Outbox;
 use crate::session::log::LogSession;
 use crate::session::{Phase, Replicated, Report, Session};
-use crate::sorted::SortedMap;
-use crate::time::{Duration, Instant, Now, earliest};
+use bruit_base::error::Result;
+use bruit_base::outbox::Outbox;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_data::crdt::journal::JournalFile;
+use bruit_data::crdt::messages::CollectionId;
+use bruit_data::crdt::replica::Replica;
 
 /// Like a `RefCell`, but `Send` inside an `Arc`. It is never contended, because only calls with `&mut Endpoint` lock it.
 #[derive(Default)]

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::host::Exclusive;
-use crate::log::memory::{self, Records};
-use crate::log::store::{Found, Store, Stored};
+use bruit_log::memory::{self, Records};
+use bruit_log::store::{Found, Store, Stored};
 
 #[derive(Default)]
 pub(super) struct Memory(Exclusive<Records>);

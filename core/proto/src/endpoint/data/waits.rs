@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 use super::ReplicaId;
 use super::host::OpenReplica;
 use crate::endpoint::EndpointEvent;
-use crate::error::{Code, Error, Result};
 use crate::executor::SessionLock;
-use crate::replication::peers::Demand;
-use crate::sorted::{SortedMap, SortedSet};
-use crate::time::Instant;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::sorted::{SortedMap, SortedSet};
+use bruit_base::time::Instant;
+use bruit_data::replication::peers::Demand;
 
 /// A replica, and its session's number for the wait.
 type Key = (ReplicaId, u64);

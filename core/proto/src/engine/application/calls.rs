@@ -5,18 +5,18 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::broadcast::Plumtree;
-use crate::config::{Config, Membership};
-use crate::cx::Cx;
 use crate::engine::{Engine, Life, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::{NodeName, Version};
-use crate::membership::rumor::Aspect;
-use crate::membership::table;
-use crate::outbox::{Completion, Outbox};
-use crate::time::{Duration, Instant, Now};
-use crate::view::MemberState;
-use crate::wire::frame::Record;
+use bruit_base::config::{Config, Membership};
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{NodeName, Version};
+use bruit_base::outbox::{Completion, Outbox};
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::view::MemberState;
+use bruit_base::wire::frame::Record;
+use bruit_gossip::membership::rumor::Aspect;
+use bruit_gossip::membership::table;
+use bruit_gossip::plumtree::Plumtree;
 
 impl Engine {
     /// Starts to be a member: calls the seeds, and never stops trying.
@@ -62,7 +62,7 @@ impl Engine {
     }
 
     /// Calls all addresses of all names in parallel. Returns the number of the
-    /// [`Completion::Joined`](crate::outbox::Completion) that follows within `join_timeout`. `E_STATE` unless the node
+    /// [`Completion::Joined`](bruit_base::outbox::Completion) that follows within `join_timeout`. `E_STATE` unless the node
     /// is a member.
     pub fn join(&mut self, now: Now, names: &[Vec<SocketAddr>], out: &mut Outbox) -> Result<u64> {
         self.must_stay()?;
@@ -77,7 +77,7 @@ impl Engine {
         self.joining.contacts.outcome(id)
     }
 
-    /// Whether the first view is complete ([`EventKind::Settled`](crate::view::EventKind::Settled)). `None`: not yet.
+    /// Whether the first view is complete ([`EventKind::Settled`](bruit_base::view::EventKind::Settled)). `None`: not yet.
     /// `E_REFUSED`: members refuse this node, and [`Engine::refusal`] says why. `E_CANCELED`: the node has left before.
     pub fn settled(&self) -> Option<Result<()>> {
         match (&self.life, &self.joining.refusal) {

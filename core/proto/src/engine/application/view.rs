@@ -5,15 +5,15 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::engine::Engine;
-use crate::error::Code;
-use crate::id::{Peer, RunId, Version};
-use crate::membership::hyparview::Hyparview;
-use crate::membership::table::{self, Entry, Members};
-use crate::outbox::Outbox;
-use crate::sorted::sort_by;
-use crate::time::{Duration, Instant, Now};
-use crate::view::{Event, EventKind, Member, MemberState, Meta, View, changed};
-use crate::wire::frame::{COMPRESSOR, Record};
+use bruit_base::error::Code;
+use bruit_base::id::{Peer, RunId, Version};
+use bruit_base::outbox::Outbox;
+use bruit_base::sorted::sort_by;
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::view::{Event, EventKind, Member, MemberState, Meta, View, changed};
+use bruit_base::wire::frame::{COMPRESSOR, Record};
+use bruit_gossip::membership::hyparview::Hyparview;
+use bruit_gossip::membership::table::{self, Entry, Members};
 
 /// The minimum interval between warnings of one kind, which report conditions rather than events.
 const WARN_AGAIN: Duration = Duration::from_secs(60);

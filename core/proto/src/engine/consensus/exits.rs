@@ -7,12 +7,12 @@
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::consensus::mutants::Mutant;
 use crate::engine::Engine;
-use crate::id::RunId;
-use crate::outbox::{Agreed, Outbox};
-use crate::time::Now;
-use crate::wire::announcement::Process;
+use bruit_base::id::RunId;
+use bruit_base::outbox::{Agreed, Outbox};
+use bruit_base::time::Now;
+use bruit_base::wire::announcement::Process;
+use bruit_consensus::mutants::Mutant;
 
 impl Engine {
     /// Where voters and replicas on this machine find this node's process. Without it, a crash of this node costs a whole lease.

@@ -1,4 +1,4 @@
-//! One group per cluster: feeds the [arbiter](crate::consensus::split_brain) from the member table, acts on its verdict, and
+//! One group per cluster: feeds the [arbiter](bruit_consensus::split_brain) from the member table, acts on its verdict, and
 //! publishes this member's own [`Announcement`].
 //!
 //! A voter whose group loses is *suspended*, like a stopped process: it keeps its log and its vote, and handles no message. The
@@ -13,23 +13,23 @@ use alloc::vec::Vec;
 use super::option::{DEFEATED, names};
 use super::store::Abstention;
 use super::{Agreement, timing};
-use crate::config::Recovery;
-use crate::consensus::durability::store::Flush;
-use crate::consensus::group::Group;
-use crate::consensus::mutants::Mutant;
-use crate::consensus::raft::bootstrap::MayFound;
-use crate::consensus::split_brain::{Evidence, Seat, Sighting};
 use crate::engine::application::view::Warning;
 use crate::engine::{Engine, Life};
-use crate::id::{NodeName, Peer, RunId};
-use crate::membership::rumor::Aspect;
-use crate::membership::table::Entry;
-use crate::outbox::{Agreed, Outbox};
-use crate::time::Now;
-use crate::wire::announcement::{Announcement, Role, Status};
-use crate::wire::certificate;
-use crate::wire::quorum::{Generation, Message, Roster};
-use crate::wire::voter_trailer::StoreMark;
+use bruit_base::config::Recovery;
+use bruit_base::id::{NodeName, Peer, RunId};
+use bruit_base::outbox::{Agreed, Outbox};
+use bruit_base::time::Now;
+use bruit_base::wire::announcement::{Announcement, Role, Status};
+use bruit_base::wire::certificate;
+use bruit_base::wire::quorum::{Generation, Message, Roster};
+use bruit_base::wire::voter_trailer::StoreMark;
+use bruit_consensus::durability::store::Flush;
+use bruit_consensus::group::Group;
+use bruit_consensus::mutants::Mutant;
+use bruit_consensus::raft::bootstrap::MayFound;
+use bruit_consensus::split_brain::{Evidence, Seat, Sighting};
+use bruit_gossip::membership::rumor::Aspect;
+use bruit_gossip::membership::table::Entry;
 
 /// For how many election timeouts a group without a leader keeps its voters, although another group works: 10 s by default.
 /// Chosen: several failed elections, and the time that gossip needs to find the other voters after a partition.

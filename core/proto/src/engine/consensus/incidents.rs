@@ -4,11 +4,11 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::option::names;
-use crate::consensus::group::Incident;
 use crate::engine::Engine;
 use crate::engine::application::view::Warning;
-use crate::outbox::Outbox;
-use crate::time::Now;
+use bruit_base::outbox::Outbox;
+use bruit_base::time::Now;
+use bruit_consensus::group::Incident;
 
 impl Engine {
     pub(super) fn report_incidents(&mut self, now: Now, out: &mut Outbox) {

@@ -3,16 +3,16 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use crate::consensus::client::QUEUED_MAX;
 use crate::engine::Engine;
-use crate::error::{Code, Error, Result};
-use crate::outbox::Outbox;
-use crate::time::Now;
-use crate::wire::agreement::{
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::outbox::Outbox;
+use bruit_base::time::Now;
+use bruit_base::wire::agreement::{
     Bytes, Condition, Entry, FEEDS_MAX, LARGE_STORE, LIST_MAX, Lookup, WATCHES_MAX, WATCHES_MAX_V2, WRITE_MAX_V2,
     Write, size_of_write,
 };
-use crate::wire::certificate::Role;
+use bruit_base::wire::certificate::Role;
+use bruit_consensus::client::QUEUED_MAX;
 
 impl Engine {
     /// Writes keys, all or none. An `Agreed::Done` with the returned number follows. The errors are those of

@@ -41,26 +41,26 @@ use self::voters::Reset;
 use super::application::view::Warning;
 use super::frames::Sender;
 use super::{Engine, Identity};
-use crate::config::{Config, Membership};
-use crate::consensus::client::Client;
-use crate::consensus::group::{Cx as GroupCx, Group, Say};
-use crate::consensus::mutants::{Mutant, Rules};
-use crate::consensus::raft::Timing;
-use crate::consensus::split_brain::Arbiter;
-use crate::error::{Code, Error, Result};
-use crate::id::{NodeName, RunId};
-use crate::outbox::{Agreed, Completion, Destination, Outbox, Via};
-use crate::rng::Rng;
-use crate::sorted::SortedSet;
-use crate::time::{Instant, Now, earliest};
-use crate::wire::agreement::{
+use bruit_base::config::{Config, Membership};
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::outbox::{Agreed, Completion, Destination, Outbox, Via};
+use bruit_base::rng::Rng;
+use bruit_base::sorted::SortedSet;
+use bruit_base::time::{Instant, Now, earliest};
+use bruit_base::wire::agreement::{
     Act, Bytes, CLAIMS_MAX, Entry, KEY_MAX, LARGE_STORE, LIST_MAX, Reply, Request, Settings, WRITE_MAX_V2,
 };
-use crate::wire::announcement::Process;
-use crate::wire::certificate::Role;
-use crate::wire::cursor::{Reader, Writer};
-use crate::wire::frame::Frame;
-use crate::wire::quorum::{Call, Message, Voter};
+use bruit_base::wire::announcement::Process;
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::cursor::{Reader, Writer};
+use bruit_base::wire::frame::Frame;
+use bruit_base::wire::quorum::{Call, Message, Voter};
+use bruit_consensus::client::Client;
+use bruit_consensus::group::{Cx as GroupCx, Group, Say};
+use bruit_consensus::mutants::{Mutant, Rules};
+use bruit_consensus::raft::Timing;
+use bruit_consensus::split_brain::Arbiter;
 
 /// The election timeout in heartbeats: a few may be lost, and a leader that is gone is missed soon. Chosen.
 const ELECTION: u32 = 5;
@@ -148,7 +148,7 @@ impl Agreement {
             abstention: None,
             leads: false,
             leader: (None, now.mono),
-            me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: crate::wire::PROTOCOL_MAX },
+            me: Voter { seat: me.name.clone(), run: me.run, epoch: me.epoch, version: bruit_base::wire::PROTOCOL_MAX },
             settings: Settings {
                 lease_ms: config.quorum_lease.as_millis() as u32,
                 max_keys: config.quorum_max_keys as u64,
@@ -279,7 +279,7 @@ impl Engine {
     }
 
     /// Another process works under these claims until the returned time, the end of the lease. Nothing releases them earlier. One of
-    /// them has to be of [`DELEGATION_KEY`](crate::wire::agreement::DELEGATION_KEY). `E_LOST` unless all hold their keys.
+    /// them has to be of [`DELEGATION_KEY`](bruit_base::wire::agreement::DELEGATION_KEY). `E_LOST` unless all hold their keys.
     pub fn delegate(&mut self, now: Now, claims: &[u64]) -> Result<Instant> {
         let client = &mut self.agreement.client;
         let until =

@@ -8,15 +8,15 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::Config;
-use crate::consensus::machine::write_voters;
 use crate::engine::Engine;
 use crate::engine::application::view::Warning;
-use crate::id::{NodeName, RunId};
-use crate::outbox::Outbox;
-use crate::rng::mix;
-use crate::time::Now;
-use crate::wire::quorum::Roster;
+use bruit_base::config::Config;
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::outbox::Outbox;
+use bruit_base::rng::mix;
+use bruit_base::time::Now;
+use bruit_base::wire::quorum::Roster;
+use bruit_consensus::machine::write_voters;
 
 /// Stored in place of the option's digest by a voter whose group has lost to another.
 pub(super) const DEFEATED: u64 = u64::MAX;

@@ -4,11 +4,11 @@
 //! a member that needs a Raft leader and has none contacts the voters' last addresses itself.
 
 use super::{Agreement, timing};
-use crate::consensus::mutants::Mutant;
-use crate::cx::Cx;
 use crate::engine::{Engine, Life, cx};
-use crate::outbox::Outbox;
-use crate::time::{Instant, Now};
+use bruit_base::cx::Cx;
+use bruit_base::outbox::Outbox;
+use bruit_base::time::{Instant, Now};
+use bruit_consensus::mutants::Mutant;
 
 /// The pause between attempts is this fraction of the outage so far, up to `PAUSE_MAX` election timeouts. Not derived.
 const BACKOFF: u32 = 8;

@@ -1,4 +1,4 @@
-//! Runs the requests of the logs' [sequencers](crate::log::sequencer) against the voters.
+//! Runs the requests of the logs' [sequencers](bruit_log::sequencer) against the voters.
 //!
 //! The answers stay here, and set [`Outbox::wake`]. So a sequencer polls a [`Status`] outside the engine's lock, and no driver has
 //! to route completions to it. All releases use the same agreed keys: `lock/NAME` and `cut/NAME` under the name `bruit/log`.
@@ -8,12 +8,12 @@ use alloc::vec::Vec;
 
 use super::Claim;
 use crate::engine::Engine;
-use crate::log::sequencer::{Commit, Lock, Request, Status};
-use crate::outbox::{Agreed, Completion, Outbox};
-use crate::replication::version_vector::Writer;
-use crate::sorted::SortedMap;
-use crate::time::{Instant, Now};
-use crate::wire::agreement::{Answer, Bytes, Write};
+use bruit_base::outbox::{Agreed, Completion, Outbox};
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Instant, Now};
+use bruit_base::wire::agreement::{Answer, Bytes, Write};
+use bruit_data::replication::version_vector::Writer;
+use bruit_log::sequencer::{Commit, Lock, Request, Status};
 
 const LOCKS: &[u8] = b"\x09bruit/loglock/";
 const CUTS: &[u8] = b"\x09bruit/logcut/";

@@ -10,18 +10,18 @@ use alloc::vec::Vec;
 
 use super::option::DEFEATED;
 use super::{clock, timing};
-use crate::consensus::durability::record::{FILE, OLD_FILE};
-use crate::consensus::durability::recovery::{Fault, Recovery};
-use crate::consensus::durability::store::{Flush, Flushed};
-use crate::consensus::group::{Cx, Group};
-use crate::consensus::machine::Machine;
-use crate::consensus::mutants::Mutant;
 use crate::engine::application::view::Warning;
 use crate::engine::{Engine, Life};
-use crate::outbox::Outbox;
-use crate::storage::Stored;
-use crate::time::Now;
-use crate::wire::quorum::Generation;
+use bruit_base::outbox::Outbox;
+use bruit_base::storage::Stored;
+use bruit_base::time::Now;
+use bruit_base::wire::quorum::Generation;
+use bruit_consensus::durability::record::{FILE, OLD_FILE};
+use bruit_consensus::durability::recovery::{Fault, Recovery};
+use bruit_consensus::durability::store::{Flush, Flushed};
+use bruit_consensus::group::{Cx, Group};
+use bruit_consensus::machine::Machine;
+use bruit_consensus::mutants::Mutant;
 
 /// Why a member neither votes nor founds a group: an empty voter in its place could displace what it has stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,7 +144,7 @@ impl Engine {
         ))
     }
 
-    /// Returns what the voter's store lacks. Call it after an [`Agreed::Flush`](crate::outbox::Agreed::Flush), and once more when the
+    /// Returns what the voter's store lacks. Call it after an [`Agreed::Flush`](bruit_base::outbox::Agreed::Flush), and once more when the
     /// node stops.
     pub fn take_voter_flush(&mut self) -> Option<Flush> {
         let (defeat, option) = (self.agreement.groups.defeat.take(), self.agreement.option.baseline);

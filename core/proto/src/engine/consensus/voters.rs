@@ -7,19 +7,19 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::{Agreement, timing};
-use crate::config::SEATS_MAX;
-use crate::consensus::group::Cx;
-use crate::consensus::machine::write_voters;
-use crate::consensus::mutants::Mutant;
 use crate::engine::Engine;
-use crate::error::{Code, Error, Result};
-use crate::id::{NodeName, RunId};
-use crate::outbox::{Agreed, Outbox};
-use crate::time::{Instant, Now};
-use crate::view::MemberState;
-use crate::wire::announcement;
-use crate::wire::certificate::Role;
-use crate::wire::quorum::{Generation, Roster, Voter};
+use bruit_base::config::SEATS_MAX;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::outbox::{Agreed, Outbox};
+use bruit_base::time::{Instant, Now};
+use bruit_base::view::MemberState;
+use bruit_base::wire::announcement;
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::quorum::{Generation, Roster, Voter};
+use bruit_consensus::group::Cx;
+use bruit_consensus::machine::write_voters;
+use bruit_consensus::mutants::Mutant;
 
 /// For how many election timeouts a reset asks the voters: 2 s by default. Chosen: enough to try five voters, or for two elections.
 const ASKING: u32 = 4;

@@ -1,10 +1,10 @@
 //! Lets the simulator reproduce measurements of memberlist, above all the anomaly of Lifeguard §V: a prober that hangs in a send.
 //! The imitation of memberlist's rules is compiled only with the feature `testing`.
 
-use crate::cx::Cx;
 use crate::engine::{Engine, cx};
-use crate::outbox::Outbox;
-use crate::time::{Instant, Now};
+use bruit_base::cx::Cx;
+use bruit_base::outbox::Outbox;
+use bruit_base::time::{Instant, Now};
 
 impl Engine {
     #[inline]
@@ -19,7 +19,7 @@ impl Engine {
     /// and a verdict is believed at once.
     #[cfg(feature = "testing")]
     pub fn imitate_memberlist(&mut self) {
-        use crate::time::{Duration, nanos};
+        use bruit_base::time::{Duration, nanos};
 
         self.imitates_memberlist = true;
         let phase = Duration::from_nanos(self.rng.below(nanos(self.config.gossip_interval)));

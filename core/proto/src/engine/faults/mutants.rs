@@ -1,10 +1,10 @@
 //! The mutants of the engine, which the invariants of `sim` have to catch.
 
 use crate::engine::Engine;
-use crate::id::Incarnation;
-use crate::membership::table::{Ruling, ruling};
-use crate::mutation::mutants;
-use crate::view::MemberState;
+use bruit_base::id::Incarnation;
+use bruit_base::mutation::mutants;
+use bruit_base::view::MemberState;
+use bruit_gossip::membership::table::{Ruling, ruling};
 
 mutants! {
     /// Dead members come back when outdated news says that they are alive.

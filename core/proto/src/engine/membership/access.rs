@@ -5,21 +5,21 @@
 
 use alloc::vec::Vec;
 
-use crate::config::Membership;
-use crate::consensus::machine::VOTERS_KEY;
 use crate::engine::Engine;
 use crate::engine::replication::read_only::as_read_only;
-use crate::error::Result;
-use crate::id::RunId;
-use crate::membership::table::Entry;
-use crate::message::{Body, DATA_TOPIC, Delivery};
-use crate::wire::agreement::{Act, Request};
-use crate::wire::certificate::{Credential, Role};
-use crate::wire::cursor::Reader;
-use crate::wire::envelope::KEYS_TOPIC;
-use crate::wire::extensions::{self, KEYRING_SIGNATURE};
-use crate::wire::frame::{Frame, ItemKind, SIGNS_KEY};
-use crate::wire::identity::{Claim, Identity, PublicKey, Statement, certificate};
+use bruit_base::config::Membership;
+use bruit_base::error::Result;
+use bruit_base::id::RunId;
+use bruit_base::message::{Body, DATA_TOPIC, Delivery};
+use bruit_base::wire::agreement::{Act, Request};
+use bruit_base::wire::certificate::{Credential, Role};
+use bruit_base::wire::cursor::Reader;
+use bruit_base::wire::envelope::KEYS_TOPIC;
+use bruit_base::wire::extensions::{self, KEYRING_SIGNATURE};
+use bruit_base::wire::frame::{Frame, ItemKind, SIGNS_KEY};
+use bruit_base::wire::identity::{Claim, Identity, PublicKey, Statement, certificate};
+use bruit_consensus::machine::VOTERS_KEY;
+use bruit_gossip::membership::table::Entry;
 
 impl Engine {
     /// Sets the authorities, before the start. The driver's `Verifier` must have the same.

@@ -1,5 +1,5 @@
 //! The address at which others reach this node.
-//! [`AdvertisedAddress`](crate::membership::join::advertised_address::AdvertisedAddress) decides what follows
+//! [`AdvertisedAddress`](bruit_gossip::membership::join::advertised_address::AdvertisedAddress) decides what follows
 //! from their reports.
 
 use alloc::format;
@@ -9,11 +9,11 @@ use core::net::{IpAddr, SocketAddr};
 use crate::engine::application::view::Warning;
 use crate::engine::frames::Sender;
 use crate::engine::{Engine, Life};
-use crate::membership::join::advertised_address::Finding;
-use crate::membership::rumor::{Aspect, Rumor};
-use crate::outbox::{Outbox, Via};
-use crate::time::Now;
-use crate::wire::frame::Frame;
+use bruit_base::outbox::{Outbox, Via};
+use bruit_base::time::Now;
+use bruit_base::wire::frame::Frame;
+use bruit_gossip::membership::join::advertised_address::Finding;
+use bruit_gossip::membership::rumor::{Aspect, Rumor};
 
 impl Engine {
     /// The address that this node advertises to others.

@@ -1,4 +1,4 @@
-//! The application's decisions about joiners. [`admission`](crate::membership::admission) keeps the joiners that wait for
+//! The application's decisions about joiners. [`admission`](bruit_gossip::membership::admission) keeps the joiners that wait for
 //! one.
 
 use alloc::format;
@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 use crate::engine::application::view::Warning;
 use crate::engine::frames::{REFUSED_APPLICATION, Sender};
 use crate::engine::{Engine, Life};
-use crate::id::{RunId, Version};
-use crate::membership::admission::Decision;
-use crate::outbox::{Destination, Outbox};
-use crate::time::Now;
-use crate::wire::frame::{COOKIE_LEN, Entries, Frame, Frames, Record, SHOWS_METADATA};
+use bruit_base::id::{RunId, Version};
+use bruit_base::outbox::{Destination, Outbox};
+use bruit_base::time::Now;
+use bruit_base::wire::frame::{COOKIE_LEN, Entries, Frame, Frames, Record, SHOWS_METADATA};
+use bruit_gossip::membership::admission::Decision;
 
 /// The reason that a joiner is given if the application gives none.
 const NO_REASON: &str = "refused by the application";

@@ -3,18 +3,18 @@
 use alloc::boxed::Box;
 use alloc::format;
 
-use crate::config::Authorship;
 use crate::engine::Engine;
 use crate::engine::application::view::Warning;
-use crate::id::RunId;
-use crate::outbox::Outbox;
-use crate::replication::baseline::Baseline;
-use crate::replication::notary::Notary;
-use crate::time::Now;
-use crate::wire::authorship::{Proof, ProofVerifier};
-use crate::wire::frame::Frame;
-use crate::wire::history::broadcasts_in;
-use crate::wire::identity::Unproven;
+use bruit_base::config::Authorship;
+use bruit_base::id::RunId;
+use bruit_base::outbox::Outbox;
+use bruit_base::time::Now;
+use bruit_base::wire::authorship::{Proof, ProofVerifier};
+use bruit_base::wire::frame::Frame;
+use bruit_base::wire::history::broadcasts_in;
+use bruit_base::wire::identity::Unproven;
+use bruit_data::replication::baseline::Baseline;
+use bruit_data::replication::notary::Notary;
 
 impl Engine {
     /// What a collection or a log needs to sign and verify its data.

@@ -14,15 +14,15 @@
 //! With `membership = partial` a member's neighbours accept news about it only from the member itself.
 
 use super::updates::StatusNews;
-use crate::config::Membership;
 use crate::engine::frames::Sender;
 use crate::engine::{Engine, Life};
-use crate::id::{Epoch, Incarnation, RunId, Version};
-use crate::membership::rumor::Aspect;
-use crate::outbox::Outbox;
-use crate::time::Now;
-use crate::view::MemberState;
-use crate::wire::frame::Record;
+use bruit_base::config::Membership;
+use bruit_base::id::{Epoch, Incarnation, RunId, Version};
+use bruit_base::outbox::Outbox;
+use bruit_base::time::Now;
+use bruit_base::view::MemberState;
+use bruit_base::wire::frame::Record;
+use bruit_gossip::membership::rumor::Aspect;
 
 impl Engine {
     /// Checks ALIVE, SUSPECT, DEAD and LEFT before they are applied.

@@ -3,22 +3,22 @@
 use alloc::format;
 
 use super::suspicion_history::SuspicionHistory;
-use crate::config::{Config, Membership};
-use crate::cx::Cx;
 use crate::engine::frames::Sender;
 use crate::engine::{Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::membership::flap_damping::Damping;
-use crate::membership::phi::heartbeats::Heartbeats;
-use crate::membership::probe::Probe;
-use crate::membership::reprobe::Reprobes;
-use crate::membership::stall::Stalls;
-use crate::membership::suspicion::Suspicions;
-use crate::membership::suspicion_clock::SuspicionClock;
-use crate::outbox::{Outbox, Via};
-use crate::rng::Rng;
-use crate::time::{Duration, Instant, Now};
-use crate::view::overview::RoundTrips;
+use bruit_base::config::{Config, Membership};
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::outbox::{Outbox, Via};
+use bruit_base::rng::Rng;
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::view::overview::RoundTrips;
+use bruit_gossip::membership::flap_damping::Damping;
+use bruit_gossip::membership::phi::heartbeats::Heartbeats;
+use bruit_gossip::membership::probe::Probe;
+use bruit_gossip::membership::reprobe::Reprobes;
+use bruit_gossip::membership::stall::Stalls;
+use bruit_gossip::membership::suspicion::Suspicions;
+use bruit_gossip::membership::suspicion_clock::SuspicionClock;
 
 pub(in crate::engine) struct Detection {
     pub probe: Probe,

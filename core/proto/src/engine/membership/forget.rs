@@ -1,6 +1,6 @@
 //! Removes members from the list: those that have been dead or gone for long, and those that an application forgets.
 //!
-//! An application removes a dead member from the list of the whole cluster. The entry is removed here at once, and FORGET spreads like other news. [`forgotten`](crate::membership::forgotten)
+//! An application removes a dead member from the list of the whole cluster. The entry is removed here at once, and FORGET spreads like other news. [`forgotten`](bruit_gossip::membership::forgotten)
 //! keeps the member off the list. A member that has not received the death yet learns of it by FORGET: it suspects the
 //! subject, declares it dead and forgets it, and the subject can still refute.
 
@@ -9,20 +9,20 @@ use alloc::vec::Vec;
 use core::iter;
 
 use super::updates::StatusNews;
-use crate::config::Membership;
 use crate::engine::Engine;
 use crate::engine::faults::mutants::Mutant;
 use crate::engine::frames::Sender;
-use crate::error::{Code, Error, Result};
-use crate::id::{Incarnation, Peer, RunId};
-use crate::membership::forgotten::{Forgotten, Mark, NoteResult};
-use crate::membership::rumor::{Aspect, Rumor};
-use crate::membership::table::Entry;
-use crate::outbox::{Destination, Outbox};
-use crate::time::{Duration, Instant, Now};
-use crate::view::{Event, EventKind, MemberState};
-use crate::wire::certificate::Role;
-use crate::wire::frame::Frame;
+use bruit_base::config::Membership;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{Incarnation, Peer, RunId};
+use bruit_base::outbox::{Destination, Outbox};
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::view::{Event, EventKind, MemberState};
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::frame::Frame;
+use bruit_gossip::membership::forgotten::{Forgotten, Mark, NoteResult};
+use bruit_gossip::membership::rumor::{Aspect, Rumor};
+use bruit_gossip::membership::table::Entry;
 
 /// The minimum interval between sweeps for expired entries.
 const FORGET_EVERY: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! Sends membership updates, in gossip rounds and piggybacked on other packets. [`rumor`](crate::membership::rumor) decides
+//! Sends membership updates, in gossip rounds and piggybacked on other packets. [`rumor`](bruit_gossip::membership::rumor) decides
 //! which, when and how often.
 
 use alloc::collections::VecDeque;
@@ -6,21 +6,21 @@ use alloc::vec::Vec;
 
 use super::detection::Detection;
 use super::forget;
-use crate::config::Config;
 use crate::engine::Engine;
-use crate::id::Peer;
-use crate::membership::anti_entropy::AntiEntropy;
-use crate::membership::gossip_partners::GossipPartners;
-use crate::membership::gossip_schedule::fanout;
-use crate::membership::join_burst::Crowd;
-use crate::membership::rumor::{AddResult, Aspect, Rumors};
-use crate::membership::table::{DRAW_MAX, Members};
-use crate::outbox::{Destination, Outbox, Via};
-use crate::rng::Rng;
-use crate::sorted::SortedMap;
-use crate::time::{Instant, Now};
-use crate::view::MemberState;
-use crate::wire::frame::Frame;
+use bruit_base::config::Config;
+use bruit_base::id::Peer;
+use bruit_base::outbox::{Destination, Outbox, Via};
+use bruit_base::rng::Rng;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Instant, Now};
+use bruit_base::view::MemberState;
+use bruit_base::wire::frame::Frame;
+use bruit_gossip::membership::anti_entropy::AntiEntropy;
+use bruit_gossip::membership::gossip_partners::GossipPartners;
+use bruit_gossip::membership::gossip_schedule::fanout;
+use bruit_gossip::membership::join_burst::Crowd;
+use bruit_gossip::membership::rumor::{AddResult, Aspect, Rumors};
+use bruit_gossip::membership::table::{DRAW_MAX, Members};
 
 /// The maximum number of recently dead members that still receive gossip. The oldest is evicted first.
 pub(in crate::engine) const RECENT_DEATHS_MAX: usize = 64;
@@ -72,7 +72,7 @@ impl Engine {
         self.report_round(first, out);
     }
 
-    /// Sends each joiner of a [join burst](crate::membership::join_burst) the records of those that came after it.
+    /// Sends each joiner of a [join burst](bruit_gossip::membership::join_burst) the records of those that came after it.
     pub(in crate::engine) fn introduce_joiners(&mut self, now: Now, out: &mut Outbox) {
         let joiners = self
             .dissemination

@@ -8,13 +8,13 @@ use alloc::vec::Vec;
 
 use super::ping_and_sync::{Check, Exchanged};
 use crate::engine::Engine;
-use crate::error::{Code, Error};
-use crate::id::RunId;
-use crate::outbox::Outbox;
-use crate::time::Now;
-use crate::view::about::GossipEvent;
-use crate::wire::envelope::TAG;
-use crate::wire::frame::{Frame, Frames};
+use bruit_base::error::{Code, Error};
+use bruit_base::id::RunId;
+use bruit_base::outbox::Outbox;
+use bruit_base::time::Now;
+use bruit_base::view::member_stats::GossipEvent;
+use bruit_base::wire::envelope::TAG;
+use bruit_base::wire::frame::{Frame, Frames};
 
 /// After how many `probe_interval` an exchange without an answer has failed.
 const PATIENCE: u32 = 2;
@@ -102,7 +102,7 @@ impl Engine {
         let failed: Vec<Check> =
             self.messaging.checks.extract_if(.., |check| !self.messaging.requests.is_open(check.id)).collect();
         for check in failed.iter().filter(|check| check.is_exchange()) {
-            let gone = self.route_to(check.run, crate::outbox::Via::Datagram).is_none();
+            let gone = self.route_to(check.run, bruit_base::outbox::Via::Datagram).is_none();
             let error = match gone {
                 true => Error::new(Code::Unreachable, "the member is dead or has left"),
                 false => Error::new(Code::Timeout, "no answer in time"),

@@ -1,5 +1,5 @@
 //! A member with an identity signs what it says about itself: its record, its metadata, and that it leaves. Members with
-//! identities accept these only with the signature, also from a third member. [`wire::identity`](crate::wire::identity) has the
+//! identities accept these only with the signature, also from a third member. [`wire::identity`](bruit_base::wire::identity) has the
 //! bytes.
 //!
 //! The first identity that a member has seen with a name keeps it, as long as the member is listed: also while it is dead. So
@@ -13,23 +13,23 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::revocation::Revocations;
-use crate::config::Authorship;
 use crate::engine::frames::REFUSED_IDENTITY;
 use crate::engine::{Engine, Inbound, Input};
-use crate::id::{Peer, RunId};
-use crate::key_memory::{KeyBox, KeyMemory};
-use crate::membership::entry_frames;
-use crate::membership::metadata::{ApplyResult, Metadata};
-use crate::membership::table::Entry;
-use crate::outbox::{Destination, Outbox};
-use crate::replication::baseline::Baseline;
-use crate::time::{Now, Wall};
-use crate::wire::authorship::Signer;
-use crate::wire::certificate::Role;
-use crate::wire::frame::{Entries, Frame, Frames, Record, SIGNS_KEY, Traits};
-use crate::wire::identity::{
+use bruit_base::config::Authorship;
+use bruit_base::id::{Peer, RunId};
+use bruit_base::key_memory::{KeyBox, KeyMemory};
+use bruit_base::outbox::{Destination, Outbox};
+use bruit_base::time::{Now, Wall};
+use bruit_base::wire::authorship::Signer;
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::frame::{Entries, Frame, Frames, Record, SIGNS_KEY, Traits};
+use bruit_base::wire::identity::{
     Claim, Identity, PublicKey, Statement, Unproven, certificate, lacks_binding, record_in, run_key, signed_fields,
 };
+use bruit_data::replication::baseline::Baseline;
+use bruit_gossip::membership::entry_frames;
+use bruit_gossip::membership::metadata::{ApplyResult, Metadata};
+use bruit_gossip::membership::table::Entry;
 
 /// The first protocol whose members forward the signature over a run's key.
 const FORWARDS_BINDING: u32 = 3;
@@ -99,7 +99,7 @@ impl Identities {
 }
 
 impl Engine {
-    /// Gives this node its identity, before the start. `start` and `proof`: see [`wire::identity`](crate::wire::identity).
+    /// Gives this node its identity, before the start. `start` and `proof`: see [`wire::identity`](bruit_base::wire::identity).
     pub fn prove_identity(&mut self, identity: Identity, start: u64, proof: &[u8]) {
         let identity = Arc::new(KeyMemory::boxed(identity));
         let signer = || Signer::new(identity.clone(), &self.config.cluster, self.members.local().name.clone()).into();

@@ -4,11 +4,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::cx::Cx;
 use crate::engine::{Engine, cx};
-use crate::error::Result;
-use crate::outbox::Outbox;
-use crate::time::Now;
+use bruit_base::cx::Cx;
+use bruit_base::error::Result;
+use bruit_base::outbox::Outbox;
+use bruit_base::time::Now;
 
 impl Engine {
     /// Like [`Engine::join`], for contacts whose addresses are `known`, and for `sought` more whose names are being

@@ -2,13 +2,13 @@
 
 use alloc::string::String;
 
-use crate::config::Config;
-use crate::membership::admission::Admission;
-use crate::membership::join::Contacts;
-use crate::membership::join::advertised_address::AdvertisedAddress;
-use crate::membership::name_conflict::{NameConflicts, Overlap};
-use crate::time::Instant;
-use crate::wire::envelope::CookieJar;
+use bruit_base::config::Config;
+use bruit_base::time::Instant;
+use bruit_base::wire::envelope::CookieJar;
+use bruit_gossip::membership::admission::Admission;
+use bruit_gossip::membership::join::Contacts;
+use bruit_gossip::membership::join::advertised_address::AdvertisedAddress;
+use bruit_gossip::membership::name_conflict::{NameConflicts, Overlap};
 
 pub(in crate::engine) struct Joining {
     pub cookies: CookieJar,

@@ -19,19 +19,19 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::cx::Cx;
 use crate::engine::{Engine, Life, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::membership::rumor::Aspect;
-use crate::membership::table::{DRAW_FEW, Entry};
-use crate::message::{Body, DATA_TOPIC};
-use crate::messaging::lanes::LaneItem;
-use crate::outbox::{Completion, Destination, Outbox, Via};
-use crate::sorted::{SortedMap, SortedSet};
-use crate::time::{Duration, Instant, Now};
-use crate::view::{Event, EventKind, MemberState};
-use crate::wire::frame::{Frame, ItemKind};
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::message::{Body, DATA_TOPIC};
+use bruit_base::outbox::{Completion, Destination, Outbox, Via};
+use bruit_base::sorted::{SortedMap, SortedSet};
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::view::{Event, EventKind, MemberState};
+use bruit_base::wire::frame::{Frame, ItemKind};
+use bruit_gossip::membership::rumor::Aspect;
+use bruit_gossip::membership::table::{DRAW_FEW, Entry};
+use bruit_gossip::messaging::lanes::LaneItem;
 
 /// The longest time for closing, whatever the timeout is: an application may never answer a request, and a member may
 /// never take a message. Chosen.
@@ -502,5 +502,5 @@ fn is_owed(lane_item: &LaneItem) -> bool {
 
 /// A writer id that arrives after the farewell is dropped. That loses no data, so it does not fail the leave.
 fn is_deposit(lane_item: &LaneItem) -> bool {
-    lane_item.body.is_under(DATA_TOPIC) && crate::crdt::messages::is_deposit(lane_item.body.data())
+    lane_item.body.is_under(DATA_TOPIC) && bruit_data::crdt::messages::is_deposit(lane_item.body.data())
 }

@@ -7,12 +7,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::engine::Engine;
-use crate::error::Result;
-use crate::membership::metadata::METADATA_MAX;
-use crate::membership::rumor::Aspect;
-use crate::outbox::Outbox;
-use crate::sorted::SortedMap;
-use crate::time::{Duration, Instant, Now};
+use bruit_base::error::Result;
+use bruit_base::outbox::Outbox;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_gossip::membership::metadata::METADATA_MAX;
+use bruit_gossip::membership::rumor::Aspect;
 
 /// When each of these keys expires. They are few: metadata has at most 1,024 keys.
 #[derive(Debug, Default)]

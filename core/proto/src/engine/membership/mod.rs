@@ -1,4 +1,4 @@
-//! Connects the [membership protocols](crate::membership) to the member table and to each other.
+//! Connects the [membership protocols](bruit_gossip::membership) to the member table and to each other.
 //!
 //! | files | subject |
 //! |---|---|

@@ -28,21 +28,21 @@ use alloc::string::String;
 use core::iter;
 
 use super::updates::StatusNews;
-use crate::config::{Config, Membership};
-use crate::cx::Cx;
 use crate::engine::broadcast::Broadcasts;
 use crate::engine::frames::Sender;
 use crate::engine::{Engine, Life, cx};
-use crate::id::{Epoch, Peer, RunId};
-use crate::membership::component_root::ComponentRoot;
-use crate::membership::hyparview::{Change, NEIGHBOURS_MAX};
-use crate::membership::keepalive::Keepalive;
-use crate::membership::probe::short_ping;
-use crate::membership::rumor::{Aspect, Rumor};
-use crate::outbox::{Destination, Outbox, Via};
-use crate::time::{Instant, Now};
-use crate::view::{EventKind, MemberState};
-use crate::wire::frame::{Contact, Frame, Record};
+use bruit_base::config::{Config, Membership};
+use bruit_base::cx::Cx;
+use bruit_base::id::{Epoch, Peer, RunId};
+use bruit_base::outbox::{Destination, Outbox, Via};
+use bruit_base::time::{Instant, Now};
+use bruit_base::view::{EventKind, MemberState};
+use bruit_base::wire::frame::{Contact, Frame, Record};
+use bruit_gossip::membership::component_root::ComponentRoot;
+use bruit_gossip::membership::hyparview::{Change, NEIGHBOURS_MAX};
+use bruit_gossip::membership::keepalive::Keepalive;
+use bruit_gossip::membership::probe::short_ping;
+use bruit_gossip::membership::rumor::{Aspect, Rumor};
 
 /// How many entries the table has at most with `membership = partial`.
 pub const KNOWN_MAX: usize = 128;

@@ -12,8 +12,8 @@
 //! The node treats the pause like a stall (`stalled`), and suspects no member for its silence during that time.
 
 use crate::engine::Engine;
-use crate::error::Result;
-use crate::time::Now;
+use bruit_base::error::Result;
+use bruit_base::time::Now;
 
 impl Engine {
     /// `E_STATE` unless the node is a member. A second call changes nothing.

@@ -13,16 +13,16 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use crate::config::Membership;
-use crate::cx::Cx;
 use crate::engine::frames::Sender;
 use crate::engine::{Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::message::Body;
-use crate::outbox::{Completion, Destination, Outbox, Via};
-use crate::time::{Duration, Instant, Now, nanos};
-use crate::wire::frame::Frame;
+use bruit_base::config::Membership;
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::message::Body;
+use bruit_base::outbox::{Completion, Destination, Outbox, Via};
+use bruit_base::time::{Duration, Instant, Now, nanos};
+use bruit_base::wire::frame::Frame;
 
 /// Probes count from a small random number, and never get here.
 const FIRST_NUMBER: u64 = 1 << 48;

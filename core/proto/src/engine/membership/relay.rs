@@ -16,16 +16,16 @@
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::cx::Cx;
 use crate::engine::frames::Sender;
 use crate::engine::{Engine, Life, cx};
-use crate::id::RunId;
-use crate::membership::rumor::{Aspect, Rumor};
-use crate::outbox::{Destination, Outbox, Via};
-use crate::time::{Duration, Instant, Now};
-use crate::view::MemberState;
-use crate::wire::extensions;
-use crate::wire::frame::{Frame, Record, Traits};
+use bruit_base::cx::Cx;
+use bruit_base::id::RunId;
+use bruit_base::outbox::{Destination, Outbox, Via};
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::view::MemberState;
+use bruit_base::wire::extensions;
+use bruit_base::wire::frame::{Frame, Record, Traits};
+use bruit_gossip::membership::rumor::{Aspect, Rumor};
 
 /// How many relays a member names. With the statement of its identity they fit into a record. One is enough, and the second
 /// one is there when the first ends.

@@ -11,20 +11,20 @@ use core::ops::Bound::{Excluded, Unbounded};
 use serde::{Deserialize, Serialize};
 
 use super::updates::StatusNews;
-use crate::config::Membership;
 use crate::engine::Engine;
 use crate::engine::application::view::Warning;
-use crate::error::{Code, Error, Result};
-use crate::id::Peer;
-use crate::membership::table::Entry;
-use crate::outbox::{Destination, Outbox};
-use crate::sorted::SortedMap;
-use crate::time::{Duration, Instant, Now};
-use crate::view::MemberState;
-use crate::wire::certificate::Revocation;
-use crate::wire::cursor::Writer;
-use crate::wire::frame::{Frame, SIGNS_KEY};
-use crate::wire::identity::{PublicKey, Statement};
+use bruit_base::config::Membership;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::Peer;
+use bruit_base::outbox::{Destination, Outbox};
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::view::MemberState;
+use bruit_base::wire::certificate::Revocation;
+use bruit_base::wire::cursor::Writer;
+use bruit_base::wire::frame::{Frame, SIGNS_KEY};
+use bruit_base::wire::identity::{PublicKey, Statement};
+use bruit_gossip::membership::table::Entry;
 
 /// They take 10 MiB. Chosen.
 const REVOCATIONS_MAX: usize = 1 << 16;

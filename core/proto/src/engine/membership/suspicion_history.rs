@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 
 use super::detection::Detection;
 use crate::engine::Engine;
-use crate::id::{Incarnation, NodeName, Peer, RunId};
-use crate::membership::probe::Silence;
-use crate::time::{Now, Wall};
-use crate::view::MemberState;
+use bruit_base::id::{Incarnation, NodeName, Peer, RunId};
+use bruit_base::time::{Now, Wall};
+use bruit_base::view::MemberState;
+use bruit_gossip::membership::probe::Silence;
 
 /// How many suspicions are remembered. Then the oldest is forgotten.
 pub const REMEMBERED_MAX: usize = 64;

@@ -8,21 +8,21 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::cx::Cx;
 use crate::engine::faults::mutants::Mutant;
 use crate::engine::frames::Sender;
 use crate::engine::{AnswerContent, Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::{Peer, RunId};
-use crate::membership::table::Entry;
-use crate::message::{Body, DATA_TOPIC, Delivery, Manner, Passage};
-use crate::messaging::lanes::{ArrivedMessage, Fate, Full, LaneItem};
-use crate::messaging::query::receipt::Receipt;
-use crate::outbox::{Completion, Destination, Outbox};
-use crate::time::{Duration, Now};
-use crate::view::{Event, EventKind, Traffic};
-use crate::wire::certificate::Role;
-use crate::wire::frame::{Frame, Item, ItemKind, Lane};
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{Peer, RunId};
+use bruit_base::message::{Body, DATA_TOPIC, Delivery, Manner, Passage};
+use bruit_base::outbox::{Completion, Destination, Outbox};
+use bruit_base::time::{Duration, Now};
+use bruit_base::view::{Event, EventKind, Traffic};
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::frame::{Frame, Item, ItemKind, Lane};
+use bruit_gossip::membership::table::Entry;
+use bruit_gossip::messaging::lanes::{ArrivedMessage, Fate, Full, LaneItem};
+use bruit_gossip::messaging::query::receipt::Receipt;
 
 /// How many bytes a message in a datagram takes besides its topic and its data: envelope, frame header, lengths.
 const AROUND: usize = 64;
@@ -352,7 +352,7 @@ impl Engine {
             return self.on_data(now, delivery, out);
         }
         delivery.receipt = receipt;
-        delivery.passage = Passage { received: now.wall, through: Some(run), ..Passage::default() };
+        delivery.passage = Passage::new(now.wall, 0, Some(run));
         delivery.account = self.messaging.unread.add(&delivery.body, delivery.weight(), self.config.inbox_bytes);
         self.pause_if_behind(now, &delivery, out);
         if receipt > 0 {

@@ -7,14 +7,14 @@ pub(super) mod stream;
 use alloc::vec::Vec;
 
 use super::membership::ping_and_sync::Check;
-use crate::id::RunId;
-use crate::messaging::flow_control::Unread;
-use crate::messaging::lanes::{ArrivedMessage, Lanes};
-use crate::messaging::query::Queries;
-use crate::messaging::request::Requests;
-use crate::messaging::stream::Streams;
-use crate::sorted::SortedSet;
-use crate::time::{Instant, earliest};
+use bruit_base::id::RunId;
+use bruit_base::sorted::SortedSet;
+use bruit_base::time::{Instant, earliest};
+use bruit_gossip::messaging::flow_control::Unread;
+use bruit_gossip::messaging::lanes::{ArrivedMessage, Lanes};
+use bruit_gossip::messaging::query::Queries;
+use bruit_gossip::messaging::request::Requests;
+use bruit_gossip::messaging::stream::Streams;
 
 #[derive(Default)]
 pub(super) struct Messaging {
@@ -26,7 +26,7 @@ pub(super) struct Messaging {
     pub streams: Streams,
     /// Messages awaiting a receipt, by receiver.
     pub receipts: SortedSet<(RunId, u64)>,
-    /// Members whose `send_queue` was full. Each is owed a [`Completion::Writable`](crate::outbox::Completion).
+    /// Members whose `send_queue` was full. Each is owed a [`Completion::Writable`](bruit_base::outbox::Completion).
     pub refused: SortedSet<RunId>,
     /// What the application has received but not yet consumed.
     pub unread: Unread,

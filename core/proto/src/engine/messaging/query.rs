@@ -6,22 +6,22 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::Messaging;
-use crate::config::{Authorship, Membership};
-use crate::cx::Cx;
 use crate::engine::faults::mutants::Mutant;
 use crate::engine::{Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::{NAME_MAX, NodeName, RunId};
-use crate::membership::table::Entry;
-use crate::message::{Answer, Body, Delivery, Gathered, Manner, Query, ToAll};
-use crate::messaging::lanes::LaneItem;
-use crate::messaging::query::{AnswerStatus, Awaited};
-use crate::outbox::{Completion, Destination, Outbox};
-use crate::sorted::SortedSet;
-use crate::time::{Duration, Now};
-use crate::view::filter::Tag;
-use crate::wire::frame::ItemKind;
-use crate::wire::query_terms::{COPIES_MAX, RELAY_OVERHEAD, Relayed, TERMS_MAX, Terms, Texts, is_tag};
+use bruit_base::config::{Authorship, Membership};
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{NAME_MAX, NodeName, RunId};
+use bruit_base::message::{Answer, Body, Delivery, Gathered, Manner, Query, ToAll};
+use bruit_base::outbox::{Completion, Destination, Outbox};
+use bruit_base::sorted::SortedSet;
+use bruit_base::time::{Duration, Now};
+use bruit_base::view::filter::Tag;
+use bruit_base::wire::frame::ItemKind;
+use bruit_base::wire::query_terms::{COPIES_MAX, RELAY_OVERHEAD, Relayed, TERMS_MAX, Terms, Texts, is_tag};
+use bruit_gossip::membership::table::Entry;
+use bruit_gossip::messaging::lanes::LaneItem;
+use bruit_gossip::messaging::query::{AnswerStatus, Awaited};
 
 /// A query and its recipients. [`Question::default`] addresses all other members and uses the default timeout.
 #[derive(Clone, Copy, Debug, Default)]
@@ -343,7 +343,7 @@ impl Engine {
 
     /// Name and epoch of a member that may answer that query: the query is open, and not for other names only. Tags may
     /// have changed since.
-    fn is_asked(&self, by: RunId, id: u64) -> Option<(NodeName, crate::id::Epoch)> {
+    fn is_asked(&self, by: RunId, id: u64) -> Option<(NodeName, bruit_base::id::Epoch)> {
         let entry = self.members.find(by).and_then(|peer| self.members.get(peer))?;
         // A broadcast that wants receipts has no terms, and wants no answers.
         let terms = Terms::read(self.messaging.queries.question(id)?.terms()).ok()?;

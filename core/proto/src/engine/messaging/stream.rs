@@ -3,16 +3,16 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::cx::Cx;
 use crate::engine::{Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::message::{Body, Chunk, StreamId, WEIGHT};
-use crate::messaging::lanes::{ArrivedMessage, LaneItem};
-use crate::messaging::stream::{FIRST, Full, ItemResult, Limits};
-use crate::outbox::{Outbox, Streamed};
-use crate::time::Now;
-use crate::wire::frame::ItemKind;
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::message::{Body, Chunk, StreamId, WEIGHT};
+use bruit_base::outbox::{Outbox, Streamed};
+use bruit_base::time::Now;
+use bruit_base::wire::frame::ItemKind;
+use bruit_gossip::messaging::lanes::{ArrivedMessage, LaneItem};
+use bruit_gossip::messaging::stream::{FIRST, Full, ItemResult, Limits};
 
 /// STREAM_OPEN: parts may be compressed. STREAM_DATA: this part is. The number never changes: lz4 blocks after their
 /// length.

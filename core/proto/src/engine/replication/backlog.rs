@@ -5,9 +5,9 @@
 
 use alloc::collections::VecDeque;
 
-use crate::message::WEIGHT;
-use crate::replication::peers::Outgoing;
-use crate::time::{Duration, Instant};
+use bruit_base::message::WEIGHT;
+use bruit_base::time::{Duration, Instant};
+use bruit_data::replication::peers::Outgoing;
 
 /// Further datagrams go to the outbox, which may drop them. Chosen: a few questions to each replica of the largest stored set.
 const BYTES_MAX: usize = 1 << 20;

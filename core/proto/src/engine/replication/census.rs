@@ -6,25 +6,26 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::crdt::messages;
-use crate::cx::Cx;
 use crate::engine::{Engine, cx};
-use crate::id::RunId;
-use crate::membership::table::Entry;
-use crate::message::{Body, DATA_TOPIC, Delivery};
-use crate::messaging::lanes::LaneItem;
-use crate::outbox::{Outbox, Via};
-use crate::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
-use crate::replication::census::{Census, Listed, Seeds, Standing, Witness};
-use crate::replication::holdings::CopyState;
-use crate::replication::replica_set::{Record, SEATS_MAX};
-use crate::rng::mix;
-use crate::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
-use crate::time::{Duration, Instant, Now, nanos};
-use crate::view::MemberState;
-use crate::wire::cache;
-use crate::wire::certificate::Role;
-use crate::wire::frame::{HAS_STORES, ItemKind, LISTS_REPLICAS, Traits};
+use bruit_base::cx::Cx;
+use bruit_base::id::RunId;
+use bruit_base::message::{Body, DATA_TOPIC, Delivery};
+use bruit_base::outbox::{Outbox, Via};
+use bruit_base::rng::mix;
+use bruit_base::sorted::{SortedMap, SortedSet, sort_by, sort_by_key};
+use bruit_base::time::{Duration, Instant, Now, nanos};
+use bruit_base::view::MemberState;
+use bruit_base::wire::cache;
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::frame::{HAS_STORES, ItemKind, LISTS_REPLICAS, Traits};
+use bruit_data::crdt::messages;
+use bruit_data::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
+use bruit_data::replication::census::{Census, Listed, Seeds, Standing, Witness};
+use bruit_data::replication::holdings::CopyState;
+use bruit_data::replication::holdings::Holdings;
+use bruit_data::replication::replica_set::{Record, SEATS_MAX};
+use bruit_gossip::membership::table::Entry;
+use bruit_gossip::messaging::lanes::LaneItem;
 
 /// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Chosen.
 const WITNESSES: usize = 3;
@@ -144,7 +145,7 @@ impl Engine {
         let state = if self.role_in(entry) == Role::ReadOnly && run != self.run() { MemberState::Left } else { state };
         let refused_at = self.open.census.refusals.get(&run).copied();
         let (version, lists_replicas) = (entry.metadata.have(), entry.traits().flags & LISTS_REPLICAS != 0);
-        let (is_resumed, holdings) = (entry.traits().flags & HAS_STORES != 0, entry.metadata.holdings());
+        let (is_resumed, holdings) = (entry.traits().flags & HAS_STORES != 0, Holdings(entry.metadata.holdings()));
         Listed {
             name: entry.name.clone(),
             run,

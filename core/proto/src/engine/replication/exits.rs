@@ -3,10 +3,10 @@
 use alloc::collections::VecDeque;
 
 use crate::engine::Engine;
-use crate::id::RunId;
-use crate::outbox::{Agreed, Completion, Outbox};
-use crate::replication::census::Exit;
-use crate::sorted::SortedSet;
+use bruit_base::id::RunId;
+use bruit_base::outbox::{Agreed, Completion, Outbox};
+use bruit_base::sorted::SortedSet;
+use bruit_data::replication::census::Exit;
 
 /// How many exits are remembered. Replicas act on one within seconds. Chosen.
 const EXITS_MAX: usize = 256;

@@ -7,24 +7,25 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::crdt::messages::{self, CollectionId};
 use crate::engine::Engine;
-use crate::id::{Incarnation, NodeName, Peer, RunId};
-use crate::membership::table::Entry;
-use crate::message::{Body, DATA_TOPIC};
-use crate::messaging::lanes::LaneItem;
-use crate::outbox::{Outbox, Via};
-use crate::replication::ack_messages::{self, StoreKey};
-use crate::replication::census::Departed;
-use crate::replication::enrollment::{Mutant, Rules};
-use crate::replication::founding::HOLDERS_NAMED;
-use crate::replication::holdings::{CopyState, Retention, STORES_MAX};
-use crate::replication::version_vector::Writer;
-use crate::rng::mix;
-use crate::sorted::{SortedMap, SortedSet};
-use crate::time::Now;
-use crate::wire::certificate::Role;
-use crate::wire::frame::{HAS_STORES, ItemKind};
+use bruit_base::id::{Incarnation, NodeName, Peer, RunId};
+use bruit_base::message::{Body, DATA_TOPIC};
+use bruit_base::outbox::{Outbox, Via};
+use bruit_base::rng::mix;
+use bruit_base::sorted::{SortedMap, SortedSet};
+use bruit_base::time::Now;
+use bruit_base::wire::certificate::Role;
+use bruit_base::wire::frame::{HAS_STORES, ItemKind};
+use bruit_data::crdt::messages::{self, CollectionId};
+use bruit_data::replication::ack_messages::{self, StoreKey};
+use bruit_data::replication::census::Departed;
+use bruit_data::replication::enrollment::{Mutant, Rules};
+use bruit_data::replication::founding::HOLDERS_NAMED;
+use bruit_data::replication::holdings::Holdings;
+use bruit_data::replication::holdings::{CopyState, Retention, STORES_MAX};
+use bruit_data::replication::version_vector::Writer;
+use bruit_gossip::membership::table::Entry;
+use bruit_gossip::messaging::lanes::LaneItem;
 
 /// Beyond this many, the holder that departed first is forgotten. Chosen.
 const HOLDERS_MAX: usize = 256;
@@ -119,7 +120,7 @@ impl Engine {
     pub(in crate::engine) fn note_departure(&mut self, peer: Peer) {
         let Some(entry) = self.members.get(peer).filter(|_| peer != self.members.me()) else { return };
         let (name, run) = (entry.name.clone(), (entry.run, entry.incarnation));
-        let mut keys = self.unshared(entry.metadata.holdings().stores(), Some(entry.run));
+        let mut keys = self.unshared(Holdings(entry.metadata.holdings()).stores(), Some(entry.run));
         let departed = &mut self.open.holders.departed;
         if let Some(earlier) =
             departed.extract_if(.., |holder| holder.name == name).next().filter(|_| hides_stores(entry))
@@ -168,7 +169,7 @@ impl Engine {
     /// The holders that a newcomer may not list: the departed ones, and those whose copy is idle.
     pub(super) fn name_holders(&self, key: StoreKey) -> Vec<String> {
         let departed = self.departed_holders().filter(|holder| holder.keys.contains(&key)).map(|holder| holder.name);
-        let is_idle = |entry: &&Entry| entry.metadata.holdings().state_of(key) == Some(CopyState::Idle);
+        let is_idle = |entry: &&Entry| Holdings(entry.metadata.holdings()).state_of(key) == Some(CopyState::Idle);
         let others = self.members.iter().map(|(_, entry)| entry).filter(|it| it.run != self.run() && !it.has_left());
         let names = departed.chain(others.filter(is_idle).map(|entry| entry.name.clone()));
         names.take(HOLDERS_NAMED).map(|name| String::from(&*name)).collect()
@@ -189,7 +190,7 @@ impl Engine {
         while !keys.is_empty()
             && let Some((_, other)) = others.next()
         {
-            let holdings = other.metadata.holdings();
+            let holdings = Holdings(other.metadata.holdings());
             let copies = holdings.copies().filter(|&(_, state)| state != CopyState::Provisional);
             copies.for_each(|(key, _)| _ = keys.remove(&key));
         }
@@ -207,5 +208,5 @@ impl Engine {
 
 /// Its metadata has not arrived, or it cannot list its directory.
 fn hides_stores(entry: &Entry) -> bool {
-    entry.traits().flags & HAS_STORES != 0 && entry.metadata.holdings().stores().next().is_none()
+    entry.traits().flags & HAS_STORES != 0 && Holdings(entry.metadata.holdings()).stores().next().is_none()
 }

@@ -2,10 +2,10 @@
 
 use alloc::vec::Vec;
 
-use crate::crdt::messages::{Compare, Message, Outline, PULL, Wants, collection, compare};
-use crate::log::messages::{FETCH, SEEK};
-use crate::replication::messages::{LIST, LISTED};
-use crate::replication::version_vector::VersionVector;
+use bruit_data::crdt::messages::{Compare, Message, Outline, PULL, Wants, collection, compare};
+use bruit_data::replication::messages::{LIST, LISTED};
+use bruit_data::replication::version_vector::VersionVector;
+use bruit_log::messages::{FETCH, SEEK};
 
 /// The part of a message that changes no data at its receiver, if there is one.
 pub fn as_read_only(bytes: &[u8]) -> Option<Vec<u8>> {

@@ -3,8 +3,8 @@
 //! The driver reports a stall only with its next tick, after it has read those messages. But a member ticks at least once per probe
 //! interval, so a longer gap is a stall too.
 
-use crate::config::Config;
-use crate::time::{Duration, Instant};
+use bruit_base::config::Config;
+use bruit_base::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(in crate::engine) struct StallDetector {

@@ -4,8 +4,6 @@
 //! example, is `broadcast/window.rs`. docs/reference/limits.md lists all bounds, and what happens when one is
 //! reached.
 
-use crate::broadcast::large::{INCOMPLETE_MAX, incomplete_bytes_max};
-use crate::broadcast::{HOT_MAX, WAITING_MAX};
 use crate::engine::Engine;
 use crate::engine::frames::PULLS_MAX;
 use crate::engine::membership::gossip::RECENT_DEATHS_MAX;
@@ -13,18 +11,20 @@ use crate::engine::membership::leave::UNANSWERED_MAX;
 use crate::engine::membership::partial_view::{ACQUAINTANCES_MAX, table_max};
 use crate::engine::membership::suspicion_history::REMEMBERED_MAX;
 use crate::engine::messaging::direct::receipts::AWAITED_MAX;
-use crate::membership::admission::JOINERS_MAX;
-use crate::membership::forgotten::MARKS_MAX;
-use crate::membership::hyparview::{ASKED_MAX, NEIGHBOURS_MAX};
-use crate::membership::join::CALLS_MAX;
-use crate::membership::join_burst::CROWD_MAX;
-use crate::membership::name_conflict::CONFLICTS_MAX;
-use crate::membership::probe::{FLIGHTS_MAX, RELAYS_MAX};
-use crate::membership::reprobe::DOUBTS_MAX;
-use crate::membership::rumor::{Aspect, RUMORS_MAX};
-use crate::message::WEIGHT;
-use crate::messaging::flow_control::TOPICS_MAX;
-use crate::messaging::query::receipt::RECEIPTS_MAX;
+use bruit_base::message::WEIGHT;
+use bruit_gossip::membership::admission::JOINERS_MAX;
+use bruit_gossip::membership::forgotten::MARKS_MAX;
+use bruit_gossip::membership::hyparview::{ASKED_MAX, NEIGHBOURS_MAX};
+use bruit_gossip::membership::join::CALLS_MAX;
+use bruit_gossip::membership::join_burst::CROWD_MAX;
+use bruit_gossip::membership::name_conflict::CONFLICTS_MAX;
+use bruit_gossip::membership::probe::{FLIGHTS_MAX, RELAYS_MAX};
+use bruit_gossip::membership::reprobe::DOUBTS_MAX;
+use bruit_gossip::membership::rumor::{Aspect, RUMORS_MAX};
+use bruit_gossip::messaging::flow_control::TOPICS_MAX;
+use bruit_gossip::messaging::query::receipt::RECEIPTS_MAX;
+use bruit_gossip::plumtree::large::{INCOMPLETE_MAX, incomplete_bytes_max};
+use bruit_gossip::plumtree::{HOT_MAX, WAITING_MAX};
 
 /// How full one table, queue or list of an engine is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

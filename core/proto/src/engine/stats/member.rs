@@ -2,10 +2,10 @@
 //! the member's state is changed anyway.
 
 use crate::engine::Engine;
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::time::{Duration, Now};
-use crate::view::About;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::time::{Duration, Now};
+use bruit_base::view::About;
 
 impl Engine {
     /// Describes the dealings with a listed member, in any state. `E_NOT_FOUND` for an unknown name.

@@ -4,11 +4,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::engine::Engine;
-use crate::id::NodeName;
-use crate::time::Now;
-use crate::view::MemberState;
-use crate::view::overview::{Overview, Voting};
-use crate::wire::agreement::Entry;
+use bruit_base::id::NodeName;
+use bruit_base::time::Now;
+use bruit_base::view::MemberState;
+use bruit_base::view::overview::{Overview, Voting};
+use bruit_base::wire::agreement::Entry;
 
 impl Engine {
     /// For metrics and status pages. It takes time in proportion to the members that are dead or have left.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bruit_proto::crdt::messages::CollectionId;
-use bruit_proto::crdt::succession::{Buffers, Locker};
+use bruit_proto::crdt::writer_ids::{Buffers, Locker};
 use bruit_proto::replication::version_vector::Dot;
 use bruit_proto::sorted::SortedMap;
 

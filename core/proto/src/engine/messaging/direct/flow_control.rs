@@ -3,17 +3,17 @@
 use alloc::format;
 
 use super::Sender;
-use crate::config::Config;
-use crate::cx::Cx;
 use crate::engine::messaging::Messaging;
 use crate::engine::{Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::message::{Account, Delivery, Read};
-use crate::messaging::lanes::Credit;
-use crate::outbox::{Completion, Outbox, Via};
-use crate::time::Now;
-use crate::wire::frame::{Frame, Hold, Lane};
+use bruit_base::config::Config;
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::message::{Account, Delivery, Read};
+use bruit_base::outbox::{Completion, Outbox, Via};
+use bruit_base::time::Now;
+use bruit_base::wire::frame::{Frame, Hold, Lane};
+use bruit_gossip::messaging::lanes::Credit;
 
 /// Senders get credit independently, so together they can exceed `inbox_bytes`. Beyond this multiple of it, everything is
 /// dropped regardless of credit.

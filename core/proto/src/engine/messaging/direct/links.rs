@@ -4,14 +4,14 @@
 use alloc::format;
 use core::net::SocketAddr;
 
-use crate::cx::Cx;
 use crate::engine::{Engine, cx};
-use crate::id::RunId;
-use crate::membership::probe::dead_link::{Pings, Verdict};
-use crate::outbox::{Destination, Outbox, Packet, Via};
-use crate::time::Now;
-use crate::wire::envelope::HEADER;
-use crate::wire::frame::Frame;
+use bruit_base::cx::Cx;
+use bruit_base::id::RunId;
+use bruit_base::outbox::{Destination, Outbox, Packet, Via};
+use bruit_base::time::Now;
+use bruit_base::wire::envelope::HEADER;
+use bruit_base::wire::frame::Frame;
+use bruit_gossip::membership::probe::dead_link::{Pings, Verdict};
 
 impl Engine {
     /// How many links were found that no longer reach their member.

@@ -6,15 +6,15 @@
 
 use alloc::vec::Vec;
 
-use crate::cx::Cx;
 use crate::engine::messaging::Messaging;
 use crate::engine::{Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::messaging::query::receipt::{RECEIPTS_MAX, Receipt};
-use crate::outbox::{Completion, Outbox};
-use crate::time::{Duration, Now};
-use crate::view::{Event, EventKind};
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::outbox::{Completion, Outbox};
+use bruit_base::time::{Duration, Now};
+use bruit_base::view::{Event, EventKind};
+use bruit_gossip::messaging::query::receipt::{RECEIPTS_MAX, Receipt};
 
 /// The maximum number of outstanding receipts. A heuristic: only a faulty member withholds this many.
 pub(in crate::engine) const AWAITED_MAX: usize = 1 << 18;

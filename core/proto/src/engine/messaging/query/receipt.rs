@@ -2,24 +2,24 @@
 
 use alloc::format;
 
-use crate::config::Membership;
-use crate::cx::Cx;
 use crate::engine::{Engine, cx};
-use crate::error::{Code, Error, Result};
-use crate::id::RunId;
-use crate::message::{Body, Delivery, Manner, ToAll};
-use crate::messaging::lanes::LaneItem;
-use crate::messaging::query::receipt::Receipt;
-use crate::messaging::query::{AnswerStatus, Awaited};
-use crate::outbox::{Destination, Outbox};
-use crate::sorted::SortedSet;
-use crate::time::{Duration, Now};
-use crate::wire::frame::ItemKind;
-use crate::wire::query_terms::{Confirm, Except};
+use bruit_base::config::Membership;
+use bruit_base::cx::Cx;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::message::{Body, Delivery, Manner, ToAll};
+use bruit_base::outbox::{Destination, Outbox};
+use bruit_base::sorted::SortedSet;
+use bruit_base::time::{Duration, Now};
+use bruit_base::wire::frame::ItemKind;
+use bruit_base::wire::query_terms::{Confirm, Except};
+use bruit_gossip::messaging::lanes::LaneItem;
+use bruit_gossip::messaging::query::receipt::Receipt;
+use bruit_gossip::messaging::query::{AnswerStatus, Awaited};
 
 impl Engine {
     /// Sends a broadcast, and counts the members whose applications have received it. Returns the number of the
-    /// [`Completion::Gathered`](crate::outbox::Completion) that follows: when each member that is listed now has the
+    /// [`Completion::Gathered`](bruit_base::outbox::Completion) that follows: when each member that is listed now has the
     /// broadcast, will not take it or is gone; or after `timeout`. Its `asked` counts the listed members, and its
     /// `heard` those that have the broadcast.
     ///

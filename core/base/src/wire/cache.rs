@@ -1,0 +1,266 @@
+//! The operations of a [cache](bruit_cache), and what its members send each other.
+//!
+//! ```text
+//! packet   cache id (8 B) · 40 · `Packet` in postcard · for `Segment`, bytes of the stream
+//! stream   (length of the message (2 B) · length of its value (4 B) · `Message` in postcard · value)*
+//! ```
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+
+use super::cursor::Writer;
+use crate::blob::Blob;
+use crate::id::RunId;
+use crate::time::Duration;
+
+/// The kind of message that caches have among those of shared data. Another format would take another number.
+const KIND: u8 = 40;
+
+pub const KEY_MAX: usize = 4096;
+pub const VALUE_MAX: usize = 16 << 20;
+
+/// The bytes of a cached value. Clones share them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Value(Option<Arc<Vec<u8>>>);
+
+/// One operation on one key of a cache.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Operation {
+    pub key: Blob,
+    pub action: Action,
+    /// What [`Action::Set`] stores.
+    #[serde(skip)]
+    pub value: Value,
+}
+
+/// What a cache operation does. A `ttl` of `None` means that the entry does not expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Action {
+    Get,
+    /// Stores the value. With `if_version`, only if the entry has that version; 0 means that there is no entry.
+    Set {
+        ttl: Option<Duration>,
+        if_version: Option<u64>,
+    },
+    Delete {
+        if_version: Option<u64>,
+    },
+    /// Deletes the entry, and returns its value.
+    Pop,
+    /// Adds to a decimal integer, and keeps its TTL. With `create`, a missing entry starts at 0 and gets `ttl`.
+    Incr {
+        by: i64,
+        ttl: Option<Duration>,
+        create: bool,
+    },
+    /// Replaces the TTL.
+    Touch {
+        ttl: Option<Duration>,
+    },
+    /// Admits `cost` requests unless that would exceed `limit` in any `window`. A cost of 0 only reads.
+    Acquire {
+        cost: u32,
+        limit: u32,
+        window: Duration,
+    },
+}
+
+/// The result of a cache operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// False for a miss, an unmet condition, or a request beyond the rate limit.
+    pub ok: bool,
+    /// After `Get` and `Pop`.
+    #[serde(skip)]
+    pub value: Value,
+    /// The entry's version, which changes with its value, or 0 if there is no entry.
+    pub version: u64,
+    /// After `Incr` the new value, and after `Acquire` the remaining quota.
+    pub number: i64,
+    /// The entry's remaining TTL. After `Acquire`, the time until a refused request fits, or else until the quota next grows.
+    pub ttl: Option<Duration>,
+}
+
+impl Outcome {
+    #[doc(hidden)]
+    #[inline]
+    pub fn new(ok: bool, version: u64, number: i64, ttl: Option<Duration>) -> Outcome {
+        Outcome { ok, value: Value::default(), version, number, ttl }
+    }
+}
+
+/// Why an owner has not executed an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// It does not serve the key at present.
+    Retry,
+    TooBig {
+        max: u64,
+    },
+    NotANumber,
+    Overflow,
+    NotALimit,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Packet {
+    /// Without bytes, it is a heartbeat.
+    Segment(Header),
+    /// This opening has stopped serving for good.
+    Goodbye {
+        opening: u64,
+    },
+    /// Asks any member who has the cache open.
+    RollCall {
+        nonce: u64,
+    },
+    Roster {
+        nonce: u64,
+        openings: Vec<(RunId, u64)>,
+    },
+    /// Asks any member to open the cache, because its last member is leaving.
+    Park {
+        max_bytes: u64,
+    },
+}
+
+/// Times are nanoseconds on the monotonic clock of the member that has read them.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Header {
+    pub link: LinkId,
+    /// The receiver's end of the link, as far as the sender knows it.
+    pub your_link: Option<LinkId>,
+    /// The sender may have had entries when it made its end.
+    pub was_established: bool,
+    pub era: u64,
+    pub sent: u64,
+    /// The latest `sent` that it has received. It renews the receiver's lease.
+    pub echo: u64,
+    pub offset: u64,
+    pub acked: u64,
+}
+
+/// Which partitions a member takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rank {
+    /// An equal share.
+    Owner,
+    /// None.
+    Leaving,
+    /// Only those for which there is no owner or no backup.
+    Standby,
+}
+
+/// One end of a link. Those of a run only grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LinkId {
+    pub opening: u64,
+    pub serial: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Message {
+    Request {
+        id: u64,
+        operation: Operation,
+    },
+    Reply {
+        id: u64,
+        result: Result<Outcome, Refusal>,
+    },
+    /// The sender has installed the ring with this fingerprint.
+    Propose {
+        round: u64,
+        ring: u64,
+        rank: Rank,
+        value_max: u32,
+    },
+    /// The sender has the same ring, and all that it sent under earlier ones has arrived.
+    Accept {
+        round: u64,
+    },
+    /// Asks for the number of entries in a partition, and with `fetch` first for the entries.
+    Survey {
+        round: u64,
+        partition: u16,
+        fetch: bool,
+    },
+    Holding {
+        round: u64,
+        partition: u16,
+        count: u64,
+    },
+    /// An entry for the backup, or for the fetch of a round.
+    Copy {
+        era: u64,
+        round: Option<u64>,
+        key: Blob,
+        version: u64,
+        expires: Option<u64>,
+        #[serde(skip)]
+        value: Value,
+    },
+    Remove {
+        key: Blob,
+    },
+    Discard {
+        partition: u16,
+    },
+}
+
+impl Operation {
+    pub fn new(key: &[u8], action: Action, value: &[u8]) -> Operation {
+        Operation { key: Blob::new(key), action, value: value.to_vec().into() }
+    }
+}
+
+impl Packet {
+    pub fn bytes(&self, cache: u64) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(256);
+        bytes.extend(cache.to_le_bytes());
+        bytes.push(KIND);
+        Writer(&mut bytes).value(self);
+        bytes
+    }
+
+    pub fn is_one(bytes: &[u8]) -> bool {
+        bytes.get(8) == Some(&KIND)
+    }
+
+    /// Returns the cache's id, the packet, and the bytes after it.
+    pub fn read(bytes: &[u8]) -> Option<(u64, Packet, &[u8])> {
+        let (packet, rest) = postcard::take_from_bytes(bytes.get(9..)?).ok()?;
+        Some((u64::from_le_bytes(*bytes.first_chunk()?), packet, rest))
+    }
+}
+
+impl Message {
+    /// The part that follows the message in the stream.
+    pub fn value(&mut self) -> Option<&mut Value> {
+        match self {
+            Message::Request { operation: Operation { value, .. }, .. }
+            | Message::Reply { result: Ok(Outcome { value, .. }), .. }
+            | Message::Copy { value, .. } => Some(value),
+            _ => None,
+        }
+    }
+}
+
+impl From<Vec<u8>> for Value {
+    fn from(bytes: Vec<u8>) -> Value {
+        Value((!bytes.is_empty()).then(|| Arc::new(bytes)))
+    }
+}
+
+impl Deref for Value {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        self.0.as_ref().map_or(&[], |bytes| bytes)
+    }
+}

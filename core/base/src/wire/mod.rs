@@ -1,0 +1,30 @@
+//! The wire format: frames, packed into sealed packets, sent as datagrams or as records of a stream.
+//!
+//! ```text
+//! datagram = envelope( frame frame frame … )            ≤ max_datagram
+//! stream   = ( length u32 · envelope( frame … ) ) …     ≤ ENVELOPE_MAX each
+//! ```
+
+pub mod agreement;
+pub mod announcement;
+pub mod authorship;
+pub mod cache;
+pub mod certificate;
+pub mod cursor;
+pub mod envelope;
+pub mod extensions;
+pub mod fragments;
+pub mod frame;
+pub mod history;
+pub mod identity;
+pub mod query_terms;
+pub mod quorum;
+pub mod stream;
+pub mod tools;
+pub mod voter_trailer;
+pub mod whole;
+
+/// Versions of the protocol that this build speaks. HELLO offers the range, and two members use the highest version
+/// that both speak.
+pub const PROTOCOL_MIN: u32 = 2;
+pub const PROTOCOL_MAX: u32 = 3;

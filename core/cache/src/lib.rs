@@ -1,0 +1,422 @@
+//! A partitioned cache: each key has one owner, which serializes its operations. A miss is allowed, but a stale value is not.
+//!
+//! Four rules keep that promise, unless the network is partitioned:
+//!
+//! 1. **Agreement.** A member gives up a partition as soon as its ring says so, but takes one only after every member of its ring has accepted
+//!    that same ring (compare Ricart and Agrawala 1981). Partitions that do not move are served throughout.
+//! 2. **Leases.** A member serves only while another has echoed one of its packets within [`LEASE`], and nobody excludes it before twice that
+//!    silence. After a pause that could be that long, it starts over without entries.
+//! 3. **Every copy is current.** It gets each write before the caller is answered, or has been discarded before the partition was served.
+//! 4. **Eras.** When two members meet that have served without each other, a new era begins, and all members drop their entries.
+//!
+//! | file | |
+//! |---|---|
+//! | `ring`, `members` | which member owns a key; who is in the ring |
+//! | `link`, `channel`, `inbound` | heartbeats and the message stream between two members |
+//! | `calls` | the caller's side |
+//! | `owner`, `transfer` | the owner's side; moving a partition |
+//! | `operations`, `limiter`, `store` | what happens to an entry; rate limits; eviction |
+
+#![cfg_attr(not(test), no_std)]
+#![deny(unsafe_code)]
+
+extern crate alloc;
+
+mod calls;
+mod channel;
+mod inbound;
+mod limiter;
+mod link;
+mod members;
+pub mod mutants;
+mod operations;
+mod owner;
+mod ring;
+mod store;
+mod transfer;
+
+use alloc::vec::Vec;
+
+use self::calls::Calls;
+use self::link::{ACK_DELAY, Links};
+pub use self::members::Listing;
+use self::members::Members;
+use self::mutants::{Mutant, Rules};
+use self::owner::{Answer, Owner, Request};
+use self::ring::{Partition, Ring};
+use self::store::Shard;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
+use bruit_base::outbox::Outgoing;
+use bruit_base::rng::Rng;
+use bruit_base::time::{Duration, Instant};
+use bruit_base::wire::cache::{Message, Operation, Outcome, Packet, Rank, VALUE_MAX};
+
+/// Part of the protocol. Chosen: failure detection takes about as long as two leases.
+pub const LEASE: Duration = Duration::from_secs(2);
+const BEAT: Duration = Duration::from_millis(500);
+
+/// A shorter pause between two heartbeats leaves less than two leases of silence.
+pub const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// How many partitions each beat sweeps, so that all are swept in about a minute.
+const SWEPT: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    pub max_bytes: usize,
+    pub copies: usize,
+}
+
+/// This member's part of a cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// The entries that it holds, including backup copies and expired entries that are not yet freed.
+    pub entries: u64,
+    /// Their memory, which counts towards `cache_bytes`.
+    pub bytes: u64,
+    /// The results of its own reads.
+    pub hits: u64,
+    pub misses: u64,
+    pub evictions: u64,
+    /// The members that have the cache open, including this one.
+    pub members: u64,
+    /// All of them agree on the owners, and no entries are moving to this member.
+    pub is_settled: bool,
+}
+
+#[derive(Default)]
+pub struct Output {
+    pub packets: Vec<Outgoing>,
+    pub finished: Vec<(u64, Result<Vec<Outcome>>)>,
+    pub losses: Vec<Loss>,
+    pub malformed: u64,
+    /// To be dropped one at a time.
+    pub garbage: Vec<Shard>,
+}
+
+/// Why a member has dropped its entries.
+#[derive(Clone, Copy, Debug)]
+pub enum Loss {
+    Pause,
+    Merge,
+    /// It has ended before other members had taken them.
+    HandOver,
+}
+
+pub struct Cache {
+    /// How many unacknowledged bytes a link may give to the lanes, which drop what exceeds `send_queue`.
+    pub window: u64,
+    id: u64,
+    me: RunId,
+    opening: u64,
+    copies: usize,
+    members: Members,
+    links: Links,
+    /// That of the last link.
+    serial: u64,
+    era: u64,
+    ring: Ring,
+    is_ring_outdated: bool,
+    /// Counts the rings that it has installed.
+    round: u64,
+    is_agreed: bool,
+    /// It has been part of an agreed ring since it last started over.
+    is_established: bool,
+    /// It has had a lease without a break since an agreement.
+    is_leased: bool,
+    lease_end: Instant,
+    rank: Rank,
+    owner: Owner,
+    calls: Calls,
+    /// The calls that clear the cache, each with whether its era has begun.
+    clears: Vec<(u64, bool)>,
+    last_input: Instant,
+    has_input: bool,
+    next_beat: Instant,
+    /// One timer for all links, which a busy cache rarely has to move.
+    review_at: Option<Instant>,
+    swept: Partition,
+}
+
+impl Cache {
+    /// `opening` is higher than all earlier ones of this run.
+    pub fn new(now: Instant, (id, me, opening): (u64, RunId, u64), settings: Settings, rng: &mut Rng) -> Cache {
+        Cache {
+            window: u64::MAX,
+            id,
+            me,
+            opening,
+            copies: settings.copies,
+            members: Members::default(),
+            links: Links::new(),
+            serial: 0,
+            era: 0,
+            ring: Ring::new(0, core::iter::empty()),
+            is_ring_outdated: true,
+            round: 0,
+            is_agreed: false,
+            is_established: false,
+            is_leased: false,
+            lease_end: now,
+            rank: Rank::Owner,
+            owner: Owner::new(settings.max_bytes, rng),
+            calls: Calls::default(),
+            clears: Vec::new(),
+            last_input: now,
+            has_input: true,
+            next_beat: now + BEAT,
+            review_at: None,
+            swept: Partition::new(0),
+        }
+    }
+
+    /// Of the busiest link.
+    pub fn bytes_in_lanes(&self) -> u64 {
+        self.links.values().map(|link| link.sender.bytes_in_lanes()).max().unwrap_or(0)
+    }
+
+    pub fn opening(&self) -> u64 {
+        self.opening
+    }
+
+    pub fn settings(&self) -> Settings {
+        Settings { max_bytes: self.owner.store.max_bytes, copies: self.copies }
+    }
+
+    pub fn configure(&mut self, settings: Settings) {
+        (self.owner.store.max_bytes, self.copies) = (settings.max_bytes, settings.copies);
+        (self.is_ring_outdated, self.has_input) = (true, true);
+    }
+
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.owner.rules = rules;
+    }
+
+    pub fn stats(&self) -> Stats {
+        let store = &self.owner.store;
+        Stats {
+            entries: store.len as u64,
+            bytes: store.bytes as u64,
+            hits: self.calls.hits,
+            misses: self.calls.misses,
+            evictions: store.evictions,
+            members: self.links.len() as u64 + 1,
+            is_settled: self.is_agreed && !self.owner.is_moving() || self.links.is_empty(),
+        }
+    }
+
+    /// Begins a call. Its operations take the ids from `call` on. `None` clears the cache.
+    pub fn call(&mut self, call: u64, operations: Option<Vec<Operation>>) {
+        self.has_input = true;
+        match operations {
+            Some(operations) => self.calls.begin(call, operations),
+            None => self.clears.push((call, false)),
+        }
+    }
+
+    pub fn in_flight(&self) -> usize {
+        self.calls.len() + self.clears.len()
+    }
+
+    /// Ends a call without a result. Returns the member that has most likely held it up.
+    pub fn cancel(&mut self, now: Instant, call: u64) -> Option<RunId> {
+        self.clears.retain(|&(other, _)| other != call);
+        let silent = self.links.iter().find(|(_, link)| link.heard + 2 * BEAT < now).map(|(&run, _)| run);
+        silent.or(self.calls.cancel(call).filter(|&run| run != self.me))
+    }
+
+    /// The others fetch the entries that this member no longer owns.
+    pub fn set_rank(&mut self, rank: Rank) {
+        if core::mem::replace(&mut self.rank, rank) != rank {
+            (self.is_ring_outdated, self.has_input) = (true, true);
+        }
+    }
+
+    /// Whether any member stays.
+    pub fn has_owners(&self) -> bool {
+        self.ring.has_owners()
+    }
+
+    /// Whether a leaving member holds no entries, and owes no answers.
+    pub fn has_handed_over(&self) -> bool {
+        let is_idle = self.links.values().all(|link| link.sender.acked == link.sender.end);
+        self.is_agreed && is_idle && self.owner.store.len == 0 && self.in_flight() == 0
+    }
+
+    pub fn end(mut self, out: &mut Output) {
+        out.losses.extend(
+            (self.owner.store.len > 0 && self.rank == Rank::Leaving && self.has_owners()).then_some(Loss::HandOver),
+        );
+        self.links
+            .keys()
+            .for_each(|&run| out.send(run, Packet::Goodbye { opening: self.opening }.bytes(self.id), true));
+        let error =
+            Error::new(Code::Canceled, "it was closed, or the node has left; the operation may have been applied");
+        out.finished.append(&mut self.calls.finished);
+        out.finished.extend(
+            self.calls.ids().chain(self.clears.iter().map(|&(call, _)| call)).map(|call| (call, Err(error.clone()))),
+        );
+        self.owner.store.clear();
+        out.garbage.append(&mut self.owner.store.garbage);
+    }
+
+    pub fn deadline(&self) -> Instant {
+        [self.calls.retry_at, self.review_at].into_iter().flatten().fold(self.next_beat, Instant::min)
+    }
+
+    /// Acts on the inputs since the last step, and on the time.
+    pub fn step(&mut self, now: Instant, out: &mut Output) {
+        if !self.has_input && now < self.deadline() {
+            return;
+        }
+        self.enter(now, out);
+        let is_beat = self.next_beat <= now;
+        if is_beat {
+            self.beat(now);
+        }
+        self.agree(now, is_beat, out);
+        self.dispatch(now);
+        self.owner.run_transfers(now, (self.era, self.round), &mut self.links);
+        for Answer { to, id, result } in self.owner.answers.drain(..) {
+            match self.links.get_mut(&to) {
+                Some(link) => _ = link.sender.push(Message::Reply { id, result }),
+                None => self.calls.on_reply(now, to, id, result),
+            }
+        }
+        let is_review = self.review_at.take_if(|at| *at <= now).is_some();
+        for (&run, link) in &mut self.links {
+            let must_send = is_review && link.review(now) || is_beat;
+            link.flush(now, run, (self.id, self.era), self.window, must_send, out);
+            if link.is_pending() {
+                self.review_at.get_or_insert(now + ACK_DELAY);
+            }
+        }
+        out.finished.append(&mut self.calls.finished);
+        out.garbage.append(&mut self.owner.store.garbage);
+        self.has_input = false;
+    }
+
+    /// Precedes every input, so that nothing is served after a pause or without a lease.
+    fn enter(&mut self, now: Instant, out: &mut Output) {
+        let pause = now.since(self.last_input);
+        (self.last_input, self.has_input) = (self.last_input.max(now), true);
+        if self.owner.rules.lack(Mutant::IgnoresPauses) {
+            return;
+        }
+        if pause >= PAUSE_MAX && !(self.members.table.is_empty() && self.links.is_empty()) {
+            out.losses.extend((self.owner.store.len > 0).then_some(Loss::Pause));
+            self.start_over(now);
+        }
+        if self.links.is_empty() {
+            self.lease_end = now + LEASE;
+        }
+        if self.lease_end <= now && core::mem::take(&mut self.is_leased) {
+            self.owner.suspend(|_| true);
+            self.is_ring_outdated = true;
+        }
+    }
+
+    /// Becomes a newcomer, because the others may have excluded this member.
+    fn start_over(&mut self, now: Instant) {
+        (self.is_established, self.members.roll_call) = (false, None);
+        for (run, opening) in Vec::from_iter(self.links.iter().map(|(&run, link)| (run, link.opening))) {
+            self.unlink(run);
+            self.link(now, run, opening);
+        }
+        self.owner.on_link_end(self.me, core::iter::empty(), &mut self.links);
+        self.calls.on_lost(self.me);
+        self.clears.iter_mut().for_each(|(_, has_begun)| *has_begun = false);
+        // An era that nobody has heard of must not clear the cache now.
+        self.begin_era(0);
+    }
+
+    fn begin_era(&mut self, era: u64) {
+        self.owner.store.clear();
+        self.owner.suspend(|_| true);
+        (self.era, self.is_ring_outdated) = (era, true);
+    }
+
+    fn beat(&mut self, now: Instant) {
+        self.next_beat = now + BEAT;
+        self.exclude_silent(now);
+        self.owner.redirect_queued();
+        for _ in 0..SWEPT {
+            self.swept = Partition::new(self.swept.number() + 1);
+            self.owner.store.sweep(now, self.swept);
+        }
+    }
+
+    /// Begins a round, if the ring is outdated.
+    fn install_ring(&mut self) {
+        if !core::mem::take(&mut self.is_ring_outdated) {
+            return;
+        }
+        let others = self.links.iter().map(|(&run, link)| (run, link.rank));
+        self.ring = Ring::new(self.era, others.chain([(self.me, self.rank)]));
+        (self.round, self.is_agreed) = (self.round + 1, false);
+        self.owner.install(self.me, &self.ring);
+        let value_max = self.owner.store.value_max().min(VALUE_MAX) as u32;
+        for link in self.links.values_mut() {
+            let proposal =
+                Message::Propose { round: self.round, ring: self.ring.fingerprint, rank: self.rank, value_max };
+            (link.proposed, link.has_accepted) = (link.sender.push(proposal), false);
+        }
+    }
+
+    /// Accepts the proposals of others, and acts on the acceptance of its own.
+    fn agree(&mut self, now: Instant, is_beat: bool, out: &mut Output) {
+        let has_found_all = self.has_found_all(now, is_beat, out);
+        self.install_ring();
+        let is_hasty = self.owner.rules.lack(Mutant::SkipsAgreement);
+        // Writes under the previous ring must reach their backups before a new owner looks for copies.
+        if self.links.values().any(|link| link.sender.acked < link.proposed) && !is_hasty {
+            return;
+        }
+        for link in self.links.values_mut() {
+            if let Some((round, _)) = link.proposal.take_if(|&mut (_, ring)| ring == self.ring.fingerprint) {
+                link.sender.push(Message::Accept { round });
+            }
+        }
+        let has_lease = now < self.lease_end || self.links.is_empty();
+        if !self.is_agreed
+            && has_found_all
+            && has_lease
+            && self.links.values().all(|link| link.has_accepted || is_hasty)
+        {
+            (self.is_agreed, self.is_established, self.is_leased) = (true, true, true);
+            self.owner.on_agreement(&self.ring, self.copies);
+            out.finished.extend(
+                self.clears.extract_if(.., |(_, has_begun)| *has_begun).map(|(call, _)| (call, Ok(Vec::new()))),
+            );
+        }
+        // Only now is the next era known to be a new one.
+        if self.is_agreed && !self.clears.is_empty() {
+            self.clears.iter_mut().for_each(|(_, has_begun)| *has_begun = true);
+            self.begin_era(self.era.saturating_add(1));
+            self.agree(now, false, out);
+        }
+    }
+
+    fn dispatch(&mut self, now: Instant) {
+        self.calls.dispatch(now, |id, operation| {
+            let (owner, operation) = (self.ring.owner(Partition::of(&operation.key))?, operation.clone());
+            match self.links.get_mut(&owner) {
+                // An operation that was never sent can still go to the next owner.
+                Some(link) if link.sender.is_congested() || link.theirs.is_none() || link.heard + 3 * BEAT < now => {
+                    return None;
+                }
+                Some(link) => _ = link.sender.push(Message::Request { id, operation }),
+                None => self.owner.on_request(now, self.era, Request { from: owner, id, operation }, &mut self.links),
+            }
+            Some(owner)
+        });
+    }
+}
+
+impl Output {
+    pub fn send(&mut self, to: RunId, bytes: Vec<u8>, may_be_lost: bool) {
+        self.packets.push(Outgoing { to, bytes, may_be_lost });
+    }
+}

@@ -1,0 +1,156 @@
+//! What a member knows of one other member of the cache.
+//!
+//! Each of the two numbers its end of the link. One that excludes the other, or starts over, forgets its end. The higher number of the next
+//! one tells the other that the channel has broken.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use super::channel::{Receiver, Sender};
+use super::owner::Answer;
+use super::{BEAT, Output};
+use bruit_base::id::RunId;
+use bruit_base::outbox::Via;
+use bruit_base::time::{Duration, Instant};
+use bruit_base::wire::cache::{Header, LinkId, Packet, Rank, VALUE_MAX};
+
+/// How long an acknowledgement waits for a segment to carry it. Chosen.
+pub const ACK_DELAY: Duration = Duration::from_millis(15);
+/// A datagram that is unacknowledged for this long counts as lost, and the link keeps to the lanes for a beat. Chosen.
+const DATAGRAM_TIMEOUT: Duration = Duration::from_millis(45);
+
+pub type Links = BTreeMap<RunId, Link>;
+
+pub struct Link {
+    pub mine: LinkId,
+    pub theirs: Option<LinkId>,
+    /// The highest one that it is known to have.
+    pub opening: u64,
+    /// Whether this member was established when the link began, and whether that one was, once both know both ends.
+    pub was_established: (bool, Option<bool>),
+    pub rank: Rank,
+    /// The largest value that it stores.
+    pub value_max: usize,
+    pub heard: Instant,
+    /// The latest time of its clock that this member has received, and the other way round.
+    their_clock: u64,
+    pub echoed: Instant,
+    pub sender: Sender,
+    pub receiver: Receiver,
+    /// When the sender last was idle or made progress.
+    progressed: Instant,
+    /// An offset that has gone by datagram, and when it must be acknowledged.
+    timed: Option<(u64, Instant)>,
+    datagrams_from: Instant,
+    pub owes_ack: bool,
+    /// The answers that wait until it has acknowledged an offset, as the backup.
+    pub held: VecDeque<(u64, Answer)>,
+    /// Its unanswered proposal: the round and the ring.
+    pub proposal: Option<(u64, u64)>,
+    /// The offset after this member's proposal, and whether it has accepted that.
+    pub proposed: u64,
+    pub has_accepted: bool,
+}
+
+impl Link {
+    pub fn new(now: Instant, mine: LinkId, opening: u64, is_established: bool) -> Link {
+        Link {
+            mine,
+            theirs: None,
+            opening,
+            was_established: (is_established, None),
+            rank: Rank::Owner,
+            value_max: VALUE_MAX,
+            heard: now,
+            their_clock: 0,
+            echoed: Instant::ZERO,
+            sender: Sender::default(),
+            receiver: Receiver::default(),
+            progressed: now,
+            timed: None,
+            datagrams_from: now,
+            owes_ack: true,
+            held: VecDeque::new(),
+            proposal: None,
+            proposed: 0,
+            has_accepted: false,
+        }
+    }
+
+    /// Takes a header with this link's remote end. Returns whether it has the local end too.
+    pub fn on_header(&mut self, now: Instant, header: &Header) -> bool {
+        (self.heard, self.their_clock) = (now, self.their_clock.max(header.sent));
+        if header.your_link != Some(self.mine) {
+            self.owes_ack |= header.your_link.is_none();
+            return false;
+        }
+        if header.acked > self.sender.acked || header.acked == self.sender.end {
+            self.progressed = now;
+        }
+        self.echoed = self.echoed.max(Instant::from_nanos(header.echo).min(now));
+        self.sender.on_ack(header.acked);
+        // It hears this member, but not the stream.
+        if self.progressed + 2 * BEAT < self.echoed {
+            self.sender.rewind();
+            self.progressed = now;
+        }
+        true
+    }
+
+    /// Removes the held answers whose writes it has applied.
+    pub fn released(&mut self) -> Vec<Answer> {
+        let count = self.held.iter().take_while(|(offset, _)| *offset <= self.sender.acked).count();
+        self.held.drain(..count).map(|(_, answer)| answer).collect()
+    }
+
+    /// Whether [`Link::review`] is needed within [`ACK_DELAY`].
+    pub fn is_pending(&self) -> bool {
+        self.receiver.reported < self.receiver.received || self.sender.at_risk().is_some()
+    }
+
+    /// Detects lost datagrams. Returns whether a delayed acknowledgement is due.
+    pub fn review(&mut self, now: Instant) -> bool {
+        self.timed.take_if(|&mut (offset, _)| offset <= self.sender.acked);
+        if self.timed.take_if(|&mut (_, until)| until <= now).is_some() {
+            self.datagrams_from = now + BEAT;
+        } else if self.timed.is_none() {
+            self.timed = self.sender.at_risk().map(|offset| (offset, now + DATAGRAM_TIMEOUT));
+        }
+        self.receiver.reported < self.receiver.received
+    }
+
+    /// Sends what is queued, and otherwise an acknowledgement or a heartbeat if one is due.
+    pub fn flush(
+        &mut self,
+        now: Instant,
+        to: RunId,
+        (cache, era): (u64, u64),
+        window: u64,
+        mut is_beat: bool,
+        out: &mut Output,
+    ) {
+        loop {
+            let segment = self.sender.next(self.datagrams_from <= now, window).filter(|_| self.theirs.is_some());
+            let is_needed = core::mem::take(&mut self.owes_ack) || segment.is_some() || self.receiver.owes_credit();
+            if !core::mem::take(&mut is_beat) && !is_needed {
+                return;
+            }
+            self.receiver.reported = self.receiver.received;
+            let header = Header {
+                link: self.mine,
+                your_link: self.theirs,
+                was_established: self.was_established.0,
+                era,
+                sent: now.as_nanos(),
+                echo: self.their_clock,
+                offset: segment.map_or(0, |(offset, _)| offset),
+                acked: self.receiver.received,
+            };
+            let mut bytes = Packet::Segment(header).bytes(cache);
+            segment.into_iter().for_each(|segment| self.sender.fill(segment, window, &mut bytes));
+            // Heartbeats go by datagram only while those arrive.
+            let is_optional = !is_needed && now < self.echoed + BEAT * 3 / 2;
+            out.send(to, bytes, is_optional || matches!(segment, Some((_, Via::Datagram))));
+        }
+    }
+}

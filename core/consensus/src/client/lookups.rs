@@ -1,0 +1,84 @@
+//! A client's pending reads.
+//!
+//! A read's number is unique, so any result for it comes from a request that was sent after the call. That makes it linearizable.
+
+use alloc::vec::Vec;
+
+use bruit_base::outbox::Agreed;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::Instant;
+use bruit_base::wire::agreement::{Found, Lookup};
+
+/// The number of reads in flight, not counting feeds. With the longest keys, a request still fits in an envelope.
+const WINDOW: usize = 128;
+
+#[derive(Debug, Default)]
+pub struct Lookups {
+    last: u64,
+    /// With the stamp of the request that carries it.
+    once: SortedMap<u64, (Lookup, Option<Instant>)>,
+    feeds: SortedMap<u64, Lookup>,
+}
+
+impl Lookups {
+    /// Queues a read, and returns its number.
+    pub fn push(&mut self, lookup: Lookup) -> u64 {
+        self.last += 1;
+        if lookup.is_feed() {
+            self.feeds.insert(self.last, lookup);
+        } else {
+            self.once.insert(self.last, (lookup, None));
+        }
+        self.last
+    }
+
+    pub fn remove(&mut self, number: u64) {
+        self.once.remove(&number);
+        self.feeds.remove(&number);
+    }
+
+    /// The reads for the request with that stamp.
+    pub fn batch(&mut self, stamp: Instant) -> Vec<(u64, Lookup)> {
+        let mut batch = Vec::new();
+        for (&number, (lookup, sent)) in self.once.iter_mut().take(WINDOW).filter(|(_, (_, sent))| sent.is_none()) {
+            *sent = Some(stamp);
+            batch.push((number, lookup.clone()));
+        }
+        batch.extend(self.feeds.iter().map(|(&number, feed)| (number, feed.clone())));
+        batch
+    }
+
+    pub fn on_found(&mut self, number: u64, found: Found, events: &mut Vec<Agreed>) {
+        let lookup = self.once.get_mut(&number).map(|(lookup, _)| lookup).or(self.feeds.get_mut(&number));
+        if lookup.is_some_and(|lookup| lookup.admits(&found) && !lookup.skip(&found)) {
+            self.remove(number);
+            events.push(Agreed::Found { number, found: Some(found) });
+        }
+    }
+
+    /// Gives up on the requests up to that stamp. Returns whether there is something to send.
+    pub fn retry(&mut self, upto: Instant) -> bool {
+        self.once.values_mut().take(WINDOW).fold(false, |is_due, (_, sent)| {
+            sent.take_if(|stamp| *stamp <= upto);
+            is_due || sent.is_none()
+        })
+    }
+
+    /// Ends all reads, because a voter's protocol lacks them.
+    pub fn refuse(&mut self, events: &mut Vec<Agreed>) {
+        let numbers = core::mem::take(&mut self.once).into_keys().chain(core::mem::take(&mut self.feeds).into_keys());
+        events.extend(numbers.map(|number| Agreed::Found { number, found: None }));
+    }
+
+    pub fn reads(&self) -> usize {
+        self.once.len()
+    }
+
+    pub fn feeds(&self) -> usize {
+        self.feeds.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.once.is_empty() && self.feeds.is_empty()
+    }
+}

@@ -1,0 +1,186 @@
+//! Streams a snapshot to a follower that is behind the log (Raft §7). Several parts are in flight, and all are sent again if the
+//! first is overdue.
+//!
+//! The leader learns a snapshot's size only at its end. Until then `size` is merely beyond the part.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::fmt;
+use core::iter::{self, Peekable};
+
+use super::log::Log;
+use super::{Conclusion, Cx, Raft, Timing};
+use bruit_base::id::RunId;
+use bruit_base::pace::Pace;
+use bruit_base::time::Instant;
+use bruit_base::wire::quorum::{Call, Configuration, Generation, Index, Memory, Position, SNAPSHOT_MAX_V2, Term};
+
+/// After this many replies that ask for an earlier part, they are no duplicates, and the transfer starts over. Not derived.
+const SETBACKS_MAX: u32 = 8;
+
+/// The parts in flight. They fit the `link_queue` of every preset.
+const WINDOW: usize = 4;
+
+/// A message of this size exceeds the usual datagram, so it travels on a link: reliably, in order, and maybe slowly.
+pub const BULK_MIN: usize = 2 << 10;
+
+/// No part starts here, so an empty part with this offset only asks what the follower has.
+const HEARTBEAT_OFFSET: usize = 1;
+
+/// The state machine's encoding of its state. Equal states must yield equal parts.
+pub type Parts = Box<dyn Iterator<Item = Vec<u8>> + Send + Sync>;
+
+/// A snapshot being sent.
+pub struct Transfer {
+    pub last: Position,
+    configuration: Configuration,
+    /// The bytes that the follower has acknowledged.
+    offset: usize,
+    in_flight: VecDeque<Vec<u8>>,
+    rest: Peekable<Parts>,
+    setbacks: u32,
+    pace: Pace,
+}
+
+/// A snapshot being received.
+#[derive(Debug)]
+pub struct Incoming {
+    id: (Generation, Term, Position),
+    received: u32,
+}
+
+/// The last entry that a snapshot contains, and its sender.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    pub group: Generation,
+    pub(super) last: Position,
+    pub(super) configuration: Configuration,
+    pub(super) from: RunId,
+    pub(super) round: u64,
+}
+
+impl Transfer {
+    pub fn new(log: &Log, applied: Index, mut parts: Parts) -> Transfer {
+        let parts: Parts = Box::new(iter::once(parts.next().unwrap_or_default()).chain(parts));
+        Transfer {
+            last: log.position(applied).expect("the log goes back to what is applied"),
+            configuration: log.configuration_at(applied).clone(),
+            offset: 0,
+            in_flight: VecDeque::new(),
+            rest: parts.peekable(),
+            setbacks: 0,
+            pace: Pace::default(),
+        }
+    }
+
+    /// What to send now. There is at least one call if a heartbeat is due.
+    pub fn calls(&mut self, now: Instant, timing: Timing, is_due: bool, round: u64) -> Vec<Call> {
+        let mut sent = self.in_flight.len();
+        match self.in_flight.front() {
+            None => self.pace.start(now),
+            Some(part) if is_due && (part.len() < BULK_MIN || self.pace.is_overdue(now, timing.election)) => {
+                self.pace.advance(now);
+                sent = 0;
+            }
+            Some(_) => {}
+        }
+        // A small part could overtake the others, so it travels alone.
+        while self.in_flight.len() < WINDOW
+            && let Some(part) = self
+                .rest
+                .next_if(|next| self.in_flight.back().is_none_or(|last| last.len().min(next.len()) >= BULK_MIN))
+        {
+            self.in_flight.push_back(part);
+        }
+        let is_all = self.rest.peek().is_none();
+        let end = self.offset + self.in_flight.iter().map(Vec::len).sum::<usize>();
+        let call = |offset: usize, part: &[u8], is_last: bool| Call::InstallSnapshot {
+            round,
+            last: self.last,
+            configuration: self.configuration.clone(),
+            // Protocol 2 compares `size` with all that it has received, even in a duplicate of an early part.
+            size: if is_last { end } else { SNAPSHOT_MAX_V2.max(end + 1) } as u32,
+            offset: offset as u32,
+            part: part.to_vec(),
+        };
+        let (mut calls, mut offset) = (Vec::new(), self.offset);
+        for (number, part) in self.in_flight.iter().enumerate() {
+            if number >= sent {
+                calls.push(call(offset, part, is_all && number + 1 == self.in_flight.len()));
+            }
+            offset += part.len();
+        }
+        if is_due && calls.is_empty() {
+            calls.push(call(HEARTBEAT_OFFSET, &[], false));
+        }
+        calls
+    }
+
+    /// Handles an acknowledgement. Returns `false` if the follower has lost earlier parts.
+    pub fn on_received(&mut self, now: Instant, bytes: usize) -> bool {
+        // The last part stays until the follower reports the installation.
+        while (self.in_flight.len() > 1 || self.rest.peek().is_some())
+            && let Some(end) = self.in_flight.front().map(|part| self.offset + part.len()).filter(|&end| end <= bytes)
+        {
+            self.in_flight.pop_front();
+            (self.offset, self.setbacks) = (end, 0);
+            self.pace.advance(now);
+        }
+        self.setbacks += u32::from(bytes < self.offset);
+        self.setbacks < SETBACKS_MAX
+    }
+}
+
+impl fmt::Debug for Transfer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transfer").field("last", &self.last).field("offset", &self.offset).finish_non_exhaustive()
+    }
+}
+
+impl Raft {
+    pub(super) fn on_install_snapshot(
+        &mut self,
+        cx: &mut Cx<'_>,
+        snapshot: Snapshot,
+        size: u32,
+        offset: u32,
+        bytes: Vec<u8>,
+    ) -> Option<Conclusion> {
+        let Snapshot { group, last, from, round, .. } = snapshot;
+        if group == self.group && last.index <= self.commit {
+            self.answer(cx, from, group, Call::Appended { round, matched: true, upto: last.index });
+            return None;
+        }
+        let id = (group, self.term, last);
+        let before =
+            self.incoming.as_ref().filter(|incoming| incoming.id == id).map_or(0, |incoming| incoming.received);
+        if offset != before {
+            self.answer(cx, from, group, Call::Received { round, last, bytes: before });
+            return None;
+        }
+        let received = offset + bytes.len() as u32;
+        self.incoming = (received < size).then_some(Incoming { id, received });
+        if received < size {
+            self.answer(cx, from, group, Call::Received { round, last, bytes: received });
+        }
+        Some(Conclusion::Part { is_first: offset == 0, bytes, completes: (received == size).then_some(snapshot) })
+    }
+
+    /// Completes the installation, after the state machine has loaded the snapshot.
+    pub fn install(&mut self, cx: &mut Cx<'_>, snapshot: Snapshot) {
+        let Snapshot { group, last, configuration, from, round } = snapshot;
+        // §7: "if existing log entry has same index and term as snapshot's last included entry, retain log entries following it".
+        // They may have been counted.
+        if group == self.group && self.log.position(last.index) == Some(last) {
+            self.log.compact(last.index, 0);
+        } else {
+            self.log = Log::new(last, configuration);
+        }
+        self.invalidate_store(Index(0));
+        self.group = group;
+        self.remember(Memory { generation: group.number, ..Memory::default() });
+        (self.commit, self.applied) = (last.index, last.index);
+        self.answer(cx, from, group, Call::Appended { round, matched: true, upto: last.index });
+    }
+}

@@ -1,0 +1,420 @@
+//! The leader's handling of client requests, and the replies that they wait for.
+//!
+//! ```text
+//! request ──propose──▶ confirming ──a majority answers──▶ committing ──applied──▶ reply
+//! ```
+//! A later grant is pushed immediately, and repeated until the client acknowledges it. While slow disks stall the log, a confirmed
+//! request also gets a reply without its answers, which renews its session.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::cx::{Cx, Say};
+use super::leases::{Leading, Leases};
+use super::machine::{Effects, Machine};
+use super::mutants::Mutant;
+use super::ticker::Ticker;
+use super::upgrade::commands;
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::outbox::PACKETS_MAX;
+use bruit_base::sorted::{SortedMap, SortedSet};
+use bruit_base::time::Instant;
+use bruit_base::wire::agreement::{
+    Act, Command, Found, LIST_MAX, Lookup, News, Reply, Request, Session, Standing, Watch,
+};
+use bruit_base::wire::quorum::{Index, Term};
+
+/// The maximum number of clients that a leader tracks. Requests from further clients get no reply. Not derived.
+pub const CONTACTS_MAX: usize = 2048;
+
+/// The maximum number of requests waiting for a quorum. Beyond it the oldest is dropped, and its client retries. Not
+/// derived.
+pub const PENDING_MAX: usize = 2048;
+
+/// A reply takes no further watch update beyond this size. With the largest entry it still fits in an envelope.
+const PAGES_MAX: usize = 96 << 10;
+
+/// The same for the results of reads.
+const FOUND_MAX: usize = 64 << 10;
+
+/// The number of waiting claims whose blocker each reply updates. A few dozen names fit in a datagram.
+const BLOCKERS_MAX: usize = 32;
+
+/// Leaves room for Raft's own messages among the packets of one turn. Further clients find a new leader by retrying.
+const GREETINGS_MAX: usize = PACKETS_MAX * 3 / 4;
+
+#[derive(Debug)]
+pub struct Requests {
+    term: Term,
+    leases: Leases,
+    ticker: Ticker,
+    confirming: VecDeque<PendingRequest>,
+    committing: VecDeque<PendingRequest>,
+    /// The applied index, and since when later entries have been waiting for a majority.
+    progress: Option<(Index, Instant)>,
+    contacts: SortedMap<RunId, Contact>,
+    /// Scheduled notifications, by time and client.
+    again: SortedSet<(Instant, RunId)>,
+    /// The state machine's last number when watchers were last notified.
+    told: u64,
+}
+
+/// A request that waits for its reply.
+#[derive(Debug)]
+struct PendingRequest {
+    via: RunId,
+    request: Request,
+    /// The round in which a majority must confirm this leader.
+    round: u64,
+    /// The last entry that the request proposed.
+    index: Index,
+}
+
+#[derive(Debug)]
+struct Contact {
+    /// The voter that forwards the client's requests, or the client itself.
+    via: RunId,
+    heard: Instant,
+    session: Session,
+    /// Acts that are in the log but not yet applied.
+    proposed: SortedSet<u64>,
+    /// Grants that the client has not acknowledged.
+    granted: SortedSet<u64>,
+    /// The long polls that have had no changes yet.
+    feeds: Vec<(u64, Lookup)>,
+    watches: Vec<Watch>,
+    /// No watched key has changed up to this version.
+    unchanged: u64,
+    /// Watch updates are in flight to the client.
+    is_told: bool,
+    /// The client's entry in `again`.
+    notify_at: Option<Instant>,
+}
+
+impl Requests {
+    /// Greets the clients, which would otherwise wait for the backoff that they built up during the election.
+    pub fn new(cx: &mut Cx<'_>, leader: &Leading<'_>) -> Requests {
+        let sessions = leader.machine.sessions().filter(|_| !leader.rules.lack(Mutant::GreetsNobody));
+        cx.out.extend(sessions.take(GREETINGS_MAX).map(|session| (session.run, Say::Reply(blank(leader, session)))));
+        let now = cx.now;
+        Requests {
+            term: leader.raft.term(),
+            leases: Leases::new(now, leader),
+            ticker: Ticker::new(now, leader.machine),
+            confirming: VecDeque::new(),
+            committing: VecDeque::new(),
+            progress: None,
+            contacts: SortedMap::new(),
+            again: SortedSet::new(),
+            told: 0,
+        }
+    }
+
+    /// The numbers of tracked clients and of pending requests.
+    pub fn load(&self) -> (usize, usize) {
+        (self.contacts.len(), self.confirming.len() + self.committing.len())
+    }
+
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    pub fn on_request(&mut self, cx: &Cx<'_>, leader: &mut Leading<'_>, via: RunId, mut request: Request) {
+        let (machine, session) = (leader.machine, Session { run: request.client, ticket: request.session });
+        if !self.note(cx.now, machine, via, session, &request) {
+            return;
+        }
+        let before = leader.raft.last().index;
+        let mut is_taken = true;
+        if request.remembers > machine.last() && !leader.rules.lack(Mutant::Forgetful) {
+            is_taken &= leader.propose(&Command::Raise { above: request.remembers });
+        }
+        if machine.has(session) {
+            if !self.leases.renew(cx.now, leader, session) {
+                return;
+            }
+            is_taken = is_taken && self.propose_acts(leader, session, &mut request);
+        } else if let Some(name) = &request.open {
+            is_taken &= leader.propose(&Command::Open { session, name: name.clone() });
+        }
+        let last = leader.raft.last().index;
+        let index = if last > before || !self.contacts[&session.run].proposed.is_empty() { last } else { Index(0) };
+        // If the log is full, the client retries.
+        if (is_taken || machine.has(session) && self.is_stalled(cx))
+            && let Some(round) = leader.raft.confirm()
+        {
+            if self.load().1 == PENDING_MAX {
+                self.committing.pop_front().or_else(|| self.confirming.pop_front());
+            }
+            let round =
+                if leader.rules.lack(Mutant::ReadsUnconfirmed) && !request.lookups.is_empty() { 0 } else { round };
+            self.confirming.push_back(PendingRequest { via, request, round, index });
+        }
+    }
+
+    /// Proposes the request's new acts in order, and stops at the first that fails. Returns `false` if the log is full.
+    fn propose_acts(&mut self, leader: &mut Leading<'_>, session: Session, request: &mut Request) -> bool {
+        let proposed = &mut self.contacts.get_mut(&session.run).expect("it was just noted").proposed;
+        for (number, act) in core::mem::take(&mut request.acts) {
+            // The reply needs only the claims.
+            if matches!(act, Act::Claim { .. }) {
+                request.acts.push((number, act.clone()));
+            }
+            if leader.machine.answer((session.run, number)).is_some() || proposed.contains(&number) {
+                continue;
+            }
+            // The reply tells the client which commands the group accepts.
+            if !leader.accepts(act.version()) {
+                break;
+            }
+            if !leader.propose(&Command::Act { session, number, settled: request.settled, act }) {
+                return false;
+            }
+            proposed.insert(number);
+        }
+        let Some(claims) = request.claims.as_ref().filter(|_| !leader.rules.lack(Mutant::Hoarder)) else { return true };
+        !leader.machine.has_others(session.run, request.upto, claims)
+            || leader.propose(&Command::Keep { session, upto: request.upto, claims: claims.clone() })
+    }
+
+    fn is_stalled(&self, cx: &Cx<'_>) -> bool {
+        self.progress.is_some_and(|(_, since)| since + cx.timing.heartbeat / 2 <= cx.now)
+    }
+
+    /// Updates the client's state from its request. Returns `false` at the client limit.
+    fn note(&mut self, now: Instant, machine: &Machine, via: RunId, session: Session, request: &Request) -> bool {
+        if !self.contacts.contains_key(&session.run) {
+            let silent = |contact: &Contact| contact.heard + machine.lease() * 2 < now;
+            self.contacts.retain(|_, contact| !silent(contact));
+            if self.contacts.len() >= CONTACTS_MAX {
+                return false;
+            }
+        }
+        let contact = self.contacts.entry(session.run).or_insert_with(|| Contact {
+            via,
+            heard: now,
+            session,
+            proposed: SortedSet::new(),
+            granted: SortedSet::new(),
+            feeds: Vec::new(),
+            watches: Vec::new(),
+            unchanged: 0,
+            is_told: false,
+            notify_at: None,
+        });
+        if contact.session != session {
+            contact.proposed.clear();
+            contact.granted.clear();
+        }
+        (contact.via, contact.heard, contact.session) = (via, now, session);
+        contact.proposed.retain(|&number| number >= request.settled);
+        contact.proposed.retain(|&number| machine.answer((session.run, number)).is_none());
+        contact.granted.retain(|number| request.waiting.contains(number) || *number > request.upto);
+        contact.watches.clone_from(&request.watches);
+        contact.unchanged = 0;
+        // The reply to this request carries the watch updates.
+        contact.is_told = !request.watches.is_empty();
+        true
+    }
+
+    /// Handles the effects of applied commands.
+    pub fn on_effects(&mut self, now: Instant, leader: &mut Leading<'_>, effects: Effects) {
+        effects.sessions.into_iter().for_each(|run| self.leases.on_session(now, leader, run));
+        for (run, number) in effects.granted {
+            if let Some(contact) = self.contacts.get_mut(&run) {
+                contact.granted.insert(number);
+                self.schedule_notification(run, now);
+            }
+        }
+    }
+
+    /// Schedules a notification to the client.
+    fn schedule_notification(&mut self, run: RunId, at: Instant) {
+        let Some(contact) = self.contacts.get_mut(&run) else { return };
+        if let Some(old) = contact.notify_at.replace(at) {
+            self.again.remove(&(old, run));
+        }
+        self.again.insert((at, run));
+    }
+
+    /// Expires sessions, and sends the replies and notifications that are due.
+    pub fn act(&mut self, cx: &mut Cx<'_>, leader: &mut Leading<'_>, exited: &SortedSet<RunId>) {
+        self.leases.tick(cx, leader, exited);
+        self.ticker.tick(cx, leader);
+        self.answer(cx, leader);
+        self.notify(cx, leader);
+    }
+
+    /// Replies to the requests that a majority has confirmed. Both queues become ready in order.
+    fn answer(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>) {
+        let (confirmed, applied) = (leader.raft.confirmed(), leader.raft.applied());
+        let progress = self.progress.filter(|&(index, _)| index == applied).unwrap_or((applied, cx.now));
+        self.progress = (applied < leader.raft.last().index).then_some(progress);
+        while self.committing.front().is_some_and(|pending| pending.index <= applied) {
+            let pending = self.committing.pop_front().expect("there is a first");
+            self.reply(cx, leader, &pending);
+        }
+        while self.confirming.front().is_some_and(|pending| pending.round <= confirmed) {
+            let pending = self.confirming.pop_front().expect("there is a first");
+            let is_open = leader.machine.has(Session { run: pending.request.client, ticket: pending.request.session });
+            if pending.index <= applied || is_open && self.is_stalled(cx) {
+                self.reply(cx, leader, &pending);
+            }
+            if pending.index > applied {
+                self.committing.push_back(pending);
+            }
+        }
+    }
+
+    fn reply(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>, PendingRequest { via, request, .. }: &PendingRequest) {
+        let machine = leader.machine;
+        let run = request.client;
+        let session = Session { run, ticket: request.session };
+        let mut reply = blank(leader, session);
+        reply.stamp = request.stamp;
+        if reply.is_open {
+            reply.answers = machine.answers(run, request.settled).take(LIST_MAX).collect();
+            let standing = |&number: &u64| (number, machine.standing((run, number)));
+            let waiting = request.waiting.iter().map(standing).filter(|(_, s)| *s != Standing::Waits);
+            let lost = request.claims.iter().flatten().map(standing).filter(|(_, s)| *s == Standing::Over);
+            reply.blockers = blockers(machine, request);
+            reply.claims = waiting.chain(lost).take(LIST_MAX).collect();
+        }
+        let mut budget = PAGES_MAX;
+        reply.news = request.watches.iter().map(|watch| machine.news(watch, &mut budget)).collect();
+        let brings_news = reply.news.iter().any(|news| !news.entries.is_empty());
+        let mut unanswered = request.lookups.clone();
+        reply.found = look_up(leader, &mut unanswered);
+        if let Some(contact) = self.contacts.get_mut(&run) {
+            unanswered.retain(|(_, lookup)| lookup.is_feed());
+            (contact.is_told, contact.feeds) = (brings_news, unanswered);
+        }
+        if brings_news {
+            self.schedule_notification(run, cx.now + cx.timing.heartbeat);
+        }
+        cx.out.push((*via, Say::Reply(reply)));
+    }
+
+    /// Pushes grants and watch updates to clients.
+    fn notify(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>) {
+        let machine = leader.machine;
+        if self.told < machine.last() {
+            self.told = machine.last();
+            self.contacts.values_mut().for_each(|contact| contact.push_changes(cx, leader));
+            let watching = self.contacts.iter().filter(|(_, contact)| !contact.watches.is_empty() && !contact.is_told);
+            let watching: Vec<RunId> = watching.map(|(&run, _)| run).collect();
+            watching.into_iter().for_each(|run| self.schedule_notification(run, cx.now));
+        }
+        while let Some(&(at, run)) = self.again.first().filter(|(at, _)| *at <= cx.now) {
+            self.again.remove(&(at, run));
+            let Some(contact) = self.contacts.get_mut(&run) else { continue };
+            contact.notify_at = None;
+            if contact.heard + machine.lease() * 2 < cx.now {
+                self.contacts.remove(&run);
+                continue;
+            }
+            let mut reply = blank(leader, contact.session);
+            let granted = contact.granted.iter().map(|&number| (number, machine.standing((run, number))));
+            reply.claims = granted.take(LIST_MAX).collect();
+            let mut budget = PAGES_MAX;
+            for watch in &contact.watches {
+                if !machine.knows(watch) {
+                    reply.news.push(machine.news(watch, &mut budget));
+                    continue;
+                }
+                // Skip the entries that are known to be unchanged.
+                let news = machine
+                    .news(&Watch { version: watch.version.max(contact.unchanged), ..watch.clone() }, &mut budget);
+                if !news.entries.is_empty() {
+                    reply.news.push(News { from: watch.version, ..news });
+                }
+            }
+            contact.is_told = !reply.news.is_empty();
+            if reply.news.is_empty() {
+                contact.unchanged = machine.last();
+            }
+            if !reply.claims.is_empty() || contact.is_told {
+                cx.out.push((contact.via, Say::Reply(reply)));
+                self.schedule_notification(run, cx.now + cx.timing.heartbeat);
+            }
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.again
+            .first()
+            .map(|&(at, _)| at)
+            .into_iter()
+            .chain(self.leases.deadline())
+            .chain(self.ticker.deadline())
+            .min()
+    }
+}
+
+impl Contact {
+    /// Completes the long polls that have changes now. If the reply is lost, the client's next request polls again.
+    fn push_changes(&mut self, cx: &mut Cx<'_>, leader: &Leading<'_>) {
+        let polls = self.feeds.len();
+        let found = look_up(leader, &mut self.feeds);
+        if self.feeds.len() < polls {
+            cx.out.push((self.via, Say::Reply(Reply { found, ..blank(leader, self.session) })));
+        }
+    }
+}
+
+/// Answers as many reads as fit in a reply, and removes those that are complete.
+fn look_up(leader: &Leading<'_>, lookups: &mut Vec<(u64, Lookup)>) -> Vec<(u64, Found)> {
+    // Without settings there is no history.
+    let (mut results, mut budget) =
+        (Vec::with_capacity(lookups.len()), leader.machine.settings().map_or(0, |_| FOUND_MAX));
+    lookups.retain_mut(|(number, lookup)| {
+        let found = match leader.machine.look_up(lookup, &mut budget) {
+            Some(Found::Gap(upto)) if leader.rules.lack(Mutant::HidesGaps) => {
+                Found::Changes { commits: Vec::new(), upto }
+            }
+            Some(found) => found,
+            None => return true,
+        };
+        let waits = lookup.skip(&found);
+        results.push((*number, found));
+        waits
+    });
+    results
+}
+
+/// Who holds the keys of the request's new claims, and of its latest waiting ones.
+fn blockers(machine: &Machine, request: &Request) -> Vec<(u64, NodeName)> {
+    let new = request.acts.iter().filter_map(|(number, act)| match act {
+        Act::Claim { key, .. } => Some((*number, key)),
+        _ => None,
+    });
+    let waiting = request
+        .waiting
+        .iter()
+        .rev()
+        .take(BLOCKERS_MAX)
+        .filter_map(|&number| Some((number, machine.key_of((request.client, number))?)));
+    new.chain(waiting)
+        .filter_map(|(number, key)| Some((number, machine.blocker((request.client, number), key)?.clone())))
+        .collect()
+}
+
+fn blank(Leading { run, raft, machine, .. }: &Leading<'_>, session: Session) -> Reply {
+    Reply {
+        client: session.run,
+        leader: *run,
+        stamp: 0,
+        session: session.ticket,
+        is_open: machine.has(session),
+        ticket: machine.last(),
+        lease: machine.lease_of(session.run).as_millis() as u32,
+        generation: machine.generation(),
+        commands: commands(raft, machine),
+        answers: Vec::new(),
+        claims: Vec::new(),
+        news: Vec::new(),
+        blockers: Vec::new(),
+        found: Vec::new(),
+        has_ephemerals: machine.has_ephemerals(session.run),
+    }
+}

@@ -1,0 +1,505 @@
+//! One member's copy of a collection: it writes, applies what others write, and reads.
+//!
+//! Delta state replicated data types: Almeida, Shoker, Baquero (Journal of Parallel and Distributed Computing 111, 2018), with the
+//! observed removal of Shapiro et al. (2011). One rule serves all kinds. A write gets a dot, and names the dots of the values
+//! that it replaces. So what a replica has depends only on which writes it knows, in whatever order they came.
+//!
+//! | kind | a write replaces | shown |
+//! |---|---|---|
+//! | map | all values of the key that its writer sees | the value with the highest stamp |
+//! | set | the same; a removal replaces them by nothing | the element is in the set if any value is left |
+//! | counter | its writer's own part | the sum of all parts (with a window: `window`) |
+//! | text | all values of a few characters that its writer sees | what was typed and not deleted (`text`) |
+//!
+//! The writes of one writer travel as deltas, without holes. A delta waits until everything that it names is known. What was
+//! lost on the way is found by comparing replicas (`anti_entropy`).
+//!
+//! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+
+use super::anti_entropy::Repair;
+use super::apply::Waiting;
+use super::clock::{HybridClock, Stamp};
+use super::early::Early;
+use super::entries::{Entries, Entry, Owner, Sibling, Value, is_timed};
+use super::ephemeral::Ephemerals;
+use super::exchange::Ended;
+use super::journal;
+use super::knowledge::Knowledge;
+use super::messages::{self, CollectionId, Message, Raw, Stored};
+use super::mutants::Rules;
+use super::orphans::Orphans;
+use super::tenure::{Names, Tenure};
+use super::text::order::{Edit, Text};
+use super::ttl::Lifetimes;
+use super::window::ends_at;
+use super::write::{Superseded, Unsent};
+use super::writer_ids::Succession;
+use crate::replication::acks::Acks;
+use crate::replication::peers::{Copies, Peers};
+pub use crate::replication::peers::{Outgoing, ReplicaPeer};
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use bruit_base::blob::Blob;
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::rng::Rng;
+use bruit_base::sorted::{SortedMap, sort_by_key};
+use bruit_base::time::{Duration, Instant, Now, earliest};
+
+/// The memory of a key's further value besides its data, and of a past writer in the version vector with its name.
+const SIBLING_WEIGHT: usize = 64;
+const WRITER_WEIGHT: usize = 96;
+
+/// The CRDT type of a collection. The C API uses the same numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u32)]
+#[non_exhaustive]
+pub enum Kind {
+    Map = 1,
+    Set = 2,
+    Counter = 3,
+    Text = 6,
+}
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub id: CollectionId,
+    pub kind: Kind,
+    /// Identifies this opening. It is also its writer id, unless it inherits another.
+    pub writer: Writer,
+    pub name: NodeName,
+    /// Counters: how long an addition counts; zero: for ever. See `window`.
+    pub window: Duration,
+    /// The memory that the entries may take before writes are refused.
+    pub bytes_max: usize,
+    /// The same for the values of this opening; 0: only `bytes_max` counts.
+    pub own_bytes_max: usize,
+    /// How long broadcasts may be on their way before this replica asks for what it misses.
+    pub patience: Duration,
+    /// How soon after a change replicas compare, and how often without one.
+    pub compare_soon: Duration,
+    pub compare_every: Duration,
+    /// How many bytes of entries a page has, about.
+    pub page: usize,
+    /// How many entries replicas compare at once, at least.
+    pub range: usize,
+}
+
+/// The output of one call.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub outgoing: Vec<Outgoing>,
+    /// Keys whose value may have changed, each at least once. Own writes are not among them.
+    pub changed: Vec<Blob>,
+    /// How a text has changed, in this order. Own edits are not among them.
+    pub edits: Vec<Edit>,
+    /// Waits that have ended: enough replicas have the write.
+    pub confirmed: Vec<u64>,
+    /// What replicas have taken over from each other.
+    pub exchanged: Vec<Ended>,
+}
+
+/// Counters for metrics and tests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub deltas_in: u64,
+    pub deltas_known: u64,
+    pub deltas_waited: u64,
+    pub deltas_dropped: u64,
+    pub malformed: u64,
+    pub unknown: u64,
+    pub compared: u64,
+    pub pages: u64,
+    pub pages_late: u64,
+    pub diverged: u64,
+    /// Changes of entries that came by comparing.
+    pub taken_over: u64,
+}
+
+/// What is read: one value, or a counter's sum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    pub key: Blob,
+    pub value: Value,
+    /// Of this value. A later write has a higher stamp.
+    pub stamp: Stamp,
+    pub dot: Dot,
+}
+
+#[derive(Debug)]
+pub struct Replica {
+    pub(super) settings: Settings,
+    pub(super) rng: Rng,
+    pub(super) entries: Entries,
+    /// Empty for other kinds.
+    pub(super) text: Text,
+    pub(super) known: Knowledge,
+    pub(super) orphans: Orphans,
+    pub clock: HybridClock,
+    pub(super) tenure: Tenure,
+    pub(super) succession: Succession,
+    /// The keys at which a counter has both own and inherited parts.
+    pub(super) unfolded: BTreeSet<Blob>,
+    pub(super) early: Early,
+    pub(super) ephemerals: Ephemerals,
+    /// The replica itself has made or released writes, which no caller will send.
+    pub(super) is_send_due: bool,
+    /// The number of the next own write.
+    pub(super) next: u64,
+    /// Own writes before this one are in a delta, which may have left. Those from it on may still change.
+    pub(super) sealed: u64,
+    /// Own writes before this one may survive a crash without having been sent.
+    pub(super) stored: u64,
+    pub(super) superseded: BTreeMap<u64, Superseded>,
+    /// Own writes from this one on were not sent yet.
+    pub(super) first_unsent: u64,
+    pub(super) unsent: VecDeque<Unsent>,
+    /// When writes that left nothing are looked for among them.
+    pub(super) tidy_at: usize,
+    /// Deltas by the dot that they wait for.
+    pub(super) waiting: SortedMap<(Dot, u64), Waiting>,
+    pub(super) waiting_bytes: usize,
+    /// When values expire, or are looked at again because their writer should have deleted them.
+    pub(super) lifetimes: Lifetimes,
+    pub(super) stall: Duration,
+    pub(super) names: Names,
+    pub peers: Peers,
+    pub(super) repair: Repair,
+    pub(super) counts: Counts,
+    pub(super) attachment: Vec<u8>,
+    pub journal_rules: journal::Rules,
+    pub rules: Rules,
+}
+
+impl Replica {
+    pub fn new(settings: Settings, seed: u64) -> Replica {
+        let (tenure, mut names) = (Tenure::first(settings.writer), Names::default());
+        names.learn(tenure, &settings.name);
+        let mut peers = Peers::new(settings.id, settings.writer, settings.patience);
+        peers.acks.await_origin();
+        Replica {
+            rng: Rng::new(seed),
+            entries: Entries::of(tenure),
+            text: Text::default(),
+            known: Knowledge::default(),
+            orphans: Orphans::default(),
+            clock: HybridClock::default(),
+            tenure,
+            succession: Succession::new(&settings),
+            unfolded: BTreeSet::new(),
+            early: Early::default(),
+            ephemerals: Ephemerals::default(),
+            is_send_due: false,
+            next: 1,
+            sealed: 1,
+            stored: 1,
+            superseded: BTreeMap::new(),
+            first_unsent: 1,
+            unsent: VecDeque::new(),
+            tidy_at: 1024,
+            waiting: SortedMap::new(),
+            waiting_bytes: 0,
+            lifetimes: Lifetimes::new(),
+            stall: Duration::ZERO,
+            names,
+            peers,
+            repair: Repair::new(&settings),
+            counts: Counts::default(),
+            attachment: Vec::new(),
+            journal_rules: Default::default(),
+            rules: Rules::default(),
+            settings,
+        }
+    }
+
+    // --- reading ---
+
+    pub fn get(&self, now: Instant, key: &[u8]) -> Option<Item> {
+        self.item(now, self.entries.get(key)?)
+    }
+
+    /// All that begins with a prefix, in the order of the keys.
+    pub fn list<'a>(&'a self, now: Instant, prefix: &'a [u8]) -> impl Iterator<Item = Item> + 'a {
+        self.entries.with_prefix(prefix).filter_map(move |entry| self.item(now, entry))
+    }
+
+    /// All values that were written to a key at the same time and replaced by none, the newest first.
+    pub fn siblings(&self, now: Instant, key: &[u8]) -> Vec<Item> {
+        let Some(entry) = self.entries.get(key) else { return Vec::new() };
+        let live = entry.siblings().filter(|sibling| sibling.is_shown(now));
+        let mut items: Vec<Item> = live.map(|sibling| item(entry, sibling, sibling.value.clone())).collect();
+        sort_by_key(&mut items, |item| core::cmp::Reverse((item.stamp, item.dot)));
+        items
+    }
+
+    fn item(&self, now: Instant, entry: &Entry) -> Option<Item> {
+        let newest = entry.newest(now)?;
+        let value = match self.settings.kind {
+            Kind::Counter if self.settings.window.is_zero() => Value::Number(entry.number()),
+            Kind::Counter => Value::Number(entry.number_at(now)),
+            Kind::Map | Kind::Set | Kind::Text => newest.value.clone(),
+        };
+        Some(item(entry, newest, value))
+    }
+
+    /// How many keys there are, those included that have just expired.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The memory that the entries and past writers take, about.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        let past_writers = self.known.common().len().saturating_sub(self.peers.acks.replicas.peers().len() + 1);
+        self.entries.bytes()
+            + self.entries.proofs.bytes()
+            + (self.entries.values() - self.len()) * SIBLING_WEIGHT
+            + past_writers * WRITER_WEIGHT
+    }
+
+    /// All that is there, with what was written at the same time.
+    pub fn entries(&self) -> &Entries {
+        &self.entries
+    }
+
+    /// Which writes are known here.
+    pub fn known(&self) -> &Knowledge {
+        &self.known
+    }
+
+    /// The name of the member that made a write.
+    #[inline]
+    pub fn name(&self, dot: Dot) -> Option<&NodeName> {
+        self.names.get(Tenure::of(dot))
+    }
+
+    /// Provisional until the first write has left.
+    pub fn tenure(&self) -> Tenure {
+        self.tenure
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub fn writer(&self) -> Writer {
+        self.settings.writer
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// An opaque record that is saved and loaded with the entries, and never replicated. Empty if there is none.
+    pub fn attachment(&self) -> &[u8] {
+        &self.attachment
+    }
+
+    /// Replaces the attachment. It may have up to 4 MiB.
+    pub fn set_attachment(&mut self, attachment: Vec<u8>) {
+        self.attachment = attachment;
+    }
+
+    // --- incoming messages ---
+
+    /// A message from another replica, by broadcast or directly. Send what is unsent before: others learn of a write by its delta
+    /// first, so a replica with unsent writes answers no comparison.
+    pub fn receive(&mut self, now: Now, from: (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
+        let (run, name) = from;
+        self.write_text();
+        self.peers.acks.replicas.on_message();
+        match Message::read(bytes) {
+            Err(_) => self.counts.malformed += 1,
+            Ok(None) => self.counts.unknown += 1,
+            Ok(Some(Message::Delta(delta))) if !self.accepts_delta(from, &delta) => {}
+            Ok(Some(Message::Delta(delta))) => self.on_delta(now, name, bytes, &delta, out),
+            Ok(Some(Message::Compare(compare))) => self.on_compare(now, run, &compare, out),
+            Ok(Some(Message::Pull(pull))) => self.on_pull(now, run, bytes, &pull, out),
+            Ok(Some(Message::Fragment(fragment))) => self.on_fragment(now, (run, name), fragment, out),
+            Ok(Some(Message::Tombstones(keys))) => {
+                keys.iter().for_each(|(key, dots)| self.on_tombstones(now, key, dots, out))
+            }
+            Ok(Some(Message::Succession(notice))) => self.on_notice(run, notice, out),
+            Ok(Some(Message::Page(page))) => self.on_page(now, (run, name), &page, out),
+            Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {
+                match self.peers.acks.receive(now, run, message.for_acks(), self.known.common(), &mut out.outgoing) {
+                    Ok(heard) => self.follow_acks(now, Some(run), heard, out),
+                    Err(_) => self.counts.malformed += 1,
+                }
+            }
+        }
+        self.end_step(now, messages::is_delta(bytes).then_some(name), out);
+    }
+
+    /// Draws the consequences of any input. `author`: the member whose delta it was.
+    pub(super) fn end_step(&mut self, now: Now, author: Option<&NodeName>, out: &mut Outcome) {
+        self.admit_ephemerals(now.mono, author);
+        self.replay_tail(now, out);
+        self.restore_ephemerals(now, out);
+        self.apply_intents(now, out);
+        if self.settings.kind == Kind::Text {
+            self.edit_text(out);
+        }
+        self.advance_succession(now, out);
+        self.begin_folding_if_synced(now);
+        self.pull_after_claim(now, out);
+        self.names.prune(&self.entries, self.tenure);
+        self.save_replica_set();
+    }
+
+    // --- time and members ---
+
+    /// The other members that have the collection open, in the order of their names. The first call says that the members are
+    /// known: only then can this replica tell whether it is alone.
+    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
+        let had_live = self.peers.live().next().is_some();
+        out.confirmed.extend(self.peers.set_peers(now, peers));
+        self.review_owners(now, out);
+        if !had_live || self.peers.live().next().is_none() {
+            self.meet_others(now, out);
+        } else if self.peers.unasked_source().is_some() {
+            self.repair.expect_news(now.mono);
+        }
+        self.end_step(now, None, out);
+    }
+
+    /// Waits until that many others have the own writes up to `seq`. Its number is in [`Outcome::confirmed`] then. `None`: they
+    /// have them already.
+    pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, out: &mut Outcome) -> Option<u64> {
+        self.peers.acks.wait(now, seq, copies, &mut out.outgoing)
+    }
+
+    pub fn stop_waiting(&mut self, id: u64) {
+        self.peers.acks.stop_waiting(id);
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        let expires = self.lifetimes.first_key_value().map(|(&(at, _), _)| at).filter(|&at| is_timed(at));
+        let own = earliest([self.succession.deadline(), self.ephemerals.deadline(), self.intents_deadline()]);
+        earliest([expires, own, self.repair.deadline(), self.peers.deadline()])
+    }
+
+    /// Whether the driver must send the unsent writes and call [`Replica::tick`] now.
+    pub fn is_due(&self) -> bool {
+        self.is_send_due || self.must_begin_hold() || self.repair.has_deferred_pulls() && !self.has_unsent()
+    }
+
+    pub fn tick(&mut self, now: Now, out: &mut Outcome) {
+        self.is_send_due = false;
+        self.expire(now, out);
+        if self.ephemerals.deadline().is_some_and(|at| at <= now.mono) {
+            self.review_owners(now, out);
+        }
+        self.repair_tick(now, out);
+        self.exchange_tick(now, out);
+        let heard = self.peers.acks.tick(now, &mut out.outgoing);
+        self.follow_acks(now, None, heard, out);
+        self.end_step(now, None, out);
+    }
+
+    // --- the replica set ---
+
+    pub fn acks(&self) -> &Acks {
+        &self.peers.acks
+    }
+
+    pub fn acks_mut(&mut self) -> &mut Acks {
+        &mut self.peers.acks
+    }
+
+    /// Call it after loading, to restore the stored replica set. False: that record is unreadable.
+    pub fn resume_replica_set(&mut self) -> bool {
+        let (stored, has_data) = (self.attachment().to_vec(), !self.known.common().is_empty());
+        self.peers.acks.inherit(self.known.common());
+        self.peers.resume(&stored, has_data, &self.settings.name)
+    }
+
+    /// See [`Acks::on_set_stored`].
+    pub fn on_set_stored(&mut self, growth: u64, out: &mut Outcome) {
+        out.confirmed.extend(self.peers.acks.on_set_stored(growth, self.known.common(), &mut out.outgoing));
+    }
+
+    /// See [`Acks::on_synced`].
+    pub fn on_synced(&mut self, synced: VersionVector, out: &mut Outcome) {
+        out.confirmed.extend(self.peers.acks.on_synced(synced, self.known.common(), &mut out.outgoing));
+    }
+
+    /// The names under which earlier openings and other members have written, as far as they are known.
+    pub fn writer_names(&self) -> impl Iterator<Item = &NodeName> {
+        self.names.iter().filter(|(tenure, _)| *tenure != self.tenure).map(|(_, name)| name)
+    }
+
+    /// See [`Acks::forget`]. Returns whether the member was in the replica set.
+    pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
+        let confirmed = self.peers.acks.forget(now, name, &mut out.outgoing);
+        self.save_replica_set();
+        confirmed.map(|confirmed| out.confirmed.extend(confirmed)).is_some()
+    }
+
+    /// See [`Acks::hand_over`].
+    pub fn hand_over(&mut self, now: Now, until: Instant, out: &mut Outcome) {
+        self.withdraw_ephemerals(now);
+        let own = self.last_write();
+        self.peers.acks.hand_over(now, until, own, self.known.common());
+        self.end_step(now, None, out);
+    }
+
+    pub fn save_replica_set(&mut self) {
+        if let Some(record) = self.peers.take_unsaved() {
+            self.set_attachment(record);
+        }
+    }
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Map => "map",
+            Kind::Set => "set",
+            Kind::Counter => "counter",
+            Kind::Text => "text",
+        }
+    }
+
+    /// Whether a collection of this kind has such values.
+    pub(super) fn takes(self, stored: &Stored<'_>) -> bool {
+        match self {
+            Kind::Map => matches!(stored.value, Raw::Bytes(_)),
+            Kind::Set => matches!(stored.value, Raw::Number(_)),
+            Kind::Counter => matches!(stored.value, Raw::Number(_)) && stored.owner.is_none(),
+            Kind::Text => matches!(stored.value, Raw::Bytes(_)) && stored.left.is_none() && stored.owner.is_none(),
+        }
+    }
+}
+
+fn item(entry: &Entry, sibling: &Sibling, value: Value) -> Item {
+    Item { key: entry.key.clone(), value, stamp: sibling.stamp, dot: sibling.dot }
+}
+
+/// A value as it travels.
+pub(super) fn stored(sibling: &Sibling, now: Instant) -> Stored<'_> {
+    let value = match &sibling.value {
+        Value::Bytes(bytes) => Raw::Bytes(bytes),
+        Value::Number(number) => Raw::Number(*number),
+    };
+    Stored { stamp: sibling.stamp, left: sibling.ttl(now), value, owner: sibling.owner() }
+}
+
+/// A value that another replica sent. `window` is that of the collection.
+pub(super) fn sibling(dot: Dot, stored: &Stored<'_>, window: Duration, now: Instant) -> Sibling {
+    let value = match stored.value {
+        Raw::Bytes(bytes) => Value::Bytes(Blob::new(bytes)),
+        Raw::Number(number) => Value::Number(number),
+    };
+    Sibling {
+        dot,
+        stamp: stored.stamp,
+        until: stored.owner.map_or_else(|| ends_at(stored.left, window, now), Owner::lifetime),
+        value,
+    }
+}

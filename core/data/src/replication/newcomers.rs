@@ -1,0 +1,66 @@
+//! Whom a member asks that has just opened a collection or a log, if others have just opened it too.
+//!
+//! A *newcomer* is complete when it has fetched everything from a complete member. Another newcomer may have nothing yet, and says so
+//! in its pages. Then the next member is asked. If all are newcomers, one of them becomes complete by asking all.
+//!
+//! A thousand newcomers must not ask each other all at once. So each asks a few, and only the one with the lowest name goes on
+//! without a pause. After each pause the others ask that one and a further member by turns.
+
+use alloc::vec::Vec;
+
+use super::peers::Peers;
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::rng::Rng;
+use bruit_base::sorted::SortedSet;
+
+/// How many newcomers each one asks without a pause. Chosen: the workers of a web server start together, and are rarely more.
+const AT_ONCE: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct Newcomers {
+    /// The members that were newcomers when this one fetched everything from them.
+    asked: SortedSet<RunId>,
+    pauses: u64,
+}
+
+/// What a newcomer does after it has fetched everything from another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    Complete,
+    Ask(RunId),
+    Pause,
+}
+
+impl Next {
+    /// Asks that replica instead of completing.
+    pub fn or_ask(self, source: Option<RunId>) -> Next {
+        source.filter(|_| self == Next::Complete).map_or(self, Next::Ask)
+    }
+}
+
+impl Newcomers {
+    /// This member has all that the newcomer `from` had. `me`: this member's name.
+    pub fn after(&mut self, from: RunId, peers: &Peers, me: &NodeName, rng: &mut Rng) -> Next {
+        self.asked.insert(from);
+        let is_lowest = peers.live().next().is_none_or(|lowest| *me < lowest.name);
+        match self.draw(peers, rng) {
+            None => Next::Complete,
+            Some(next) if is_lowest || self.asked.len() < AT_ONCE => Next::Ask(next),
+            Some(_) => Next::Pause,
+        }
+    }
+
+    /// Whom to ask after a pause or a silence. `None`: any member.
+    pub fn after_pause(&mut self, peers: &Peers, rng: &mut Rng) -> Option<RunId> {
+        if self.asked.is_empty() {
+            return None;
+        }
+        self.pauses += 1;
+        if self.pauses % 2 == 1 { peers.live().next().map(|lowest| lowest.run) } else { self.draw(peers, rng) }
+    }
+
+    fn draw(&self, peers: &Peers, rng: &mut Rng) -> Option<RunId> {
+        let unasked: Vec<RunId> = peers.live().map(|peer| peer.run).filter(|run| !self.asked.contains(run)).collect();
+        unasked.get(rng.index(unasked.len())).copied()
+    }
+}

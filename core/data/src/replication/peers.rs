@@ -1,0 +1,260 @@
+//! The other members that have a collection or a log open: which of them to compare with, and what they have acknowledged.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::acks::Acks;
+use super::catch_up::CatchUp;
+use super::enrollment::Mutant;
+use super::follow_ups::FollowUps;
+use super::messages::CollectionId;
+use super::notary::Notary;
+use super::partners::{Choice, Partners};
+use super::version_vector::{VersionVector, Writer};
+use crate::replication::exchange::{Broken, Ended, Exchanges};
+use bruit_base::id::{NodeName, RunId};
+pub use bruit_base::outbox::Outgoing;
+use bruit_base::rng::Rng;
+use bruit_base::time::{Duration, Instant, Now};
+
+/// Another member that has the collection or the log open, or had it open when it was declared dead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaPeer {
+    pub name: NodeName,
+    pub run: RunId,
+    pub writer: Writer,
+    pub is_live: bool,
+}
+
+/// How many other members must acknowledge a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Copies {
+    Others(usize),
+    /// Enough to form a majority of the replica set together with this member. A member that is down stays in the set
+    /// until it leaves or is forgotten. A node that has not learned the set confirms nothing.
+    Majority,
+    All,
+}
+
+/// What a wait asks of the replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Demand {
+    pub copies: Copies,
+    /// Only fsynced copies count, and this member's own must be one if it has a journal.
+    pub is_durable: bool,
+}
+
+impl From<Copies> for Demand {
+    fn from(copies: Copies) -> Demand {
+        Demand { copies, is_durable: false }
+    }
+}
+
+#[derive(Debug)]
+pub struct Peers {
+    pub acks: Acks,
+    pub notary: Option<Box<Notary>>,
+    /// When a question is repeated.
+    patience: Duration,
+    partners: Partners,
+    exchanges: Exchanges,
+    /// The last source that has asked to be fetched from.
+    urgent_source: Option<RunId>,
+    /// The replica to fetch from first. A parked copy starts with the one that has asked, because the others may have crashed.
+    pub first_source: Option<RunId>,
+    pub catch_up: CatchUp,
+    pub follow_ups: FollowUps,
+}
+
+impl Peers {
+    pub fn new(id: CollectionId, writer: Writer, patience: Duration) -> Peers {
+        let acks = Acks::new(id, writer, patience);
+        Peers {
+            acks,
+            notary: None,
+            patience,
+            partners: Partners::default(),
+            exchanges: Exchanges::default(),
+            urgent_source: None,
+            first_source: None,
+            catch_up: CatchUp::default(),
+            follow_ups: FollowUps::default(),
+        }
+    }
+
+    /// How this member chooses the one that it compares with. `me`: its own name.
+    pub fn choose_by(&mut self, choice: Choice, me: NodeName) {
+        self.partners = Partners::new(choice, me);
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        bruit_base::time::earliest([self.acks.deadline(), self.exchanges.deadline(), self.catch_up.deadline()])
+    }
+
+    pub fn live(&self) -> impl Iterator<Item = &ReplicaPeer> {
+        self.acks.replicas.live()
+    }
+
+    pub fn is_live(&self, run: RunId) -> bool {
+        self.live().any(|peer| peer.run == run)
+    }
+
+    /// Whether these are all other members of the replica set, including those that are down.
+    pub fn are_all(&self, runs: &[RunId]) -> bool {
+        let replicas = &self.acks.replicas;
+        replicas.has_peers() && replicas.missing().is_empty() && replicas.live().all(|peer| runs.contains(&peer.run))
+    }
+
+    /// Whether no other replica is live, and none may be hiding behind a seed that does not answer.
+    pub fn is_surely_alone(&self) -> bool {
+        let replicas = &self.acks.replicas;
+        // A node that leaves passes on its member table before its seeds have had time to answer.
+        let is_early = self.acks.is_leaving() && replicas.census().is_some_and(|census| census.seeds.is_calling);
+        self.live().next().is_none() && (replicas.is_resumed() || !replicas.is_cut_off() && !is_early)
+    }
+
+    /// See [`CatchUp::may_complete`].
+    pub fn may_complete(&mut self, known: &VersionVector) -> bool {
+        self.catch_up.may_complete(&self.acks.replicas, known)
+    }
+
+    pub fn end_catch_up(&mut self) {
+        self.catch_up.end(&mut self.acks.replicas);
+    }
+
+    /// A live replica to fetch from, because this copy has not reached the earlier replicas.
+    pub fn unasked_source(&self) -> Option<RunId> {
+        self.catch_up.unasked_source(&self.acks.replicas)
+    }
+
+    /// See [`CatchUp::to_send`].
+    pub fn backlog(&self, known: &VersionVector) -> Vec<u8> {
+        if self.acks.replicas.rules.lack(Mutant::SendsNoBacklog) { Vec::new() } else { self.catch_up.to_send(known) }
+    }
+
+    /// Starts from what [`Peers::take_unsaved`] returned in an earlier opening. False: that record is unreadable.
+    pub fn resume(&mut self, stored: &[u8], has_data: bool, me: &NodeName) -> bool {
+        let rest = self.acks.replicas.resume(stored, has_data, me).ok();
+        let backlog = rest.filter(|_| !self.acks.replicas.rules.lack(Mutant::ForgetsBacklog));
+        self.catch_up.resume(backlog.unwrap_or_default(), self.acks.replicas.is_resumed());
+        rest.is_some()
+    }
+
+    /// The record of the replica set and the backlog, if either has changed since the last call.
+    pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+        let replicas = &mut self.acks.replicas;
+        let record = replicas.take_unsaved().or_else(|| self.catch_up.is_unsaved().then(|| replicas.record()))?;
+        Some(self.catch_up.store(record))
+    }
+
+    /// One that can be asked, and that is none of `others`.
+    pub fn draw(&mut self, rng: &mut Rng, others: &[RunId]) -> Option<RunId> {
+        let free = self.acks.replicas.live().filter(|peer| !others.contains(&peer.run));
+        let first = self.first_source.take_if(|run| free.clone().any(|peer| peer.run == *run));
+        first.or_else(|| self.partners.choose(rng, free))
+    }
+
+    /// Whether to start fetching from a replica that cannot wait. `current`: the source of the running fetch, and whether its page
+    /// is overdue. Two such replicas do not displace each other, or on a slow link neither would finish.
+    pub fn accept_urgent(&mut self, asker: RunId, current: Option<(RunId, bool)>) -> bool {
+        let replicas = &self.acks.replicas;
+        let starts = current.is_none_or(|(source, is_overdue)| {
+            let is_stalled = !self.is_live(source) || is_overdue && self.urgent_source != Some(source);
+            source != asker && is_stalled && !replicas.rules.lack(Mutant::AwaitsStalledSource)
+        });
+        if starts || current.is_some_and(|(source, _)| source == asker) {
+            self.urgent_source = Some(asker);
+        }
+        starts
+    }
+
+    /// The partner of a comparison that is due, and the pause before the next. `is_blocked`: writes wait for their dependencies.
+    pub fn plan_comparison(&mut self, rng: &mut Rng, every: Duration, is_blocked: bool) -> Option<(RunId, Duration)> {
+        self.catch_up.review_unreached(&self.acks.replicas);
+        let live = self.acks.replicas.live();
+        let draw =
+            |others: &[RunId]| self.partners.choose(rng, live.clone().filter(|peer| !others.contains(&peer.run)));
+        let partner = self.follow_ups.next(is_blocked, live.clone(), draw)?;
+        // Not all replicas at the same time.
+        let pause = every * 3 / 4 + Duration::from_nanos(rng.below(bruit_base::time::nanos(every) / 2));
+        let is_urgent = self.follow_ups.are_due() && !self.acks.replicas.rules.lack(Mutant::NeverFollowsUp);
+        Some((partner, if is_urgent { pause.min(self.patience * 4) } else { pause }))
+    }
+
+    /// The members in the order of their names. The first call says that they are known. Returns the waits that are over.
+    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
+        self.partners.retain(&peers);
+        let confirmed = self.acks.set_peers(now, peers);
+        self.catch_up.review_unreached(&self.acks.replicas);
+        confirmed
+    }
+
+    // --- exchanges ---
+
+    /// Begins to compare with a member; `None`: with one that is chosen. `known`: what this member has. Returns the number of the
+    /// exchange, which is in its [`Ended`]; `None`: there are too many already.
+    pub fn begin_exchange(&mut self, now: Now, with: Option<NodeName>, known: &VersionVector) -> Option<u64> {
+        self.exchanges.begin(now.mono, with, known.clone(), self.patience)
+    }
+
+    pub fn stop_exchange(&mut self, id: u64) {
+        self.exchanges.stop(id);
+    }
+
+    /// Whether a caller waits for an exchange with that member which had begun by then.
+    pub fn is_exchanging_with(&self, run: RunId, by: Instant) -> bool {
+        self.exchanges.is_with(run, by)
+    }
+
+    /// What a member had before the exchange with it; `None`: there is none.
+    pub fn known_by(&self, run: RunId) -> Option<&VersionVector> {
+        self.exchanges.known_by(run)
+    }
+
+    /// The next member that has to be asked for what it has.
+    pub fn next_exchange(&mut self, now: Now, rng: &mut Rng, ended: &mut Vec<Ended>) -> Option<RunId> {
+        let Peers { acks, partners, exchanges, .. } = self;
+        let peers = acks.replicas.peers();
+        exchanges.find(now.mono, peers, || partners.choose(rng, peers.iter().filter(|peer| peer.is_live)));
+        exchanges.end_broken(now.mono, peers, ended);
+        exchanges.next(now.mono, self.patience * 4)
+    }
+
+    /// So many events or entries have come from a member and were new.
+    pub fn has_received(&mut self, now: Now, from: RunId, count: u64) {
+        self.partners.has_answered(from);
+        self.exchanges.received(now.mono, from, count, self.patience * 4);
+    }
+
+    /// A page with so many events or entries went to a member.
+    pub fn has_served(&mut self, now: Now, to: RunId, count: u64, is_last: bool, ended: &mut Vec<Ended>) {
+        if let Some(peer) = self.acks.replicas.peers().iter().find(|peer| peer.run == to) {
+            self.exchanges.served(now.mono, peer, (count, is_last), self.patience, ended);
+        }
+    }
+
+    /// This member has everything that another one has, and got `count` events or entries since `began`. `theirs`: what the other one
+    /// knows. Returns whether it lacks something that an exchange is to bring it.
+    pub fn has_fetched(
+        &mut self,
+        now: Now,
+        from: RunId,
+        (began, count): (Instant, u64),
+        theirs: &VersionVector,
+        ended: &mut Vec<Ended>,
+    ) -> bool {
+        let peer = self.acks.replicas.peers().iter().find(|peer| peer.run == from);
+        ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, count), None)));
+        self.exchanges.compared(now.mono, (from, began), theirs, ended)
+    }
+
+    /// A member does not answer.
+    pub fn is_silent(&mut self, now: Now, from: RunId, (began, count): (Instant, u64), ended: &mut Vec<Ended>) {
+        self.partners.was_silent(from);
+        let peer = self.acks.replicas.peers().iter().find(|peer| peer.run == from);
+        peer.iter().for_each(|peer| self.catch_up.on_silence(&peer.name));
+        let broken = Some(if self.is_live(from) { Broken::Silent } else { Broken::Gone });
+        ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, count), broken)));
+        self.exchanges.give_up(now.mono, from, broken, ended);
+    }
+}

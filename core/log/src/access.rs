@@ -1,0 +1,192 @@
+//! Which members may read and write which topics of a log.
+//!
+//! A member that may not read an event gets everything but its data: a [`Record::Withheld`]. So it knows that the event was there, has
+//! all events in causal order, and misses nothing that it would have to fetch. Events that not all members may read are sent to each
+//! member directly, and not along the broadcast tree, where members without the log would pass them on.
+//!
+//! All members need the same rules, because each decides by its own: what it sends to another, what it takes from others, and
+//! whether a withheld event is one that it should have got. A member with other rules, or of a version that has none, may have left out
+//! events without a trace. So it is asked only if no member with the same rules can be.
+
+use alloc::borrow::{Cow, ToOwned};
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use super::record::{Event, Record};
+use super::total_order::CUT_TOPIC;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
+use bruit_base::message::is_topic;
+use bruit_base::rng::mix;
+use bruit_base::wire::cursor::Writer as Bytes;
+use bruit_data::replication::audience::Audience;
+
+/// How many rules a log may have.
+const RULES_MAX: usize = 1024;
+
+/// The per-topic access rules of a log. All members can read and write a topic that no rule matches.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Access {
+    /// Sorted by descending topic length, so the first match wins.
+    rules: Vec<Rule>,
+    fingerprint: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Rule {
+    /// It is for all topics that begin with this.
+    topic: String,
+    readers: Audience,
+    writers: Audience,
+}
+
+impl Access {
+    /// Sets the readers and writers of the topics that start with `topic`, replacing any rule for the same `topic`.
+    /// Each list holds comma-separated member names. A trailing `*` matches any suffix, so `*` matches all members; an
+    /// empty list matches none. If several rules match a topic, the longest prefix wins.
+    ///
+    /// Returns `E_INVALID` for an invalid topic or name, and `E_LIMIT` beyond 1,024 rules. The table is unchanged after
+    /// an error.
+    pub fn limit(&mut self, topic: &str, readers: &str, writers: &str) -> Result<()> {
+        if !is_topic(topic) {
+            let text =
+                format!("topic {topic:?}: expected at most 64 bytes without control characters; no rule was added");
+            return Err(Error::new(Code::Invalid, text));
+        }
+        let (readers, writers) = (Audience::parse("readers", readers)?, Audience::parse("writers", writers)?);
+        let rest: Vec<Rule> = self.rules.iter().filter(|rule| rule.topic != topic).cloned().collect();
+        if rest.len() == RULES_MAX {
+            return Err(Error::new(Code::Limit, format!("a log has at most {RULES_MAX} rules; no rule was added")));
+        }
+        self.rules = rest;
+        let place = |topic: &str| (Reverse(topic.len()), topic.to_owned());
+        let at = self.rules.partition_point(|rule| place(&rule.topic) < place(topic));
+        self.rules.insert(at, Rule { topic: topic.into(), readers, writers });
+        self.fingerprint = self.computed();
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// A hash that is equal on members with the same rules. Never 0, which means no rules.
+    pub fn fingerprint(&self) -> u64 {
+        self.fingerprint
+    }
+
+    fn computed(&self) -> u64 {
+        let mut hash = 1;
+        let mut add = |text: &str| hash = text.bytes().chain([0]).fold(hash, |hash, byte| mix(hash ^ u64::from(byte)));
+        for Rule { topic, readers, writers } in &self.rules {
+            add(topic);
+            for names in [readers, writers] {
+                names.names().iter().for_each(|name| add(name));
+                add("");
+            }
+        }
+        hash.max(1)
+    }
+
+    fn rule(&self, topic: &str) -> Option<&Rule> {
+        // All members need the events that describe the common order.
+        self.rules.iter().find(|rule| topic.starts_with(&rule.topic)).filter(|_| topic != CUT_TOPIC)
+    }
+
+    pub fn may_read(&self, member: &str, topic: &str) -> bool {
+        self.rule(topic).is_none_or(|rule| rule.readers.has(member))
+    }
+
+    /// One topic for each rule that applies to some topics with this prefix.
+    #[doc(hidden)]
+    pub fn samples<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.rules.iter().map(|rule| &*rule.topic).filter(move |topic| topic.starts_with(prefix)).chain([prefix])
+    }
+
+    pub fn may_write(&self, member: &str, topic: &str) -> bool {
+        self.rule(topic).is_none_or(|rule| rule.writers.has(member))
+    }
+
+    /// Whether the rules may deny some member read access to the topic.
+    pub fn is_limited(&self, topic: &str) -> bool {
+        self.audience(topic).is_some()
+    }
+
+    /// The members that can read the topic, or `None` if all can.
+    pub fn audience(&self, topic: &str) -> Option<&Audience> {
+        self.rule(topic).map(|rule| &rule.readers).filter(|readers| !readers.has_all())
+    }
+
+    /// Whether a member should store this event with its data. No member accepts the data of an event whose writer
+    /// lacks write access.
+    pub fn is_for(&self, member: &str, event: &Event<'_>) -> bool {
+        self.may_read(member, event.topic) && self.may_write(event.author, event.topic)
+    }
+}
+
+/// A member that gets events.
+#[derive(Clone, Debug)]
+pub struct Recipient {
+    pub access: Arc<Access>,
+    pub name: NodeName,
+}
+
+impl Recipient {
+    /// A record as this member may have it.
+    pub fn see<'a>(&self, record: &'a [u8]) -> Cow<'a, [u8]> {
+        match Record::read(record) {
+            Ok(Record::Event(event)) if !self.access.is_for(&self.name, &event) => Cow::Owned(withheld(&event)),
+            _ => Cow::Borrowed(record),
+        }
+    }
+}
+
+/// The record of a member that may not have the data of an event.
+pub fn withheld(event: &Event<'_>) -> Vec<u8> {
+    let mut record = Vec::new();
+    event.write_withheld(&mut Bytes(&mut record));
+    record
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rule_with_the_longest_topic_counts() {
+        let mut access = Access::default();
+        assert!(access.may_read("a", "pay") && !access.is_limited("pay"));
+        access.limit("pay", "*", "billing, web-*").unwrap();
+        access.limit("pay/card", "billing", "").unwrap();
+        access.limit("", "*", "*").unwrap();
+        for (member, topic, may_read, may_write) in [
+            ("a", "pay", true, false),
+            ("web-7", "pay/cash", true, true),
+            ("web-7", "pay/card/1", false, false),
+            ("billing", "pay/card/1", true, false),
+            ("a", "other", true, true),
+        ] {
+            let may = (access.may_read(member, topic), access.may_write(member, topic));
+            assert_eq!(may, (may_read, may_write), "{member} and {topic}");
+        }
+        assert!(access.is_limited("pay/card") && !access.is_limited("pay"));
+        let (mut one, mut other) = (Access::default(), Access::default());
+        one.limit("a", "b,c", "d").unwrap();
+        other.limit("a", "b", "c,d").unwrap();
+        assert_ne!(one.fingerprint(), other.fingerprint());
+        one.limit("b", "*", "").unwrap();
+        let mut same = Access::default();
+        same.limit("b", "*", "").unwrap();
+        same.limit("a", "c, b", "d").unwrap();
+        assert_eq!((&same, same.fingerprint()), (&one, one.fingerprint()), "the order does not matter");
+        access.limit("", "", "").unwrap();
+        assert!(!access.may_read("a", "other") && access.may_read("a", CUT_TOPIC));
+        let before = access.clone();
+        assert_eq!(access.limit("a\n", "", "").unwrap_err().code, Code::Invalid);
+        assert_eq!(access.limit("a", "b\tc", "").unwrap_err().code, Code::Invalid);
+        assert_eq!(access, before);
+    }
+}

@@ -1,0 +1,418 @@
+//! Consumer groups: each event goes to one consumer of a group, at least once.
+//!
+//! Every replica of the log stores each group's progress. One of the members with consumers coordinates: it reads unfinished events,
+//! and leases them with their data. A member times its own jobs, and reports which it holds.
+//!
+//! | module | |
+//! |---|---|
+//! | `options` | the types that applications see |
+//! | `progress` | the replicated state |
+//! | `group` | one group at one replica |
+//! | `link`, `messages` | what replicas tell each other |
+//! | `consumers`, `dead_letters` | a member's jobs |
+//! | `election` | who coordinates |
+//! | `coordinator`, `window` | which member gets which event |
+//! | `backlog`, `scan`, `search` | finds the unfinished events |
+//!
+//! The events that were purged are the progress of a group without a name, so they are replicated and stored in the same way.
+
+mod backlog;
+mod consumers;
+mod coordinator;
+mod dead_letters;
+mod election;
+mod group;
+mod link;
+mod messages;
+mod options;
+mod progress;
+mod scan;
+mod search;
+mod window;
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use self::group::Group;
+use self::messages::{Notice, Subject};
+pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
+use self::progress::Progress;
+use self::scan::Purpose;
+pub use self::scan::{Scan, Scanned};
+pub use super::dot_set::DotSet;
+use super::reader::LogEvent;
+use super::record::Record;
+use super::replica::{Log, Outcome};
+use super::sequencer::{Lock, Request};
+use super::store::{Store, Stored};
+use super::{pages, recovery};
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::time::{Duration, Instant, Now};
+use bruit_data::replication::peers::Outgoing;
+use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
+
+/// The store's value with all progress. An outdated one is harmless, so it has the prefix of the values that outlast damage.
+pub const GROUPS: &str = "reader/\u{1}groups";
+
+const GROUPS_MAX: usize = 1024;
+
+/// How long a member that leaves waits until the others have confirmed its progress. Chosen.
+const FLUSH: Duration = Duration::from_secs(1);
+
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub struct Groups {
+    all: BTreeMap<GroupKey, Group>,
+    pub purged: Arc<VersionVector>,
+    /// The groups that have had a consumer, by the high half of its id. That is random, so ids of other openings do not match.
+    joined: BTreeMap<u64, GroupKey>,
+    consumers: u32,
+    /// Numbers messages.
+    serial: u64,
+    /// This opening has had a consumer, or has purged.
+    pub has_contributed: bool,
+    is_leaving: bool,
+    flush_until: Option<Instant>,
+}
+
+/// Identifies a consumer within one opening of its log. The high half stands for its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConsumerId(#[doc(hidden)] pub u64);
+
+/// What a step leaves to the executor.
+#[derive(Debug, Default)]
+pub struct Errands {
+    /// About the groups' locks.
+    pub requests: Vec<(GroupKey, Request)>,
+    pub warnings: Vec<String>,
+    pub missed: u64,
+    /// Store the progress before [`Groups::publish`].
+    pub must_store: bool,
+}
+
+/// The input and output of one group's step.
+struct Cx<'a> {
+    now: Now,
+    key: &'a GroupKey,
+    log: &'a mut Log,
+    purged: &'a VersionVector,
+    /// `None` without voters.
+    lock: Option<Lock>,
+    is_leaving: bool,
+    serial: &'a mut u64,
+    out: &'a mut Outcome,
+    request: Option<Request>,
+    warning: Option<String>,
+    skipped: u64,
+    missed: u64,
+}
+
+impl Cx<'_> {
+    fn next_serial(&mut self) -> u64 {
+        *self.serial += 1;
+        *self.serial
+    }
+
+    fn send(&mut self, (to, run): (Writer, RunId), subject: Subject, records: &[u8]) {
+        let mut bytes = Notice { group: self.key.clone(), from: self.log.writer(), to, subject }.bytes(self.log.id());
+        bytes.extend_from_slice(records);
+        self.out.outgoing.push(Outgoing { to: run, bytes, may_be_lost: false });
+    }
+}
+
+fn event_of(record: &[u8], me: Writer) -> Option<LogEvent> {
+    let Ok(Record::Event(event)) = Record::read(record) else { return None };
+    Some(LogEvent::new(&event, NodeName::new(event.author).ok()?, event.dot.writer == me))
+}
+
+impl Groups {
+    pub(super) fn load(store: &dyn Store) -> Stored<Groups> {
+        let mut groups = Groups::default();
+        let saved: Option<Vec<(GroupKey, Progress)>> = store.get(GROUPS)?.and_then(|bytes| recovery::decode(&bytes));
+        for (key, progress) in saved.into_iter().flatten() {
+            groups.all.entry(key).or_default().ledger.all = progress;
+        }
+        groups.follow_purges();
+        Ok(groups)
+    }
+
+    /// The value [`GROUPS`], if it has changed. Call [`Groups::on_save_failed`] if the store refuses it.
+    pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+        let is_unsaved =
+            self.all.values_mut().fold(false, |is, group| is | core::mem::take(&mut group.ledger.is_unsaved));
+        is_unsaved
+            .then(|| recovery::encode(&Vec::from_iter(self.all.iter().map(|(key, group)| (key, &group.ledger.all)))))
+    }
+
+    pub fn on_save_failed(&mut self) {
+        self.all.values_mut().for_each(|group| group.ledger.is_unsaved = true);
+    }
+
+    /// Each group with its finished events, the number of unacknowledged ones, and the number of members with consumers.
+    pub fn list(&self) -> impl Iterator<Item = (&GroupKey, &DotSet, u64, usize)> {
+        let named = self.all.iter().filter(|(key, _)| !key.name.is_empty());
+        named.map(|(key, group)| (key, &group.ledger.all.done, group.ledger.all.unacked(), group.members()))
+    }
+
+    /// The groups whose step needs the state of their lock.
+    pub fn active(&self) -> impl Iterator<Item = &GroupKey> {
+        self.all.iter().filter(|(_, group)| group.is_active()).map(|(key, _)| key)
+    }
+
+    pub fn has_dead_letters(&self) -> bool {
+        self.all.values().any(Group::has_dead_letters)
+    }
+
+    pub fn is_coordinating(&self) -> bool {
+        self.all.values().any(|group| group.coordinator.is_some())
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.all.values().filter_map(|group| group.due).chain(self.flush_until).min()
+    }
+
+    /// Makes the jobs of the last step visible. Returns whether there were any.
+    pub fn publish(&mut self) -> bool {
+        self.all.values_mut().fold(false, |is_any, group| is_any | group.consumers.publish())
+    }
+
+    /// Also returns whether to wake the worker.
+    pub fn take(&mut self, now: Instant, id: ConsumerId) -> (Option<Job>, bool) {
+        let Some(group) = self.group_of(id) else { return (None, false) };
+        let (job, is_due) = group.consumers.take(now, id.0, &group.ledger);
+        (job, is_due && wake(group))
+    }
+
+    /// Returns whether to wake the worker.
+    pub fn settle(&mut self, now: Now, consumer: ConsumerId, job: JobId, verdict: JobVerdict) -> Result<bool> {
+        let group = if self.is_leaving { None } else { self.group_of(consumer) };
+        let group = group.ok_or_else(|| {
+            Error::new(Code::State, "the job is from a log that is closed, or from another log; nothing changed")
+        })?;
+        Ok(group.consumers.settle(now, job, verdict, &mut group.ledger)? && wake(group))
+    }
+
+    pub fn has_coordinator(&self, consumer: ConsumerId) -> bool {
+        self.joined.get(&(consumer.0 >> 32)).is_some_and(|key| self.all[key].election.vacant_since.is_none())
+    }
+
+    /// Releases the consumer's jobs.
+    pub fn close(&mut self, id: ConsumerId) {
+        if let Some(group) = self.group_of(id) {
+            group.consumers.remove(|other| other == id.0, &mut group.ledger);
+            wake(group);
+        }
+    }
+
+    pub fn close_all(&mut self) {
+        self.all.values_mut().for_each(|group| group.consumers.remove(|_| true, &mut group.ledger));
+        self.wake_all();
+    }
+
+    /// Closes all consumers, and sends the remaining progress.
+    pub fn leave(&mut self, now: Instant, until: Instant) {
+        self.close_all();
+        let is_first = !core::mem::replace(&mut self.is_leaving, true) && !self.all.is_empty();
+        self.flush_until =
+            self.flush_until.or(is_first.then_some(now + FLUSH)).map(|at| at.min(until)).filter(|&at| now < at);
+    }
+
+    pub fn is_flushing(&self) -> bool {
+        self.flush_until.is_some()
+    }
+
+    pub(super) fn wake_all(&mut self) {
+        self.all.values_mut().for_each(|group| _ = wake(group));
+    }
+
+    pub(super) fn on_scanned(&mut self, key: &GroupKey, scanned: Scanned) {
+        if let Some(coordinator) = self.touch(key).and_then(|group| group.coordinator.as_mut()) {
+            coordinator.backlog.on_scanned(scanned);
+        }
+    }
+
+    fn group_of(&mut self, id: ConsumerId) -> Option<&mut Group> {
+        self.all.get_mut(self.joined.get(&(id.0 >> 32))?)
+    }
+
+    /// Finds or creates a group, and makes its step due. `None` if there are too many.
+    fn touch(&mut self, key: &GroupKey) -> Option<&mut Group> {
+        if !self.all.contains_key(key) && (self.all.len() < GROUPS_MAX || key.name.is_empty()) {
+            self.all.insert(key.clone(), Group::default());
+        }
+        let group = self.all.get_mut(key)?;
+        wake(group);
+        Some(group)
+    }
+
+    /// Returns whether more events are purged than before.
+    fn follow_purges(&mut self) -> bool {
+        let purged = self.all.get(&GroupKey::default()).map(|group| group.ledger.all.done.prefixes());
+        purged.filter(|purged| *purged != *self.purged).map(|purged| self.purged = Arc::new(purged)).is_some()
+    }
+}
+
+/// Returns false if the step was due already.
+fn wake(group: &mut Group) -> bool {
+    group.due.replace(Instant::ZERO) != Some(Instant::ZERO)
+}
+
+impl Log {
+    /// `E_INVALID` for bad options, `E_REFUSED` unless this member may read all selected topics, `E_LIMIT` for too many groups.
+    pub fn consume(&mut self, now: Instant, name: &str, options: ConsumerOptions) -> Result<ConsumerId> {
+        options.check(name)?;
+        let key = GroupKey { name: name.into(), prefix: options.topic.clone() };
+        for (access, topic) in
+            self.access().into_iter().flat_map(|access| access.samples(&key.prefix).map(move |topic| (access, topic)))
+        {
+            let text = if !access.may_read(&self.settings.name, topic) {
+                format!("this member may not read {topic:?}; select other topics with a prefix")
+            } else if access.is_limited(topic) && options.dead_letter.is_empty() {
+                format!("{topic:?} is restricted; set dead_letter to a topic that has the same readers")
+            } else {
+                continue;
+            };
+            return Err(Error::new(Code::Refused, format!("group {name:?}: {text}")));
+        }
+        let Groups { joined, consumers, .. } = &self.groups;
+        let known = joined.iter().find(|(_, other)| **other == key).map(|(&number, _)| number);
+        let id = known.unwrap_or((self.writer().get() >> 33) + joined.len() as u64) << 32 | u64::from(*consumers);
+        let text = || format!("group {name:?}: a log has at most {GROUPS_MAX} groups; reuse one");
+        let group = self.groups.touch(&key).ok_or_else(|| Error::new(Code::Limit, text()))?;
+        group.consumers.add(id, options);
+        group.election.vacant_since.get_or_insert(now);
+        self.groups.joined.insert(id >> 32, key);
+        (self.groups.consumers, self.groups.has_contributed) = (self.groups.consumers.wrapping_add(1), true);
+        Ok(ConsumerId(id))
+    }
+
+    /// Removes the events that this replica has from all replicas.
+    pub fn purge(&mut self) -> Result<()> {
+        if let Some(topic) = self
+            .access()
+            .and_then(|access| access.samples("").find(|topic| !access.may_write(&self.settings.name, topic)))
+        {
+            return Err(Error::new(
+                Code::Refused,
+                format!("this member may not write {topic:?}, so it may not purge the log; nothing changed"),
+            ));
+        }
+        let group = self.groups.touch(&GroupKey::default()).expect("it is exempt from the limit");
+        DotSet::up_to(&self.stored).runs().for_each(|run| group.ledger.finish(run));
+        self.groups.has_contributed = true;
+        self.follow_purges();
+        Ok(())
+    }
+
+    pub(super) fn purge_notice(&self, to: RunId) -> Option<Outgoing> {
+        let subject = Subject::Purged(Some(DotSet::up_to(&self.groups.purged)).filter(|events| !events.is_empty())?);
+        let bytes =
+            Notice { group: GroupKey::default(), from: self.writer(), to: self.writer(), subject }.bytes(self.id());
+        Some(Outgoing { to, bytes, may_be_lost: false })
+    }
+
+    fn follow_purges(&mut self) {
+        if self.groups.follow_purges() {
+            self.peers.acks.settle_purged(&self.groups.purged);
+            self.index.close();
+        }
+    }
+
+    /// `locks`: for each [active](Groups::active) group the state of its lock, or `None` without voters.
+    pub fn step_groups(&mut self, now: Now, locks: &BTreeMap<GroupKey, Option<Lock>>, out: &mut Outcome) -> Errands {
+        let (mut groups, mut errands) = (core::mem::take(&mut self.groups), Errands::default());
+        let Groups { all, purged, serial, is_leaving, .. } = &mut groups;
+        for (key, group) in all {
+            let lock = match locks.get(key) {
+                Some(&lock) => lock,
+                None if !group.is_active() && group.due.is_some_and(|at| at <= now.mono) => None,
+                None => continue,
+            };
+            let is_leaving = *is_leaving;
+            let mut cx = Cx {
+                now,
+                key,
+                log: self,
+                purged,
+                lock,
+                is_leaving,
+                serial,
+                out,
+                request: None,
+                warning: None,
+                skipped: 0,
+                missed: 0,
+            };
+            errands.must_store |= group.step(&mut cx);
+            errands.missed = errands.missed.saturating_add(cx.missed);
+            errands.requests.extend(cx.request.map(|request| (key.clone(), request)));
+            let (skipped, report_at) = &mut group.unreported;
+            *skipped = skipped.saturating_add(cx.skipped);
+            if *skipped > 0 && (*report_at <= now.mono || is_leaving) {
+                let advice = "keep events longer, or consume sooner";
+                errands
+                    .warnings
+                    .push(format!("group {:?}: skipped {skipped} events that no member retains; {advice}", key.name));
+                group.unreported = (0, now.mono + WARN_EVERY);
+            }
+            if let Some(text) = cx.warning.filter(|_| group.warn_at <= now.mono) {
+                group.warn_at = now.mono + WARN_EVERY;
+                errands.warnings.push(format!("group {:?}: {text}", key.name));
+            }
+        }
+        groups.flush_until.take_if(|until| *until <= now.mono || groups.all.values().all(Group::is_flushed));
+        self.groups = groups;
+        errands
+    }
+
+    pub(super) fn on_group_message(
+        &mut self,
+        now: Now,
+        (run, name): (RunId, &NodeName),
+        body: &[u8],
+        out: &mut Outcome,
+    ) {
+        let me = self.writer();
+        let Some((Notice { group: key, from, to, subject }, records)) = Notice::read(body) else {
+            return self.counts.malformed += 1;
+        };
+        match (subject, self.groups.touch(&key)) {
+            (Subject::Purged(events), Some(group)) if key.name.is_empty() => {
+                self.counts.malformed += u64::from(!group.ledger.merge(events.into(), now.wall, now.wall));
+                self.follow_purges();
+            }
+            _ if to != me || from == me => {}
+            (_, None) | (Subject::Purged(_), _) => self.counts.malformed += 1,
+            (Subject::Status(sequence, stance, progress), Some(group)) => {
+                let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records);
+                self.counts.malformed += u64::from(!is_taken);
+                if key.name.is_empty() {
+                    self.follow_purges();
+                }
+            }
+            (Subject::Found(number), Some(group)) => {
+                if let Some(coordinator) = &mut group.coordinator {
+                    coordinator.backlog.on_found(number, super::messages::records(records).flatten());
+                }
+            }
+            (Subject::Seek(number, wanted), _) => {
+                let wanted = wanted.without(&DotSet::up_to(self.floor()));
+                let others = DotSet::up_to(&self.stored).without(&wanted).prefixes();
+                let lasts =
+                    wanted.runs().map(|(first, last)| Dot { seq: last.min(self.stored.get(first.writer)), ..first });
+                let end = lasts.filter_map(|dot| self.index.find(dot)).map(|span| span.end).max().unwrap_or(0);
+                let range = self.index.first_unknown(&others, 0).unwrap_or(end)..end;
+                let bytes = Notice { group: key, from: me, to: from, subject: Subject::Found(number) }.bytes(self.id());
+                let reply = Outgoing { to: run, bytes, may_be_lost: false };
+                let purpose = Purpose::Answer { wanted, recipient: self.recipient(name), reply };
+                out.jobs.push(pages::Job::Scan(Box::new(Scan { range, purpose })));
+            }
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Leases a group's events to the members that have consumers. It keeps no state that the next one could not learn from them.
+
+use alloc::vec::Vec;
+
+use super::Cx;
+use super::backlog::Backlog;
+use super::consumers::Consumers;
+use super::link::Links;
+use super::messages::Term;
+use super::progress::Ledger;
+use super::window::Window;
+use crate::dot_set::DotSet;
+use crate::mutants::Mutant;
+use crate::record::Record;
+use bruit_base::blob::Blob;
+use bruit_data::replication::version_vector::Writer;
+
+/// A status carries about this many bytes of grants.
+const GRANT_BYTES: usize = 128 << 10;
+
+/// Full statuses follow each other without a pause until this many are unanswered. They fit in the default `send_queue`.
+const GRANTS_IN_FLIGHT: usize = 8;
+
+#[derive(Debug)]
+pub struct Coordinator {
+    pub backlog: Backlog,
+    pub window: Window,
+    /// The fingerprint of the purged events when it started.
+    purged: u64,
+    /// The member that got the last grant. `None`: this one.
+    last: Option<Writer>,
+    /// A member has credit left over from a full status, so the next step is due now.
+    pub has_more: bool,
+}
+
+impl Coordinator {
+    pub fn new(cx: &Cx<'_>, is_ordered: bool, ledger: &mut Ledger) -> Coordinator {
+        let (backlog, window) = (Backlog::new(cx.log, cx.purged, is_ordered, ledger), Window::new(is_ordered));
+        Coordinator { backlog, window, purged: cx.purged.fingerprint(), last: None, has_more: false }
+    }
+
+    pub fn step(&mut self, cx: &mut Cx<'_>, term: Term, links: &mut Links, own: &mut Consumers, ledger: &mut Ledger) {
+        self.has_more = false;
+        let (mut held, mut credits) = (own.held.clone(), Vec::from([(None, own.credit())]));
+        let (mut limit, mut is_ordered) = (own.options.max_unacked, own.options.ordered);
+        for (&opening, link) in &*links {
+            if link.is_live() && link.theirs.demand.is_none() {
+                // It may have a new consumer when these arrive.
+                link.in_transit().for_each(|dots| held.join(dots));
+            }
+            let kept = link.theirs.demand.as_ref().filter(|_| cx.log.rules.lack(Mutant::KeepsLeasesOfDead));
+            let Some(demand) = link.demand(cx.now.mono).or(kept) else { continue };
+            (limit, is_ordered) = (limit.min(demand.max_unacked), is_ordered | demand.ordered);
+            link.in_transit().chain([&demand.held]).for_each(|dots| held.join(dots));
+            if link.theirs.term == term && link.is_synced {
+                let credit = link.in_transit().map(DotSet::count).fold(demand.credit.into(), u64::saturating_sub);
+                credits.push((Some(opening), credit as usize));
+            }
+        }
+        is_ordered &= !cx.log.rules.lack(Mutant::IgnoresTopicOrder);
+        if (is_ordered, cx.purged.fingerprint()) != (self.window.is_ordered, self.purged) {
+            own.missing += self.backlog.missing;
+            *self = Coordinator::new(cx, is_ordered, ledger);
+        }
+        self.window.reclaim(cx.now.wall, &held, &ledger.all);
+        // Jobs of an earlier term, whose topics are unknown until they are read.
+        let unread = |window: &Window, ledger: &Ledger| held.without(window.leased()).without(&ledger.all.done).count();
+        let is_eager = is_ordered && unread(&self.window, ledger) > 0;
+        self.read(cx, links, &held, is_eager, ledger);
+        let unread = unread(&self.window, ledger);
+        if !is_ordered || unread == 0 {
+            let limit = u64::from(limit).saturating_sub(unread) as usize;
+            credits.retain(|&(_, credit)| credit > 0);
+            let next = credits.partition_point(|&(member, _)| member <= self.last);
+            credits.rotate_left(next);
+            self.grant(cx, &credits, (limit, &held), (links, own), ledger);
+            self.read(cx, links, &held, false, ledger);
+        }
+        if let missing @ 1.. = core::mem::take(&mut self.backlog.missing) {
+            own.missing = own.missing.saturating_add(missing);
+            cx.missed = missing;
+        }
+        cx.skipped = core::mem::take(&mut self.backlog.skipped);
+    }
+
+    fn read(&mut self, cx: &mut Cx<'_>, links: &Links, held: &DotSet, is_eager: bool, ledger: &mut Ledger) {
+        while (self.window.wants_more() || is_eager && self.window.has_room())
+            && let Some(record) = self.backlog.next(cx, links, ledger)
+        {
+            match Record::read(&record) {
+                Ok(Record::Event(event)) if cx.key.wants(&event) => {
+                    let (dot, topic) = (event.dot, self.window.is_ordered.then(|| Blob::new(event.topic.as_bytes())));
+                    self.window.admit(dot, topic, record, held.contains(dot));
+                }
+                _ => Record::dot(&record).into_iter().for_each(|dot| ledger.finish((dot, dot.seq))),
+            }
+        }
+    }
+
+    /// Gives each member an equal share of the ready events, within its credit.
+    fn grant(
+        &mut self,
+        cx: &Cx<'_>,
+        credits: &[(Option<Writer>, usize)],
+        (limit, held): (usize, &DotSet),
+        (links, own): (&mut Links, &mut Consumers),
+        ledger: &Ledger,
+    ) {
+        for (served, &(member, credit)) in credits.iter().enumerate() {
+            let mut link = member.and_then(|opening| links.get_mut(&opening));
+            for _ in 0..credit.min(self.window.ready().div_ceil(credits.len() - served)) {
+                let Some((dot, record)) = self.window.next(cx.now.wall, limit, held, &ledger.all) else { return };
+                self.last = member;
+                match &mut link {
+                    None => super::event_of(record, cx.log.writer())
+                        .into_iter()
+                        .for_each(|event| own.accept(cx.now.mono, event)),
+                    Some(link) => {
+                        if link.grant(cx.now.mono, dot, record, &ledger.all) >= GRANT_BYTES {
+                            self.has_more |= link.in_transit().count() < GRANTS_IN_FLIGHT;
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+    }
+}

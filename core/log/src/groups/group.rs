@@ -1,0 +1,201 @@
+//! One group at one replica: connects its progress, its links, its consumers and its coordinator.
+
+use alloc::vec::Vec;
+
+use super::Cx;
+use super::consumers::Consumers;
+use super::coordinator::Coordinator;
+use super::dead_letters::DeadLetters;
+use super::election::{Election, REPEAT, Role, SILENCE};
+use super::link::{HEARTBEAT, Link, Links, Standing};
+use super::messages::{Sequence, Stance, Subject};
+use super::progress::{Ledger, Progress};
+use crate::dot_set::DotSet;
+use crate::messages::records;
+use crate::mutants::Mutant;
+use bruit_base::id::RunId;
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_data::replication::version_vector::Writer;
+
+/// Progress goes to one other replica at once, and to the rest after this time, or sooner if they are few. Chosen.
+const SPREAD: Duration = Duration::from_millis(100);
+
+/// Messages of further openings that the member table does not list are ignored.
+const UNLISTED_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub struct Group {
+    pub ledger: Ledger,
+    pub consumers: Consumers,
+    pub election: Election,
+    pub coordinator: Option<Coordinator>,
+    links: Links,
+    dead_letters: DeadLetters,
+    /// As of the last step.
+    stance: Stance,
+    /// It has seen the log with events.
+    has_begun: bool,
+    pub due: Option<Instant>,
+    pub warn_at: Instant,
+    /// The skipped events that no warning has counted yet, and when the next one may.
+    pub unreported: (u64, Instant),
+}
+
+impl Group {
+    pub fn is_active(&self) -> bool {
+        self.consumers.is_any() || self.election.has_claim() || self.dead_letters.is_pending()
+    }
+
+    pub fn has_dead_letters(&self) -> bool {
+        self.dead_letters.is_pending() || !self.consumers.dead.is_empty()
+    }
+
+    /// How many members have consumers.
+    pub fn members(&self) -> usize {
+        self.stance.consumers.len() + usize::from(self.consumers.is_any())
+    }
+
+    /// Whether all live replicas have confirmed this one's progress.
+    pub fn is_flushed(&self) -> bool {
+        !self.dead_letters.is_pending() && self.links.values().all(|link| !link.is_live() || link.is_confirmed())
+    }
+
+    /// Returns false if a limit refuses the status.
+    pub fn on_status(
+        &mut self,
+        now: Now,
+        (run, from, me): (RunId, Writer, Writer),
+        (sequence, stance, progress): (Sequence, Stance, Progress),
+        grants: &[u8],
+    ) -> bool {
+        let unlisted = || self.links.values().filter(|link| link.standing != Standing::Live).count();
+        let (term, is_delta) =
+            (stance.term, !progress.is_empty() && (sequence.previous > 0 || stance.demand.is_some()));
+        if !self.links.contains_key(&from) && unlisted() >= UNLISTED_MAX
+            || !self.ledger.merge(progress, bruit_base::time::Wall(sequence.wall), now.wall)
+        {
+            return false;
+        }
+        let link = self.links.entry(from).or_insert_with(|| Link::new(now.mono, run, Standing::Unlisted));
+        link.has_contributed |= is_delta;
+        if link.receive(now.mono, sequence, stance) {
+            if !grants.is_empty() || term < self.election.term {
+                link.tell_by(now.mono);
+            }
+            let is_valid = link.is_synced && term >= self.election.term && term.is_some_and(|(_, of)| of == from);
+            self.election.on_term(now.mono, term, &mut self.links);
+            let events =
+                records(grants).flatten().filter(|_| is_valid).filter_map(|record| super::event_of(record, me));
+            events.for_each(|event| self.consumers.accept(now.mono, event));
+        }
+        true
+    }
+
+    /// Returns whether the progress must be stored before the staged jobs become visible.
+    pub fn step(&mut self, cx: &mut Cx<'_>) -> bool {
+        let now = cx.now.mono;
+        self.follow_peers(cx);
+        if !cx.log.known().is_empty() && !core::mem::replace(&mut self.has_begun, true) && self.ledger.all.is_empty() {
+            self.ledger.unowed = DotSet::up_to(cx.log.floor());
+            self.ledger.unowed.join(&DotSet::up_to(cx.purged));
+        }
+        if cx.log.settings.keep.removes_single() && self.ledger.all.is_empty() && self.consumers.is_any() {
+            self.ledger.unowed = DotSet::up_to(cx.log.known());
+        }
+        let Group { ledger, consumers, election, links, .. } = self;
+        cx.out.has_news |= consumers.tick(now, ledger);
+        self.dead_letters.step(cx, consumers, ledger);
+        election.step(cx, consumers.is_any(), links);
+        if election.role == Role::Leading {
+            let coordinator =
+                self.coordinator.get_or_insert_with(|| Coordinator::new(cx, consumers.options.ordered, ledger));
+            coordinator.step(cx, election.term, links, consumers, ledger);
+        } else {
+            self.coordinator = None;
+        }
+        let must_store =
+            consumers.stage(ledger) && consumers.options.max_attempts > 0 && !links.values().any(Link::is_live);
+        self.report(cx);
+
+        let retry = self.coordinator.as_ref().and_then(|coordinator| coordinator.window.next_retry());
+        let pause = if self.election.vacant_since.is_some() { REPEAT } else { HEARTBEAT };
+        let pause = retry.map_or(pause, |due| Duration::from_millis(due.0.saturating_sub(cx.now.wall.0)).min(pause));
+        self.due = earliest([
+            self.links.values().filter_map(Link::deadline).min(),
+            self.consumers.deadline(),
+            self.coordinator.as_ref().is_some_and(|coordinator| coordinator.has_more).then_some(now),
+            self.is_active().then_some(now + pause),
+            self.has_dead_letters().then_some(now + Duration::from_millis(1)),
+        ]);
+        must_store
+    }
+
+    fn follow_peers(&mut self, cx: &Cx<'_>) {
+        let (now, replicas) = (cx.now.mono, &cx.log.peers.acks.replicas);
+        let mut live: Vec<Writer> = Vec::new();
+        for peer in replicas.live().filter(|peer| replicas.is_upgraded(peer)) {
+            self.links.entry(peer.writer).or_insert_with(|| Link::new(now, peer.run, Standing::Live)).standing =
+                Standing::Live;
+            live.push(peer.writer);
+        }
+        if live.len() == self.links.len() {
+            return;
+        }
+        let mut has_legacy = false;
+        self.links.retain(|opening, link| {
+            let is_recent = now.since(link.heard_at) < SILENCE;
+            let is_early = link.standing == Standing::Unlisted && now.since(link.heard_at) < HEARTBEAT * 4;
+            if !live.contains(opening) && !is_early {
+                link.standing = Standing::Gone;
+                link.push_all(now);
+                has_legacy |= core::mem::take(&mut link.has_contributed);
+            }
+            link.is_live() || is_recent || cx.log.rules.lack(Mutant::KeepsLeasesOfDead)
+        });
+        if has_legacy {
+            self.links.values_mut().for_each(|link| link.push_all(now + SPREAD));
+        }
+    }
+
+    fn report(&mut self, cx: &mut Cx<'_>) {
+        let (now, delta) = (cx.now.mono, core::mem::take(&mut self.ledger.unsent));
+        let is_following =
+            self.election.coordinator(&mut self.links).is_some_and(|link| now.since(link.heard_at) < SILENCE);
+        let others = self.links.iter().filter(|(_, link)| link.is_live() && link.theirs.demand.is_some());
+        let stance = Stance {
+            term: self.election.term,
+            is_coordinator: self.election.role != Role::Following,
+            is_following,
+            demand: self.consumers.demand(),
+            consumers: others.map(|(&opening, _)| opening).collect(),
+        };
+        let role = |stance: &Stance| (stance.term.filter(|_| stance.is_coordinator), stance.demand.is_some());
+        let spread = SPREAD.min(Duration::from_millis(2 * self.links.len() as u64));
+        let has_new_role = role(&stance) != role(&self.stance);
+        if let Some(link) = self.election.coordinator(&mut self.links) {
+            if stance != self.stance || !delta.is_empty() {
+                link.tell_by(now);
+            }
+            stance.demand.iter().for_each(|_| link.poll(HEARTBEAT));
+        } else if !delta.is_empty() {
+            let count = if stance.is_coordinator { 1 } else { usize::MAX };
+            self.links.values_mut().filter(|link| link.is_live()).take(count).for_each(|link| link.tell_by(now));
+        }
+        for (&opening, link) in self.links.iter_mut().filter(|(_, link)| link.is_live()) {
+            if !delta.is_empty() {
+                link.push(&delta, now + spread);
+            }
+            if has_new_role {
+                link.tell_by(now);
+            }
+            if cx.is_leaving && !link.is_confirmed() {
+                link.poll(if has_new_role { Duration::ZERO } else { REPEAT / 5 });
+            }
+            if link.deadline().is_some_and(|at| at <= now) {
+                let (sequence, progress, grants) = link.send(cx.now, cx.next_serial(), &self.ledger.all);
+                cx.send((opening, link.run), Subject::Status(sequence, stance.clone(), progress), &grants);
+            }
+        }
+        self.stance = stance;
+    }
+}

@@ -1,0 +1,176 @@
+//! A group's conversation with one other replica. Deltas are numbered, and a lost one is replaced by the complete progress.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use super::messages::{Demand, Sequence, Stance};
+use super::progress::Progress;
+use crate::dot_set::DotSet;
+use bruit_base::id::RunId;
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_data::replication::version_vector::{Dot, Writer};
+
+/// How long a status may stay unconfirmed before its sender asks, and how often consumers report to their coordinator. Chosen.
+pub const HEARTBEAT: Duration = Duration::from_millis(300);
+
+pub type Links = BTreeMap<Writer, Link>;
+
+#[derive(Debug)]
+pub struct Link {
+    pub run: RunId,
+    pub standing: Standing,
+    pub theirs: Stance,
+    pub heard_at: Instant,
+    /// It has sent deltas, which may have reached no other replica.
+    pub has_contributed: bool,
+    received: u64,
+    pub is_synced: bool,
+    sent: u64,
+    asked_at: Instant,
+    /// The last status with news, and when the first unconfirmed one was sent.
+    unconfirmed: Option<(u64, Instant)>,
+    send_at: Option<Instant>,
+    ask_at: Option<Instant>,
+    has_news: bool,
+    /// `None`: the complete progress.
+    unsent: Option<Progress>,
+    /// The serial of the last complete progress.
+    based_on: u64,
+    records: Vec<u8>,
+    granting: DotSet,
+    /// The grants that `theirs` does not reflect yet, by serial.
+    granted: VecDeque<(u64, DotSet)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// Its message has overtaken its metadata.
+    Unlisted,
+    Live,
+    Gone,
+}
+
+impl Link {
+    pub fn new(now: Instant, run: RunId, standing: Standing) -> Link {
+        Link {
+            run,
+            standing,
+            theirs: Stance::default(),
+            heard_at: now,
+            has_contributed: false,
+            received: 0,
+            is_synced: false,
+            sent: 0,
+            asked_at: now,
+            unconfirmed: None,
+            send_at: Some(now),
+            ask_at: None,
+            has_news: true,
+            unsent: None,
+            based_on: 0,
+            records: Vec::new(),
+            granting: DotSet::default(),
+            granted: VecDeque::new(),
+        }
+    }
+
+    pub fn is_live(&self) -> bool {
+        self.standing != Standing::Gone
+    }
+
+    pub fn is_confirmed(&self) -> bool {
+        !self.has_news && self.unconfirmed.is_none()
+    }
+
+    /// `None` unless it has consumers, and has been heard within their timeout.
+    pub fn demand(&self, now: Instant) -> Option<&Demand> {
+        let timeout = |demand: &Demand| Duration::from_millis(demand.timeout_ms.into()).max(HEARTBEAT * 4);
+        self.theirs.demand.as_ref().filter(|demand| self.is_live() && now.since(self.heard_at) < timeout(demand))
+    }
+
+    pub fn in_transit(&self) -> impl Iterator<Item = &DotSet> {
+        self.granted.iter().map(|(_, dots)| dots).chain([&self.granting])
+    }
+
+    /// Returns the size of the records that the next status has.
+    pub fn grant(&mut self, now: Instant, dot: Dot, record: &[u8], progress: &Progress) -> usize {
+        self.granting.insert(dot);
+        self.unsent.iter_mut().for_each(|unsent| unsent.note(dot, progress.attempts(dot)));
+        crate::messages::add(&mut self.records, record);
+        self.tell_by(now);
+        self.records.len()
+    }
+
+    pub fn push(&mut self, delta: &Progress, by: Instant) {
+        self.unsent.iter_mut().for_each(|unsent| unsent.join(delta));
+        self.tell_by(by);
+    }
+
+    pub fn push_all(&mut self, by: Instant) {
+        self.unsent = None;
+        self.tell_by(by);
+    }
+
+    pub fn tell_by(&mut self, at: Instant) {
+        (self.has_news, self.send_at) = (true, earliest([self.send_at, Some(at)]));
+    }
+
+    /// Asks for a reply once the last question is this old.
+    pub fn poll(&mut self, interval: Duration) {
+        self.ask_at = earliest([self.ask_at, Some(self.asked_at + interval)]);
+    }
+
+    fn question_at(&self) -> Option<Instant> {
+        earliest([self.ask_at, self.unconfirmed.map(|(_, since)| since.max(self.asked_at) + HEARTBEAT)])
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        earliest([self.send_at, self.question_at()]).filter(|_| self.is_live())
+    }
+
+    /// The parts of the next status. `serial` grows with each status of this opening.
+    pub fn send(&mut self, now: Now, serial: u64, all: &Progress) -> (Sequence, Progress, Vec<u8>) {
+        let delta = self.unsent.replace(Progress::default());
+        let wants_reply = delta.is_none() || self.question_at().is_some_and(|at| at <= now.mono);
+        if wants_reply {
+            (self.asked_at, self.ask_at) = (now.mono, None);
+        }
+        if delta.is_none() {
+            (self.sent, self.based_on) = (0, serial);
+        }
+        if core::mem::take(&mut self.has_news) {
+            self.unconfirmed = Some((serial, self.unconfirmed.map_or(now.mono, |(_, since)| since)));
+        }
+        if !self.granting.is_empty() {
+            self.granted.push_back((serial, core::mem::take(&mut self.granting)));
+        }
+        let (previous, echo, is_synced) = (core::mem::replace(&mut self.sent, serial), self.received, self.is_synced);
+        self.send_at = None;
+        let sequence = Sequence { serial, previous, echo, is_synced, wants_reply, wall: now.wall.0 };
+        (sequence, delta.unwrap_or_else(|| all.clone()), core::mem::take(&mut self.records))
+    }
+
+    /// Returns false for a duplicate, or a status that a later one has overtaken.
+    pub fn receive(&mut self, now: Instant, sequence: Sequence, stance: Stance) -> bool {
+        let Sequence { serial, previous, echo, .. } = sequence;
+        if serial <= self.received {
+            return false;
+        }
+        self.is_synced = previous == 0 || self.is_synced && previous == self.received;
+        (self.received, self.heard_at) = (serial, now);
+        // Otherwise a job that it no longer holds may have been acknowledged in the lost status.
+        if self.is_synced {
+            self.theirs = stance;
+            self.granted.retain(|&(serial, _)| serial > echo);
+        }
+        if sequence.wants_reply || !self.is_synced {
+            self.send_at = Some(now);
+        }
+        if sequence.is_synced {
+            self.unconfirmed.take_if(|&mut (serial, _)| serial <= echo);
+        } else if echo >= self.based_on {
+            self.push_all(now);
+        }
+        true
+    }
+}

@@ -1,0 +1,144 @@
+//! What applications pass to a consumer group, and what they get.
+
+use alloc::format;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use crate::reader::LogEvent;
+use crate::record::{Event, Tag};
+use crate::total_order::CUT_TOPIC;
+use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
+use bruit_base::message::{TOPIC_MAX, is_topic};
+use bruit_base::time::Duration;
+use bruit_data::replication::version_vector::Dot;
+
+pub(super) const DEAD_LETTERS: &str = "dead-letter/";
+
+pub(super) const UNACKED_MAX: u32 = 65_536;
+
+/// The options of a consumer. Give all consumers of a group the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConsumerOptions {
+    /// Only events whose topic starts with this. The same group name with another prefix is another group.
+    pub topic: String,
+    /// A job that is not settled in this time is delivered again. The default is 30 s.
+    pub ack_timeout: Duration,
+    /// After this many deliveries an event becomes a dead letter. The default, 0, sets no limit.
+    pub max_attempts: u32,
+    /// The topic of dead letters. If empty, it is `dead-letter/GROUP/TOPIC`, cut to 64 bytes.
+    pub dead_letter: String,
+    /// How many jobs of the whole group may be with consumers or waiting for a retry: 1 to 65,536. The default is 4,096.
+    pub max_unacked: u32,
+    /// How many unsettled jobs this consumer may have. The default, 0, sets no limit.
+    pub concurrency: u32,
+    /// An event is delivered only after the earlier ones of its topic are finished.
+    pub ordered: bool,
+}
+
+/// One delivery of an event to a consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Job {
+    pub event: LogEvent,
+    /// Counts from 1.
+    pub attempt: u32,
+    /// How many events the group has skipped because no member retains them. One consumer is told of each.
+    pub missing: u64,
+}
+
+/// Identifies one delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JobId {
+    pub dot: Dot,
+    pub attempt: u32,
+}
+
+/// What a consumer says about a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobVerdict {
+    /// It is finished. This also counts after the timeout.
+    Ack,
+    /// Deliver it again after this delay.
+    Retry(Duration),
+    /// It times out this long from now.
+    Extend(Duration),
+    /// Make it a dead letter.
+    Reject,
+}
+
+/// Identifies a group within its log. The default stands for the purged events.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GroupKey {
+    pub name: String,
+    pub prefix: String,
+}
+
+impl Default for ConsumerOptions {
+    fn default() -> ConsumerOptions {
+        ConsumerOptions {
+            topic: String::new(),
+            ack_timeout: Duration::from_secs(30),
+            max_attempts: 0,
+            dead_letter: String::new(),
+            max_unacked: 4096,
+            concurrency: 0,
+            ordered: false,
+        }
+    }
+}
+
+impl ConsumerOptions {
+    pub(super) fn check(&self, group: &str) -> Result<()> {
+        let topics = [("topic", &self.topic), ("dead_letter", &self.dead_letter)];
+        let text = if !NodeName::is_valid(group) {
+            format!("group {group:?}: expected 1 to 255 bytes without control characters")
+        } else if let Some((name, topic)) = topics.iter().find(|(_, topic)| !is_topic(topic)) {
+            format!("{name} {topic:?}: expected at most {TOPIC_MAX} bytes without control characters")
+        } else if self.ack_timeout.is_zero() {
+            "ack_timeout is 0: expected the time that a job may take".into()
+        } else if !(1..=UNACKED_MAX).contains(&self.max_unacked) {
+            format!("max_unacked is {}: expected 1 to {UNACKED_MAX}", self.max_unacked)
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(Code::Invalid, text))
+    }
+
+    pub(super) fn is_exhausted(&self, attempts: u32) -> bool {
+        (1..=attempts).contains(&self.max_attempts)
+    }
+
+    pub(super) fn dead_letter_topic(&self, group: &str, topic: &[u8]) -> String {
+        let mut topic = match &*self.dead_letter {
+            "" => format!("{DEAD_LETTERS}{group}/{}", String::from_utf8_lossy(topic)),
+            given => given.into(),
+        };
+        while topic.len() > TOPIC_MAX {
+            topic.pop();
+        }
+        topic
+    }
+}
+
+impl Job {
+    pub fn id(&self) -> JobId {
+        JobId { dot: self.event.dot, attempt: self.attempt }
+    }
+}
+
+impl GroupKey {
+    pub(super) fn is_valid(&self) -> bool {
+        *self == GroupKey::default() || NodeName::is_valid(&self.name) && is_topic(&self.prefix)
+    }
+
+    /// Dead letters go only to other groups that select them by topic.
+    pub fn wants(&self, event: &Event<'_>) -> bool {
+        let is_dead =
+            matches!(event.tag, Tag::DeadLetter(of) if self.prefix.is_empty() || of.is_empty() || of == self.name);
+        event.topic != CUT_TOPIC && !is_dead && (self.prefix.is_empty() || event.topic.starts_with(&self.prefix))
+    }
+}

@@ -1,0 +1,209 @@
+//! What the members that keep a log send each other, besides the questions that all collections have in common.
+//!
+//! | number | message | way | what it says |
+//! |---:|---|---|---|
+//! | 7 | EVENTS | broadcast | the latest events of its sender, without a hole |
+//! | 8 | FETCH | to one member | asks for the events after a version vector |
+//! | 9 | EVENTS_PAGE | answers FETCH | those events, in the order in which the sender got them |
+//! | 10 | SEEK | to one member | asks for single events, because their records are damaged |
+//! | 11 | FOUND | answers SEEK | those of them that the sender has, up to a page |
+//! | 37 | GROUP | to one member | the progress and the jobs of a [consumer group](super::groups) |
+//!
+//! A record stands with its length in front. What a later version appends to a part is skipped.
+
+use alloc::vec::Vec;
+
+use super::record::{read_vector, vector_bytes};
+use bruit_base::wire::cursor::{Read, Reader, Writer as Bytes};
+use bruit_data::crdt::messages::{CollectionId, Message as Common, list, read_dot, start, write_dot};
+use bruit_data::replication::version_vector::{Dot, VersionVector};
+
+const EVENTS: u8 = 7;
+pub const FETCH: u8 = 8;
+const EVENTS_PAGE: u8 = 9;
+pub const SEEK: u8 = 10;
+const FOUND: u8 = 11;
+pub(super) const GROUP: u8 = 37;
+
+/// The last record of a FOUND whose sender has lost none of the sought events. It is a note about no removed events.
+pub(super) const VOUCHER: &[u8] = &[3, 0];
+
+/// How many events a SEEK asks for at most, and how many of them release 0.1.1 looks for.
+pub const SOUGHT_MAX: usize = 1024;
+pub const SOUGHT_MAX_RELEASED: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message<'a> {
+    /// Records, each with its length in front.
+    Events(&'a [u8]),
+    Fetch(Fetch),
+    Page(Page<'a>),
+    /// The number of the question, and the events.
+    Seek(u64, Vec<Dot>),
+    /// The same number, and records.
+    Found(u64, &'a [u8]),
+    Group(&'a [u8]),
+    Common(Common<'a>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fetch {
+    pub number: u64,
+    pub known: VersionVector,
+    /// The place in the receiver's log that its last page named; 0 with the first FETCH.
+    pub place: u64,
+    /// The sender takes what there is, even if earlier events are kept nowhere any more.
+    pub takes_gap: bool,
+    /// How many pages it wants. Each has the next number. There may be fewer.
+    pub pages: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page<'a> {
+    /// Of its FETCH; the second page has the next one, and so on.
+    pub number: u64,
+    /// Where it begins: the place in its FETCH, or the end of the page before it.
+    pub start: u64,
+    /// Where the next page begins; 0: this was the last one.
+    pub place: u64,
+    /// The next page comes without a further FETCH.
+    pub goes_on: bool,
+    /// Up to these, the sender does not keep the events.
+    pub floor: VersionVector,
+    /// With the first and the last page: all that the sender has, or that gave way to later events.
+    pub known: VersionVector,
+    pub records: &'a [u8],
+    /// [`Access::fingerprint`](super::access::Access::fingerprint) of the sender; 0: it has no rules.
+    pub rules: u64,
+    /// The sender is not complete yet: see [`newcomers`](bruit_data::replication::newcomers).
+    pub is_of_newcomer: bool,
+    /// The sender opened while the only store was away, and has not fetched its events since.
+    pub lacks_history: bool,
+    /// The sender has never compacted events or fetched compacted ones. If an event is left out, its disk has lost it.
+    pub is_dense: bool,
+    /// The sender's disk has lost records. An event up to these that is left out may be lost rather than compacted.
+    pub doubted: VersionVector,
+    /// The sender's summary of the total order, with the first and the last page.
+    pub order: &'a [u8],
+    /// What a newcomer still lacks, with its first and last page: see [`catch_up`](bruit_data::replication::catch_up).
+    pub backlog: &'a [u8],
+}
+
+/// Starts an EVENTS. Records follow, each by [`add`].
+pub fn events(id: CollectionId) -> Vec<u8> {
+    start(id, EVENTS)
+}
+
+pub fn found(id: CollectionId, number: u64) -> Vec<u8> {
+    let mut bytes = start(id, FOUND);
+    Bytes(&mut bytes).varint(number);
+    bytes
+}
+
+pub fn add(message: &mut Vec<u8>, record: &[u8]) {
+    Bytes(message).bytes(record);
+}
+
+pub fn fetch(id: CollectionId, fetch: &Fetch) -> Vec<u8> {
+    let mut bytes = start(id, FETCH);
+    let mut w = Bytes(&mut bytes);
+    w.varint(fetch.number);
+    w.bytes(&vector_bytes(&fetch.known));
+    w.varint(fetch.place);
+    w.byte(fetch.takes_gap.into());
+    w.varint(fetch.pages);
+    bytes
+}
+
+pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
+    let mut bytes = start(id, EVENTS_PAGE);
+    bytes.reserve(page.records.len() + 64);
+    let mut w = Bytes(&mut bytes);
+    w.varint(page.number);
+    w.varint(page.start);
+    w.varint(page.place);
+    w.byte(page.goes_on.into());
+    w.bytes(&vector_bytes(&page.floor));
+    w.bytes(&vector_bytes(&page.known));
+    w.bytes(page.records);
+    let has_tail = !page.order.is_empty() || !page.backlog.is_empty();
+    let has_more = !page.doubted.is_empty() || has_tail;
+    if page.rules != 0 || page.is_of_newcomer || page.is_dense || page.lacks_history || has_more {
+        w.varint(page.rules);
+        w.byte(u8::from(page.is_of_newcomer) | u8::from(page.is_dense) << 1 | u8::from(page.lacks_history) << 2);
+    }
+    if has_more {
+        w.bytes(&vector_bytes(&page.doubted));
+    }
+    if has_tail {
+        w.bytes(page.order);
+        w.0.extend_from_slice(page.backlog);
+    }
+    bytes
+}
+
+pub fn seek(id: CollectionId, number: u64, dots: &[Dot]) -> Vec<u8> {
+    let mut bytes = start(id, SEEK);
+    Bytes(&mut bytes).varint(number);
+    let mut w = Bytes(&mut bytes);
+    w.varint(dots.len() as u64);
+    dots.iter().for_each(|&dot| write_dot(&mut w, dot));
+    bytes
+}
+
+/// The records of a message, one after another.
+pub fn records(bytes: &[u8]) -> impl Iterator<Item = Read<&[u8]>> {
+    let mut r = Reader::new(bytes);
+    core::iter::from_fn(move || {
+        let record = (!r.is_empty()).then(|| r.bytes())?;
+        if record.is_err() {
+            r = Reader::new(&[]);
+        }
+        Some(record)
+    })
+}
+
+impl<'a> Message<'a> {
+    /// `None`: a later version's.
+    pub fn read(bytes: &'a [u8]) -> Read<Option<Message<'a>>> {
+        let vector = |r: &mut Reader<'a>| r.part(|r| read_vector(r));
+        let Some((head, rest)) = bytes.split_at_checked(9) else { return Common::read(bytes).map(|_| None) };
+        let r = &mut Reader::new(rest);
+        Ok(Some(match head[8] {
+            EVENTS => Message::Events(rest),
+            FETCH => {
+                let (number, known, place) = (r.varint()?, vector(r)?, r.varint()?);
+                Message::Fetch(Fetch { number, known, place, takes_gap: r.byte()? & 1 != 0, pages: r.varint()? })
+            }
+            EVENTS_PAGE => {
+                let (number, start, place, goes_on) = (r.varint()?, r.varint()?, r.varint()?, r.byte()? & 1 != 0);
+                let (floor, known) = (vector(r)?, vector(r)?);
+                let records = r.bytes()?;
+                let rules = if r.is_empty() { 0 } else { r.varint()? };
+                let flags = if r.is_empty() { 0 } else { r.byte()? };
+                let (is_of_newcomer, is_dense) = (flags & 1 != 0, flags & 2 != 0);
+                let doubted = if r.is_empty() { VersionVector::default() } else { vector(r)? };
+                Message::Page(Page {
+                    number,
+                    start,
+                    place,
+                    goes_on,
+                    floor,
+                    known,
+                    records,
+                    rules,
+                    is_of_newcomer,
+                    lacks_history: flags & 4 != 0,
+                    is_dense,
+                    doubted,
+                    order: if r.is_empty() { &[] } else { r.bytes()? },
+                    backlog: r.rest(),
+                })
+            }
+            GROUP => Message::Group(rest),
+            SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),
+            FOUND => Message::Found(r.varint()?, r.rest()),
+            _ => return Ok(Common::read(bytes)?.map(Message::Common)),
+        }))
+    }
+}

@@ -1,0 +1,621 @@
+//! One member's part in a log: it adds events, takes in those of others, and sends its own.
+//!
+//! All members have the events in causal order: an event comes after everything that its writer had when it wrote. The order of
+//! events that did not know of each other may differ between members.
+//!
+//! ```text
+//! append ─┐
+//!         ├▶ queue ──next_batch──▶ Batch::write ──batch_stored──▶ readers, and own events to the others
+//! others ─┘
+//! ```
+//!
+//! So whatever is read or sent is on this member's disk. The queue belongs to the lock around this struct; the store is called
+//! without it. Nothing here sends, waits, reads a clock or touches a disk.
+
+mod appending;
+mod checkpoint;
+mod incoming;
+mod opening;
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::access::{Access, Recipient};
+use super::batch::{Arrival, Batch, Unfinished, WRITE_BYTES, What};
+use super::compaction::LastOnes;
+use super::fetch::Repair;
+use super::groups::Groups;
+use super::index::Index;
+use super::messages::{self, Message};
+use super::mutants::{Mutant, Rules};
+use super::pages::{Done, Job, Served};
+use super::positions::Positions;
+use super::record::{Record, write_skipped};
+use super::recovery::Mark;
+use super::retention::{Cutoff, Keep};
+use super::scrub::Scrub;
+use super::store::StoreError;
+use super::total_order::Progress;
+use bruit_base::id::NodeName;
+use bruit_base::rng::Rng;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant, Now, Wall};
+use bruit_base::wire::cursor::Writer as Bytes;
+use bruit_data::crdt::exchange::Ended;
+use bruit_data::crdt::messages::CollectionId;
+use bruit_data::crdt::replica::{Outgoing, ReplicaPeer};
+use bruit_data::replication::holdings::Retention;
+use bruit_data::replication::peers::Peers;
+use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
+
+/// The largest payload, in bytes. All members have the same limit.
+pub const EVENT_MAX: usize = 256 << 10;
+
+/// Readers fail once the store has refused the events of other members this often in a row.
+const REFUSALS_MAX: u32 = 3;
+
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub id: CollectionId,
+    /// This opening of the log. A restart is a new writer, so no event's number comes twice, whatever the store has lost.
+    pub writer: Writer,
+    pub name: NodeName,
+    /// How long broadcasts may be on their way before this member asks for what it misses.
+    pub patience: Duration,
+    /// How soon after an event members compare, and how often without one.
+    pub compare_soon: Duration,
+    pub compare_every: Duration,
+    /// How many bytes of events a message has, about.
+    pub page: usize,
+    /// How many pages this member asks for and serves at once. They wait for acknowledgements in `send_queue`.
+    pub pages: u64,
+    /// How many records the index describes at once. Old ones are cut off in such spans.
+    pub span: u64,
+    pub keep: Keep,
+    pub is_ordered: bool,
+}
+
+/// The output of one call.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub outgoing: Vec<Outgoing>,
+    /// Waits that are over: enough members have the event.
+    pub confirmed: Vec<u64>,
+    /// To be done with the store, without the log's lock.
+    pub jobs: Vec<Job>,
+    /// Readers that stopped before a damaged record may be able to resume.
+    pub has_news: bool,
+    /// What members have fetched from each other.
+    pub exchanged: Vec<Ended>,
+    /// What is in the store now, for those who observe the log.
+    pub written: Option<Batch>,
+}
+
+/// Counters for metrics and tests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub events_in: u64,
+    pub events_known: u64,
+    pub events_waited: u64,
+    pub events_dropped: u64,
+    pub malformed: u64,
+    pub compared: u64,
+    pub pages: u64,
+    pub gaps: u64,
+    /// Damaged records that were repaired.
+    pub mended: u64,
+    /// Uncommitted records that the opening discarded.
+    pub rolled_back: u64,
+    /// Committed events that this opening was the first to miss at the end of the store.
+    pub lost_at_end: u64,
+}
+
+#[derive(Debug)]
+pub struct Log {
+    pub(super) settings: Settings,
+    pub(super) rng: Rng,
+    pub peers: Peers,
+    /// What came in: it is on disk, in the queue, being written, or part of an unfinished batch.
+    pub(super) taken: VersionVector,
+    /// What is on disk.
+    pub(super) stored: VersionVector,
+    queue: VecDeque<Batch>,
+    /// The last batch that was written, without its records: the next one takes its memory.
+    spare: Option<Batch>,
+    pub(super) queued_bytes: usize,
+    unfinished: Unfinished,
+    pub(super) positions: Positions,
+    /// Records before this mark are lost, and their holes look like those of compaction ([`loss_detection`]).
+    pub(super) loss: Option<Mark>,
+    /// The position of the next record.
+    next: u64,
+    /// The end when the log last got records before it was complete.
+    pub(super) caught_up_at: u64,
+    is_caught_up: bool,
+    /// `caught_up_at` of the opening that found the store empty. `None`: that is this one.
+    joined_at: Option<u64>,
+    /// The end at the last checkpoint.
+    pub(super) checkpoint: u64,
+    /// The store has not confirmed the last list of positions, or the last summary of the order.
+    are_positions_unsaved: bool,
+    is_order_unsaved: bool,
+    pub(super) order: Progress,
+    pub order_stall: Option<String>,
+    pub groups: Groups,
+    /// The time of the last input, by which a new reader judges `keep_time`.
+    pub wall: Wall,
+    /// The first record of this opening that was not fetched.
+    pub(super) first_live: u64,
+    /// The compacted records whose removal the store has not confirmed, in ascending order. Each checkpoint tries again.
+    pub(super) unremoved: Vec<u64>,
+    /// The end when [`Log::has_too_many`] last looked.
+    looked_at: u64,
+    pub(super) index: Index,
+    pub(super) last_ones: LastOnes,
+    own: Own,
+    /// Messages with own events that did not leave yet.
+    outgoing: VecDeque<Vec<u8>>,
+    outgoing_bytes: usize,
+    /// Events by the one that they wait for, with the member that they came from.
+    waiting: SortedMap<(Dot, u64), (NodeName, Vec<u8>)>,
+    waiting_bytes: usize,
+    pub(super) repair: Repair,
+    pub(super) scrub: Scrub,
+    pub(super) counts: Counts,
+    failure: Option<String>,
+    refused: Refused,
+    /// Since the failure, events of other members could not be stored.
+    is_stuck: bool,
+    /// [`Outcome::written`] is wanted.
+    pub is_observed: bool,
+    /// `None`: all members may read and write everything.
+    pub(super) access: Option<Arc<Access>>,
+    /// The last message that waits to leave has events that not all members may read.
+    is_limited: bool,
+    pub rules: Rules,
+}
+
+/// The batches that an intact store has refused.
+#[derive(Debug, Default)]
+struct Refused {
+    total: u64,
+    /// How many in a row had events of other members, and the last error.
+    streak: Option<(u32, String)>,
+    leftover: Range<u64>,
+}
+
+/// What the next own event has to say.
+#[derive(Debug, Default)]
+struct Own {
+    last: u64,
+    /// The last own event that says everything its writer had.
+    whole: u64,
+    /// What came from others since.
+    seen: SortedMap<Writer, u64>,
+    /// Its least stamp.
+    stamp: u64,
+}
+
+impl Log {
+    /// Sets the rules, which have to be the same at all members. Call this before anything else.
+    pub fn limit_access(&mut self, access: Access) {
+        self.access = Some(Arc::new(access)).filter(|access| !access.is_empty());
+    }
+
+    pub fn access(&self) -> Option<&Access> {
+        self.access.as_deref()
+    }
+
+    pub(super) fn recipient(&self, name: &NodeName) -> Option<Recipient> {
+        Some(Recipient { access: self.access.clone()?, name: name.clone() })
+    }
+
+    pub fn writer(&self) -> Writer {
+        self.settings.writer
+    }
+
+    pub fn id(&self) -> CollectionId {
+        self.settings.id
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// How many records are kept, and their bytes.
+    pub fn size(&self) -> (u64, u64) {
+        self.index.size()
+    }
+
+    /// How many events are within the limits. With `keep_bytes` and `keep_time` it includes the rest of their first span.
+    pub fn events(&self) -> u64 {
+        self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
+    }
+
+    /// The least retention that keeps all of this copy. `None` if it is empty.
+    fn needed_retention(&self, now: Now) -> Option<Retention> {
+        let (keep, events) = (self.settings.keep, Some(self.events()).filter(|&events| events > 0)?);
+        let age = now.wall.0.saturating_sub(self.cutoff(&keep, u64::MAX).times.oldest).min(keep.millis());
+        let bytes = self.size().1.min(keep.bytes);
+        Some(Retention::new(false, [events, bytes, age, events.min(keep.of_topic), events.min(keep.of_member)]))
+    }
+
+    pub(super) fn current_events(&self) -> u64 {
+        self.index.events().saturating_sub(self.superseded())
+    }
+
+    pub(super) fn superseded(&self) -> u64 {
+        // An opening also finds records that retention has cut off, which the index does not count.
+        let first = self.index.first().unwrap_or(0);
+        self.last_ones.superseded().filter(|&position| position >= first).count() as u64
+    }
+
+    /// What retention does not keep of the records before `until`.
+    pub(super) fn cutoff(&self, keep: &Keep, until: u64) -> Cutoff {
+        let mut cutoff = self.index.cutoff(keep, self.last_ones.superseded().collect(), self.wall, until);
+        cutoff.superseded.extend(&self.unremoved);
+        if !self.floor().covers_all(&self.groups.purged) {
+            let kept = self.index.first_unknown(&self.groups.purged, 0).unwrap_or(u64::MAX);
+            let purged = self.index.closed_before(kept.min(until));
+            if purged > cutoff.span.start {
+                cutoff = Cutoff { span: purged..purged, superseded: cutoff.superseded, ..Cutoff::default() };
+            }
+        }
+        // After a crash during a cut, the index may count records that are gone.
+        cutoff
+            .pass_unreadable(self.positions.missed(cutoff.span.start.max(self.range().start)..self.positions.start()));
+        cutoff.span.start = cutoff.span.start.max(self.positions.start());
+        cutoff
+    }
+
+    /// The last position in total order that readers can reach.
+    pub fn ordered_until(&self) -> u64 {
+        self.order.announced().until
+    }
+
+    /// What readers can see: the last event of each writer.
+    pub fn known(&self) -> &VersionVector {
+        &self.stored
+    }
+
+    /// Up to these, events are not kept any more.
+    pub fn floor(&self) -> &VersionVector {
+        self.index.floor()
+    }
+
+    /// The position of the first record that is kept, and the one after the last that is committed.
+    pub fn range(&self) -> Range<u64> {
+        let end = self.positions.end();
+        self.index.first().unwrap_or(end)..end
+    }
+
+    /// The notes before this position stand for events that were gone before this member first had the log.
+    pub(super) fn joined_at(&self) -> u64 {
+        self.joined_at.unwrap_or(self.caught_up_at)
+    }
+
+    /// Takes the batch that the next records join out of the queue.
+    fn open_batch(&mut self) -> Batch {
+        let fits = self.queue.back().is_some_and(|batch| batch.size() < WRITE_BYTES);
+        if fits { self.queue.pop_back() } else { self.spare.take() }.unwrap_or_default()
+    }
+
+    fn queue(&mut self, what: What, write: impl FnOnce(&mut Bytes<'_>)) {
+        let mut batch = self.open_batch();
+        self.queued_bytes += batch.push(what, write);
+        self.queue.push_back(batch);
+    }
+
+    // --- the store ---
+
+    /// The next records that the store has to write. One batch at a time: [`Batch::write`], then [`Log::batch_stored`] or [`Log::fail`].
+    pub fn next_batch(&mut self) -> Option<Batch> {
+        if self.failure.is_some() {
+            return None;
+        }
+        let mut batch = self.queue.pop_front()?;
+        self.sign_own_events(&mut batch);
+        // Counted here, because an unfinished batch can be dropped and fetched again until it is written.
+        let is_sparse = self.repair.is_sparse && !self.rules.lack(Mutant::ForgetsSkipped);
+        let skipped = if is_sparse { batch.skipped(&self.stored) } else { 0 };
+        if skipped > 0 {
+            let records = core::mem::take(&mut batch);
+            self.queued_bytes += batch.push(What::Note(Vec::new()), |w| write_skipped(w, skipped));
+            batch.extend(records);
+        }
+        (batch.at, batch.leftover) = (self.next, self.refused.leftover.clone());
+        Some(batch)
+    }
+
+    /// A batch is on disk: readers can see it, and own events can leave.
+    pub fn batch_stored(&mut self, now: Now, batch: Batch, out: &mut Outcome) {
+        (self.next, self.wall, self.refused.leftover, self.refused.streak) = (batch.end(), now.wall, 0..0, None);
+        self.queued_bytes -= batch.size();
+        if !self.is_caught_up {
+            self.is_caught_up = self.is_complete();
+            self.caught_up_at = if self.is_caught_up { self.caught_up_at } else { batch.end() };
+        }
+        let me = self.settings.writer;
+        let mut last: Option<Dot> = None;
+        for (position, (record, what)) in (batch.at..).zip(batch.iter()) {
+            match what {
+                What::Note(gap) => {
+                    self.index.cover(gap);
+                    self.index.add(position, true, Some(now.wall.0), record.len());
+                    let note = Record::read(record).unwrap_or(Record::Unknown);
+                    self.positions.note(position, &note);
+                    if matches!(note, Record::Gap(_)) && self.settings.keep.events < u64::MAX {
+                        // It expires with the events before it, so newcomers do not inherit it.
+                        self.index.close();
+                    }
+                    for dot in gap.iter().map(|&(first, seq)| Dot { seq, ..first }) {
+                        self.stored.raise(dot);
+                        if self.settings.is_ordered {
+                            self.order.on_event(dot);
+                        }
+                    }
+                }
+                &What::Event(dot, Arrival { created, is_note }, _) => {
+                    self.index.has(dot);
+                    self.index.add(position, is_note, Some(created.unwrap_or(u64::MAX).min(now.wall.0)), record.len());
+                    if is_note && let Ok(Record::Event(note)) = Record::read(record) {
+                        self.order.on_note(&note, position, &mut self.index);
+                    } else if self.settings.is_ordered {
+                        self.order.on_event(dot);
+                    }
+                    if (dot.seq == 1 || dot == Dot { writer: me, seq: self.own.whole })
+                        && let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record)
+                    {
+                        event.seen.into_iter().for_each(|seen| self.index.implied.raise(seen));
+                    }
+                    if created.is_none() && !is_note {
+                        self.first_live = self.first_live.min(position);
+                    }
+                    self.positions.event(position);
+                    self.last_ones.note(position, record);
+                    if let Some(access) = &self.access
+                        && let Ok(Record::Event(event)) = Record::read(record)
+                        && let Some(audience) = access.audience(event.topic)
+                        && !self.rules.lack(Mutant::CountsPlaceholders)
+                    {
+                        self.peers.acks.restrict(dot, audience);
+                    }
+                    if dot.writer == me {
+                        self.send_later(record);
+                    }
+                    // Events of one writer often come together, and only the last one counts.
+                    if let Some(before) = last.replace(dot).filter(|before| before.writer != dot.writer) {
+                        self.is_stored(before, out);
+                    }
+                }
+            }
+            self.index.close_if_full(&self.settings);
+        }
+        last.into_iter().for_each(|dot| self.is_stored(dot, out));
+        self.order.on_stored(&self.stored);
+        self.positions.recount(&self.stored);
+        out.jobs.extend(self.index.untold().map(Job::KeepIndex));
+        self.repair.expect_news(now.mono + self.settings.compare_soon);
+        self.after_batch(now, out);
+        match self.is_observed {
+            true => out.written = Some(batch),
+            false => self.spare = Some(batch.emptied()),
+        }
+    }
+
+    fn is_stored(&mut self, dot: Dot, out: &mut Outcome) {
+        self.stored.raise(dot);
+        self.repair.note_recent(dot.writer);
+        self.peers.acks.answer(dot, &mut out.outgoing);
+        if dot.writer != self.settings.writer {
+            self.own.seen.insert(dot.writer, dot.seq);
+        }
+    }
+
+    /// The store did not write a batch. What is on disk stays readable, and goes on to be sent; nothing is added any more.
+    pub fn fail(&mut self, error: &StoreError) {
+        self.failure = Some(error.0.clone());
+        self.is_stuck |= self.drop_queue();
+    }
+
+    /// The same for a store that [is intact](Store::is_intact), and now ends at `end`. Only the queued appends fail, and their numbers
+    /// are used again.
+    pub fn refuse(&mut self, now: Now, end: u64, error: &StoreError) {
+        if end > self.next {
+            self.refused.leftover = self.next..end;
+            self.next = self.positions.jump(end, self.rng.next_u64());
+        }
+        self.refused.total += 1;
+        if self.drop_queue() {
+            let streak = self.refused.streak.take().map_or(1, |(count, _)| count.saturating_add(1));
+            self.refused.streak = Some((streak, error.0.clone()));
+        }
+        (self.own.last, self.own.whole) = (self.stored.get(self.writer()), 0);
+        self.repair.start_over(now.mono + self.settings.compare_soon);
+    }
+
+    pub fn refusals(&self) -> u64 {
+        self.refused.total
+    }
+
+    /// Returns whether it had events of other members.
+    fn drop_queue(&mut self) -> bool {
+        let has_others = self.taken.iter().any(|dot| dot.writer != self.settings.writer && !self.stored.covers(dot));
+        (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
+        (self.taken, self.unfinished) = (self.stored.clone(), Unfinished::default());
+        (self.waiting, self.waiting_bytes) = (SortedMap::new(), 0);
+        has_others
+    }
+
+    /// Whether so much waits for the store that it should be written before more is taken in.
+    pub fn has_much(&self) -> bool {
+        self.queued_bytes >= WRITE_BYTES
+    }
+
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    /// The failure of the store, once it keeps events of other members from this member's readers.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let failed = self.failure.as_ref().filter(|_| self.is_stuck).map(|error| (error, "the log is opened again"));
+        let streak = self.refused.streak.as_ref().filter(|(count, _)| *count >= REFUSALS_MAX);
+        let (error, end) = failed.or(streak.map(|(_, error)| (error, "that is fixed")))?;
+        Some(format!("{error}; later events of other members cannot be stored or read until {end}"))
+    }
+
+    /// Between which positions an event is.
+    pub fn place_of(&self, dot: Dot) -> Option<Range<u64>> {
+        self.index.find(dot)
+    }
+
+    // --- sending own events ---
+
+    fn send_later(&mut self, record: &[u8]) {
+        let before = self.is_limited;
+        if let Some(access) = &self.access {
+            self.is_limited =
+                matches!(Record::read(record), Ok(Record::Event(event)) if access.is_limited(event.topic));
+        }
+        let is_full = |message: &Vec<u8>| message.len() + record.len() > self.settings.page;
+        if self.is_limited != before || self.outgoing.back().is_none_or(is_full) {
+            self.outgoing.push_back(messages::events(self.settings.id));
+        }
+        let message = self.outgoing.back_mut().expect("there is one now");
+        let before = message.len();
+        messages::add(message, record);
+        self.outgoing_bytes += message.len() - before;
+    }
+
+    /// The next events to broadcast. After it has left: [`Log::sent`]; otherwise [`Log::not_sent`].
+    pub fn next_message(&mut self) -> Option<Vec<u8>> {
+        self.outgoing.pop_front()
+    }
+
+    /// Events that not all members may read are not broadcast. Returns a message for each member, with the events that it may read. `None`: the
+    /// message is for all.
+    pub fn addressed(&self, message: &[u8]) -> Option<Vec<Outgoing>> {
+        let access = self.access.as_ref()?;
+        let records: Vec<&[u8]> = match Message::read(message) {
+            Ok(Some(Message::Events(records))) => messages::records(records).flatten().collect(),
+            _ => return None,
+        };
+        let is_limited =
+            |record: &&[u8]| matches!(Record::read(record), Ok(Record::Event(event)) if access.is_limited(event.topic));
+        if !records.iter().any(is_limited) {
+            return None;
+        }
+        let addressed = |peer: &ReplicaPeer| {
+            let recipient = Recipient { access: access.clone(), name: peer.name.clone() };
+            let mut bytes = messages::events(self.settings.id);
+            records.iter().for_each(|record| messages::add(&mut bytes, &recipient.see(record)));
+            Outgoing { to: peer.run, bytes, may_be_lost: false }
+        };
+        Some(self.peers.live().map(addressed).collect())
+    }
+
+    pub fn sent(&mut self, message: &[u8]) {
+        self.outgoing_bytes = self.outgoing_bytes.saturating_sub(message.len());
+    }
+
+    pub fn not_sent(&mut self, message: Vec<u8>) {
+        self.outgoing.push_front(message);
+    }
+
+    /// How many bytes of own events did not leave yet.
+    pub fn outgoing_bytes(&self) -> usize {
+        self.outgoing_bytes
+    }
+
+    pub fn has_outgoing(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    /// Takes the result of a job.
+    pub fn done(&mut self, now: Now, done: Done, out: &mut Outcome) {
+        out.outgoing.extend(done.reply);
+        if done.is_checkpointed {
+            (self.are_positions_unsaved, self.is_order_unsaved, self.unremoved) = (false, false, Vec::new());
+        }
+        self.index.saved_until = done.indexed_until.unwrap_or(self.index.saved_until);
+        if let Some(Served { to, count, is_last }) = done.served {
+            self.peers.has_served(now, to, count, is_last, &mut out.exchanged);
+        }
+        if let Some(((run, name), fetch)) = done.next {
+            self.on_fetch((run, &name), fetch, out);
+        }
+        self.note_absent(&done.absent);
+        done.scanned.into_iter().for_each(|(key, scanned)| self.groups.on_scanned(&key, scanned));
+        if let Some(position) = done.damaged {
+            self.on_damage(position, out);
+        }
+        if let Some(damage) = done.examined {
+            self.on_examined(now, damage, out);
+        }
+        if let Some((span, placed)) = done.placed {
+            self.on_placed(span, placed, out);
+        }
+        if done.is_restored && self.is_clearing() {
+            self.end_restoration(out);
+        }
+    }
+
+    // --- time and members ---
+
+    /// The other members that have the log open, in the order of their names. The first call says that they are known.
+    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
+        let had_live = self.peers.live().next().is_some();
+        self.retry_lost(&peers);
+        out.confirmed.extend(self.peers.set_peers(now, peers));
+        // A question that has overtaken its sender's metadata is still pending.
+        self.peers.acks.answer_all(|writer| self.stored.get(writer), &mut out.outgoing);
+        self.seek_again(now);
+        self.groups.wake_all();
+        if !had_live || self.peers.live().next().is_none() {
+            self.meet_others(now, out);
+        } else if self.peers.unasked_source().is_some() {
+            self.repair.expect_news(now.mono);
+        }
+        self.review_holders(now, out);
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        [self.repair.deadline(), self.peers.deadline(), self.scrub.deadline(), self.groups.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    pub fn tick(&mut self, now: Now, out: &mut Outcome) {
+        self.repair_tick(now, out);
+        self.scrub_tick(now, out);
+        self.exchange_tick(now, out);
+        let heard = self.peers.acks.tick(now, &mut out.outgoing);
+        self.follow_acks(now, None, heard, out);
+    }
+
+    /// Call it after opening, to restore the stored replica set. False: that record is unreadable.
+    pub fn resume_replica_set(&mut self, stored: &[u8]) -> bool {
+        self.peers.acks.inherit(&self.stored);
+        self.peers.resume(stored, !self.stored.is_empty(), &self.settings.name)
+    }
+
+    /// See [`Acks::forget`](bruit_data::replication::acks::Acks::forget). Returns whether the member was in the replica set.
+    pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
+        let confirmed = self.peers.acks.forget(now, name, &mut out.outgoing);
+        self.seek_again(now);
+        confirmed.map(|confirmed| out.confirmed.extend(confirmed)).is_some()
+    }
+
+    /// See [`Acks::hand_over`](bruit_data::replication::acks::Acks::hand_over).
+    pub fn hand_over(&mut self, now: Now, until: Instant) {
+        self.groups.leave(now.mono, until);
+        self.peers.acks.replicas.needed =
+            self.needed_retention(now).filter(|_| !self.rules.lack(Mutant::HandsOverToAny));
+        self.peers.acks.hand_over(now, until, self.stored.get(self.settings.writer), &self.stored);
+    }
+}

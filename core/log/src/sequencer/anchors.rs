@@ -1,0 +1,71 @@
+//! The anchors: the replicas on whose stores the total order rests.
+
+use alloc::vec::Vec;
+
+use crate::mutants::Mutant;
+use crate::replica::Log;
+use crate::total_order::Cut;
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::time::Instant;
+use bruit_data::crdt::replica::ReplicaPeer;
+
+pub struct Anchors<'a> {
+    log: &'a Log,
+    /// `None`: all replicas.
+    voters: Option<&'a [NodeName]>,
+}
+
+impl<'a> Anchors<'a> {
+    pub fn new(log: &'a Log, voters: &'a [NodeName]) -> Anchors<'a> {
+        let has_voter = log.peers.acks.replicas.names().chain([&log.settings.name]).any(|name| voters.contains(name));
+        Anchors { log, voters: has_voter.then_some(voters) }
+    }
+
+    pub fn missing(&self) -> impl Iterator<Item = &NodeName> {
+        self.log.peers.acks.replicas.missing().iter().filter(|name| self.has(name))
+    }
+
+    /// Whether the live peers that pass the test form a majority, together with this replica.
+    pub fn is_majority(&self, test: impl Fn(&ReplicaPeer) -> bool) -> bool {
+        let (replicas, own) = (&self.log.peers.acks.replicas, usize::from(self.has(&self.log.settings.name)));
+        let count = own + replicas.live().filter(|peer| self.has(&peer.name) && test(peer)).count();
+        replicas.others().is_some() && 2 * count > own + replicas.names().filter(|name| self.has(name)).count()
+    }
+
+    pub fn have_stored(&self, note: u64) -> bool {
+        self.is_majority(|peer| self.log.peers.acks.has(peer, note))
+    }
+
+    /// Whether the fetches since that time have brought every cut that a reader may have seen, or have shown that it is lost.
+    pub fn may_resume(&self, agreed: &Cut, since: Instant) -> bool {
+        let (log, order) = (self.log, &self.log.order);
+        let has_fetched = |peer: &ReplicaPeer| log.has_fetched_since(peer.run, since);
+        let is_short = order.last().number + 1 < agreed.number
+            || [&agreed.covered, order.ordered(), &order.proposal().covered]
+                .iter()
+                .any(|all| !log.known().covers_all(all));
+        // If the voters have forgotten, the anchors may have changed too.
+        let needs_all = is_short || agreed.number < order.last().number.max(1);
+        log.rules.lack(Mutant::ResumesAlone)
+            || log.is_complete()
+                && self.is_majority(has_fetched)
+                && (!needs_all || log.peers.live().all(has_fetched))
+                && (!is_short || self.missing().next().is_none())
+    }
+
+    /// The replica to fetch from now: each in turn, anchors first.
+    pub fn next_source(&self, since: Instant, asked: &mut Vec<RunId>) -> Option<RunId> {
+        let due = self
+            .log
+            .peers
+            .live()
+            .filter(|peer| !self.log.has_fetched_since(peer.run, since) && !asked.contains(&peer.run));
+        let next = due.min_by_key(|peer| !self.has(&peer.name)).filter(|_| !self.log.repair.is_fetching())?.run;
+        asked.push(next);
+        Some(next)
+    }
+
+    fn has(&self, name: &NodeName) -> bool {
+        self.voters.is_none_or(|voters| voters.contains(name))
+    }
+}
