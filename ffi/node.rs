@@ -4,9 +4,9 @@ use std::ffi::{c_char, c_int, c_void};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use bruit_core::config::Dispatch;
+use bruit_core::config::{Config, Dispatch};
 use bruit_core::error::{Code, Error, Result};
-use bruit_core::runtime::{Adopt, Born, LogSink, MessageQueue, Node, Wait};
+use bruit_core::runtime::{Adopt, Born, LogSink, MessageQueue, Node, Runtime, Wait};
 use bruit_core::view::Event;
 use bruit_os::descriptors::{self, OwnedDescriptor};
 
@@ -69,11 +69,32 @@ unsafe impl Filled for bruit_kv {
 ///         - BRUIT_E_AUTH: the address is reachable from other machines, but no cluster key is set.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_node_new(config: *const bruit_config, out: *mut *mut bruit_node) -> c_int {
+    // SAFETY: NULL or valid, as the caller promises.
+    unsafe { create(Node::new_with, config, out) }
+}
+
+/// Like bruit_node_new(), but creates a minimal member, which has membership, metadata and messaging, and shares a
+/// cluster with full members. A program that creates only such nodes, and links libbruit.a with --gc-sections, omits
+/// the code of all other features. See docs/guides/embedding.md.
+///
+/// Collections, logs, caches, locks, agreed keys and requests from the CLI fail with BRUIT_E_UNSUPPORTED.
+///
+/// \return as for bruit_node_new(), or BRUIT_E_UNSUPPORTED: "data_dir", "open", "quorum", "websocket" or "http" is set,
+///         or a seed is a URL or needs SRV records or mDNS.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_node_new_minimal(config: *const bruit_config, out: *mut *mut bruit_node) -> c_int {
+    // SAFETY: NULL or valid, as the caller promises.
+    unsafe { create(Node::minimal_with, config, out) }
+}
+
+type Constructor = fn(&Config, Option<Runtime>, Adopt, Option<LogSink>) -> Result<Node>;
+
+unsafe fn create(constructor: Constructor, config: *const bruit_config, out: *mut *mut bruit_node) -> c_int {
     guard(|| {
         let settings = settings_of(config)?;
         // SAFETY: NULL or valid, as the caller promises.
         let out = unsafe { Out::new("out", out) }?;
-        let token = NODES.insert(Arc::new(Handle::new(settings)?))?;
+        let token = NODES.insert(Arc::new(Handle::new(constructor, settings)?))?;
         out.put(std::ptr::without_provenance_mut(token));
         Ok(0)
     })
@@ -384,13 +405,13 @@ pub struct Handle {
 }
 
 impl Handle {
-    fn new(settings: Settings) -> Result<Handle> {
+    fn new(constructor: Constructor, settings: Settings) -> Result<Handle> {
         let Settings { config, udp, tcp, runtime, log, .. } = settings;
         let raw = |fd: &Option<Arc<OwnedDescriptor>>| fd.as_deref().map(descriptors::raw);
         let adopt = Adopt { udp: raw(&udp), tcp: raw(&tcp) };
         let log = log.map(|log| LogSink::new(log.max_level, move |level, target, text| log.write(level, target, text)));
         let is_manual = config.dispatch == Dispatch::Manual;
-        let node = Node::new_with(&config, runtime, adopt, log)?;
+        let node = constructor(&config, runtime, adopt, log)?;
         let adopted = Mutex::new(udp.into_iter().chain(tcp).collect());
         Ok(Handle {
             node,

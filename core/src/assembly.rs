@@ -1,9 +1,12 @@
-//! Creates a node from its layers.
+//! Creates a node from its layers. Only this file names the optional services.
 
 use std::sync::Arc;
 
 use crate::admin::AdminService;
+use crate::admin::refusal::NoAdmin;
 use crate::delivery::callbacks::LogSink;
+use crate::node::data_service::Data;
+use crate::node::services::Optional;
 use crate::node::{Node, Runtime, Shared};
 use crate::types::Adopt;
 use bruit_proto::config::Config;
@@ -17,7 +20,33 @@ impl Node {
     }
 
     pub fn new_with(config: &Config, runtime: Option<Runtime>, adopt: Adopt, log: Option<LogSink>) -> Result<Node> {
-        let shared = Shared::new(config, runtime, adopt, log, Box::<AdminService>::default())?;
-        Ok(Node::from_shared(Arc::new(shared)))
+        let optional = Optional {
+            data: Some(&Data),
+            admin: Box::<AdminService>::default(),
+            #[cfg(feature = "websocket")]
+            websockets: Some(Box::<crate::net::websocket::WebSockets>::default()),
+            #[cfg(not(feature = "websocket"))]
+            websockets: None,
+            #[cfg(feature = "discovery")]
+            dns: Some(Box::<crate::discovery::seeds::Dns>::default()),
+            #[cfg(not(feature = "discovery"))]
+            dns: None,
+        };
+        Ok(Node::from_shared(Arc::new(Shared::new(config, runtime, adopt, log, optional)?)))
+    }
+
+    /// Like [`Node::new`], but creates a *minimal member*, which has membership, metadata and messaging, and shares a
+    /// cluster with full members. A program that creates no other kind of node is about a third of the size.
+    ///
+    /// Collections, logs, caches, locks and agreed keys return `E_UNSUPPORTED`. So do the options `data_dir`, `open`,
+    /// `quorum`, `websocket` and `http`, seeds that are URLs or need SRV records or mDNS, and requests from the CLI.
+    pub fn minimal(config: &Config, runtime: Option<Runtime>) -> Result<Node> {
+        Node::minimal_with(config, runtime, Adopt::default(), None)
+    }
+
+    /// Like [`Node::new_with`], but creates a [minimal member](Node::minimal).
+    pub fn minimal_with(config: &Config, runtime: Option<Runtime>, adopt: Adopt, log: Option<LogSink>) -> Result<Node> {
+        let optional = Optional { data: None, admin: Box::new(NoAdmin), websockets: None, dns: None };
+        Ok(Node::from_shared(Arc::new(Shared::new(config, runtime, adopt, log, optional)?)))
     }
 }

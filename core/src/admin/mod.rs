@@ -7,6 +7,7 @@
 //! | `background` | HTTP responses that may wait for the disk or the voters |
 //! | `metrics` | the Prometheus text format |
 //! | `http`, `site`, `status` | the HTTP server; its endpoints; the data of the status page |
+//! | `refusal` | error responses to the CLI, which are all that a minimal member has of this layer |
 //! | `tools` | the command server, which answers the CLI |
 
 #[cfg(feature = "http")]
@@ -16,21 +17,19 @@ mod health;
 #[cfg(feature = "http")]
 pub(crate) mod http;
 pub(crate) mod metrics;
+pub(crate) mod refusal;
 #[cfg(feature = "http")]
 mod site;
 #[cfg(feature = "http")]
 mod status;
 pub mod tools;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant as Clock;
 
 use self::tools::CommandServer;
 use crate::node::Shared;
-use crate::node::admin::Admin;
-use crate::stats::RuntimeCounters;
-use bruit_proto::error::Result;
+use crate::node::services::Admin;
 use bruit_proto::outbox::ToolNews;
 
 #[derive(Default)]
@@ -40,12 +39,10 @@ pub(crate) struct AdminService {
     http: http::Server,
 }
 
-#[cfg_attr(not(feature = "http"), expect(unused_variables))]
 impl Admin for AdminService {
-    fn start(&self, node: &Arc<Shared>, start: &dyn Fn() -> Result<()>) -> Result<()> {
-        #[cfg(feature = "http")]
-        let start = || site::start(&self.http, node, start);
-        start()
+    #[cfg(feature = "http")]
+    fn start(&self, node: &Arc<Shared>, start: &dyn Fn() -> bruit_proto::Result<()>) -> bruit_proto::Result<()> {
+        site::start(&self.http, node, start)
     }
 
     fn on_tool_input(&self, node: &Arc<Shared>, input: Vec<ToolNews>) {
@@ -62,25 +59,18 @@ impl Admin for AdminService {
         self.tools.join(deadline)
     }
 
+    #[cfg(feature = "http")]
     fn join_http(&self, deadline: Option<Clock>) -> bool {
-        #[cfg(feature = "http")]
-        if !self.http.join(deadline) {
-            return false;
-        }
-        true
+        self.http.join(deadline)
     }
 
-    fn http_address(&self) -> Option<SocketAddr> {
-        #[cfg(feature = "http")]
-        return self.http.address();
-        #[cfg(not(feature = "http"))]
-        None
+    #[cfg(feature = "http")]
+    fn http_address(&self) -> Option<std::net::SocketAddr> {
+        self.http.address()
     }
 
-    fn count(&self, counters: &mut RuntimeCounters) {
-        #[cfg(feature = "http")]
-        {
-            (counters.http_requests, counters.http_refused) = self.http.counts();
-        }
+    #[cfg(feature = "http")]
+    fn count(&self, counters: &mut crate::stats::RuntimeCounters) {
+        (counters.http_requests, counters.http_refused) = self.http.counts();
     }
 }

@@ -80,6 +80,7 @@ impl Node {
     pub fn agreed(&self, name: &str) -> Result<AgreedKeys> {
         let shared = self.shared();
         shared.check()?;
+        shared.optional.require("locks, elections or agreed keys")?;
         let invalid =
             |_| Error::new(Code::Invalid, format!("name {name:?}: expected 1 to 255 bytes without control characters"));
         let (node, name) = (shared.clone(), NodeName::new(name).map_err(invalid)?);

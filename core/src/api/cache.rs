@@ -71,6 +71,7 @@ impl Node {
     pub fn cache_with(&self, name: &str, options: Option<&Config>) -> Result<Cache> {
         let (node, id) = (self.shared().clone(), cache_id(name));
         check_running(&node).and_then(|()| check_name("cache", name))?;
+        node.optional.require("caches")?;
         node.mark_process();
         let mut defaults = node.config.lock().for_cache(None)?;
         if let Some(open) = node.peek(|live| live.engine.cache_settings(id)).flatten() {

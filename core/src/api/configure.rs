@@ -47,7 +47,7 @@ impl Node {
     pub fn get(&self, key: &str) -> Result<String> {
         let shared = self.shared();
         shared.check()?;
-        if let Some(at) = shared.services.admin.http_address().filter(|_| key == "http") {
+        if let Some(at) = shared.optional.admin.http_address().filter(|_| key == "http") {
             return Ok(at.to_string());
         }
         let config = shared.config.lock().clone();

@@ -49,6 +49,7 @@ impl Node {
         }
         let config = shared.config.lock().clone();
         for contact in contacts {
+            shared.optional.check_seed(contact)?;
             if let Seed::Command(_) = config.parse_seed(contact)?
                 && !config.join_commands
             {

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::Instant as Clock;
 
 use crate::node::Node;
-use crate::node::exit::LastReplicas;
+use crate::node::replicas::last_writes::LastReplicas;
+use crate::node::services::Flush;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
@@ -20,8 +21,8 @@ impl Node {
     /// if another process is using the `data_dir`.
     pub fn start(&self) -> Result<()> {
         let shared = self.shared();
-        shared.services.admin.start(shared, &|| shared.start())?;
-        shared.services.replicas.open_configured(shared).map_err(|mut error| {
+        shared.optional.admin.start(shared, &|| shared.start())?;
+        shared.optional.data.map_or(Ok(()), |data| data.on_started(shared)).map_err(|mut error| {
             // The first error is the one to report.
             let _ = self.stop(Wait::Now);
             error.text = format!("option open: {}; the node has stopped", error.text);
@@ -44,7 +45,7 @@ impl Node {
             return self.shut_down(wait);
         }
         let deadline = wait.deadline();
-        self.shared().await_copies_briefly(deadline);
+        self.shared().flush(Flush::Stop { deadline });
         self.shut_down(deadline.map_or(Wait::Forever, |at| Wait::For(at.saturating_duration_since(Clock::now()))))
     }
 
@@ -63,7 +64,7 @@ impl Node {
             self.shut_down(Wait::Now).or_else(|error| if error.code == Code::Timeout { Ok(()) } else { Err(error) })?;
         }
         Ok(Box::new(move || {
-            node.shared().await_copies_briefly(None);
+            node.shared().flush(Flush::Stop { deadline: None });
             replicas.add(node.shared());
             node.shut_down(Wait::Forever).and_then(|()| replicas.check_copied())
         }))
@@ -72,7 +73,7 @@ impl Node {
     fn shut_down(&self, wait: Wait) -> Result<()> {
         let (shared, deadline) = (self.shared(), wait.deadline());
         shared.stop(wait)?;
-        if !shared.services.admin.join_http(deadline) || !shared.services.keyring.join(deadline) {
+        if !shared.optional.admin.join_http(deadline) || !shared.services.keyring.join(deadline) {
             return Err(Error::new(Code::Timeout, "the node is still stopping; call stop again to wait for it"));
         }
         // Its failure has been reported.
@@ -83,7 +84,7 @@ impl Node {
     /// Like `stop(Wait::Forever)`, but a running node first waits up to 2 s until another replica has its writes, and
     /// logs a warning if in-memory writes remain unconfirmed. Returns `E_DEADLOCK` in one of this node's callbacks.
     pub fn free(&self) -> Result<()> {
-        self.shared().await_copies();
+        self.shared().flush(Flush::Free);
         self.shut_down(Wait::Forever)
     }
 

@@ -109,7 +109,9 @@ impl Node {
     pub fn forget(&self, member: &str) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
-        let is_replica = || NodeName::new(member).is_ok_and(|name| shared.services.replicas.forget(shared, &name));
+        let is_replica = || {
+            NodeName::new(member).is_ok_and(|name| shared.optional.data.is_some_and(|data| data.forget(shared, &name)))
+        };
         match shared.call(|live, out, now| live.engine.forget(now, member, out))? {
             Err(e) if e.code == Code::NotFound && is_replica() => Ok(()),
             // A replica that has not learned its set may be waiting for this member too.

@@ -13,7 +13,9 @@ impl Node {
         let engine = shared.engine_counters();
         let mut runtime = router.queues.add_losses(|| {
             let mut runtime = shared.tally.read();
-            services.replicas.count(shared, &mut runtime);
+            if let Some(data) = shared.optional.data {
+                data.count(shared, &mut runtime);
+            }
             runtime
         });
         let (dropped, coalesced) = router.inbox.losses();
@@ -21,7 +23,7 @@ impl Node {
         runtime.events_coalesced += coalesced;
         runtime.log_dropped = router.log.dropped();
         runtime.inbox_waiting = router.inbox.len() as u64;
-        services.admin.count(&mut runtime);
+        shared.optional.admin.count(&mut runtime);
         Ok(Stats { engine, runtime })
     }
 

@@ -5,8 +5,6 @@
 pub(crate) mod lists;
 #[cfg(feature = "discovery")]
 mod local_link;
-#[cfg(not(feature = "discovery"))]
-mod no_dns;
 mod search;
 #[cfg(feature = "discovery")]
 mod srv;
@@ -22,14 +20,10 @@ use bruit_os::address::Target;
 use bruit_os::command::Commands;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_proto::config::{REMEMBERED, SEED_FUNCTION, Seed, redact};
-use bruit_proto::error::{Code, Error};
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::sorted::{SortedMap, SortedSet};
 
-#[cfg(not(feature = "discovery"))]
-use self::no_dns::{Links, Services};
 pub(crate) use self::search::JoinSearch;
-#[cfg(feature = "discovery")]
-use self::{local_link::Links, srv::Services};
 
 /// The maximum number of consecutive warnings about the discovery callback, each with a different cause. Not derived.
 const CAUSES_MAX: usize = 4;
@@ -38,9 +32,44 @@ const CAUSES_MAX: usize = 4;
 pub(crate) trait SeedHost: DialHost {
     fn seeds(&self) -> &Seeds;
 
+    fn dns(&self) -> Option<&dyn DnsDiscovery<Self>>;
+
+    /// Fails if the seed needs a service that this node lacks.
+    fn check_seed(&self, seed: &str) -> Result<()>;
+
     /// Returns the sockets through which other nodes can join, or `None` if this node is leaving or not running.
     #[cfg(feature = "discovery")]
     fn joinable_sockets(self: &Arc<Self>) -> Option<Arc<crate::net::sockets::Sockets>>;
+}
+
+/// Seeds from SRV records and mDNS. This service is optional.
+pub(crate) trait DnsDiscovery<N: SeedHost>: Send + Sync {
+    /// Blocks. `seed` is the name of the service, or a URL with that host.
+    fn query_srv(&self, node: &Arc<N>, search: &Arc<Search<N>>, seed: &str);
+
+    fn query_mdns(&self, node: &Arc<N>, search: Arc<Search<N>>, name: &str);
+
+    /// The node has ended.
+    fn end(&self);
+}
+
+#[cfg(feature = "discovery")]
+#[derive(Default)]
+pub(crate) struct Dns(srv::Services, local_link::Links);
+
+#[cfg(feature = "discovery")]
+impl<N: SeedHost> DnsDiscovery<N> for Dns {
+    fn query_srv(&self, node: &Arc<N>, search: &Arc<Search<N>>, seed: &str) {
+        self.0.query(node, search, seed);
+    }
+
+    fn query_mdns(&self, node: &Arc<N>, search: Arc<Search<N>>, name: &str) {
+        self.1.query(node, search, name);
+    }
+
+    fn end(&self) {
+        self.1.end();
+    }
 }
 
 #[derive(Default)]
@@ -49,8 +78,6 @@ pub(crate) struct Seeds {
     in_progress: Mutex<SortedSet<String>>,
     results: Mutex<SortedMap<String, LastResult>>,
     commands: Commands,
-    services: Services,
-    links: Links,
     has_ended: Mutex<bool>,
     ended: Condvar,
 }
@@ -113,7 +140,6 @@ impl Seeds {
         *self.has_ended.lock() = true;
         self.ended.notify_all();
         self.commands.end();
-        self.links.end();
     }
 
     #[cfg(test)]
@@ -130,7 +156,7 @@ impl Seeds {
             Some(line) => format!("line {line}: {}", e.text),
             None => e.text,
         };
-        match node.config().parse_seed(seed) {
+        match node.check_seed(seed).and_then(|()| node.config().parse_seed(seed)) {
             Ok(Seed::Address(text)) => match Target::contact(text) {
                 Ok(Target::Literal(addr)) => search.found(vec![addr]),
                 Ok(Target::Name { host, port }) => {
@@ -139,12 +165,20 @@ impl Seeds {
                 }
                 Err(e) => search.failed(&rejected(e)),
             },
-            Ok(Seed::WebSocket(url)) => search.found(vec![node.dialer().websockets.address_of_url(url)]),
-            Ok(Seed::Link(name)) => self.links.query(node, search, name),
+            Ok(Seed::WebSocket(url)) => search.found(vec![node.dialer().urls.address_of_url(url)]),
+            Ok(Seed::Link(name)) => {
+                if let Some(dns) = node.dns() {
+                    dns.query_mdns(node, search, name);
+                }
+            }
             Ok(_) => {
                 let (own, part, seed) = (node.clone(), search.clone(), seed.to_owned());
                 let read = move || match Seed::parse(&seed) {
-                    Ok(Seed::Service(name)) => own.seeds().services.query(&own, &part, name),
+                    Ok(Seed::Service(name)) => {
+                        if let Some(dns) = own.dns() {
+                            dns.query_srv(&own, &part, name);
+                        }
+                    }
                     Ok(Seed::File(path)) => lists::from_file(&own, &part, path),
                     Ok(Seed::Command(command)) => lists::from_command(&own, &part, command),
                     _ => {}

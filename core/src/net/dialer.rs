@@ -3,7 +3,8 @@
 
 #[cfg(feature = "websocket")]
 mod environment;
-#[cfg_attr(not(feature = "websocket"), path = "dialer/no_websockets.rs")]
+mod urls;
+#[cfg(feature = "websocket")]
 mod websockets;
 
 use std::collections::VecDeque;
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use socket2::{SockRef, Socket, Type};
 
-use self::websockets::HttpLinks;
+use self::urls::{Url, Urls};
 use super::dial::{Attempt, Dialing, Made};
 use super::proxy::Greeting;
 use super::tcp::begin_to_connect;
@@ -27,7 +28,8 @@ use bruit_os::lock::Mutex;
 use bruit_os::socket::NOT_A_SOCKET;
 use bruit_os::udp::unmapped;
 use bruit_proto::config::proxy::{Proxy, place};
-use bruit_proto::config::redact;
+use bruit_proto::config::{Config, redact};
+use bruit_proto::error::Result;
 use bruit_proto::link::{is_stand_in, stand_in};
 use bruit_proto::time::{Duration, Instant};
 
@@ -43,13 +45,30 @@ const NAMES_MAX: usize = 1024;
 pub(crate) trait DialHost: Context {
     fn dialer(&self) -> &Dialer;
 
+    fn websockets(&self) -> Option<&dyn UrlTransport<Self>>;
+
     /// Sends a command to the driver, or drops it if the node is not running.
     fn command(&self, command: Command<Self>);
 }
 
+/// Links through HTTP. This service is optional.
+pub(crate) trait UrlTransport<N>: Send + Sync {
+    /// Binds the WebSocket port, if one is configured. The result begins to accept connections.
+    fn bind(&self, node: &Arc<N>, config: &Config) -> Result<Option<Box<dyn FnOnce()>>>;
+
+    /// The event loop calls this, so it never blocks.
+    fn dial(&self, node: &Arc<N>, url: Url, attempt: Attempt) -> io::Result<Dialing>;
+
+    /// Links that the event loop has closed still send their last bytes.
+    fn close(&self);
+
+    /// Waits for the transport's thread. Returns false if the deadline passes first.
+    fn join(&self, deadline: Option<std::time::Instant>) -> bool;
+}
+
 #[derive(Default)]
 pub(crate) struct Dialer {
-    pub websockets: HttpLinks,
+    pub urls: Urls,
     stand_ins: Mutex<StandIns>,
     /// The number of connections to the proxy so far.
     turn: AtomicUsize,
@@ -60,8 +79,8 @@ pub(crate) struct Dialer {
 impl Dialer {
     /// Starts an attempt. The event loop calls this, so it never blocks.
     pub fn dial(&self, node: &Arc<impl DialHost>, attempt: Attempt) -> io::Result<Dialing> {
-        if let Some(url) = self.websockets.url_at(attempt.to) {
-            return HttpLinks::dial(node, url, attempt);
+        if let Some(url) = self.urls.url_at(attempt.to) {
+            return node.websockets().ok_or(io::ErrorKind::Unsupported)?.dial(node, url, attempt);
         }
         let Some((host, port)) = self.stand_ins.lock().place(attempt.to) else {
             return Err(io::Error::new(io::ErrorKind::HostUnreachable, "only the peer can connect to this node"));
@@ -135,9 +154,9 @@ impl Dialer {
         drop(warned);
         let place_of = |to| self.stand_ins.lock().place(to).map(|(host, port)| place(&host, port));
         let to = self
-            .websockets
+            .urls
             .url_at(to)
-            .map(|url| redact(&url))
+            .map(|url| redact(&url.text))
             .or_else(|| place_of(to))
             .unwrap_or_else(|| to.to_string());
         node.warn(format!("cannot connect to {to}: {cause}"));

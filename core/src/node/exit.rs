@@ -1,17 +1,12 @@
-//! Saves a node's writes when the program ends without `leave`: by calling `exit`, by returning from `main`, or by stopping
-//! or dropping the node.
+//! The hook at `exit`, which flushes the running nodes of the process, also when it is called in a signal handler.
 
 use std::mem::ManuallyDrop;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant as Clock};
 
-use crossbeam_channel::bounded;
-
 use super::Shared;
-use super::replicas::{ExitMark, Member};
-use crate::delivery::logging::level;
-use crate::delivery::receive::receive;
+use super::services::Flush;
 use crate::net::handoff;
 use crate::net::threads::Threads;
 use crate::types::NodeState;
@@ -20,30 +15,22 @@ use bruit_os::event_count::EventCount;
 use bruit_os::fork::PerProcess;
 use bruit_os::lock::Mutex;
 use bruit_os::{process_exit, progress, spawn, standby};
-use bruit_proto::engine::Engine;
-use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::executor::exiting::{self, Unconfirmed};
-use bruit_proto::executor::{self, Host, Open, OpenAt, SessionLock};
-use bruit_proto::session::{Home, Replicated, Session};
 
 /// The longest waits of a flush for other members, and of the exit for all flushes with their joins. Neither is derived.
-const FOR_PEERS: Duration = Duration::from_secs(2);
-const IN_ALL: Duration = Duration::from_secs(15);
+pub(super) const FOR_PEERS: Duration = Duration::from_secs(2);
+pub(super) const IN_ALL: Duration = Duration::from_secs(15);
 
 /// How long queued idempotent appends and purges may wait for their log's catch-up. Chosen: it leaves time for a join and for peers.
-const FOR_CATCH_UP: Duration = Duration::from_secs(3);
+pub(super) const FOR_CATCH_UP: Duration = Duration::from_secs(3);
 
 /// After an `exit` in a signal handler, a flush that waits this long for neither the disk nor other members is stuck. Chosen.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
 /// Such an exit warns if a running replica has not confirmed the in-memory writes by then. Chosen: several round trips.
-const WARN_AFTER: Duration = Duration::from_millis(600);
+pub(super) const WARN_AFTER: Duration = Duration::from_millis(600);
 
 /// Nothing signals a failed join or a stall, so the exit checks this often.
-const POLL: Duration = Duration::from_millis(20);
-
-/// How long `stop` waits for other members, and at least for the log sink after a loss. Chosen: several round trips.
-const AT_STOP: Duration = Duration::from_millis(200);
+pub(super) const POLL: Duration = Duration::from_millis(20);
 
 static REGISTRY: PerProcess<Registry> = PerProcess::new();
 
@@ -60,27 +47,6 @@ struct Registry {
     awaits_peers: AtomicBool,
 }
 
-/// The collections and logs of a stopping node. Once it has stopped, they tell which writes no other member has confirmed.
-#[derive(Default)]
-pub struct LastReplicas {
-    open: Vec<OpenAt<Member<'static>>>,
-    expects_others: bool,
-}
-
-impl LastReplicas {
-    pub fn add(&mut self, node: &Arc<Shared>) {
-        if node.is_replicating() || node.state() == NodeState::Left {
-            self.open.extend(executor::all(&Member(node)));
-            self.expects_others |= node.expects_others();
-        }
-    }
-
-    pub fn check_copied(self) -> Result<()> {
-        let lost = exiting::unconfirmed(&self.open).into_iter().find(|it| it.has_met_others || self.expects_others);
-        lost.map_or(Ok(()), |writes| Err(Error::new(Code::Timeout, format!("the node has stopped; {}", writes.text))))
-    }
-}
-
 impl Shared {
     pub(super) fn register_for_exit(self: &Arc<Self>) {
         let mut nodes = REGISTRY.find_or_create().nodes.lock();
@@ -95,90 +61,8 @@ impl Shared {
         }
     }
 
-    /// Waits until another replica has this node's writes, and warns of those that a stop may still lose. A node that is local to
-    /// `main` needs this, because it stops before the process exits.
-    pub fn await_copies(self: &Arc<Self>) {
-        self.flush_and_warn(None, |member| {
-            await_join(member);
-            exiting::before_free(member, FOR_PEERS)
-        });
-    }
-
-    /// The same for in-memory writes alone, in at most half of the time until the deadline.
-    pub fn await_copies_briefly(self: &Arc<Self>, deadline: Option<Clock>) {
-        let timeout = deadline.map_or(AT_STOP, |at| AT_STOP.min(at.saturating_duration_since(Clock::now()) / 2));
-        self.flush_and_warn(deadline, |member| exiting::before_stop(member, timeout));
-    }
-
-    fn flush_and_warn(self: &Arc<Self>, deadline: Option<Clock>, flush: impl FnOnce(&Member<'_>) -> Vec<Unconfirmed>) {
-        if self.is_forked() || !self.is_replicating() || self.delivery.callbacks.inside() {
-            return;
-        }
-        self.services.replicas.logs.await_appends(self, deadline, FOR_CATCH_UP, |_| true);
-        let unconfirmed = flush(&Member(self));
-        for writes in &unconfirmed {
-            let is_single = !writes.has_met_others && !self.expects_others();
-            self.log(if is_single { level::INFO } else { level::WARNING }, "bruit::node", || writes.text.clone());
-        }
-        if !unconfirmed.is_empty() {
-            // The wait takes half of the time that is left. A short timeout must not discard the only report of a loss.
-            self.await_warnings(deadline.map(|at| at.max(Clock::now() + AT_STOP * 2)));
-        }
-    }
-
     pub fn is_replicating(&self) -> bool {
         matches!(self.state(), NodeState::Running | NodeState::Leaving)
-    }
-
-    /// A node without seeds and without other members is alone by intent, and expects no copy of its writes.
-    fn expects_others(self: &Arc<Self>) -> bool {
-        Member(self).peek(|engine| engine.alone_since().is_none()) == Some(true)
-    }
-
-    /// Sends the in-memory writes, and warns if that stalls or misses some. Any lock may be stuck, so the flush gets a thread of its own.
-    fn flush_early(self: &Arc<Self>) {
-        let (node, (tx, rx)) = (ManuallyDrop::new(self.clone()), bounded(1));
-        let flush = move || {
-            exiting::before_stop(&Member(&node), WARN_AFTER * 5 / 4);
-            let _ = tx.send(());
-        };
-        let deadline = Clock::now() + WARN_AFTER;
-        let has_ended = spawn::spawn("bruit-exit", flush).is_ok() && receive(&rx, Some(deadline)).is_ok();
-        if !has_ended || self.services.replicas.has_stuck_in_memory() {
-            let text = "exit in a signal handler keeps this node from sending its last writes, and unconfirmed ones may be lost; \
-                        set a flag in the handler, and exit from the main loop";
-            self.log(level::WARNING, "bruit::node", || text.into());
-            self.await_warnings(None);
-        }
-    }
-
-    fn flush_at_exit(self: &Arc<Self>, catch_up: Duration, awaits_peers: &AtomicBool) {
-        let for_peers = match self.state() {
-            NodeState::Running | NodeState::Leaving => FOR_PEERS,
-            NodeState::Left => Duration::ZERO,
-            // A released node flushes in the background.
-            NodeState::Stopped => return self.services.replicas.await_last_flushes(Clock::now() + IN_ALL),
-            NodeState::New | NodeState::Failed => return,
-        };
-        self.delivery.callbacks.close();
-        self.services.replicas.logs.await_appends(self, None, catch_up, |home| home != Home::Application);
-        await_join(&Member(self));
-        executor::all(&Member(self)).iter().for_each(|one| one.session(|_| ()));
-        Member(self).peek(|_| awaits_peers.store(true, SeqCst));
-        exiting::flush(&Member(self), for_peers);
-    }
-}
-
-/// Waits for the first join, if in-memory writes depend on it. It takes seconds after a predecessor has ended without `leave`,
-/// because the seed first probes the name's holder.
-fn await_join(member: &Member<'_>) {
-    let until = Clock::now() + member.0.config.lock().joiner_patience();
-    let is_at_stake = |session: &mut Session<dyn Replicated>| session.home() == Home::Memory && session.has_written();
-    if executor::all(member).iter().any(|open| open.session(is_at_stake)) {
-        let is_joining = |engine: &mut Engine| engine.is_staying() && engine.live() == 1 && !engine.has_first_view();
-        while !member.wait(POLL, || member.peek(is_joining) != Some(true)) && Clock::now() < until {
-            progress::during(|| ());
-        }
     }
 }
 
@@ -208,7 +92,7 @@ pub fn before_exit_handlers() {
 fn start_early_flushes(_: usize) {
     let registry = REGISTRY.find_or_create();
     for node in registry.nodes().filter(|node| node.state() == NodeState::Running) {
-        registry.start(&registry.early_flushes, move || node.flush_early());
+        registry.start(&registry.early_flushes, move || node.flush(Flush::BeforeExitHandlers));
     }
     registry.finish(&registry.early_flushes);
 }
@@ -241,23 +125,19 @@ fn start_flushes(is_in_handler: usize) {
     for node in registry.nodes() {
         if is_in_handler != 0 {
             let node = node.clone();
-            registry.start(&registry.flushes, move || store_separately(&node, registry));
+            registry.start(&registry.flushes, move || {
+                node.delivery.callbacks.close();
+                node.flush(Flush::Separately(&|store| registry.start(&registry.flushes, store)));
+            });
         }
-        registry.start(&registry.flushes, move || node.flush_at_exit(catch_up, &registry.awaits_peers));
-    }
-    registry.finish(&registry.flushes);
-}
-
-/// A collection that the exiting thread has locked must not keep the others from being stored.
-fn store_separately(node: &ManuallyDrop<Arc<Shared>>, registry: &'static Registry) {
-    node.delivery.callbacks.close();
-    for one in executor::all(&Member(node)) {
-        let node = node.clone();
         registry.start(&registry.flushes, move || {
-            let mark = if let Open::Collection(collection) = &one { ExitMark::set(collection) } else { None };
-            exiting::store_at_once(&Member(&node), &one, || drop(mark));
+            if node.is_replicating() || node.state() == NodeState::Left {
+                node.delivery.callbacks.close();
+            }
+            node.flush(Flush::Exit { catch_up, on_unlocked: &|| registry.awaits_peers.store(true, SeqCst) });
         });
     }
+    registry.finish(&registry.flushes);
 }
 
 impl Registry {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use super::Shared;
+use super::services::Flush;
 
 /// A member of a cluster, and the entry point of the API.
 ///
@@ -23,7 +24,7 @@ impl Drop for Handle {
             // A forked child leaks the node, because it must not touch anything that other threads may have locked.
             std::mem::forget(shared);
         } else if let Some(shared) = shared {
-            shared.await_copies();
+            shared.flush(Flush::Free);
             shared.release();
         }
     }

@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
+use super::services::Work;
 use super::{FOREVER, Shared};
 use crate::delivery::inbox::Item;
 use crate::delivery::receive::receive;
 use crate::types::{NodeState, Wait};
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::session::appends::CATCH_UP;
 use bruit_proto::time::Duration;
 
 /// How long `leave(Wait::Now)` tries to notify peers.
@@ -32,11 +32,12 @@ impl Shared {
             Wait::Forever => FOREVER,
         };
         let (began, for_disk) = (Instant::now(), if wait == Wait::Now { DRAIN_TIME } else { timeout - timeout / 10 });
-        let is_stored = self.services.replicas.logs.await_appends(self, Some(began + for_disk), CATCH_UP, |_| true);
+        let is_stored = self.optional.data.is_none_or(|data| data.await_appends(self, began + for_disk));
         let timeout =
             timeout.saturating_sub(Duration::from_millis(began.elapsed().as_millis() as u64)).max(timeout / 10);
         // Sends the unsent writes. The other half of the timeout is for their acknowledgement.
-        let is_all = self.services.replicas.drain(self, if wait == Wait::Now { DRAIN_TIME } else { timeout / 2 });
+        let for_writes = if wait == Wait::Now { DRAIN_TIME } else { timeout / 2 };
+        let is_all = self.optional.data.is_none_or(|data| data.drain(self, for_writes));
         self.work_while_callbacks_run();
         let (tx, rx) = bounded(1);
         let begun = self.call(|live, out, now| match self.state() {
@@ -60,7 +61,7 @@ impl Shared {
             }
         })?;
         let begun = begun?;
-        self.services.replicas.begin_hand_overs(self);
+        self.run(Work::BeginHandOvers);
         self.refuse_unread_requests();
         if !begun || wait == Wait::Now {
             return Ok(());
@@ -68,7 +69,7 @@ impl Shared {
         // The engine measures the timeout, so that the node is LEFT already when the caller gets E_TIMEOUT.
         let left = receive(&rx, deadline.and_then(|at| at.checked_add(GRACE)));
         if matches!(left, Ok(false) | Err(RecvTimeoutError::Timeout)) {
-            self.services.replicas.end_hand_overs(self);
+            self.run(Work::EndHandOvers);
         }
         match left {
             Ok(_) if !is_stored => Err(Error::new(

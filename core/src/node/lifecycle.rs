@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::*;
 use std::time::{Duration, Instant as Clock};
 
 use super::open::{self, Opened};
-use super::replicas::Member;
 use super::runtime::Threads;
+use super::services::Work;
 use super::{Last, Live, Shared, Started};
 use crate::delivery::logging::level;
 use crate::pending::Pending;
@@ -17,7 +17,6 @@ use bruit_os::random::random;
 use bruit_os::{clock, interfaces};
 use bruit_proto::config::exposure;
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::executor::{Host, Wake};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::{Event, EventKind};
 
@@ -70,25 +69,29 @@ impl Shared {
         let config = self.config.lock().clone();
         // Children of a fork must not use the random name that their parent generated.
         let needs_new_name = config.name.is_empty() && std::process::id() != self.creator;
-        let (mut websockets, mut storage_warning, mut warnings) = (None, None, Vec::new());
+        let (mut listen, mut storage_warning, mut warnings) = (None, None, Vec::new());
         let name = if needs_new_name { automatic_name() } else { Ok(self.first_name.clone()) };
         let opened = name.and_then(|name| {
             storage_warning = self.services.data_dir.lock_at_start(&config.data_dir)?;
             let keys = self.keys.lock().clone();
             let mut opened = open::open(self, &config, keys, self.adopt, &name)?;
             warnings = std::mem::take(&mut opened.warnings);
-            if !config.data_dir.is_empty() && storage_warning.is_none() {
-                let owner = self.services.data_dir.share()?;
-                storage_warning = self.services.voter.open(&owner, &config.data_dir, &name, &mut opened.engine)?;
+            if let Some(data) = self.optional.data.filter(|_| !config.data_dir.is_empty() && storage_warning.is_none())
+            {
+                storage_warning = data.load_voter(self, &config.data_dir, &name, &mut opened.engine)?;
             } else if storage_warning.is_some() {
                 opened.engine.lack_voter_store();
             }
-            websockets = self.services.dialer.websockets.bind(self, &config)?;
+            if let Some(websockets) = &self.optional.websockets {
+                listen = websockets.bind(self, &config)?;
+            }
             Ok((name, opened))
         });
         let begun = self.begin(opened)?;
         self.register_for_exit();
-        websockets.into_iter().for_each(|listener| self.services.dialer.websockets.listen(self, listener));
+        if let Some(listen) = listen {
+            listen();
+        }
         storage_warning.into_iter().chain(warnings).for_each(|text| self.warn(text));
         if let Some(why) = begun.open_to_all {
             let text =
@@ -231,22 +234,23 @@ impl Shared {
             self.set_state(NodeState::Stopped);
             control.threads.take()
         };
-        self.services.dialer.websockets.close();
+        if let Some(websockets) = &self.optional.websockets {
+            websockets.close();
+        }
         self.delivery.callbacks.close();
         // The threads that flush collections and logs keep the directory locked until they are done.
         self.services.data_dir.release();
-        self.services.replicas.stop(self);
+        self.run(Work::Stop);
         self.delivery.view_watches.close();
-        self.services.admin.close();
+        self.optional.admin.close();
         self.delivery.close(&self.tally);
         let mut live = self.live.lock().take();
-        if let Some(live) = &mut live {
-            // It has the release of this node's locks.
-            self.services.voter.end(live.engine.take_voter_flush());
+        if let (Some(live), Some(data)) = (&mut live, self.optional.data) {
+            data.end_voter(self, &mut live.engine);
         }
         self.end_engine(live);
         // A close or a leave may be waiting for credit.
-        Member(self).wake(Wake::Waiters);
+        self.services.replicas.on_state_change();
         self.delivery.inbox.drop_answers();
         self.services.remembered.end(self.last.lock().view.as_deref());
         threads.iter().for_each(|threads| threads.call_all());
@@ -263,6 +267,9 @@ impl Shared {
     /// for a completion wake up, because the sending ends are dropped with the engine.
     fn end_engine(&self, live: Option<Live>) {
         self.services.seeds.end();
+        if let Some(dns) = &self.optional.dns {
+            dns.end();
+        }
         let Some(mut live) = live else { return };
         self.services.voter.end(None);
         let now = clock::now();
@@ -275,7 +282,7 @@ impl Shared {
     }
 
     fn finish_stop(&self, deadline: Option<Clock>) -> bool {
-        if !self.services.admin.join_tools(deadline)
+        if !self.optional.admin.join_tools(deadline)
             || !self.delivery.callbacks.clear(deadline)
             || !self.delivery.tasks.join(deadline)
             || !self.delivery.offloaded.wait(deadline)
@@ -298,7 +305,9 @@ impl Shared {
         }
         let ending = control.ending.clone();
         drop(control);
-        if !self.services.dialer.websockets.join(deadline) || !ending.is_none_or(|threads| threads.join(deadline)) {
+        if !self.optional.websockets.as_ref().is_none_or(|websockets| websockets.join(deadline))
+            || !ending.is_none_or(|threads| threads.join(deadline))
+        {
             return false;
         }
         let mut control = self.control.lock();

@@ -22,12 +22,13 @@
 //! | `output` | dispatches a turn's output to the router, the pending operations and the services |
 //! | `io` | commands to the driver, and waits that may run its event loop |
 //! | `deliver`, `dispatch` | wakes the readers of events and log lines; runs the application's handlers |
-//! | `traits`, `admin` | the node as the layers below see it; the admin service as the node sees it |
+//! | `traits`, `services` | the node as the layers below see it; the optional services as the node sees them |
+//! | `data_service` | connects collections, logs and the voter's store to the node |
 //! | `vitals` | how long handlers, replicas and the event loop have stood still |
 //! | `replicas` | the locks, threads and waits around the sessions of collections and logs |
 
-pub(crate) mod admin;
 mod configure;
+pub(crate) mod data_service;
 mod deliver;
 mod dispatch;
 pub(crate) mod exit;
@@ -39,6 +40,7 @@ mod open;
 mod output;
 pub(crate) mod replicas;
 pub(crate) mod runtime;
+pub(crate) mod services;
 mod state;
 mod traits;
 pub(crate) mod turn;
@@ -49,10 +51,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
-use self::admin::Admin;
 use self::lifecycle::{Control, automatic_name};
 use self::replicas::Replicas;
 use self::runtime::Inner;
+use self::services::Optional;
 use crate::delivery::callbacks::LogSink;
 use crate::delivery::router::Router;
 use crate::discovery::remembered::Remembered;
@@ -126,6 +128,7 @@ pub(crate) struct Shared {
     pub tally: Tally,
 
     pub services: Services,
+    pub optional: Optional,
 }
 
 /// The parts of a node that own their state and locks.
@@ -135,7 +138,6 @@ pub(crate) struct Services {
     pub seeds: Seeds,
     pub dialer: Dialer,
     pub throughput: Throughput,
-    pub admin: Box<dyn Admin>,
     pub revocations: RevocationFile,
     pub keyring: KeyringFile,
     pub vitals: vitals::Vitals,
@@ -173,7 +175,7 @@ impl Shared {
         runtime: Option<Runtime>,
         adopt: Adopt,
         log: Option<LogSink>,
-        admin: Box<dyn Admin>,
+        optional: Optional,
     ) -> Result<Shared> {
         let mut config = config.clone();
         if adopt != Adopt::default()
@@ -183,6 +185,7 @@ impl Shared {
             config.bind = at.to_string();
         }
         config.validate()?;
+        optional.check(&config)?;
         fork::install();
         // Now, because the Python package starts a thread before the node starts.
         descriptors::reserve();
@@ -215,7 +218,6 @@ impl Shared {
                 seeds: Seeds::default(),
                 dialer: Dialer::default(),
                 throughput: Throughput::default(),
-                admin,
                 revocations: Default::default(),
                 keyring: Default::default(),
                 vitals: Default::default(),
@@ -223,6 +225,7 @@ impl Shared {
                 voter: VoterWriter::default(),
                 foreign: ForeignPackets::default(),
             },
+            optional,
             keys: Mutex::new(config.take_keys()),
             config: Mutex::new(Arc::new(config)),
         })

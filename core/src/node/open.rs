@@ -128,7 +128,10 @@ pub(super) fn open(
         carrier: OnceLock::new(),
         marker: OnceLock::new(),
     };
-    let mut engine = Box::new(Engine::new(config.clone(), me, now, random()?));
+    let mut engine = Box::new(Engine::minimal(config.clone(), me, now, random()?));
+    if let Some(data) = node.optional.data {
+        data.attach(&mut engine, now);
+    }
     engine.offer_replica_lists();
     engine.resume_stores(now, list_stores(&config.data_dir));
     if !config.quorum.is_empty()

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 
+use super::services::Work;
 use super::{Live, Shared};
 use crate::delivery::answer::{Progress, Reply};
 use crate::delivery::host::downgrade;
-use crate::files::set_aside;
 use crate::net::handoff::Awaited;
 use crate::net::key_rotation;
 use crate::pending::membership::JoinResult;
@@ -102,7 +102,7 @@ impl Shared {
         self.delivery.queue_messages(self, out);
         out.packets().iter_mut().filter(|p| is_stand_in(p.to.addr)).for_each(|p| p.to.via = Via::Stream);
         let relays = if live.engine.has_relays() { find_relays(&live.engine, out) } else { Vec::new() };
-        self.services.dialer.websockets.send_by_url(out.packets());
+        self.services.dialer.urls.send_by_url(out.packets());
         let by_stream = |p: &Packet| p.to.via == Via::Stream || live.sockets.udp.is_none();
         if let Some(pairing) = &live.sockets.pairing {
             pairing.note(&live.engine, &marks);
@@ -147,15 +147,13 @@ impl Shared {
                 Wake::Claim(notifier) => notifier.notify(),
                 Wake::Watch(queue) => queue.announce(),
                 Wake::Stream(pipe) => pipe.announce(),
-                Wake::VoterStore => self.services.voter.wake(self, || self.services.data_dir.share()),
+                Wake::VoterStore => self.run(Work::VoterStore),
                 Wake::Keyring => self.save_keys(),
                 Wake::Witness(run, process) => self.witness(run, process),
                 Wake::Revocations(all) => {
                     self.services.revocations.store_later(self, self.services.data_dir.share().ok(), all)
                 }
-                Wake::SetAside(generation, entries) => {
-                    set_aside::save(self, |node| node.services.data_dir.share(), generation, entries)
-                }
+                Wake::SetAside(generation, entries) => self.run(Work::SetAside(generation, entries)),
             }
         }
     }

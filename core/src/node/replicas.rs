@@ -6,6 +6,7 @@
 //! | `agenda`, `gate` | which collections the worker must visit, and which it must not |
 //! | `changes`, `edits` | the history from which watches resume |
 //! | `flusher`, `exit_mark` | the thread that writes their journals; the trace of a last flush that has not ended |
+//! | `last_writes` | the flush of a node that ends without a leave |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
 //!
@@ -18,6 +19,7 @@ mod edits;
 mod exit_mark;
 mod flusher;
 mod gate;
+pub(crate) mod last_writes;
 mod log_worker;
 mod logs;
 mod open_collection;
@@ -29,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering::*};
 use std::time::Instant as Clock;
 
 use self::collections::Collections;
-pub(super) use self::exit_mark::ExitMark;
+use self::exit_mark::ExitMark;
 use self::logs::Logs;
 use super::{Live, Shared};
 use crate::delivery::logging::level;
@@ -48,7 +50,6 @@ use bruit_proto::error::Result;
 use bruit_proto::executor::closing::{self, HandOvers};
 use bruit_proto::executor::opening::{Opening, Tuning, check_name};
 use bruit_proto::executor::{self, Counter, Host, Open, SessionLock, Wake};
-use bruit_proto::id::NodeName;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::session::{Home, Phase, Report, Severity};
 use bruit_proto::time::{Duration, Now};
@@ -68,7 +69,7 @@ type Replicated = Open<Arc<OpenCollection>, Arc<OpenLog>>;
 pub(crate) struct Replicas {
     pub collections: Collections,
     pub logs: Logs,
-    hand_overs: HandOvers,
+    pub hand_overs: HandOvers,
     /// The first loss that makes `leave` fail.
     loss: Mutex<Option<String>>,
     /// Advances when sessions have worked, when one is removed, and when the node's state changes.
@@ -146,11 +147,6 @@ impl Replicas {
         self.collections.is_open(id) || self.logs.all().iter().any(|log| log.id() == id)
     }
 
-    /// See [`executor::forget`].
-    pub fn forget(&self, node: &Arc<Shared>, name: &NodeName) -> bool {
-        executor::forget(&Member(node), name)
-    }
-
     pub fn count(&self, node: &Arc<Shared>, runtime: &mut RuntimeCounters) {
         self.collections.count(runtime);
         self.logs.count(runtime);
@@ -167,22 +163,9 @@ impl Replicas {
 
     // --- leaving and stopping ---
 
-    /// See [`closing::drain_all`].
-    pub fn drain(&self, node: &Arc<Shared>, timeout: Duration) -> bool {
-        closing::drain_all(&Member(node), timeout)
-    }
-
     /// See [`HandOvers::hold_leave`].
     pub fn hold_leave(&self, engine: &mut Engine) {
         self.hand_overs.hold_leave(engine);
-    }
-
-    pub fn begin_hand_overs(&self, node: &Arc<Shared>) {
-        self.hand_overs.begin(&Member(node));
-    }
-
-    pub fn end_hand_overs(&self, node: &Arc<Shared>) {
-        self.hand_overs.end(&Member(node));
     }
 
     /// No acknowledgement reaches a node that has left.
@@ -368,6 +351,7 @@ pub(crate) fn check_running(node: &Shared) -> Result<()> {
 /// `what`: "collection" or "log".
 fn check_opening(node: &Arc<Shared>, what: &str, name: &str) -> Result<()> {
     node.check()?;
+    node.optional.require(&format!("{what}s"))?;
     check_name(what, name)?;
     let mut standby = node.services.replicas.standby.lock();
     check_running(node)?;

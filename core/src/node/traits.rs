@@ -10,9 +10,9 @@ use crate::context::{Context, ResolvedFn};
 use crate::delivery::callbacks::Callbacks;
 use crate::delivery::host::{Host, StreamCall};
 use crate::discovery::names;
-use crate::discovery::seeds::{SeedHost, Seeds};
+use crate::discovery::seeds::{DnsDiscovery, SeedHost, Seeds};
 use crate::net::dial::{Attempt, Dialing};
-use crate::net::dialer::{DialHost, Dialer};
+use crate::net::dialer::{DialHost, Dialer, UrlTransport};
 use crate::net::driven::{Driven, IoState};
 use crate::net::sockets::Sockets;
 use crate::net::threads::Command;
@@ -84,6 +84,10 @@ impl DialHost for Shared {
         &self.services.dialer
     }
 
+    fn websockets(&self) -> Option<&dyn UrlTransport<Shared>> {
+        self.optional.websockets.as_deref()
+    }
+
     fn command(&self, command: Command<Shared>) {
         Shared::command(self, command);
     }
@@ -92,6 +96,14 @@ impl DialHost for Shared {
 impl SeedHost for Shared {
     fn seeds(&self) -> &Seeds {
         &self.services.seeds
+    }
+
+    fn dns(&self) -> Option<&dyn DnsDiscovery<Shared>> {
+        self.optional.dns.as_deref()
+    }
+
+    fn check_seed(&self, seed: &str) -> Result<()> {
+        self.optional.check_seed(seed)
     }
 
     #[cfg(feature = "discovery")]
@@ -170,7 +182,7 @@ impl Driven for Shared {
             tools = std::mem::take(&mut out.tools);
         });
         if !tools.is_empty() {
-            self.services.admin.on_tool_input(self, tools);
+            self.optional.admin.on_tool_input(self, tools);
         }
         turned.map(|((), deadline)| deadline)
     }
@@ -198,7 +210,7 @@ impl Driven for Shared {
     }
 
     fn log_received(self: &Arc<Self>, packet: &Inbound<'_>) {
-        self.services.dialer.websockets.note_url(packet);
+        self.services.dialer.urls.note_member(packet);
         trace::log_received(self, packet);
     }
 

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 
+use super::services::Work;
 use super::{Live, Shared};
 use crate::delivery::callbacks::panic_text;
 use crate::delivery::logging::level;
@@ -158,7 +159,7 @@ impl Shared {
             // Most calls of the application only send packets.
             let has_items = out.has_news() && self.route_output(live, now, out, &mut wakes);
             live.pending.membership.check_settled(&live.engine, &mut wakes);
-            let has_data = self.services.replicas.note_turn(self, live, out);
+            let has_data = self.optional.data.is_some_and(|data| data.on_turn(self, live, out));
             let frames = trace::describe_sent(&**self, &live.engine, &live.sockets, out);
             let has_outgoing = self.queue_output(live, out) && origin != Origin::Driver;
             let version = live.engine.view_version();
@@ -224,7 +225,7 @@ impl Shared {
             self.poke_driver();
         }
         if has_data {
-            self.services.replicas.collections.work(self);
+            self.run(Work::Input);
         }
         if out.resolve.is_empty() && !out.interfaces {
             return deadline;
@@ -269,7 +270,7 @@ impl Shared {
 
     /// Returns the engine's deadline for the driver's timer, after another thread has changed it.
     pub(super) fn peek_deadline(self: &Arc<Self>) -> Option<Instant> {
-        self.services.replicas.collections.resume(self);
+        self.run(Work::Deferred);
         let now = clock::mono();
         self.peek(|live| {
             live.armed = live.engine.deadline(now);

@@ -187,6 +187,9 @@ pub const HAS_STORES: u64 = 16;
 /// A flag in [`Traits`]: while it joins, the member answers STATE_PULL with a JOIN that has all its metadata.
 pub const SHOWS_METADATA: u64 = 32;
 
+/// A flag in [`Traits`]: the member has only membership and messaging. It neither votes nor parks data.
+pub const MINIMAL: u64 = 64;
+
 /// log2 of the maximum number of buckets in a DIGEST. That many 4-byte sums still fit in the smallest datagram.
 pub const BUCKET_BITS_MAX: u32 = 7;
 

@@ -9,6 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::application::view::Warning;
+use super::services::{Incoming, Service, is_minimal};
 use super::{Counters, Engine};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::RunId;
@@ -52,6 +53,31 @@ struct OpenCache {
     offered_until: Option<Instant>,
 }
 
+pub(super) struct CacheService;
+
+impl Service for CacheService {
+    fn on_message(&self, engine: &mut Engine, now: Now, message: &mut Option<Incoming<'_>>, out: &mut Outbox) {
+        let is_own = |message: &mut Incoming<'_>| matches!(message, Incoming::Cache { .. });
+        let Some(Incoming::Cache { from, id, packet, rest }) = message.take_if(is_own) else { return };
+        match (packet, engine.caches.open.get_mut(&id)) {
+            (Packet::Park { max_bytes }, None) => engine.park_cache(now, id, max_bytes),
+            (packet, Some(open)) => open.cache.on_packet(now.mono, from, packet, rest, &mut engine.caches.out),
+            (_, None) => {}
+        }
+        engine.deliver_cache_output(now, id, out);
+    }
+
+    fn on_turn(&self, engine: &mut Engine, now: Now, out: &mut Outbox) {
+        if engine.caches.deadline.is_some() {
+            engine.run_caches(now, out);
+        }
+    }
+
+    fn on_end(&self, engine: &mut Engine, now: Now, out: &mut Outbox) {
+        engine.end_caches(now, out);
+    }
+}
+
 impl Engine {
     /// Opens a cache, or adds a handle to it. `E_STATE` if it is open with other settings; otherwise the errors of a collection.
     pub fn open_cache(
@@ -62,6 +88,7 @@ impl Engine {
         settings: Settings,
         out: &mut Outbox,
     ) -> Result<()> {
+        self.must_be_full("caches")?;
         self.must_stay()?;
         self.require(Role::Member, "use a cache")?;
         let open = self.find_or_create_cache(now, id, settings)?;
@@ -152,23 +179,20 @@ impl Engine {
     pub(super) fn on_cache_packet(&mut self, now: Now, from: RunId, bytes: &[u8], out: &mut Outbox) {
         let Some((id, packet, rest)) = Packet::read(bytes) else { return self.counters.malformed += 1 };
         let id = CollectionId(id);
-        match (packet, self.caches.open.get_mut(&id)) {
-            (Packet::RollCall { nonce }, _) => {
-                let listed = self.members.iter().map(|(_, entry)| (entry.run, self.cache_listing(id, entry)));
-                let openings =
-                    listed.filter(|(_, it)| !it.has_ended).filter_map(|(run, it)| Some((run, it.opening?))).collect();
-                self.caches.out.send(from, Packet::Roster { nonce, openings }.bytes(id.0), false);
-            }
-            (Packet::Park { max_bytes }, None) => self.park_cache(now, id, max_bytes),
-            (packet, Some(open)) => open.cache.on_packet(now.mono, from, packet, rest, &mut self.caches.out),
-            (_, None) => {}
+        // Every member answers a roll call, even a minimal one.
+        if let Packet::RollCall { nonce } = packet {
+            let listed = self.members.iter().map(|(_, entry)| (entry.run, self.cache_listing(id, entry)));
+            let openings =
+                listed.filter(|(_, it)| !it.has_ended).filter_map(|(run, it)| Some((run, it.opening?))).collect();
+            self.caches.out.send(from, Packet::Roster { nonce, openings }.bytes(id.0), false);
+            return self.deliver_cache_output(now, id, out);
         }
-        self.deliver_cache_output(now, id, out);
+        let mut message = Some(Incoming::Cache { from, id, packet, rest });
+        self.each_service(|service, engine| service.on_message(engine, now, &mut message, out));
     }
 
     /// Part of every turn while [`Caches::deadline`] is set.
-    #[inline(never)]
-    pub(super) fn run_caches(&mut self, now: Now, out: &mut Outbox) {
+    fn run_caches(&mut self, now: Now, out: &mut Outbox) {
         if self.must_be_there().is_err() {
             self.end_caches(now, out);
         }
@@ -206,7 +230,7 @@ impl Engine {
     }
 
     /// The node stops serving, whether or not its entries have been handed over.
-    pub(super) fn end_caches(&mut self, now: Now, out: &mut Outbox) {
+    fn end_caches(&mut self, now: Now, out: &mut Outbox) {
         while let Some(&id) = self.caches.open.keys().next() {
             self.end_cache(now, id, out);
         }
@@ -247,7 +271,8 @@ impl Engine {
         }
         let request = Packet::Park { max_bytes: cache.settings().max_bytes as u64 }.bytes(id.0);
         let is_free = |it: Listing| it.is_live && it.can_answer && it.opening.is_none();
-        let free = self.members.live().filter(|(_, entry)| is_free(self.cache_listing(id, entry)));
+        let free =
+            self.members.live().filter(|(_, entry)| is_free(self.cache_listing(id, entry)) && !is_minimal(entry));
         // In a rolling restart, the youngest members stay.
         let by_age = BTreeMap::from_iter(free.map(|(_, entry)| ((entry.epoch, entry.run), entry.run)));
         by_age.values().rev().take(PARKERS).for_each(|&run| self.caches.out.send(run, request.clone(), false));

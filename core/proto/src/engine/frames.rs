@@ -301,7 +301,7 @@ impl Engine {
 
             // The quorum group.
             Frame::Raft { .. } | Frame::Agree { .. } | Frame::Agreed { .. } => {
-                self.on_agreement_frame(now, by, *frame, out);
+                self.on_consensus_frame(now, by, *frame, out);
             }
 
             // Outbound-only members.

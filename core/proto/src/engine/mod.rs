@@ -9,6 +9,7 @@
 //! | `membership` | joining, failure detection, gossip and leaving |
 //! | `messaging` | messages, requests, queries and byte streams |
 //! | `broadcast` | broadcasts |
+//! | `services` | how the engine calls the two optional services, consensus and the caches |
 //! | `consensus` | locks, agreed keys and Raft membership |
 //! | `replication` | which members replicate a collection or a log, and routing between them |
 //! | `caches` | partitioned caches |
@@ -25,6 +26,7 @@ mod frames;
 mod membership;
 mod messaging;
 mod replication;
+mod services;
 mod stats;
 mod tick;
 
@@ -50,6 +52,7 @@ use messaging::Messaging;
 pub use messaging::direct::Sending;
 pub use messaging::query::{AnswerContent, Question};
 pub use messaging::stream::FIRST_ROOM;
+pub use services::unsupported;
 pub use stats::counters::Counters;
 pub use stats::loads::Load;
 
@@ -61,7 +64,7 @@ use bruit_base::rng::Rng;
 use bruit_base::time::{Instant, Now, earliest};
 use bruit_base::view::MemberState;
 use bruit_base::wire::PROTOCOL_MAX;
-use bruit_base::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits, compressor_flags};
+use bruit_base::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, MINIMAL, Record, STREAMS_ONLY, Traits, compressor_flags};
 use bruit_gossip::membership::entry_frames::EntryFrames;
 pub use bruit_gossip::membership::join::{of_other_family, unanswered};
 use bruit_gossip::membership::suspicion_clock::Pace;
@@ -130,6 +133,7 @@ pub struct Engine {
 
     messaging: Messaging,
     broadcasts: Broadcasts,
+    services: &'static [&'static dyn services::Service],
     agreement: consensus::Agreement,
     open: replication::Open,
     caches: caches::Caches,
@@ -169,6 +173,13 @@ use cx;
 impl Engine {
     /// `seed` decides every random choice, and is the key of the cookies. It must be unpredictable outside tests.
     pub fn new(config: Arc<Config>, me: Identity, now: Now, seed: [u8; 32]) -> Engine {
+        let mut engine = Engine::minimal(config, me, now, seed);
+        engine.attach_services(now);
+        engine
+    }
+
+    /// Like [`Engine::new`], with only membership and messaging.
+    pub fn minimal(config: Arc<Config>, me: Identity, now: Now, seed: [u8; 32]) -> Engine {
         let mut rng = Rng::new(
             seed.chunks_exact(8)
                 .fold(0, |all, c| bruit_base::rng::mix(all ^ u64::from_le_bytes(c.try_into().expect("eight bytes")))),
@@ -176,7 +187,7 @@ impl Engine {
         let max_message = config.max_message as u64;
         let max_message = if max_message == MAX_MESSAGE_DEFAULT { 0 } else { max_message };
         let unpacks = if config.compress_min > 0 { compressor_flags(&config.compressor) } else { 0 };
-        let flags = unpacks | if config.has_streams_only() { STREAMS_ONLY } else { 0 };
+        let flags = MINIMAL | unpacks | if config.has_streams_only() { STREAMS_ONLY } else { 0 };
         let traits = Traits { max_message, flags, ..Traits::default() };
         let record = Record {
             name: &me.name,
@@ -210,7 +221,8 @@ impl Engine {
             departed: Departed::default(),
             messaging: Messaging::default(),
             broadcasts: Broadcasts::new(now.mono, me.run),
-            agreement: consensus::Agreement::new(&config, &me, now, &mut rng),
+            services: &[],
+            agreement: consensus::Agreement::new(&config, &me, now),
             open: replication::Open::default(),
             caches: Default::default(),
             wake_at: None,
@@ -266,11 +278,10 @@ impl Engine {
 
     /// Ends every turn: sends gossip that is due, and piggybacks updates on outgoing packets.
     fn finish(&mut self, now: Now, out: &mut Outbox) {
-        self.look_for_voters(now, out);
-        self.witness_replicas(out);
-        if self.caches.deadline.is_some() {
-            self.run_caches(now, out);
+        if !self.are_services_idle() {
+            self.each_service(|service, engine| service.on_turn(engine, now, out));
         }
+        self.witness_replicas(out);
         self.continue_closing(now, out);
         self.observe_exchanges(now, out);
         if self.dissemination.anti_entropy.has_changed(&self.members) {

@@ -46,7 +46,9 @@ impl Engine {
         self.direct_tick(now, out);
         self.query_tick(now, out);
         self.stream_tick(now, out);
-        self.agreement_tick(now, out);
+        if !self.are_services_idle() {
+            self.each_service(|service, engine| service.on_tick(engine, now, out));
+        }
         self.report_tick(now, out);
         self.send_data_backlog(now, out);
         self.wake_if_due(now, out);

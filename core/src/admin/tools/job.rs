@@ -4,19 +4,16 @@ use std::sync::Arc;
 use std::time::Instant as Clock;
 
 use serde::Serialize;
-use serde_json::json;
 
 use super::callers::Caller;
+use crate::admin::refusal::{error_text, send_frame};
 use crate::net::driven::Driven;
 use crate::net::pins::Pin;
 use crate::node::Shared;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::outbox::{Destination, Packet};
+use bruit_proto::outbox::Destination;
 use bruit_proto::time::Duration;
-use bruit_proto::wire::cursor::Writer;
-use bruit_proto::wire::envelope::HEADER;
-use bruit_proto::wire::frame::Frame;
 use bruit_proto::wire::tools::{ITEM_MAX, Item, Tool, WINDOW};
 
 /// The maximum size of one part of a response.
@@ -208,17 +205,4 @@ impl Job {
 pub(super) fn pin_route(node: &Arc<Shared>, to: Destination) -> [Option<Pin<'_>>; 2] {
     let relay = node.peek(|live| live.engine.relay_to(to.run?)).flatten();
     [Some(to), relay].map(|to| Some(node.io().pins.pin(to?)))
-}
-
-/// The last item of an answer that has failed.
-pub(super) fn error_text(e: &Error) -> String {
-    json!({ "error": { "code": e.code.name(), "text": e.text } }).to_string()
-}
-
-/// Sends a TOOL frame on a link. Returns false if the driver's queue is full.
-pub(super) fn send_frame(node: &Arc<Shared>, to: Destination, tool: &Tool<'_>) -> bool {
-    let (mut body, mut buf) = (Vec::new(), vec![0; HEADER]);
-    tool.write(&mut Writer(&mut body));
-    Frame::Tool { body: &body }.write(&mut buf);
-    node.send_on_link(&mut Packet { to, buf })
 }

@@ -24,8 +24,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant as Clock};
 
 use self::callers::{Caller, Sessions};
-use self::job::{Flow, Job, error_text, send_frame};
+use self::job::{Flow, Job};
 use self::relay::Relays;
+use super::refusal::refuse;
 use crate::delivery::callbacks::panic_text;
 use crate::delivery::logging::level;
 use crate::net::driven::Driven;
@@ -38,7 +39,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Destination, ToolNews};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::wire::cursor::cut;
-use bruit_proto::wire::tools::{Item, Tool};
+use bruit_proto::wire::tools::Tool;
 
 pub use self::request::{ConsensusCall, KeyChange, LogCall, Request};
 pub use super::catalog::{DataName, DataSummary, base64, with_bytes};
@@ -242,11 +243,4 @@ impl CommandServer {
         let work = self.work.lock();
         work.jobs.range((run, 0)..=(run, u64::MAX)).for_each(|(_, flow)| flow.give_up());
     }
-}
-
-/// Sends an error without blocking. It is lost if the driver's queue is full.
-fn refuse(node: &Arc<Shared>, to: Destination, id: u64, e: &Error) {
-    let mut bytes = Vec::new();
-    Item { text: &error_text(e), data: &[] }.write(&mut bytes);
-    send_frame(node, to, &Tool::Part { id, at: 0, is_last: true, bytes: &bytes });
 }

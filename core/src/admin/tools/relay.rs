@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant as Clock;
 
-use super::job::{Flow, Job, pin_route, send_frame};
+use super::job::{Flow, Job, pin_route};
 use super::request::Request;
+use crate::admin::refusal::send_frame;
 use crate::node::Node;
 use crate::stats::Tally;
 use bruit_os::lock::Mutex;

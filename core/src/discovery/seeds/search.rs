@@ -17,7 +17,7 @@ use bruit_proto::error::{Code, Error};
 /// The maximum number of addresses per seed. A name with more is not a list of seeds.
 const ADDRESSES_MAX: usize = 1024;
 
-pub(super) struct Search<N: SeedHost> {
+pub(crate) struct Search<N: SeedHost> {
     node: Weak<N>,
     /// The seed or contact, as the application wrote it.
     name: String,
@@ -25,7 +25,7 @@ pub(super) struct Search<N: SeedHost> {
     result: Mutex<Found>,
 }
 
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Seed,
     /// `contact` is the join's ID and the contact's index in it.
     Join {

@@ -91,7 +91,7 @@ impl Services {
             for service in group {
                 match url.map(|url| target_url(url, &service.host, service.port)) {
                     Some(Some((url, name))) => {
-                        search.found(vec![node.dialer().websockets.address_of_target(&url, Some(name), service.ips)]);
+                        search.found(vec![node.dialer().urls.address_of_target(&url, Some(name), service.ips)]);
                     }
                     Some(None) => search.failed(&format!("the target {:?} is not a host name", service.host)),
                     None if service.ips.is_empty() => {

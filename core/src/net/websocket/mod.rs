@@ -100,7 +100,7 @@ pub(crate) struct Dial {
 }
 
 /// The WebSockets of a node.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct WebSockets(Arc<Inner>);
 
 #[derive(Default)]

@@ -25,9 +25,7 @@ impl Engine {
         if self.must_be_there().is_ok() {
             self.counters.exits_witnessed += 1;
             self.on_replica_exit(run);
-            self.agree(now, out, |agreement, cx, _| {
-                agreement.group.iter_mut().for_each(|group| group.on_exit(cx, run))
-            });
+            self.each_service(|service, engine| service.on_exit(engine, now, run, out));
             self.finish(now, out);
         }
     }

@@ -1,8 +1,7 @@
-//! The quorum group: the only place where it meets the rest of the engine.
+//! The consensus service: connects the Raft group to the rest of the engine.
 //!
-//! The group needs two things of membership: which run holds a seat, and where that run is. What gossip thinks of a member's
-//! health does not matter to it. Its messages go straight to their receivers, in frames of their own, and never wait for the
-//! application.
+//! Raft needs two facts from membership: which run holds a seat, and its address. It ignores the failure detector. Its
+//! messages have their own frames, and bypass the application's flow control.
 //!
 //! | file | |
 //! |---|---|
@@ -40,12 +39,12 @@ use self::store::Abstention;
 use self::voters::Reset;
 use super::application::view::Warning;
 use super::frames::Sender;
+use super::services::{Incoming, Service};
 use super::{Engine, Identity};
 use bruit_base::config::{Config, Membership};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::outbox::{Agreed, Completion, Destination, Outbox, Via};
-use bruit_base::rng::Rng;
 use bruit_base::sorted::SortedSet;
 use bruit_base::time::{Instant, Now, earliest};
 use bruit_base::wire::agreement::{
@@ -127,8 +126,8 @@ impl Default for Claim {
 }
 
 impl Agreement {
-    pub fn new(config: &Config, me: &Identity, now: Now, rng: &mut Rng) -> Agreement {
-        let mut agreement = Agreement {
+    pub fn new(config: &Config, me: &Identity, now: Now) -> Agreement {
+        Agreement {
             arbiter: Arbiter::new(config.seats().collect()),
             groups: Groups::default(),
             option: QuorumOption::new(config),
@@ -156,12 +155,7 @@ impl Agreement {
                 max_history: config.quorum_history as u64,
             },
             rules: Rules::default(),
-        };
-        if agreement.arbiter.roster().seats.contains(&me.name) {
-            let (timing, mut none) = (timing(config), Vec::new());
-            agreement.join(&mut GroupCx { now: now.mono, clock: clock(now), rng, timing, out: &mut none });
         }
-        agreement
     }
 
     /// Takes part in the group, if it does not yet. It votes when the others have agreed on that.
@@ -238,7 +232,43 @@ fn clock(now: Now) -> u32 {
     u32::try_from((now.wall.0 / 1000).saturating_sub(FIRST_SECOND)).unwrap_or(u32::MAX)
 }
 
+pub(super) struct ConsensusService;
+
+impl Service for ConsensusService {
+    fn on_message(&self, engine: &mut Engine, now: Now, message: &mut Option<Incoming<'_>>, out: &mut Outbox) {
+        if let Some(Incoming::Consensus { by, frame }) = *message {
+            engine.on_agreement_frame(now, by, frame, out);
+        }
+    }
+
+    fn on_tick(&self, engine: &mut Engine, now: Now, out: &mut Outbox) {
+        if engine.agreement.deadline(&engine.config).is_some_and(|at| at <= now.mono) {
+            engine.agree(now, out, |agreement, cx, _| agreement.group.iter_mut().for_each(|group| group.tick(cx)));
+        }
+    }
+
+    fn on_turn(&self, engine: &mut Engine, now: Now, out: &mut Outbox) {
+        engine.look_for_voters(now, out);
+    }
+
+    fn on_exit(&self, engine: &mut Engine, now: Now, run: RunId, out: &mut Outbox) {
+        engine.agree(now, out, |agreement, cx, _| agreement.group.iter_mut().for_each(|group| group.on_exit(cx, run)));
+    }
+
+    fn on_leave(&self, engine: &mut Engine, now: Now, is_working: bool, out: &mut Outbox) {
+        engine.retire(now, is_working, out);
+    }
+}
+
 impl Engine {
+    /// Creates this node's voter, if the option `quorum` names it.
+    pub(super) fn take_seat(&mut self, now: Now) {
+        if self.agreement.has_seat() {
+            let (rng, timing, out) = (&mut self.rng, timing(&self.config), &mut Vec::new());
+            self.agreement.join(&mut GroupCx { now: now.mono, clock: clock(now), rng, timing, out });
+        }
+    }
+
     // --- what the application asks for ---
 
     /// Claims a key. The result is the claim's number in each [`Agreed`] about it.
@@ -334,6 +364,7 @@ impl Engine {
     }
 
     pub(super) fn must_be_able_to_agree(&self) -> Result<()> {
+        self.must_be_full("locks, elections or agreed keys")?;
         if self.agreement.is_retired { self.must_stay() } else { self.must_be_member() }?;
         if self.config.membership == Membership::Partial {
             let text = "agreement needs a list of all members: set membership = full; nothing changed";
@@ -364,10 +395,21 @@ impl Engine {
         Ok(())
     }
 
-    // --- what comes ---
+    // --- input ---
 
-    /// A frame of the group. Its sender may be taken for dead, or be forgotten.
-    pub(super) fn on_agreement_frame(&mut self, now: Now, by: &Sender, frame: Frame<'_>, out: &mut Outbox) {
+    pub(super) fn on_consensus_frame(&mut self, now: Now, by: &Sender, frame: Frame<'_>, out: &mut Outbox) {
+        if self.is_minimal() {
+            self.counters.unexpected += 1;
+            let text = "other members name this node as a voter, but it is a minimal member and cannot vote: name a full member \
+                        in their option quorum";
+            self.views.warn(now, Warning::Quorum, || text.into(), out);
+        }
+        let mut message = Some(Incoming::Consensus { by, frame });
+        self.each_service(|service, engine| service.on_message(engine, now, &mut message, out));
+    }
+
+    /// Gossip may list the sender as dead, or have forgotten it.
+    fn on_agreement_frame(&mut self, now: Now, by: &Sender, frame: Frame<'_>, out: &mut Outbox) {
         let name = self.members.find(by.run).and_then(|peer| self.members.get(peer)).map(|entry| &entry.name);
         if self.agreement.rules.lack(Mutant::StandsInLine) && self.backlog() > 0 {
             return;
@@ -397,18 +439,11 @@ impl Engine {
         self.agreement.group.as_deref().map_or([("no voter", 0, 0); 4], Group::loads)
     }
 
-    /// Called in each tick.
-    pub(super) fn agreement_tick(&mut self, now: Now, out: &mut Outbox) {
-        if self.agreement.deadline(&self.config).is_some_and(|at| at <= now.mono) {
-            self.agree(now, out, |agreement, cx, _| agreement.group.iter_mut().for_each(|group| group.tick(cx)));
-        }
-    }
-
     // --- leaving ---
 
     /// Invalidates this node's claims, releases them, and hands over if it leads the voters. With `is_working` the application may
     /// still rely on the claims, so they are left to their lease.
-    pub(super) fn retire(&mut self, now: Now, is_working: bool, out: &mut Outbox) {
+    fn retire(&mut self, now: Now, is_working: bool, out: &mut Outbox) {
         if self.agreement.is_unused() || core::mem::replace(&mut self.agreement.is_retired, true) {
             return;
         }

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use super::{Agreement, timing};
 use crate::engine::Engine;
+use crate::engine::services::is_minimal;
 use bruit_base::config::SEATS_MAX;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, RunId};
@@ -171,6 +172,7 @@ impl Engine {
     }
 
     fn seats(&self, names: &[&str]) -> Result<Vec<NodeName>> {
+        self.must_be_full("changing the voters")?;
         self.require(Role::MANAGER, "change the voters")?;
         let mut seats: Vec<NodeName> = Vec::new();
         for name in names {
@@ -183,6 +185,11 @@ impl Engine {
                 let text = format!("{name:?} cannot vote: no live member has that name; nothing changed");
                 return Err(Error::new(Code::NotFound, text));
             }
+            if entry.is_some_and(is_minimal) {
+                let text =
+                    format!("{name:?} cannot vote, because it is a minimal member: name a full one; nothing changed");
+                return Err(Error::new(Code::Unsupported, text));
+            }
             entry.map_or(Ok(()), |entry| self.role_in(entry).require(Role::Voter, name, "vote"))?;
             seats.push(seat);
         }
@@ -194,7 +201,7 @@ impl Engine {
     }
 
     /// Called in each turn: another run may hold a seat, or other seats count.
-    pub(in crate::engine) fn look_for_voters(&mut self, now: Now, out: &mut Outbox) {
+    pub(super) fn look_for_voters(&mut self, now: Now, out: &mut Outbox) {
         if self.agreement.is_unused() && self.members.rosters_version() == 0 {
             return;
         }

@@ -103,7 +103,7 @@ impl Engine {
     /// now, and leaves them to their lease.
     pub fn abandon_claims(&mut self, now: Now, out: &mut Outbox) {
         if matches!(self.life, Life::Member) && self.is_working_under_claims() {
-            self.retire(now, true, out);
+            self.each_service(|service, engine| service.on_leave(engine, now, true, out));
         }
     }
 
@@ -123,8 +123,8 @@ impl Engine {
             self.refuse_leaving(now, run, id, kind, "was stopped before it had answered", out);
         }
         self.abort_streams(now, out);
-        self.end_caches(now, out);
-        self.retire(now, self.leave.work > 0, out);
+        self.each_service(|service, engine| service.on_end(engine, now, out));
+        self.each_service(|service, engine| service.on_leave(engine, now, engine.leave.work > 0, out));
         self.finish(now, out);
     }
 
@@ -214,7 +214,7 @@ impl Engine {
         self.leave.unanswered.retain(|_, until| until.is_none_or(|until| now.mono < until));
         let is_working = self.has_claims() && self.is_awaiting_application();
         if !is_working || until <= now.mono {
-            self.retire(now, is_working, out);
+            self.each_service(|service, engine| service.on_leave(engine, now, is_working, out));
         }
         let waits = is_working
             || self.leave.unanswered() > 0
@@ -224,7 +224,7 @@ impl Engine {
         if now.mono < until && (waits || self.is_handing_over() || self.has_unheard_broadcasts(now, out)) {
             return self.check_listing(now, out);
         }
-        self.end_caches(now, out);
+        self.each_service(|service, engine| service.on_end(engine, now, out));
         let lost = self.messaging.lanes.count(is_owed);
         self.leave.lost_messages = lost > 0;
         self.counters.leave_messages_lost += lost as u64;

@@ -65,9 +65,13 @@ impl Engine {
     }
 
     pub(in crate::engine) fn add_flags(&mut self, added: u64) {
+        self.change_flags(|flags| flags | added);
+    }
+
+    pub(in crate::engine) fn change_flags(&mut self, change: impl FnOnce(u64) -> u64) {
         self.change(self.members.me(), |entry| {
             let Traits { protocol_min, flags, max_message, .. } = entry.traits();
-            let flags = flags | added;
+            let flags = change(flags);
             entry.set_traits(Traits { protocol_min, flags, max_message, extension: &[], proof: &[] });
         });
     }

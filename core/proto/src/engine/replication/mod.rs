@@ -79,7 +79,8 @@ impl Engine {
 
     /// The size of a further collection that this node would park.
     pub fn parking_space(&self) -> usize {
-        let can_open = self.config.membership == Membership::Full
+        let can_open = !self.is_minimal()
+            && self.config.membership == Membership::Full
             && self.config.max_message >= MESSAGE_LEAST
             && self.open.collections.len() + self.open.logs.len() < COLLECTIONS_MAX;
         if can_open && self.is_staying() && !self.is_read_only() {
@@ -122,6 +123,7 @@ impl Engine {
 
     /// Lists these collections and logs, and all caches, in this node's metadata. Returns whether that is a change.
     fn publish_open(&mut self, now: Now, open: &[(CollectionId, Writer)]) -> Result<bool> {
+        self.must_be_full("collections or logs")?;
         if self.config.membership == Membership::Partial {
             let text = "collections need a list of all members: set membership = full; nothing changed";
             return Err(Error::new(Code::Unsupported, text));

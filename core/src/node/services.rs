@@ -1,0 +1,169 @@
+//! The optional services of a node, as the node sees them.
+//!
+//! The node calls them only through these traits, and only `assembly` names their implementations. A program that creates only
+//! minimal members therefore does not link them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant as Clock};
+
+use super::{Live, Shared};
+use crate::discovery::seeds::DnsDiscovery;
+use crate::net::dialer::UrlTransport;
+use crate::stats::RuntimeCounters;
+use bruit_proto::config::{Config, Seed, redact};
+use bruit_proto::engine::{Engine, unsupported};
+use bruit_proto::error::Result;
+use bruit_proto::id::NodeName;
+use bruit_proto::outbox::{Outbox, ToolNews};
+use bruit_proto::time::Now;
+use bruit_proto::wire::agreement::Entry;
+
+pub(crate) struct Optional {
+    /// `None` on a minimal member.
+    pub data: Option<&'static dyn DataService>,
+    pub admin: Box<dyn Admin>,
+    pub websockets: Option<Box<dyn UrlTransport<Shared>>>,
+    pub dns: Option<Box<dyn DnsDiscovery<Shared>>>,
+}
+
+/// Collections, logs, caches and consensus.
+pub(crate) trait DataService: Sync {
+    /// Adds the services to a new engine.
+    fn attach(&self, engine: &mut Engine, now: Now);
+
+    /// Loads the Raft store from the locked `data_dir`. Returns the text of a WARNING if it cannot be trusted.
+    fn load_voter(&self, node: &Shared, data_dir: &str, name: &NodeName, engine: &mut Engine)
+    -> Result<Option<String>>;
+
+    /// Opens what the option `open` names.
+    fn on_started(&self, node: &Arc<Shared>) -> Result<()>;
+
+    /// Runs under the engine's lock in each turn. Returns whether [`DataService::run`] must follow with [`Work::Input`].
+    fn on_turn(&self, node: &Shared, live: &Live, out: &mut Outbox) -> bool;
+
+    /// Runs without the engine's lock.
+    fn run(&self, node: &Arc<Shared>, work: Work);
+
+    /// Waits until the logs have stored their queued appends, and returns whether they have.
+    fn await_appends(&self, node: &Arc<Shared>, deadline: Clock) -> bool;
+
+    /// Sends the unsent writes before a leave. Returns false if the timeout passes first.
+    fn drain(&self, node: &Arc<Shared>, timeout: Duration) -> bool;
+
+    /// Saves the node's writes, because it ends without a leave.
+    fn flush(&self, node: &Arc<Shared>, flush: Flush<'_>);
+
+    /// Passes the voter's last flush to its thread. It has the release of this node's locks.
+    fn end_voter(&self, node: &Shared, engine: &mut Engine);
+
+    fn count(&self, node: &Arc<Shared>, counters: &mut RuntimeCounters);
+
+    /// Removes a member from all replica sets. Returns whether it was in one.
+    fn forget(&self, node: &Arc<Shared>, name: &NodeName) -> bool;
+}
+
+pub(crate) enum Work {
+    /// A turn has produced input for collections.
+    Input,
+    /// The driver does the work that other threads have left to it.
+    Deferred,
+    /// The voter has something to store.
+    VoterStore,
+    /// Save the keys of a Raft generation that has lost a merge.
+    SetAside(u32, Vec<Entry>),
+    BeginHandOvers,
+    EndHandOvers,
+    /// End all watches and waits. The last flushes run in the background.
+    Stop,
+}
+
+/// How a node ends without a leave.
+pub(crate) enum Flush<'a> {
+    Free,
+    Stop {
+        deadline: Option<Clock>,
+    },
+    /// `exit` was called in a signal handler, and the program's exit handlers have not run yet.
+    BeforeExitHandlers,
+    /// The same, later. Each collection and log is stored by a task of its own, which this function starts.
+    Separately(&'a dyn Fn(Box<dyn FnOnce() + Send>)),
+    /// The process exits. Logs may catch up for `catch_up`. `on_unlocked` is called before the wait for other members.
+    Exit {
+        catch_up: Duration,
+        on_unlocked: &'a dyn Fn(),
+    },
+}
+
+/// The HTTP server and the command server. They are clients of the public API, so they are a layer above the node.
+pub(crate) trait Admin: Send + Sync {
+    /// Runs `start`. The HTTP port is bound first, so that a busy port fails the start, and is served afterwards.
+    fn start(&self, _: &Arc<Shared>, start: &dyn Fn() -> Result<()>) -> Result<()> {
+        start()
+    }
+
+    /// Handles the input from tools that a turn has produced. Runs without the engine's lock.
+    fn on_tool_input(&self, node: &Arc<Shared>, input: Vec<ToolNews>);
+
+    /// Refuses new requests and cancels those in progress. Never blocks.
+    fn close(&self) {}
+
+    /// Waits for the threads that serve tools. Returns false if the deadline passes first.
+    fn join_tools(&self, _: Option<Clock>) -> bool {
+        true
+    }
+
+    /// Like [`Admin::join_tools`], for the HTTP server.
+    fn join_http(&self, _: Option<Clock>) -> bool {
+        true
+    }
+
+    /// Returns the address that the HTTP server has bound.
+    fn http_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    fn count(&self, _: &mut RuntimeCounters) {}
+}
+
+impl Optional {
+    /// Fails on a minimal member.
+    pub fn require(&self, feature: &str) -> Result<()> {
+        self.data.map(drop).ok_or_else(|| unsupported(feature))
+    }
+
+    /// Rejects the options and seeds that need a missing service.
+    pub fn check(&self, config: &Config) -> Result<()> {
+        let Config { data_dir, open, quorum, websocket, http, .. } = config;
+        let options =
+            [("data_dir", data_dir), ("open", open), ("quorum", quorum), ("websocket", websocket), ("http", http)];
+        for (key, _) in options.iter().filter(|(_, value)| !value.is_empty()) {
+            self.require(&format!("the option {key}"))?;
+        }
+        config.seeds.iter().try_for_each(|seed| self.check_seed(seed))
+    }
+
+    pub fn check_seed(&self, seed: &str) -> Result<()> {
+        let kind = match Seed::parse(seed) {
+            Ok(Seed::Service(_)) => "SRV",
+            Ok(Seed::Link(_)) => "mDNS",
+            Ok(Seed::WebSocket(_)) => "URL",
+            _ => return Ok(()),
+        };
+        self.require(&format!("the {kind} seed {:?}", redact(seed)))
+    }
+}
+
+impl Shared {
+    pub(super) fn run(self: &Arc<Self>, work: Work) {
+        if let Some(data) = self.optional.data {
+            data.run(self, work);
+        }
+    }
+
+    pub fn flush(self: &Arc<Self>, flush: Flush<'_>) {
+        if let Some(data) = self.optional.data {
+            data.flush(self, flush);
+        }
+    }
+}
