@@ -1,12 +1,13 @@
-//! Which members may read and write which topics of a log.
+//! Per-topic access control for a log.
 //!
-//! A member that may not read an event gets everything but its data: a [`Record::Withheld`]. So it knows that the event was there, has
-//! all events in causal order, and misses nothing that it would have to fetch. Events that not all members may read are sent to each
-//! member directly, and not along the broadcast tree, where members without the log would pass them on.
+//! A member without read access to an event receives it without its payload, as a [`Record::Withheld`]. This
+//! placeholder keeps its causal history complete, so it has nothing to fetch. Restricted events are sent directly to
+//! each member, because the broadcast tree would relay them through members that do not have the log open.
 //!
-//! All members need the same rules, because each decides by its own: what it sends to another, what it takes from others, and
-//! whether a withheld event is one that it should have got. A member with other rules, or of a version that has none, may have left out
-//! events without a trace. So it is asked only if no member with the same rules can be.
+//! All members need the same rules, because each applies its own to decide what it sends, what it accepts, and whether
+//! a withheld event should have carried its payload. A member with different rules, or on a release without access
+//! control, may have omitted events silently. It is therefore used as a source only if no member with the same rules is
+//! available.
 
 use alloc::borrow::{Cow, ToOwned};
 use alloc::format;
@@ -24,7 +25,6 @@ use bruit_base::rng::mix;
 use bruit_base::wire::cursor::Writer as Bytes;
 use bruit_data::replication::audience::Audience;
 
-/// How many rules a log may have.
 const RULES_MAX: usize = 1024;
 
 /// The per-topic access rules of a log. All members can read and write a topic that no rule matches.
@@ -37,7 +37,7 @@ pub struct Access {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Rule {
-    /// It is for all topics that begin with this.
+    /// The topic prefix that the rule applies to.
     topic: String,
     readers: Audience,
     writers: Audience,
@@ -92,7 +92,7 @@ impl Access {
     }
 
     fn rule(&self, topic: &str) -> Option<&Rule> {
-        // All members need the events that describe the common order.
+        // Every member needs the notes that define the total order.
         self.rules.iter().find(|rule| topic.starts_with(&rule.topic)).filter(|_| topic != CUT_TOPIC)
     }
 
@@ -100,7 +100,7 @@ impl Access {
         self.rule(topic).is_none_or(|rule| rule.readers.has(member))
     }
 
-    /// One topic for each rule that applies to some topics with this prefix.
+    /// One representative topic for each rule that applies to topics with this prefix.
     #[doc(hidden)]
     pub fn samples<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         self.rules.iter().map(|rule| &*rule.topic).filter(move |topic| topic.starts_with(prefix)).chain([prefix])
@@ -127,7 +127,7 @@ impl Access {
     }
 }
 
-/// A member that gets events.
+/// The member that events are sent to, and the rules that filter them.
 #[derive(Clone, Debug)]
 pub struct Recipient {
     pub access: Arc<Access>,
@@ -135,7 +135,7 @@ pub struct Recipient {
 }
 
 impl Recipient {
-    /// A record as this member may have it.
+    /// Returns the record, or a placeholder if this member may not store its payload.
     pub fn see<'a>(&self, record: &'a [u8]) -> Cow<'a, [u8]> {
         match Record::read(record) {
             Ok(Record::Event(event)) if !self.access.is_for(&self.name, &event) => Cow::Owned(withheld(&event)),
@@ -144,7 +144,7 @@ impl Recipient {
     }
 }
 
-/// The record of a member that may not have the data of an event.
+/// Encodes the placeholder for an event: its record without the payload.
 pub fn withheld(event: &Event<'_>) -> Vec<u8> {
     let mut record = Vec::new();
     event.write_withheld(&mut Bytes(&mut record));

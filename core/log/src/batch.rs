@@ -1,11 +1,11 @@
-//! Records that are committed together, and batches of other members that have arrived only in part.
+//! Atomic batches of records, and reassembly of the batches that other members send.
 //!
-//! The events of one `append_all` always share a [`Batch`], and each says how many more follow
-//! ([`Event::more`](super::record::Event)). Nothing in a batch is read, acknowledged or sent before the store has all of it. After a
-//! crash, [`recovery`](super::recovery) discards events whose successors are absent.
+//! The events of one `append_all` always share a [`Batch`], and each records how many more follow
+//! ([`Event::more`](super::record::Event)). No part of a batch is read, acknowledged or sent before all of it is
+//! stored. After a crash, [`recovery`](super::recovery) discards events whose successors are absent.
 //!
-//! On the network a batch takes many messages. The receiver holds them in memory ([`Unfinished`]) until the last one arrives, so a
-//! writer that dies while sending leaves nothing behind.
+//! A batch can span many messages. The receiver buffers them ([`Unfinished`]) until the last one arrives, so a writer
+//! that crashes while sending leaves no partial batch.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -18,20 +18,20 @@ use bruit_base::time::Instant;
 use bruit_base::wire::cursor::Writer as Bytes;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// The store gets about this many bytes in one call. Small batches are grouped up to this size, and large ones take several calls.
+/// Target size of one store append. Small batches are coalesced up to this size, and large ones are split.
 pub(super) const WRITE_BYTES: usize = 512 << 10;
 
-/// Unfinished batches of all writers may take this much memory. Beyond it, a batch is committed in parts.
+/// Memory limit for the unfinished batches of all writers. Beyond it, a batch is committed in parts.
 const UNFINISHED_MAX: usize = 64 << 20;
 
-/// Records that become visible at once.
+/// Records that become visible atomically.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The position of the first.
+    /// The position of the first record.
     pub at: u64,
     bytes: Vec<u8>,
     items: Vec<Item>,
-    /// What a refused batch has left in the store.
+    /// Positions that a failed batch has left in the store. They are rolled back before this one is written.
     pub(super) leftover: Range<u64>,
 }
 
@@ -43,22 +43,22 @@ struct Item {
 
 #[derive(Debug)]
 pub(super) enum What {
-    /// With the member that it came from; `None`: it is an own event.
+    /// An event, and the member that sent it (`None` for a local append).
     Event(Dot, Arrival, Option<NodeName>),
-    /// A note, and the events that count as known because of it.
+    /// A note, and the ranges of events that it marks as known.
     Note(Vec<(Dot, u64)>),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
-    /// When it was created, if it was fetched. Otherwise it is new.
+    /// The creation time of a fetched event. `None` for a live one.
     pub created: Option<u64>,
-    /// It belongs to the total order.
+    /// The event is a note of the total order.
     pub is_note: bool,
 }
 
 impl Batch {
-    /// Returns when all records are durable. After an error, the store is asked to remember that they must be discarded.
+    /// Returns once all records are durable. On failure, marks the batch as aborted so that recovery discards it.
     pub fn write(&self, store: &dyn Store) -> Stored<()> {
         if !self.leftover.is_empty() {
             Rollback::of_aborted(self.leftover.clone()).run(store)?;
@@ -78,7 +78,7 @@ impl Batch {
         Ok(())
     }
 
-    /// The records of events, each with the member that it came from; `None`: it is an own event.
+    /// The event records, each with the member that sent it (`None` for a local append).
     pub fn events(&self) -> impl Iterator<Item = (&[u8], Option<&NodeName>)> {
         self.iter().filter_map(|(record, what)| match what {
             What::Event(_, _, from) => Some((record, from.as_ref())),
@@ -91,7 +91,7 @@ impl Batch {
         self.items.iter().map(move |item| (&self.bytes[core::mem::replace(&mut start, item.end)..item.end], &item.what))
     }
 
-    /// How many events it passes over without a note. `stored`: the events before it.
+    /// Counts the sequence numbers that the batch skips without a note. `stored` covers the events before the batch.
     pub(super) fn skipped(&self, stored: &VersionVector) -> u64 {
         let (mut passed, mut count) = (SortedMap::new(), 0u64);
         let mut pass = |first: Dot, last: u64| {
@@ -108,7 +108,7 @@ impl Batch {
         count
     }
 
-    /// Its bytes.
+    /// The size in bytes.
     pub(super) fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -142,7 +142,7 @@ impl Batch {
         self.items.extend(other.items.into_iter().map(|item| Item { end: item.end + offset, ..item }));
     }
 
-    /// Appends one suffix to each own event. Returns their total size.
+    /// Appends one suffix to each local event. Returns the total size of the suffixes.
     pub(super) fn extend_own_events(&mut self, suffixes: &[Vec<u8>]) -> usize {
         let added = suffixes.iter().map(Vec::len).sum();
         if added > 0 {
@@ -171,7 +171,7 @@ impl Batch {
     }
 }
 
-/// For each writer, the events of a batch whose last event has not arrived.
+/// Each writer's partially received batch.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     parts: SortedMap<Writer, Part>,
@@ -180,10 +180,10 @@ pub(super) struct Unfinished {
 
 #[derive(Debug)]
 struct Part {
-    /// The writer's last event before it.
+    /// The sequence number of the writer's last event before this batch.
     after: u64,
     events: Batch,
-    /// When [`Unfinished::expire`] first saw it with its present length.
+    /// When [`Unfinished::expire`] first saw the part at its current length.
     idle_since: Option<Instant>,
 }
 
@@ -192,12 +192,12 @@ impl Unfinished {
         self.parts.contains_key(&writer)
     }
 
-    /// Whether an event is held here, or follows one that is.
+    /// Whether an event is buffered here, or follows one that is.
     pub fn precedes(&self, dot: Dot) -> bool {
         self.parts.get(&dot.writer).is_some_and(|part| part.after < dot.seq)
     }
 
-    /// For each writer, its last event that is not held here.
+    /// Each writer's last event before its buffered ones.
     pub fn starts(&self) -> impl Iterator<Item = Dot> {
         self.parts.iter().map(|(&writer, part)| Dot { writer, seq: part.after })
     }
@@ -206,7 +206,7 @@ impl Unfinished {
         self.bytes > UNFINISHED_MAX
     }
 
-    /// Holds the event that follows `before`.
+    /// Buffers the event that follows `before`.
     pub fn push(&mut self, before: Dot, what: What, write: impl FnOnce(&mut Bytes<'_>)) {
         let new = || Part { after: before.seq, events: Batch::default(), idle_since: None };
         let part = self.parts.entry(before.writer).or_insert_with(new);

@@ -1,8 +1,9 @@
-//! Which of two events came first.
+//! The happened-before relation between two events.
 //!
-//! An event says what its writer had when it wrote, together with an earlier event of the same writer that says everything
-//! ([`Event::back`](super::record::Event)). That one may be cut off already. But whatever only it says was in the log before it,
-//! and is cut off as well. Among many writers it may name its predecessors only through others, so the log between the two is read.
+//! An event's causal history is its own list of predecessors plus the full version vector of its *base*, an earlier
+//! event of the same writer ([`Event::back`](super::record::Event)). Retention may have removed the base, but the
+//! events that only the base names precede it in the log, so they are gone too. With many writers an event may name its
+//! predecessors only transitively, so the log between the two events is scanned.
 
 use alloc::collections::BTreeMap;
 use core::cmp::Ordering;
@@ -13,8 +14,8 @@ use super::record::Record;
 use super::store::{Found, Store, Stored};
 use bruit_data::replication::version_vector::Dot;
 
-/// `Less`: the first event came before the second, whose writer had it. `None`: neither writer had the other's event. The error is an
-/// event that is not kept. `place`: between which positions an event is.
+/// Compares two events causally: `Less` if `a` happened before `b`, and `None` if they are concurrent. The inner error
+/// names an event that is no longer retained. `place` returns the range of positions that contains an event.
 pub fn compare(
     store: &dyn Store,
     place: &dyn Fn(Dot) -> Option<Range<u64>>,
@@ -43,7 +44,7 @@ pub fn compare(
     }))
 }
 
-/// Whether a chain of events, each of which names the one before, leads from `first` to `last`.
+/// Whether a chain of direct predecessors leads from `first` to `last`.
 fn leads_to(store: &dyn Store, place: &dyn Fn(Dot) -> Option<Range<u64>>, first: Dot, last: Dot) -> Stored<bool> {
     let (Some(from), Some(to)) = (place(first), place(last)) else { return Ok(false) };
     // Each writer's first event on such a chain.
@@ -60,7 +61,7 @@ fn leads_to(store: &dyn Store, place: &dyn Fn(Dot) -> Option<Range<u64>>, first:
     Ok(reached.get(&last.writer).is_some_and(|&seq| seq <= last.seq))
 }
 
-/// Whether the writer of one event had the other when it wrote.
+/// Whether `event` or its base names `other` as a predecessor.
 fn has_seen(store: &dyn Store, place: &dyn Fn(Dot) -> Option<Range<u64>>, event: Dot, other: Dot) -> Stored<bool> {
     let mut look_at = Some(event);
     while let Some(dot) = look_at.take() {

@@ -1,11 +1,13 @@
-//! Compaction keeps the newest events of each topic, or of each member, wherever they lie.
+//! Compaction keeps the newest events of each topic or of each member, wherever they are in the log.
 //!
-//! All replicas agree on which are the newest: the last in total order, or else those with the highest [stamps](Event::stamp).
+//! All replicas agree on which are the newest: the last in total order, or else those with the highest
+//! [stamps](Event::stamp).
 //!
-//! An event that says everything its writer had stays in the store as long as a later event builds on it ([`Event::back`]), because
-//! events could not be compared without it. New readers skip it.
+//! A base event, which carries its writer's full version vector, stays in the store while a later event refers to it
+//! ([`Event::back`]), because causal comparison needs it. New readers skip it.
 //!
-//! So does an event that is beyond only one of two limits. It still displaces older events under the other, also at a member that gets it later.
+//! The same applies to an event that exceeds only one of the two limits. It still displaces older events under the
+//! other limit, even on a member that receives it later.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
@@ -24,10 +26,10 @@ use super::store::{Found, Store, Stored};
 use super::total_order::{CUT_TOPIC, Cut, Note};
 use bruit_data::replication::version_vector::{Dot, Writer};
 
-/// The position in total order or 0, the stamp, the event, and its position in the store.
+/// Sort key: the position in total order (or 0), the stamp, the event ID, and the position in the store.
 type Rank = (u64, u64, Dot, u64);
 
-/// Where the events of each topic and of each member are. Empty if neither is limited.
+/// The compaction index: the positions of each topic's and each member's events. Empty if neither is limited.
 #[derive(Debug, Default)]
 pub struct LastOnes {
     is_used: bool,
@@ -35,34 +37,34 @@ pub struct LastOnes {
     /// In an ordered log, the positions of the events that wait for their cut.
     unranked: Option<BTreeMap<Dot, u64>>,
     overdue: Overdue,
-    /// The positions of the events whose cut is lost. They rank too high.
+    /// The positions of the events whose cut is lost. Their estimated rank is too high.
     guessed: BTreeMap<Dot, u64>,
     highest_guess: u64,
     /// The highest stamp.
     pub clock: u64,
-    /// The positions that were damaged at the opening, and whose events are still unknown.
+    /// Positions that were damaged when the log was opened, and whose events are still unknown.
     pub unread: BTreeSet<u64>,
     topics: Group,
     members: Group,
     events: BTreeMap<u64, Noted>,
-    /// Those that are beyond one of two limits.
+    /// Events that exceed only one of the two limits.
     hidden: BTreeMap<u64, Noted>,
-    /// The events that say everything their writers had.
+    /// The base events.
     whole: BTreeMap<Dot, Whole>,
-    /// The last of them of each member. The next event may build on it.
+    /// Each member's latest base event. Its next event may refer to it.
     latest: BTreeMap<String, Dot>,
-    /// Those that no known event needs. They become surplus unless one returns.
+    /// Base events with no known reference. They become surplus unless a repair restores one.
     unneeded: Vec<Dot>,
     surplus: Vec<Surplus>,
     pub(super) removals: Removals,
     pub(super) pins: Pins,
 }
 
-/// The latest runs of cuts whose last events were not here. A page omits what its sender has compacted, and a delayed broadcast can
-/// still bring that before the fetch ends.
+/// The most recent runs of cuts whose last events had not arrived. A page omits what its sender has compacted, but a
+/// delayed broadcast can still deliver those events before the fetch ends.
 #[derive(Debug, Default)]
 struct Overdue {
-    /// The length and the first position of each, by its first event.
+    /// The length of each run and its first position in total order, keyed by its first event.
     runs: BTreeMap<Dot, (u64, u64)>,
     by_age: VecDeque<Dot>,
 }
@@ -86,7 +88,7 @@ impl Overdue {
     }
 }
 
-/// A record that may go.
+/// A record that can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
     pub position: u64,
@@ -95,7 +97,7 @@ pub struct Surplus {
     dot: Option<Dot>,
 }
 
-/// The positions of events by what they have in common, if their number is limited.
+/// Events grouped by topic or by member, with at most `max` per key.
 #[derive(Debug)]
 struct Group {
     max: u64,
@@ -107,7 +109,7 @@ struct Noted {
     topic: Option<Arc<str>>,
     member: Option<Arc<str>>,
     rank: Rank,
-    /// The event that says everything: this one, or an earlier one.
+    /// The event's base, which may be the event itself.
     whole: Dot,
     bytes: u64,
 }
@@ -115,7 +117,7 @@ struct Noted {
 #[derive(Debug)]
 struct Whole {
     at: Surplus,
-    /// How many events need it, itself included.
+    /// Reference count, including the event itself.
     needed: u64,
 }
 
@@ -130,13 +132,13 @@ impl Group {
         Group { max, ..Group::default() }
     }
 
-    /// `None` if their number is not limited.
+    /// Interns a key. `None` if this grouping has no limit.
     fn key(&self, key: &str) -> Option<Arc<str>> {
         let shared = || self.positions.get_key_value(key).map_or_else(|| key.into(), |(key, _)| key.clone());
         (self.max < u64::MAX).then(shared)
     }
 
-    /// Removes and returns the position that is one too many.
+    /// Inserts an event. If that exceeds the limit, evicts the lowest-ranked one and returns its position.
     fn add(&mut self, key: Option<Arc<str>>, rank: Rank) -> Option<u64> {
         let ranks = self.positions.entry(key?).or_default();
         ranks.insert(rank);
@@ -156,7 +158,7 @@ impl Group {
 }
 
 impl LastOnes {
-    /// Reads the whole log before `until`, if it is compacted. The index then counts only the records that are there.
+    /// If the log is compacted, scans it up to `until`, and recounts the index from the records that are present.
     pub fn load(
         store: &dyn Store,
         (settings, rules): (&Settings, Rules),
@@ -194,7 +196,8 @@ impl LastOnes {
         self.add(position, record, true);
     }
 
-    /// A repair has put records back. `numbers`: their positions in total order. One that others may need stays until the next opening.
+    /// Adds records that a repair has restored. `numbers` holds their positions in total order. A restored base event
+    /// is kept until the log is reopened.
     pub fn restore(&mut self, records: &[(u64, Vec<u8>)], numbers: &BTreeMap<Dot, u64>) {
         records.iter().for_each(|(position, record)| self.add(*position, record, false));
         // An older event with a guessed rank could displace them.
@@ -205,7 +208,7 @@ impl LastOnes {
         }
     }
 
-    /// These positions have lost their records. Returns those that it knew of.
+    /// Forgets the positions that have lost their records. Returns those that were tracked.
     pub fn forget(&mut self, is_void: impl Fn(&u64) -> bool) -> BTreeSet<u64> {
         let void: BTreeSet<u64> = self.inventory(0..u64::MAX).into_keys().filter(&is_void).collect();
         void.iter().for_each(|&position| self.give_up(position));
@@ -233,7 +236,7 @@ impl LastOnes {
         let bytes = record.len() as u64;
         let whole = Dot { seq: dot.seq - back, ..dot };
         if back == 0 {
-            // It is needed by itself, by the events that may follow, and by its pin.
+            // One reference each for the event itself, for the events that may follow, and for its pin.
             self.whole.insert(
                 dot,
                 Whole {
@@ -273,7 +276,7 @@ impl LastOnes {
             }
             number += count;
         }
-        // Those of a cut without a list, or of one that is lost.
+        // Rank the remaining covered events: their cut has no list, or is lost.
         let number = if cut.list.is_none() { cut.end() } else { cut.start() };
         for last in cut.covered.iter() {
             for (dot, position) in self.take_unranked(Dot { seq: 0, ..last }, last.seq) {
@@ -290,7 +293,7 @@ impl LastOnes {
         dots.iter().filter_map(|dot| unranked.remove_entry(dot)).collect()
     }
 
-    /// Lets an event compete with the others. `number`: its position in total order.
+    /// Ranks an event within its topic and its member. `number` is its position in total order.
     fn rank(&mut self, position: u64, number: u64) {
         let Some(Noted { topic, member, rank, .. }) = self.events.get_mut(&position) else { return };
         rank.0 = number;
@@ -309,7 +312,7 @@ impl LastOnes {
         }
     }
 
-    /// An event has fallen out of the group whose key `clear` removes.
+    /// Handles an event's eviction from one grouping. `clear` removes that grouping's key.
     fn displace(&mut self, position: u64, clear: fn(&mut Noted)) {
         let Some(mut noted) = self.take(position) else { return };
         clear(&mut noted);
@@ -342,7 +345,7 @@ impl LastOnes {
         self.release(whole);
     }
 
-    /// One event less needs what this one says.
+    /// Drops one reference to a base event.
     fn release(&mut self, dot: Dot) {
         let Some(whole) = self.whole.get_mut(&dot).filter(|whole| whole.needed > 0) else { return };
         whole.needed -= 1;
@@ -351,7 +354,7 @@ impl LastOnes {
         }
     }
 
-    /// The positions of the events that are beyond the limits, but still in the store.
+    /// The positions of the events that exceed the limits but are still in the store.
     pub fn superseded(&self) -> impl Iterator<Item = u64> {
         let stored = self.whole.values().map(|whole| &whole.at).chain(&self.surplus).map(|at| at.position);
         stored
@@ -359,12 +362,12 @@ impl LastOnes {
             .chain(self.hidden.keys().copied())
     }
 
-    /// The positions of the events that are within the limits, from a position on.
+    /// The positions of the events that are within the limits, starting at `from`.
     pub fn current(&self, from: u64) -> impl Iterator<Item = u64> {
         self.events.range(from..).map(|(&position, _)| position)
     }
 
-    /// The records that it knows of in a range, by position. Each has its event, if that is known and still needed.
+    /// The tracked records in a range, by position, each with its event ID if that is known and still needed.
     pub fn inventory(&self, range: Range<u64>) -> BTreeMap<u64, Option<Dot>> {
         let others = self.surplus.iter().map(|at| at.position).chain(self.unread.iter().copied()).map(|at| (at, None));
         let whole = self.whole.iter().map(|(&dot, whole)| (whole.at.position, (whole.needed > 0).then_some(dot)));
@@ -385,7 +388,8 @@ impl LastOnes {
             || self.whole.range(Dot { writer, seq: 0 }..).next().is_some_and(|(dot, _)| dot.writer == writer)
     }
 
-    /// The records that may go. Before `doubted_until`, a repair may still bring back events that build on others.
+    /// Takes the records that can be removed. Base events before `doubted_until` stay, because a repair may still
+    /// restore events that refer to them.
     pub fn surplus(&mut self, doubted_until: u64) -> Vec<Surplus> {
         let oldest = match doubted_until {
             _ if self.rules.lack(Mutant::CompactsPinned) => u64::MAX,
@@ -406,7 +410,7 @@ impl LastOnes {
         core::mem::take(&mut self.surplus)
     }
 
-    /// All records before a position are gone.
+    /// Forgets the records that retention has removed before a position.
     pub fn cut(&mut self, before: u64) {
         while let Some((&position, _)) = self.events.range(..before).chain(self.hidden.range(..before)).next() {
             self.give_up(position);

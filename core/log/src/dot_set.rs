@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use bruit_base::id::COUNTER_MAX;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
-/// The first event, and the number of the last.
+/// The first event, and the sequence number of the last.
 pub type Run = (Dot, u64);
 
-/// Its runs neither overlap nor touch.
+/// Runs never overlap and are never adjacent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Run>")]
 pub struct DotSet(BTreeMap<Dot, u64>);
@@ -21,7 +21,7 @@ impl DotSet {
         vector.iter().map(|last| (Dot { seq: 1, ..last }, last.seq)).collect()
     }
 
-    /// For each writer, how far the set has no hole.
+    /// Each writer's contiguous prefix.
     pub fn prefixes(&self) -> VersionVector {
         let mut vector = VersionVector::default();
         self.runs().filter(|(first, _)| first.seq == 1).for_each(|(first, seq)| vector.raise(Dot { seq, ..first }));
@@ -99,7 +99,7 @@ impl DotSet {
         rest
     }
 
-    /// The writer's last run that does not start behind this event.
+    /// The writer's last run that starts at or before this event.
     fn run_before(&self, dot: Dot) -> Option<Run> {
         let (&first, &last) = self.0.range(..=dot).next_back()?;
         (first.writer == dot.writer).then_some((first, last))

@@ -1,20 +1,21 @@
 //! Consumer groups: each event goes to one consumer of a group, at least once.
 //!
-//! Every replica of the log stores each group's progress. One of the members with consumers coordinates: it reads unfinished events,
-//! and leases them with their data. A member times its own jobs, and reports which it holds.
+//! Every replica of the log stores each group's progress. One of the members with consumers is the coordinator: it
+//! reads unfinished events and leases them out with their payloads. Each member enforces the timeouts of its own jobs,
+//! and reports which ones it holds.
 //!
 //! | module | |
 //! |---|---|
 //! | `options` | the types that applications see |
 //! | `progress` | the replicated state |
 //! | `group` | one group at one replica |
-//! | `link`, `messages` | what replicas tell each other |
+//! | `link`, `messages` | the protocol between replicas |
 //! | `consumers`, `dead_letters` | a member's jobs |
-//! | `election` | who coordinates |
+//! | `election` | coordinator election |
 //! | `coordinator`, `window` | which member gets which event |
 //! | `backlog`, `scan`, `search` | finds the unfinished events |
 //!
-//! The events that were purged are the progress of a group without a name, so they are replicated and stored in the same way.
+//! Purged events are recorded as the progress of an unnamed group, so they are replicated and stored in the same way.
 
 mod backlog;
 mod consumers;
@@ -56,12 +57,13 @@ use bruit_base::time::{Duration, Instant, Now};
 use bruit_data::replication::peers::Outgoing;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// The store's value with all progress. An outdated one is harmless, so it has the prefix of the values that outlast damage.
+/// The name of the stored value with all groups' progress. A stale copy is harmless, so the name has the prefix of the
+/// values that survive a salvage.
 pub const GROUPS: &str = "reader/\u{1}groups";
 
 const GROUPS_MAX: usize = 1024;
 
-/// How long a member that leaves waits until the others have confirmed its progress. Chosen.
+/// How long a leaving member waits for the others to acknowledge its progress. Not derived.
 const FLUSH: Duration = Duration::from_secs(1);
 
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -70,10 +72,11 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 pub struct Groups {
     all: BTreeMap<GroupKey, Group>,
     pub purged: Arc<VersionVector>,
-    /// The groups that have had a consumer, by the high half of its id. That is random, so ids of other openings do not match.
+    /// The groups that have had a consumer, keyed by the high half of its ID. That half is random, so IDs from other
+    /// openings of the log do not match.
     joined: BTreeMap<u64, GroupKey>,
     consumers: u32,
-    /// Numbers messages.
+    /// The last message serial number.
     serial: u64,
     /// This opening has had a consumer, or has purged.
     pub has_contributed: bool,
@@ -81,14 +84,14 @@ pub struct Groups {
     flush_until: Option<Instant>,
 }
 
-/// Identifies a consumer within one opening of its log. The high half stands for its group.
+/// Identifies a consumer within one opening of its log. The high half identifies its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerId(#[doc(hidden)] pub u64);
 
-/// What a step leaves to the executor.
+/// Work that a step hands to the executor.
 #[derive(Debug, Default)]
 pub struct Errands {
-    /// About the groups' locks.
+    /// Requests for the groups' locks.
     pub requests: Vec<(GroupKey, Request)>,
     pub warnings: Vec<String>,
     pub missed: u64,
@@ -142,7 +145,7 @@ impl Groups {
         Ok(groups)
     }
 
-    /// The value [`GROUPS`], if it has changed. Call [`Groups::on_save_failed`] if the store refuses it.
+    /// The encoded [`GROUPS`] value, if it has changed. Call [`Groups::on_save_failed`] if writing it fails.
     pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let is_unsaved =
             self.all.values_mut().fold(false, |is, group| is | core::mem::take(&mut group.ledger.is_unsaved));
@@ -154,7 +157,8 @@ impl Groups {
         self.all.values_mut().for_each(|group| group.ledger.is_unsaved = true);
     }
 
-    /// Each group with its finished events, the number of unacknowledged ones, and the number of members with consumers.
+    /// Each group with its finished events, the number of unacknowledged ones, and the number of members with
+    /// consumers.
     pub fn list(&self) -> impl Iterator<Item = (&GroupKey, &DotSet, u64, usize)> {
         let named = self.all.iter().filter(|(key, _)| !key.name.is_empty());
         named.map(|(key, group)| (key, &group.ledger.all.done, group.ledger.all.unacked(), group.members()))
@@ -182,7 +186,7 @@ impl Groups {
         self.all.values_mut().fold(false, |is_any, group| is_any | group.consumers.publish())
     }
 
-    /// Also returns whether to wake the worker.
+    /// Takes the consumer's next job. Also returns whether to wake the worker.
     pub fn take(&mut self, now: Instant, id: ConsumerId) -> (Option<Job>, bool) {
         let Some(group) = self.group_of(id) else { return (None, false) };
         let (job, is_due) = group.consumers.take(now, id.0, &group.ledger);
@@ -241,7 +245,7 @@ impl Groups {
         self.all.get_mut(self.joined.get(&(id.0 >> 32))?)
     }
 
-    /// Finds or creates a group, and makes its step due. `None` if there are too many.
+    /// Finds or creates a group, and schedules its step. `None` if the group limit is reached.
     fn touch(&mut self, key: &GroupKey) -> Option<&mut Group> {
         if !self.all.contains_key(key) && (self.all.len() < GROUPS_MAX || key.name.is_empty()) {
             self.all.insert(key.clone(), Group::default());
@@ -251,20 +255,21 @@ impl Groups {
         Some(group)
     }
 
-    /// Returns whether more events are purged than before.
+    /// Updates `purged`. Returns whether it has changed.
     fn follow_purges(&mut self) -> bool {
         let purged = self.all.get(&GroupKey::default()).map(|group| group.ledger.all.done.prefixes());
         purged.filter(|purged| *purged != *self.purged).map(|purged| self.purged = Arc::new(purged)).is_some()
     }
 }
 
-/// Returns false if the step was due already.
+/// Schedules the group's step. Returns false if it was already due.
 fn wake(group: &mut Group) -> bool {
     group.due.replace(Instant::ZERO) != Some(Instant::ZERO)
 }
 
 impl Log {
-    /// `E_INVALID` for bad options, `E_REFUSED` unless this member may read all selected topics, `E_LIMIT` for too many groups.
+    /// `E_INVALID` for bad options, `E_REFUSED` unless this member may read all selected topics, `E_LIMIT` for too many
+    /// groups.
     pub fn consume(&mut self, now: Instant, name: &str, options: ConsumerOptions) -> Result<ConsumerId> {
         options.check(name)?;
         let key = GroupKey { name: name.into(), prefix: options.topic.clone() };
@@ -292,7 +297,7 @@ impl Log {
         Ok(ConsumerId(id))
     }
 
-    /// Removes the events that this replica has from all replicas.
+    /// Purges, on all replicas, every event that this replica has stored.
     pub fn purge(&mut self) -> Result<()> {
         if let Some(topic) = self
             .access()
@@ -324,7 +329,7 @@ impl Log {
         }
     }
 
-    /// `locks`: for each [active](Groups::active) group the state of its lock, or `None` without voters.
+    /// `locks` holds the lock state of each [active](Groups::active) group, or `None` without voters.
     pub fn step_groups(&mut self, now: Now, locks: &BTreeMap<GroupKey, Option<Lock>>, out: &mut Outcome) -> Errands {
         let (mut groups, mut errands) = (core::mem::take(&mut self.groups), Errands::default());
         let Groups { all, purged, serial, is_leaving, .. } = &mut groups;

@@ -1,6 +1,7 @@
 //! The idempotency keys of a log's recent events.
 //!
-//! An event carries the hash of its key. A member reads those from its store only when it appends with a key, so other logs pay nothing.
+//! An event carries the hash of its key. A member loads the hashes from its store only when it appends with a key, so
+//! other logs pay nothing.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -15,10 +16,11 @@ use super::store::{Found, Store, Stored};
 use bruit_base::error::{Code, Error, Result};
 use bruit_data::replication::version_vector::Dot;
 
-/// At least the keys of this many last retained events are known, and at most twice as many keys.
+/// The deduplication window: it covers at least this many of the last retained events, and holds at most twice as many
+/// keys.
 const WINDOW: usize = 500_000;
 
-/// How many keys are added under one hold of the log's lock.
+/// How many keys are added per acquisition of the log's lock.
 const PAGE: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +28,7 @@ pub struct Key(pub [u8; 16]);
 
 #[derive(Debug, Default)]
 pub struct Keys {
-    /// The store was read up to here.
+    /// The store has been read up to this position.
     position: u64,
     newer: BTreeMap<Key, Dot>,
     older: BTreeMap<Key, Dot>,
@@ -56,7 +58,7 @@ impl Keys {
         self.position.max(if is_far(end) { log.index.seek_last(WINDOW as u64) } else { 0 })..end
     }
 
-    /// Takes the result of [`read`]. Retention has removed the records before `retained`.
+    /// Adds the result of [`read`]. Retention has removed the records before `retained`.
     pub fn extend(&mut self, keys: &[(Key, Dot)], end: u64, retained: u64) {
         if self.newer.len() >= WINDOW || self.older_end <= retained {
             (self.older, self.older_end) = (core::mem::take(&mut self.newer), self.position);
@@ -66,7 +68,7 @@ impl Keys {
     }
 }
 
-/// Returns the first keys in a range, and where it has stopped.
+/// Returns the first page of keys in a range, and the position at which to continue.
 pub fn read(store: &dyn Store, Range { start, mut end }: Range<u64>) -> Stored<(Vec<(Key, Dot)>, u64)> {
     let mut keys = Vec::new();
     store.read(start, &mut |position, found| {

@@ -1,8 +1,8 @@
-//! Where which events are, without reading them.
+//! A sparse index of the log, which locates events without reading them.
 //!
-//! A log is described in spans of some thousand records. Each span says how far each writer had come at its end. So a member finds
-//! the first event that another one lacks, and a log of millions of events opens by reading its last ones only: the store
-//! keeps the description of all before.
+//! The log is divided into spans of a few thousand records. Each span records the last event of each writer in it. This
+//! lets a member find the first event that a peer lacks. The index is stored, so opening a log of millions of events
+//! reads only its last records.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -21,28 +21,28 @@ use bruit_base::wire::cursor::{Read, Reader, Writer as Bytes};
 use bruit_data::crdt::messages::{list, read_dot, write_dot};
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// A span ends with that many bytes, if not before.
+/// A span is closed once it reaches this size, if not earlier.
 const SPAN_BYTES: u64 = 512 << 10;
 
-/// The store gets the description again after this many spans, or after this part of them if that is more. So it writes little,
-/// and opening reads little.
+/// The index is saved after `UNTOLD_MAX` new spans, or after 1/`UNTOLD_PART` of all spans if that is more. This bounds
+/// both the write amplification and the scan at opening.
 const UNTOLD_MAX: usize = 8;
 const UNTOLD_PART: usize = 64;
 
-/// The name under which a store keeps it.
+/// The name of the stored value.
 const INDEX: &str = "index";
 
 #[derive(Debug, Default)]
 pub struct Index {
     spans: VecDeque<Span>,
-    /// What came since.
+    /// The records after the last closed span.
     open: Span,
     writers: SortedMap<Writer, u64>,
-    /// How many spans the store was not told of.
+    /// How many spans have been closed since the index was last saved.
     untold: usize,
-    /// The store has confirmed the spans up to this position.
+    /// The stored index covers the spans up to this position.
     pub(super) saved_until: u64,
-    /// Events up to these are not kept any more.
+    /// Retention has removed the events up to these.
     floor: VersionVector,
     /// Events that a stored event is known to name as its predecessors.
     pub(super) implied: VersionVector,
@@ -54,7 +54,7 @@ pub struct Index {
     sighting: Option<(Instant, u64)>,
 }
 
-/// A stretch of records.
+/// A range of consecutive records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Span {
     first: u64,
@@ -62,10 +62,10 @@ struct Span {
     end: u64,
     count: u64,
     bytes: u64,
-    /// How many of its records are no events of the application.
+    /// How many of its records are not application events.
     notes: u64,
     times: Times,
-    /// None of its events has a higher position in total order. 0: unknown.
+    /// An upper bound on its events' positions in total order, or 0 if unknown.
     ordered_until: u64,
     /// The last event of each writer in it.
     dots: Vec<Dot>,
@@ -97,7 +97,7 @@ impl Span {
 }
 
 impl Index {
-    /// The description that a store has kept. [`Index::complete`] adds the records after it.
+    /// Loads the stored index. [`Index::complete`] adds the records after it.
     pub fn load(store: &dyn Store) -> Stored<Index> {
         let mut index = store.get(INDEX)?.and_then(|bytes| Index::read(&bytes).ok()).unwrap_or_default();
         let end = store.range().end;
@@ -108,7 +108,7 @@ impl Index {
         Ok(Index { saved_until: index.end().unwrap_or(0), ..index })
     }
 
-    /// The checkpoint, with the last events that it had left to the lost spans.
+    /// The checkpoint, extended by the last events that only the lost spans had recorded.
     pub(super) fn with_stale(&self, checkpoint: &Mark) -> Mark {
         let mut dots = self.stale.clone().unwrap_or_default();
         checkpoint.dots().for_each(|dot| dots.raise(dot));
@@ -120,8 +120,8 @@ impl Index {
         if self.stale.is_some() { store.set(INDEX, &self.bytes()) } else { Ok(()) }
     }
 
-    /// Reads the further records before `until`. Returns how far each writer has come. `lacks_names`: events are gone that
-    /// neither the index nor the checkpoint names.
+    /// Indexes the remaining records before `until`, and returns the log's version vector. `lacks_names` means that
+    /// events are gone that neither the index nor the checkpoint names.
     pub(super) fn complete(
         &mut self,
         store: &dyn Store,
@@ -137,7 +137,7 @@ impl Index {
         let mut known = index.floor.clone();
         index.spans.iter().flat_map(|span| &span.dots).for_each(|&dot| known.raise(dot));
         let (indexed, counted, mut in_gaps) = (known.clone(), index.events(), 0u64);
-        // Later events tell which event a damaged record had, so they have to be in the same span.
+        // Later events identify the event of a damaged record, so they must be in the same span.
         let mut is_damaged = false;
         let is_compacted = settings.keep.removes_single() || positions.is_some_and(|positions| positions.is_compacted);
         // A lost segment looks like compaction. Its events must return to their own positions, not with the lost tail.
@@ -168,8 +168,8 @@ impl Index {
             }
             match record {
                 Record::Event(event) | Record::Withheld(event) => {
-                    // What its writer had came before, also if it is damaged now. The checkpoint knows better: of the events that another
-                    // member has compacted away, some may not have been counted here yet.
+                    // An event's predecessors precede it, even if they are damaged now. The checkpoint is more
+                    // accurate: some events that another member has compacted may not have been counted here yet.
                     let is_named = position < checkpoint.position && checkpoint.position <= range.end;
                     let is_inferred = lacks_metadata || is_damaged && !is_named || may_hide_damage;
                     let before = Dot { seq: event.dot.seq - 1, ..event.dot };
@@ -215,13 +215,14 @@ impl Index {
         Ok(known)
     }
 
-    /// Keeps these positions for their repair. Returns whether there are any.
+    /// Reserves these positions for repair. Returns whether there are any.
     fn add_lost(&mut self, is_note: bool, slots: Vec<Range<u64>>) -> bool {
         slots.iter().cloned().flatten().for_each(|position| self.add(position, is_note, None, 0));
         !slots.is_empty()
     }
 
-    /// A store may keep some of the records that retention has cut off, also damaged ones. Returns the position after them, or 0.
+    /// A store may keep some records that retention has removed, including damaged ones. Returns the position after
+    /// them, or 0.
     fn end_of_expired(&self, store: &dyn Store, positions: Option<&Positions>) -> Stored<u64> {
         let (start, mut end) = (positions.map_or(0, Positions::start), 0);
         if self.floor.is_empty() {
@@ -254,7 +255,7 @@ impl Index {
         spans.map(|span| (span.first..span.end, span.count == span.end - span.first))
     }
 
-    /// The last event of each writer in the spans that the store has not confirmed, and at least in the last two.
+    /// The last event of each writer in the unsaved spans, and at least in the last two.
     pub fn recent(&self) -> VersionVector {
         let mut recent = VersionVector::default();
         let unsaved = self.spans.len() - self.spans.partition_point(|span| span.end <= self.saved_until);
@@ -270,7 +271,7 @@ impl Index {
         Ok(Index { spans, floor, ..Index::default() })
     }
 
-    /// What the store keeps.
+    /// Encodes the index for the store.
     fn bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut w = Bytes(&mut bytes);
@@ -280,7 +281,7 @@ impl Index {
         bytes
     }
 
-    /// The same, if it is time to tell the store.
+    /// The encoded index, if it is due to be saved.
     pub fn untold(&mut self) -> Option<Vec<u8>> {
         let is_time = self.untold >= UNTOLD_MAX.max(self.spans.len() / UNTOLD_PART);
         is_time.then(|| {
@@ -293,13 +294,13 @@ impl Index {
         &self.floor
     }
 
-    /// How many records there are, and their bytes.
+    /// The number of records, and their size in bytes.
     pub fn size(&self) -> (u64, u64) {
         let all = self.spans.iter().chain([&self.open]);
         all.fold((0, 0), |(count, bytes), span| (count + span.count, bytes + span.bytes))
     }
 
-    /// Forgets how many records there are. [`Index::count`] follows for each of them.
+    /// Resets the record counts. Call [`Index::count`] for each record afterwards.
     pub fn count_anew(&mut self) {
         self.spans.iter_mut().chain([&mut self.open]).for_each(|span| (span.count, span.bytes) = (0, 0));
     }
@@ -319,7 +320,8 @@ impl Index {
         }
     }
 
-    /// An empty span becomes a part of the one before it, or of the next one. So there are never more spans than records.
+    /// Merges an empty span into its predecessor, or else its successor, so that there are never more spans than
+    /// records.
     fn join_empty(&mut self, position: u64) {
         let at = self.spans.partition_point(|span| span.end <= position);
         if at == self.spans.len() || self.spans.len() == 1 {
@@ -339,7 +341,7 @@ impl Index {
         }
     }
 
-    /// Makes one span of the whole log, which must also cover these positions and events. Returns what the store has to keep.
+    /// Merges all spans into one, which also covers these positions and events. Returns the encoded index to store.
     pub fn merge_all(&mut self, positions: Range<u64>, known: &VersionVector) -> Vec<u8> {
         self.close();
         let (first, dots) = (positions.start.min(self.first().unwrap_or(u64::MAX)), known.iter().collect());
@@ -363,7 +365,7 @@ impl Index {
         (span.first..span.end).contains(&position).then_some(span)
     }
 
-    /// A record that is on disk now, and the time from which its age counts. [`Index::has`] or [`Index::cover`] comes first.
+    /// Adds a stored record, with the time from which its age counts. Call [`Index::has`] or [`Index::cover`] first.
     pub fn add(&mut self, position: u64, is_note: bool, time: Option<u64>, bytes: usize) {
         let open = &mut self.open;
         if open.end == 0 {
@@ -385,7 +387,7 @@ impl Index {
         }
     }
 
-    /// Lets a quiet log expire.
+    /// Closes an old open span, so that an idle log can expire.
     pub fn close_if_old(&mut self, keep: &Keep, now: Wall) {
         let is_expired = now.0.saturating_sub(self.open.times.newest) > keep.millis();
         if self.open.end > 0
@@ -423,7 +425,8 @@ impl Index {
         times.reduce(|a, b| Times { oldest: a.oldest.min(b.oldest), newest: a.newest.max(b.newest) })
     }
 
-    /// Rebuilt spans have their writers' times. `saved`: the result of [`Index::unsaved_times`] at the checkpoint.
+    /// Corrects rebuilt spans, which carry their writers' timestamps. `saved` is the result of [`Index::unsaved_times`]
+    /// at the checkpoint.
     pub fn correct_times(&mut self, saved: Option<Times>, checkpoint: u64, now: Wall) {
         let saved = saved.unwrap_or(Times { oldest: 0, newest: now.0 });
         for Span { times, end, .. } in self.unsaved() {
@@ -437,14 +440,15 @@ impl Index {
         released.for_each(|span| span.times.newest = span.times.newest.min(saved.newest.max(now.0)));
     }
 
-    /// The cuts up to a position in total order cover these events. The last one's note is the record `note`.
+    /// Records that the cuts up to position `until` in total order cover `ordered`. The last cut's note is at position
+    /// `note`.
     pub fn on_ordered(&mut self, ordered: &VersionVector, note: u64, until: u64) {
         let spans = self.spans.range_mut(self.spans.partition_point(|span| span.ordered_until > 0)..);
         let is_ordered = |span: &&mut Span| span.end <= note && span.dots.iter().all(|&dot| ordered.covers(dot));
         spans.take_while(is_ordered).for_each(|span| span.ordered_until = until);
     }
 
-    /// Where to look for the events behind a position in total order.
+    /// Where to start reading for the events after a position in total order.
     pub fn seek_ordered(&self, position: u64) -> u64 {
         let passed = self.spans.partition_point(|span| (1..=position).contains(&span.ordered_until));
         passed.checked_sub(1).map_or(0, |last| self.spans[last].end)
@@ -455,18 +459,19 @@ impl Index {
         self.spans.iter().find(|span| !(1..=position).contains(&span.ordered_until)).map(|span| span.first)
     }
 
-    /// The next record is a note that stands for these events.
+    /// Adds the events of the next record, a note, to the open span.
     pub fn cover(&mut self, events: &[(Dot, u64)]) {
         events.iter().for_each(|&(first, last)| self.has(Dot { seq: last, ..first }));
     }
 
-    /// The open span has that event.
+    /// Adds an event ID to the open span.
     pub fn has(&mut self, dot: Dot) {
         let seq = self.writers.entry(dot.writer).or_default();
         *seq = dot.seq.max(*seq);
     }
 
-    /// From where on there is an event that `known` does not cover. `from`: those before it are known.
+    /// The start of the first span with an event that `known` does not cover, but at least `from`. The events before
+    /// `from` are known.
     pub fn first_unknown(&self, known: &VersionVector, from: u64) -> Option<u64> {
         let mut spans = self.spans.iter().skip(self.spans.partition_point(|span| span.end <= from));
         let first = spans.find(|span| span.dots.iter().any(|&dot| !known.covers(dot))).map(|span| span.first);
@@ -482,7 +487,8 @@ impl Index {
         }
     }
 
-    /// If a span begins at this position, the end of the one before it, or 0. Lost records can lie between the two.
+    /// If a span begins at this position, returns the end of the previous span, or 0. Lost records can lie between the
+    /// two.
     pub fn end_before(&self, position: u64) -> u64 {
         let at = self.spans.partition_point(|span| span.end <= position);
         if self.spans.get(at).unwrap_or(&self.open).first != position {
@@ -491,7 +497,7 @@ impl Index {
         at.checked_sub(1).map_or(0, |before| self.spans[before].end)
     }
 
-    /// Between which positions an event is.
+    /// The range of positions that contains an event.
     pub fn find(&self, dot: Dot) -> Option<Range<u64>> {
         if self.floor.covers(dot) {
             return None;
@@ -502,7 +508,8 @@ impl Index {
         Some(span.first..span.end)
     }
 
-    /// The span of a position, from the end of the one before it: where it is, what came before it, and the last events in it.
+    /// The span that contains a position: its range from the end of the previous span, the version vector before it,
+    /// and its last events.
     pub fn around(&self, position: u64) -> Option<(Range<u64>, VersionVector, Vec<Dot>)> {
         let (mut before, mut start) = (self.floor.clone(), 0);
         for span in &self.spans {
@@ -516,12 +523,12 @@ impl Index {
         (position < self.open.end).then_some((start..self.open.end, before, dots))
     }
 
-    /// How many events of the application there are.
+    /// The number of application events.
     pub fn events(&self) -> u64 {
         self.spans.iter().chain([&self.open]).map(Span::events).sum()
     }
 
-    /// What is beyond the limits before `until`. An untouched log has its span at 0.
+    /// Computes what exceeds the retention limits before `until`. If nothing does, the cutoff's span starts at 0.
     pub fn cutoff(&self, keep: &Keep, superseded: BTreeSet<u64>, now: Wall, until: u64) -> Cutoff {
         let events = self.events().saturating_sub(superseded.range(self.first().unwrap_or(0)..).count() as u64);
         let mut cutoff = Cutoff {
@@ -559,7 +566,7 @@ impl Index {
         self.spans.iter().take_while(|span| span.times.newest < time).last().map_or(0, |span| span.end)
     }
 
-    /// A position behind which there are at least this many events, or else all.
+    /// A position that at least this many events follow, or 0 if the log has fewer.
     pub fn seek_last(&self, count: u64) -> u64 {
         let mut found = 0;
         let mut spans = self.spans.iter().chain([&self.open]).rev().filter(|span| span.end > 0);
@@ -574,7 +581,8 @@ impl Index {
         self.spans.front().is_some_and(|span| span.end <= position)
     }
 
-    /// Takes out what lies before a position. Returns what the store has to keep before it forgets the records.
+    /// Drops the spans before a position. Returns the encoded index, which must be stored before the records are
+    /// removed.
     pub fn cut(&mut self, before: u64) -> Vec<u8> {
         while self.has_span_before(before) {
             let span = self.spans.pop_front().expect("it was looked at");
@@ -584,13 +592,13 @@ impl Index {
         self.bytes()
     }
 
-    /// An empty log starts where others have their first events. Returns what the store has to keep.
+    /// Starts an empty log at the floor of other members. Returns the encoded index to store.
     pub fn start_at(&mut self, floor: &VersionVector) -> Vec<u8> {
         self.floor.join(floor);
         self.bytes()
     }
 
-    /// The position of the first record that is kept.
+    /// The position of the first retained record.
     pub fn first(&self) -> Option<u64> {
         let first = self.spans.front().map(|span| span.first);
         first.or_else(|| (self.open.end > 0).then_some(self.open.first))

@@ -1,8 +1,8 @@
 //! Tells records that the disk has lost from records that compaction has removed. Both leave the same hole in a store.
 //!
-//! The checkpoint of a compacted log says how many records remain, and it is written before any of them is removed. If an opening
-//! finds fewer, some are lost. Nobody can tell which, so every hole up to that point is in doubt: readers get a gap, and members that
-//! catch up try other members first.
+//! The checkpoint of a compacted log records how many records remain, and is written before any is removed. If an
+//! opening finds fewer, some are lost. It cannot tell which, so every hole up to that point is suspect: readers get a
+//! gap, and members that catch up prefer other sources.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -25,7 +25,7 @@ pub(super) struct Census {
     count: Option<Count>,
     /// The end of the log when a loss was last found.
     pub loss: Option<Mark>,
-    /// The catch-up that filled the empty store brought the records before it.
+    /// The records before this position came from the catch-up that filled the empty store.
     pub joined_at: u64,
 }
 
@@ -34,17 +34,17 @@ pub(super) struct Census {
 struct Count {
     from: u64,
     records: u64,
-    /// How many events retention had cut off. The count is void if it has cut off more without a checkpoint.
+    /// How many events retention had removed. The count is invalid if it has removed more since the checkpoint.
     cut_off: u64,
 }
 
-/// Stored after the [`Census`]: the records that it does not count, although their removal may fail or be interrupted. If they
-/// stay, they must not make up for lost ones. Each position is stored as its distance from the one before.
+/// Stored after the [`Census`]: the records that it does not count, although their removal may fail or be interrupted.
+/// If they remain, they must not mask lost ones. The positions are delta-encoded.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Uncounted(Vec<u64>);
 
 impl Uncounted {
-    /// Keeps a checkpoint small. Further records that stay can hide as many lost ones.
+    /// Keeps a checkpoint small. Each further record that remains can mask a lost one.
     const MAX: usize = 16_384;
 
     pub fn new(ascending: &[u64]) -> Uncounted {
@@ -82,7 +82,7 @@ impl Census {
         Census { count: index.first().filter(|_| positions.is_compacted).map(count), loss, joined_at }
     }
 
-    /// Stands in if a store that ends at `end` has none.
+    /// The default for a store that ends at `end` and has no census.
     pub fn absent(end: u64) -> Census {
         Census { count: None, loss: None, joined_at: end }
     }
@@ -139,8 +139,8 @@ fn cut_off(index: &Index) -> u64 {
     index.floor().iter().map(|dot| dot.seq).fold(0, u64::saturating_add)
 }
 
-/// Whether a compacted log has lost some of the records after its checkpoint. No census counts those, but compaction has not
-/// removed any either.
+/// Whether a compacted log has lost some of the records after its checkpoint. No census counts those, but compaction
+/// has not removed any either.
 pub(super) fn lacks_recent(store: &dyn Store, positions: &Positions, recent: Range<u64>) -> Stored<bool> {
     if !positions.is_compacted || recent.is_empty() {
         return Ok(false);
@@ -153,8 +153,8 @@ pub(super) fn lacks_recent(store: &dyn Store, positions: &Positions, recent: Ran
     Ok(unseen.peek().is_some())
 }
 
-/// Whether a store lacks first records that `floor` does not cover. Compaction keeps the event on which another one builds, so the
-/// first event can lack it only through retention or damage. `until`: where the committed records end.
+/// Whether the store lacks leading records that `floor` does not cover. Compaction keeps every referenced base event,
+/// so only retention or damage can remove the first event's base. `until` is the end of the committed records.
 pub(super) fn lacks_head(store: &dyn Store, floor: &VersionVector, until: u64) -> Stored<bool> {
     let mut lacks = false;
     store.read(0, &mut |position, found| {

@@ -10,8 +10,8 @@ use core::ops::Range;
 
 use super::store::{Found, StoreError, Stored};
 
-/// How many bytes of records are kept together, unless a single one is larger. Full blocks have the same size, so a new one takes the
-/// place of one that was cut off.
+/// The block size, unless a single record is larger. Full blocks have equal capacity, so a new one can reuse the
+/// allocation of one that retention has freed.
 const BLOCK: usize = 64 << 10;
 
 /// The methods are those of [`Store`](super::store::Store).
@@ -37,7 +37,7 @@ impl Block {
         self.records.push((position, self.bytes.len()));
     }
 
-    /// Takes records as long as they fit.
+    /// Appends records while they fit.
     fn fill<'a>(&mut self, records: &mut Peekable<impl Iterator<Item = (u64, &'a [u8])>>) {
         let fits = |block: &Block, record: &[u8]| block.bytes.is_empty() || block.bytes.len() + record.len() <= BLOCK;
         while let Some((position, record)) = records.next_if(|&(_, record)| fits(self, record)) {
@@ -70,7 +70,7 @@ impl Records {
         }
         self.end = at + records.len() as u64;
         let mut more = (at..).zip(records.iter().copied()).peekable();
-        // A block has about as many records as the one before.
+        // Size the next block's record list like that of the previous block.
         let usual = self.blocks.last_key_value().map_or(0, |(_, block)| block.records.len());
         let mut is_small = true;
         if let Some(mut last) = self.blocks.last_entry()
@@ -82,7 +82,7 @@ impl Records {
         }
         while let Some(&(first, record)) = more.peek() {
             let mut block = Block::default();
-            // The first block of a log, and one behind a block that is being read, may stay small.
+            // The first block of a log, and one that follows a block being read, may stay small.
             if !is_small || first > at {
                 block.bytes.reserve_exact(BLOCK.max(record.len()));
                 block.records.reserve(usual + usual / 8);
@@ -130,14 +130,14 @@ impl Records {
         self.values.get(name).cloned()
     }
 
-    /// The block with the first record that is not before a position.
+    /// The block with the first record at or after a position.
     pub fn block(&self, from: u64) -> Option<&Arc<Block>> {
         let around = self.blocks.range(..=from).next_back().map(|(_, block)| block);
         let has_it = |block: &&Arc<Block>| block.records.last().is_some_and(|&(last, _)| last >= from);
         around.filter(has_it).or_else(|| self.blocks.range(from..).next().map(|(_, block)| block))
     }
 
-    /// Puts a block in the place of another one.
+    /// Replaces the block that starts at `first`. An empty block is dropped.
     fn replace(&mut self, first: u64, new: Block) {
         self.blocks.remove(&first);
         if let Some(&(first, _)) = new.records.first() {

@@ -1,15 +1,15 @@
-//! What the members that keep a log send each other, besides the questions that all collections have in common.
+//! The messages between a log's replicas, apart from those that all collections share.
 //!
-//! | number | message | way | what it says |
+//! | number | message | delivery | contents |
 //! |---:|---|---|---|
-//! | 7 | EVENTS | broadcast | the latest events of its sender, without a hole |
+//! | 7 | EVENTS | broadcast | the sender's latest events, contiguous |
 //! | 8 | FETCH | to one member | asks for the events after a version vector |
-//! | 9 | EVENTS_PAGE | answers FETCH | those events, in the order in which the sender got them |
+//! | 9 | EVENTS_PAGE | answers FETCH | those events, in the sender's log order |
 //! | 10 | SEEK | to one member | asks for single events, because their records are damaged |
 //! | 11 | FOUND | answers SEEK | those of them that the sender has, up to a page |
 //! | 37 | GROUP | to one member | the progress and the jobs of a [consumer group](super::groups) |
 //!
-//! A record stands with its length in front. What a later version appends to a part is skipped.
+//! Records are length-prefixed. Fields that a later version appends to a part are skipped.
 
 use alloc::vec::Vec;
 
@@ -25,22 +25,22 @@ pub const SEEK: u8 = 10;
 const FOUND: u8 = 11;
 pub(super) const GROUP: u8 = 37;
 
-/// The last record of a FOUND whose sender has lost none of the sought events. It is a note about no removed events.
+/// Ends a FOUND whose sender has lost none of the requested events. It is encoded as an empty `Removed` record.
 pub(super) const VOUCHER: &[u8] = &[3, 0];
 
-/// How many events a SEEK asks for at most, and how many of them release 0.1.1 looks for.
+/// The maximum number of events in a SEEK, and how many of them release 0.1.1 looks up.
 pub const SOUGHT_MAX: usize = 1024;
 pub const SOUGHT_MAX_RELEASED: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
-    /// Records, each with its length in front.
+    /// Length-prefixed records.
     Events(&'a [u8]),
     Fetch(Fetch),
     Page(Page<'a>),
-    /// The number of the question, and the events.
+    /// The request number, and the requested events.
     Seek(u64, Vec<Dot>),
-    /// The same number, and records.
+    /// The number of the SEEK, and the records.
     Found(u64, &'a [u8]),
     Group(&'a [u8]),
     Common(Common<'a>),
@@ -50,34 +50,34 @@ pub enum Message<'a> {
 pub struct Fetch {
     pub number: u64,
     pub known: VersionVector,
-    /// The place in the receiver's log that its last page named; 0 with the first FETCH.
+    /// The cursor into the receiver's log from its last page, or 0 in the first FETCH.
     pub place: u64,
-    /// The sender takes what there is, even if earlier events are kept nowhere any more.
+    /// The sender accepts a gap if no member retains the earlier events.
     pub takes_gap: bool,
-    /// How many pages it wants. Each has the next number. There may be fewer.
+    /// The maximum number of pages to return. They are numbered consecutively.
     pub pages: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<'a> {
-    /// Of its FETCH; the second page has the next one, and so on.
+    /// The number of the FETCH, incremented for each further page.
     pub number: u64,
-    /// Where it begins: the place in its FETCH, or the end of the page before it.
+    /// The cursor at which the page begins: that of the FETCH, or the end of the previous page.
     pub start: u64,
-    /// Where the next page begins; 0: this was the last one.
+    /// The cursor of the next page, or 0 if this is the last.
     pub place: u64,
-    /// The next page comes without a further FETCH.
+    /// The next page follows without another FETCH.
     pub goes_on: bool,
-    /// Up to these, the sender does not keep the events.
+    /// The sender no longer retains the events up to these.
     pub floor: VersionVector,
-    /// With the first and the last page: all that the sender has, or that gave way to later events.
+    /// In the first and the last page: the sender's version vector, including compacted events.
     pub known: VersionVector,
     pub records: &'a [u8],
-    /// [`Access::fingerprint`](super::access::Access::fingerprint) of the sender; 0: it has no rules.
+    /// The sender's [`Access::fingerprint`](super::access::Access::fingerprint), or 0 if it has no rules.
     pub rules: u64,
-    /// The sender is not complete yet: see [`newcomers`](bruit_data::replication::newcomers).
+    /// The sender has not caught up yet: see [`newcomers`](bruit_data::replication::newcomers).
     pub is_of_newcomer: bool,
-    /// The sender opened while the only store was away, and has not fetched its events since.
+    /// The sender opened the log while its only durable replica was offline, and has not fetched those events since.
     pub lacks_history: bool,
     /// The sender has never compacted events or fetched compacted ones. If an event is left out, its disk has lost it.
     pub is_dense: bool,
@@ -89,7 +89,7 @@ pub struct Page<'a> {
     pub backlog: &'a [u8],
 }
 
-/// Starts an EVENTS. Records follow, each by [`add`].
+/// Starts an EVENTS message. Append records with [`add`].
 pub fn events(id: CollectionId) -> Vec<u8> {
     start(id, EVENTS)
 }
@@ -151,7 +151,7 @@ pub fn seek(id: CollectionId, number: u64, dots: &[Dot]) -> Vec<u8> {
     bytes
 }
 
-/// The records of a message, one after another.
+/// Iterates over a message's records.
 pub fn records(bytes: &[u8]) -> impl Iterator<Item = Read<&[u8]>> {
     let mut r = Reader::new(bytes);
     core::iter::from_fn(move || {
@@ -164,7 +164,7 @@ pub fn records(bytes: &[u8]) -> impl Iterator<Item = Read<&[u8]>> {
 }
 
 impl<'a> Message<'a> {
-    /// `None`: a later version's.
+    /// `None` for a message type of a later version.
     pub fn read(bytes: &'a [u8]) -> Read<Option<Message<'a>>> {
         let vector = |r: &mut Reader<'a>| r.part(|r| read_vector(r));
         let Some((head, rest)) = bytes.split_at_checked(9) else { return Common::read(bytes).map(|_| None) };

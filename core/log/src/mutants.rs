@@ -1,4 +1,4 @@
-//! The mutants of event logs.
+//! Injected bugs for mutation testing of the log.
 
 use bruit_base::mutation::mutants;
 
@@ -11,23 +11,23 @@ mutants! {
     ServesUncommitted,
     /// The events of another member's batch are stored as they arrive.
     StoresPartOfBatch,
-    /// A reader takes a damaged record for the end of the log.
+    /// A reader mistakes a damaged record for the end of the log.
     EndsAtDamage,
-    /// A reader passes over positions that the store no longer has.
+    /// A reader silently skips positions that the store no longer has.
     SkipsHoles,
     /// Events that the sender of a page has compacted away leave no note.
     ForgetsSkipped,
-    /// An opening takes every hole in a compacted log for compaction.
+    /// An opening attributes every hole in a compacted log to compaction.
     TakesNoCensus,
-    /// A member that catches up takes the events that its source has lost for compacted ones.
+    /// A member that catches up treats the events that its source has lost as compacted.
     IgnoresDoubt,
-    /// A reader that resumes in total order passes over the numbers of removed events.
+    /// A reader that resumes in total order silently skips the positions of removed events.
     SkipsNumbers,
     /// A member that may not read an event counts as a copy of it.
     CountsPlaceholders,
     /// A new sequencer fetches from nobody.
     ResumesAlone,
-    /// It ignores what its predecessor has proposed.
+    /// A new sequencer ignores its predecessor's proposal.
     DropsProposal,
     /// Cuts do not list their events, so positions depend on what a replica retains.
     ListsNothing,
@@ -39,7 +39,7 @@ mutants! {
     CompactsByArrival,
     /// Only records that the store recognizes are repaired.
     LeavesHoles,
-    /// The same in a compacted log.
+    /// A compacted log is never restored after wide damage.
     NeverRestores,
     /// An opening does not know which events were compacted while the other replicas were down.
     ForgetsRemovals,
@@ -53,7 +53,7 @@ mutants! {
     ResumesWithoutTail,
     /// A member whose first missing event is damaged at its source gets no answer.
     WithholdsFirstPage,
-    /// A compacted log passes its holes on as gaps while it is still seeking their events.
+    /// A compacted log serves its holes as gaps while it is still restoring their events.
     ServesUnrestored,
     /// A reader resumes among events that a repair has reordered.
     TrustsShuffledPlaces,
@@ -61,23 +61,23 @@ mutants! {
     SkipsSurvey,
     /// A member coordinates before it has a member table.
     SurveysNobody,
-    /// A replica confirms a duplicate although it lacks the original.
+    /// A replica acknowledges a duplicate although it lacks the original.
     AcksDuplicates,
     /// An in-memory log is handed over to any replica, however little that retains.
     HandsOverToAny,
-    /// It coordinates without the voters' lock.
+    /// A member coordinates without the voters' lock.
     CoordinatesWithoutLock,
-    /// It never takes back the jobs of a member that has died.
+    /// A coordinator never revokes the jobs of a dead member.
     KeepsLeasesOfDead,
-    /// It skips the events that its own replica lacks.
+    /// A coordinator skips the events that its own replica lacks.
     SeeksNoJobs,
-    /// In an ordered group, it takes such events as they come.
+    /// An ordered group does not search for absent predecessors.
     SeeksNoPredecessors,
-    /// It does not count the events of a lost tail.
+    /// A group does not count the events of a lost tail as missing.
     OverlooksLostTail,
     /// Compaction removes an event through which later ones name their predecessors.
     CompactsPinned,
-    /// It leases several events of one topic in an ordered group.
+    /// A coordinator leases several events of one topic in an ordered group.
     IgnoresTopicOrder,
     /// A failed job is finished without a dead letter.
     DropsDeadLetters,
@@ -85,9 +85,9 @@ mutants! {
     ForgetsGroups,
     /// A replica accepts a gap while a member that keeps more is down.
     AwaitsNoStore,
-    /// It copies a compacted log although another replica has all events.
+    /// A member copies a compacted log although another replica has all events.
     CopiesCompacted,
-    /// A replica that opens while the only store is away takes every idempotency key for new.
+    /// A replica that opens while the only durable replica is offline treats every idempotency key as new.
     AssumesNoHistory,
     /// A non-blocking purge runs before the appends that were called earlier are stored.
     PurgesEarly,

@@ -1,4 +1,4 @@
-//! Work that reads or writes the store, and so is done without the log's lock.
+//! Jobs that read or write the store, and therefore run without the log's lock.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -21,7 +21,7 @@ use bruit_data::crdt::messages::CollectionId;
 use bruit_data::crdt::replica::Outgoing;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
-/// A page of a compacted log passes at most this many current events, because each is checked against the store.
+/// A page of a compacted log scans at most this many current events, because each is checked against the store.
 pub(super) const EXPECTED_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -32,17 +32,18 @@ pub enum Job {
     Draft(Box<Draft>),
     Examine(Box<Examination>),
     Place(Box<Placement>),
-    /// With the end of its span.
+    /// A refill, keyed by the end of its span.
     Refill(u64, Refill),
     /// The positions whose events were restored or compacted. This is the last step of a restoration.
     Clear(Vec<u64>),
-    /// The description of the log, for the next opening.
+    /// Saves the encoded index for the next opening.
     KeepIndex(Vec<u8>),
-    /// How far the log is committed, after the other values that have changed.
+    /// Saves the changed values, and then the checkpoint, which records how far the log is committed.
     Checkpoint {
         values: Vec<(&'static str, Vec<u8>)>,
         checkpoint: Vec<u8>,
-        /// Events that are not kept any longer. They go only after the checkpoint, or an opening would take them for lost.
+        /// Compacted records. They are removed only after the checkpoint; otherwise an opening would consider them
+        /// lost.
         surplus: Vec<u64>,
     },
     Cut {
@@ -51,19 +52,19 @@ pub enum Job {
     },
 }
 
-/// A member wants the events that it lacks.
+/// A member's FETCH, with the state needed to serve it.
 #[derive(Debug)]
 pub struct Wanted {
     pub to: (RunId, NodeName),
     pub fetch: Fetch,
-    /// The first of them is not before this place; `None`: there are none.
+    /// The position at which to start reading, or `None` if the member lacks nothing.
     pub place: Option<u64>,
     /// There is no record from here to `place`.
     pub passed: u64,
     /// Records from here on are not committed.
     pub end: u64,
     pub positions: Positions,
-    /// A repair may move events between two pages, so a page ends at a place like a reader's.
+    /// A repair may move events between two pages, so a page's cursor is aliased like a reader's offset.
     pub shuffles: Shuffles,
     /// In a compacted log, the next positions that must have a record.
     pub expected: Vec<u64>,
@@ -72,21 +73,21 @@ pub struct Wanted {
     pub order: Vec<u8>,
     pub floor: VersionVector,
     pub known: VersionVector,
-    /// This member is not complete yet.
+    /// This member has not caught up yet.
     pub is_newcomer: bool,
     pub lacks_history: bool,
     pub backlog: Vec<u8>,
-    /// Damaged records that nobody has.
+    /// Damaged records that no member can supply.
     pub lost: Lost,
-    /// A position without a record is repaired.
+    /// Whether a position without a record gets repaired.
     pub refills: bool,
     /// A first page is sent even if it begins with a damaged record, because it tells the member what to wait for.
     pub may_be_empty: bool,
-    /// If not all members may read everything.
+    /// Set if the log has access rules.
     pub recipient: Option<Recipient>,
 }
 
-/// A member wants single events, each with the positions between which it is.
+/// A member's SEEK: single events, each with the range of positions that contains it.
 #[derive(Debug)]
 pub struct Sought {
     pub to: RunId,
@@ -97,11 +98,11 @@ pub struct Sought {
     pub recipient: Option<Recipient>,
 }
 
-/// A page for a member.
+/// Describes a page that was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Served {
     pub to: RunId,
-    /// How many events it has.
+    /// The number of events in the page.
     pub count: u64,
     pub is_last: bool,
 }
@@ -111,7 +112,7 @@ pub struct Served {
 pub struct Done {
     pub reply: Option<Outgoing>,
     pub served: Option<Served>,
-    /// The same member wants the page that follows.
+    /// The follow-up request for the same member's next page.
     pub next: Option<((RunId, NodeName), Fetch)>,
     /// The position of a record that cannot be read.
     pub damaged: Option<u64>,
@@ -128,7 +129,7 @@ pub struct Done {
 }
 
 impl Job {
-    /// `page`: how many bytes of events a message has, about. [`Log::done`](super::replica::Log::done) takes the result.
+    /// `page` is the target message size in bytes. Pass the result to [`Log::done`](super::replica::Log::done).
     pub fn run(self, id: CollectionId, page: usize, store: &dyn Store) -> Stored<Done> {
         let mut done = Done::default();
         match self {
@@ -153,7 +154,7 @@ impl Job {
                 }
             }
             Job::Cut { before, index } => {
-                // In this order, a crash in between leaves records that are cut again.
+                // Save the index first: a crash in between only leaves records that are cut again.
                 done.indexed_until = keep(store, &index)?;
                 store.cut(before)?;
             }
@@ -163,8 +164,9 @@ impl Job {
 }
 
 impl Wanted {
-    /// A damaged record ends the page. Nothing is sent if the page would begin with that one: the other member asks again, and the
-    /// record may be repaired by then. Nor is a page sent from which an expected record is absent: the log has to judge that first.
+    /// A damaged record ends the page. If the page would begin with it, nothing is sent unless `may_be_empty` is set:
+    /// the member retries, and the record may be repaired by then. Nor is a page sent if an expected record is absent,
+    /// because the log must first decide whether that is a loss.
     fn page(self, id: CollectionId, bytes_max: usize, store: &dyn Store, done: &mut Done) -> Stored<()> {
         let (mut records, mut count, mut next, mut damaged) = (Vec::new(), 0, 0, None);
         let (mut has_lost, mut is_oversized) = (false, false);
@@ -292,7 +294,7 @@ impl Sought {
                 {
                     let seen = self.recipient.as_ref().map(|recipient| recipient.see(record));
                     messages::add(&mut bytes, seen.as_deref().unwrap_or(record));
-                    // An answer of placeholders alone would pass for a complete one.
+                    // A reply with only placeholders would be mistaken for a complete one.
                     is_full = bytes.len() >= bytes_max && Record::has_data(record);
                 }
                 position + 1 < end && !is_full
@@ -308,7 +310,7 @@ impl Sought {
     }
 }
 
-/// The record of an event that is between two positions.
+/// Finds an event's record in a range of positions.
 pub fn find(store: &dyn Store, dot: Dot, place: Range<u64>) -> Stored<Option<Vec<u8>>> {
     let mut record = None;
     store.read(place.start, &mut |position, found| {

@@ -1,15 +1,15 @@
-//! Keeps the causal metadata of a compacted log linear in its writers.
+//! Keeps the causal metadata of a compacted log linear in the number of writers.
 //!
-//! An event may omit the predecessors that another of its predecessors names, but compaction could remove that link. So it spares a
-//! writer's first event if that names many writers, which every replica sees from the record alone. The pin lasts while the log
-//! retains an earlier event.
+//! An event may omit the predecessors that another of its predecessors names, but compaction could remove that link.
+//! Compaction therefore *pins* a writer's first event if it names many writers, which every replica can tell from the
+//! record alone. The pin lasts while the log retains an earlier event.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::record::Event;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// A pinned payload is no larger than the names that it stays for.
+/// An event is pinned only if its payload is no larger than its list of predecessors.
 const BYTES_PER_NAME: usize = 8;
 
 #[derive(Debug, Default)]
@@ -26,7 +26,8 @@ impl Pins {
         Pins { threshold, ..Pins::default() }
     }
 
-    /// Returns whether the event is pinned. Nothing relies on a placeholder, because its payload may be too large where it exists.
+    /// Returns whether the event is pinned. Nothing relies on a placeholder, because its payload may be too large where
+    /// it exists.
     pub fn add(&mut self, position: u64, event: &Event<'_>, has_data: bool) -> bool {
         let is_pinned =
             event.dot.seq == 1 && event.seen.len() > self.threshold.max(event.payload.len() / BYTES_PER_NAME);
@@ -38,7 +39,8 @@ impl Pins {
         is_pinned
     }
 
-    /// Unpins an event that does not follow this position. What it names stays implied: a replica that retains those keeps its pin.
+    /// Unpins an event at or before this position. Its predecessors stay implied, because a replica that retains them
+    /// keeps the pin.
     pub fn pop_up_to(&mut self, position: u64) -> Option<Dot> {
         self.by_position.first_entry().filter(|pin| *pin.key() <= position).map(|pin| pin.remove())
     }

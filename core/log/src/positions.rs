@@ -1,8 +1,9 @@
-//! Which positions this copy of the log has used, and how many events each stood for.
+//! Tracks the positions that this replica has used, and how many events each represents.
 //!
-//! Positions are consecutive while a log is open, and jump by a random amount at each opening. The list of those runs outlives the
-//! records. So it tells a position of this copy from one of another copy or of a restored backup, and it counts the events that a
-//! reader has missed, whether retention, compaction or damage removed them. The store keeps it as the value `positions`.
+//! Positions are consecutive while a log is open, and jump by a random amount at each opening. The list of those runs
+//! outlives the records. It distinguishes this replica's positions from those of another replica or a restored backup,
+//! and counts the events that a reader has missed through retention, compaction or damage. It is stored as the value
+//! `positions`.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,36 +19,37 @@ use bruit_data::replication::version_vector::VersionVector;
 
 pub(super) const POSITIONS: &str = "positions";
 
-/// How many runs are remembered after retention has removed their records. A reader that is further behind gets a gap without a count.
+/// How many runs are remembered after retention has removed their records. A reader that is further behind gets a gap
+/// without a count.
 const HISTORY_MAX: usize = 1024;
 
-/// The same for ends of the log that the disk has lost. Older ones count as missing even if their events were fetched again.
+/// How many lost tails are remembered. Older ones count as missing even if their events were fetched again.
 const LOST_TAILS_MAX: usize = 16;
 
-/// An opening jumps at least this far, and up to that much further. A shorter hole between two records had records once.
+/// An opening jumps by `JUMP_MIN` plus up to `JUMP_RANDOM`. A shorter hole between two records once held records.
 pub(super) const JUMP_MIN: u64 = 1 << 24;
 const JUMP_RANDOM: u64 = 1 << 40;
 
-/// A clone is cheap, and stays as it is.
+/// A clone is a cheap snapshot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Positions {
     earlier: Arc<Vec<Run>>,
     last: Run,
-    /// Nothing is known of the positions before it.
+    /// Nothing is known about earlier positions.
     origin: u64,
-    /// Retention has removed the records before it.
+    /// Retention has removed the records before this position.
     start: u64,
-    /// Single records have been removed on purpose.
+    /// Compaction has removed individual records.
     pub(super) is_compacted: bool,
     /// Every event since the start is here or named in a gap, unless the disk has lost it.
     pub(super) is_dense: bool,
     lost_tails: Vec<LostTail>,
-    /// The store lacks a change other than the growth of the last run, which the checkpoint has.
+    /// There are unsaved changes, apart from the growth of the last run, which the checkpoint records.
     #[serde(skip)]
     pub(super) is_changed: bool,
 }
 
-/// Consecutive positions with one event each, or a single note that stands for any other number.
+/// Consecutive positions with one event each, or a single note that represents any other number of events.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Run {
     first: u64,
@@ -55,7 +57,8 @@ struct Run {
     events: u64,
 }
 
-/// Committed records that were gone from the end of the store at an opening. Anti-entropy fetches their events to new positions.
+/// Committed records that were gone from the end of the store at an opening. Anti-entropy fetches their events to new
+/// positions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct LostTail {
     first: u64,
@@ -104,7 +107,7 @@ impl Positions {
         }
     }
 
-    /// The same if that cut has emptied the store, so that no record shows how far it went.
+    /// Like `follow`, for a cut that has emptied the store, so that no record shows how far it went.
     pub(super) fn cut_all(&mut self, end: u64) {
         if self.end() < end {
             self.bridge(end);
@@ -112,7 +115,8 @@ impl Positions {
         }
     }
 
-    /// Those of these positions that are retained and have had one event each, unless it is fetched to a new position.
+    /// The retained positions in this range that held one event each, except for events that are refetched to new
+    /// positions.
     pub fn slots(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let (mut slots, start) = (Vec::new(), range.start.max(self.start));
         for run in self.runs(start).take_while(|run| run.first < range.end).filter(|run| run.is_plain()) {
@@ -154,7 +158,7 @@ impl Positions {
         }
     }
 
-    /// The position of an opening's first record. `end`: that of the store.
+    /// The position of an opening's first record. `end` is the end of the store.
     pub(super) fn jump(&self, end: u64, random: u64) -> u64 {
         let end = end.max(self.end());
         if end == 0 {
@@ -188,13 +192,13 @@ impl Positions {
         (self.last, self.is_changed) = (run, true);
     }
 
-    /// Single records are about to be removed.
+    /// Call before compaction removes individual records.
     pub(super) fn compact(&mut self) {
         self.is_changed |= !self.is_compacted || self.is_dense;
         (self.is_compacted, self.is_dense) = (true, false);
     }
 
-    /// Retention is about to remove the records before a position.
+    /// Call before retention removes the records before a position.
     pub(super) fn cut(&mut self, before: u64) {
         (self.start, self.is_changed) = (self.start.max(before), true);
         let surplus = self.earlier.partition_point(|run| run.end <= before).saturating_sub(HISTORY_MAX);
@@ -204,8 +208,8 @@ impl Positions {
         }
     }
 
-    /// The store ends at `first`, before the checkpoint. `known`: the events that it still has. Returns whether the loss is new,
-    /// and includes events.
+    /// Records a lost tail: the store ends at `first`, before the checkpoint, and still has the events in `known`.
+    /// Returns whether the loss is new and includes events.
     pub(super) fn lose_tail(&mut self, first: u64, checkpoint: &Mark, known: &VersionVector) -> bool {
         if self.has_lost_until(checkpoint) {
             return false;
@@ -221,8 +225,8 @@ impl Positions {
         lacking > 0
     }
 
-    /// These positions have lost events that no later record names. If a lost tail follows, they are fetched with it, and this
-    /// returns true.
+    /// These positions have lost events that no later record names. If a lost tail follows, they are fetched with it,
+    /// and this returns true.
     pub(super) fn lose_with_tail(&mut self, lost: Range<u64>) -> bool {
         let Some(at) = self.lost_tails.iter().position(|tail| lost.end <= tail.first) else { return false };
         let mut tail = LostTail { first: lost.start, ..self.lost_tails[at].clone() };
@@ -249,7 +253,7 @@ impl Positions {
         last
     }
 
-    /// Notes which events of lost tails have come back.
+    /// Recounts the events of lost tails that are still missing.
     pub(super) fn recount(&mut self, known: &VersionVector) {
         self.lost_tails.iter_mut().for_each(|tail| tail.lacking = tail.checkpoint.lacking(known));
     }
@@ -269,7 +273,7 @@ impl Positions {
         position < self.origin
     }
 
-    /// Whether a reader of this copy can have been at this position.
+    /// Whether this is a valid offset for a reader of this replica.
     pub fn contains(&self, position: u64) -> bool {
         position == self.origin || self.runs(position).next().is_some_and(|run| run.first <= position)
     }
@@ -289,7 +293,7 @@ impl Positions {
         self.lost_tails.iter().map(returned).fold(self.count(range.clone()), u64::saturating_sub)
     }
 
-    /// How many of those were lost with the end of the store.
+    /// Like `missed`, but counts only the events of lost tails.
     pub fn missed_in_tails(&self, range: Range<u64>) -> u64 {
         let missed = |tail: &LostTail| {
             // Earlier damage can include events that only the tail had named.

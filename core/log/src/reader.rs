@@ -1,18 +1,19 @@
-//! Goes through a log, and decides what the application gets next: every event, or a gap with a count.
+//! Reads a log, and delivers each event, or a gap with the number of missed events.
 //!
 //! | the reader finds | it |
 //! |---|---|
 //! | a damaged or lost record | waits while the record is fetched again, and reports a gap if no member has it |
 //! | no record because of retention or compaction | reports a gap. [`Positions`] knows the count |
 //! | a note about events that this member never got | reports a gap |
-//! | a compacted log that has lost records | reports a gap of unknown size first, unless it resumes and so can count the holes |
+//! | a compacted log that has lost records | first reports a gap of unknown size, unless it resumes and can count |
 //! | the end, while a failed store drops the events of other members | fails |
 //! | the end, once the log is complete | reports [`LogNews::Ready`], once |
 //!
-//! A reader without a position begins with what is kept at that moment, so events that retention removed earlier are no gap for it.
-//! The topics of missing events are unknown: a gap counts the events of all topics, whatever the reader's filter.
+//! A reader without a position starts at the oldest retained event, so events that retention removed earlier are no gap
+//! for it. The topics of missing events are unknown: a gap counts the events of all topics, whatever the reader's
+//! filter.
 //!
-//! A reader uses the store without the log's lock. All that it needs of the log is in an [`Extent`].
+//! A reader accesses the store without the log's lock, using a snapshot of the log's state ([`Extent`]).
 
 use alloc::collections::BTreeSet;
 use alloc::collections::VecDeque;
@@ -34,11 +35,11 @@ use bruit_base::blob::Blob;
 use bruit_base::id::NodeName;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// How many events a reader takes from the store at once, and how many bytes.
+/// The limits of one read from the store, in events and in bytes.
 const READ_EVENTS: usize = 512;
 const READ_BYTES: usize = 256 << 10;
 
-/// No log has this many events. A higher number is a position from a time without total order.
+/// No log has this many events, so a higher offset is a store position from before total order was enabled.
 pub(super) const NUMBER_MAX: u64 = 1 << 48;
 
 /// One event of a log.
@@ -72,9 +73,9 @@ pub enum LogNews {
     /// The reader has caught up: it has returned every event that the members retained when it started, or a gap in its
     /// place.
     Ready,
-    /// Events are missing here, because retention has removed them or no member has an intact copy. The count covers all topics.
-    /// `None`: the reader's position is not one of this copy, or too old to count from, or the disk has lost an unknown number
-    /// of events. The reader continues with the first event that is kept.
+    /// Events are missing here, because retention has removed them or no member has an intact copy. The count covers
+    /// all topics. It is `None` if the reader's position is not from this replica or is too old to count from, or if
+    /// the disk has lost an unknown number of events. The reader continues with the first retained event.
     Gap(Option<u64>),
 }
 
@@ -95,12 +96,12 @@ impl From<u64> for Place {
     }
 }
 
-/// The committed part of a log at one moment.
+/// A snapshot of the committed part of a log.
 #[derive(Clone, Debug)]
 pub struct Extent {
     positions: Positions,
     is_complete: bool,
-    /// The first catch-up brought the records before it.
+    /// The records before this position came from the first catch-up.
     caught_up_at: u64,
     /// See [`Log::joined_at`].
     joined_at: u64,
@@ -149,13 +150,13 @@ pub struct Reader {
     me: Writer,
     name: NodeName,
     selection: Selection,
-    /// When it was created, if it wants only later events.
+    /// The reader's creation time, if it wants only new events.
     new_since: Option<u64>,
-    /// All before this position is in `queue`, or was handed out.
+    /// Everything before this position is queued or delivered.
     next: u64,
-    /// Each with the place after it: a position, or with total order a number.
+    /// Each item with the offset after it: a store position, or a position in total order.
     queue: VecDeque<(LogNews, u64)>,
-    /// The place after all that was handed out.
+    /// The offset after the last delivered item.
     place: u64,
     is_ready: bool,
     is_stalled: bool,
@@ -163,47 +164,49 @@ pub struct Reader {
     backlog: Option<Backlog>,
     /// Compaction removes an event only in favour of a later one of its topic.
     is_by_topic: bool,
-    /// How many of those were passed. They matter only if a wanted event follows, so they are reported just before it.
+    /// How many events compacted by topic were skipped. They matter only if a selected event follows, so they are
+    /// reported just before it.
     superseded: u64,
     /// How many events were missed for other reasons since [`Reader::take_missed`].
     missed: u64,
     order: Option<Numbering>,
     start: Start,
-    /// Those of the last [`Reader::fill`].
+    /// As of the last [`Reader::fill`].
     shuffles: Shuffles,
     /// The end of the log when the reader was created.
     created_at: u64,
-    /// Its position from before the log had a total order, until it has returned an event.
+    /// The reader's offset from before the log had a total order. Cleared by the first ordered item.
     unordered_place: Option<u64>,
-    /// Of the last event. Most events share them with the one before.
+    /// The last event's topic and member, cached because consecutive events usually share them.
     topic: Blob,
     member: Option<NodeName>,
     rules: Rules,
 }
 
-/// What the log had when a reader without a position began.
+/// The state of the log when a reader without a position started.
 #[derive(Debug, Default)]
 struct Backlog {
     end: u64,
-    /// If single events are being removed, the positions that still had an event.
+    /// In a compacted log, the positions that still had an event.
     kept: Option<Vec<u64>>,
-    /// Those of the events that only wait for their removal.
+    /// The positions of compacted events that were awaiting removal.
     superseded: BTreeSet<u64>,
 }
 
 /// Where retention lets a reader begin.
 #[derive(Debug)]
 enum Start {
-    /// The log was empty, so that depends on its first catch-up.
+    /// The log was empty, so the start depends on the first catch-up.
     Undecided,
-    /// It waits until lost records are restored or given up.
+    /// The reader waits until lost records are restored or given up.
     Restoring,
     Within(Cutoff, Option<Tail>),
     At(u64),
 }
 
 impl Reader {
-    /// Reads the events whose topic begins with `prefix`, from a place on; `None`: from the first that is kept.
+    /// Reads the events whose topic starts with `prefix`, from the offset `from`, or else from the oldest retained
+    /// event.
     pub fn new(log: &Log, prefix: &str, from: Option<u64>, is_ordered: bool) -> Reader {
         Reader::select(log, Selection::of_topic(prefix), from, is_ordered)
     }
@@ -288,13 +291,14 @@ impl Reader {
         Some(Extent { expected, ..log.extent() })
     }
 
-    /// Whether [`Reader::fill`] needs a new extent: a repair has begun to move events, or this one does not describe what comes next.
+    /// Whether [`Reader::fill`] needs a new extent: a repair has begun to move events, or the reader has passed the end
+    /// of this one.
     #[inline]
     pub fn has_outrun(&self, extent: &Extent) -> bool {
         extent.layout.is_outdated() || extent.expected.as_ref().is_some_and(|(range, _)| !range.contains(&self.next))
     }
 
-    /// The records before `end` are older than the reader.
+    /// Determines where the reader starts. The records before `end` predate it.
     fn begin(&mut self, log: &Log, end: u64) {
         let mut keep = log.settings.keep;
         keep.events = keep.events.min(self.selection.tail().unwrap_or(u64::MAX));
@@ -331,7 +335,7 @@ impl Reader {
         self.start = Start::Within(cutoff, tail);
     }
 
-    /// Passes what retention does not keep. In total order those events are dropped when their turn comes.
+    /// Skips the events that exceed the retention limits. In total order they are dropped when their cut is read.
     fn skip_expired(&mut self, extent: &Extent, store: &dyn Store) -> Stored<()> {
         let Start::Within(cutoff, tail) = &self.start else { return Ok(()) };
         // If that span has been removed since, the reader gets a gap for it.
@@ -362,7 +366,7 @@ impl Reader {
         Ok(())
     }
 
-    /// What comes next, with the place after it. `None`: [`Reader::fill`] has to look for more.
+    /// The next item, with the offset after it. If it returns `None`, call [`Reader::fill`].
     pub fn pop(&mut self) -> Option<(LogNews, u64)> {
         let next = self.queue.pop_front();
         self.place = next.as_ref().map_or_else(|| self.idle_place(), |&(_, place)| place);
@@ -373,12 +377,12 @@ impl Reader {
         self.queue.is_empty()
     }
 
-    /// The place after all that was handed out.
+    /// The offset after the last delivered item.
     pub fn place(&self) -> u64 {
         self.shuffles.place(self.place)
     }
 
-    /// Whether it has handed out all that it can, and waits for a repair.
+    /// Whether the reader has drained its queue and waits for a repair.
     pub fn is_stalled(&self) -> bool {
         self.is_stalled && self.queue.is_empty()
     }
@@ -388,13 +392,14 @@ impl Reader {
         self.has_lost
     }
 
-    /// How many events it has found missing since the last call, not counting those that gave way to later ones of their topic.
+    /// The number of events found missing since the last call, excluding those compacted by topic.
     pub fn take_missed(&mut self) -> u64 {
         core::mem::take(&mut self.missed)
     }
 
-    /// Reads on until there is news or nothing more. Returns the position of a damaged record at which it has stopped. The caller
-    /// reports that to [`Log::on_damage`]. If it is lost, [`Reader::pass_lost`] follows; otherwise the log wakes its readers later.
+    /// Reads until an item is queued or the log ends. If it stops at a damaged record, returns that position, which the
+    /// caller reports to [`Log::on_damage`]. If the record is lost, call [`Reader::pass_lost`]; otherwise the log wakes
+    /// its readers after the repair.
     pub fn fill(&mut self, extent: &Extent, store: &dyn Store) -> Stored<Option<u64>> {
         let end = extent.positions.end();
         let mut damaged = None;
@@ -403,7 +408,7 @@ impl Reader {
         if self.shuffles != extent.shuffles {
             let back = extent.shuffles.rewind(self.next, &self.shuffles);
             (self.next, self.shuffles) = (back.unwrap_or(self.next), extent.shuffles.clone());
-            // Those positions may have other events now.
+            // Those positions may hold different events now.
             self.backlog.iter_mut().for_each(|backlog| backlog.superseded.retain(|&at| !self.shuffles.covers(at)));
         }
         if let Some(order) = self.order.as_mut().filter(|_| extent.is_complete && self.backlog.is_some()) {
@@ -466,7 +471,7 @@ impl Reader {
         Ok(damaged)
     }
 
-    /// No member has the records from where [`Reader::fill`] has stopped up to `end`.
+    /// Skips from where [`Reader::fill`] stopped to `end`, because no member has those records.
     pub fn pass_lost(&mut self, end: u64, extent: &Extent) {
         let end = end.min(extent.positions.end());
         let count = extent.positions.missed(self.next..end);
@@ -490,7 +495,7 @@ impl Reader {
         false
     }
 
-    /// The store has no records up to `end`. Returns false if the reader has to wait for them.
+    /// Skips a hole up to `end`, and reports its gap. Returns false if the reader must wait for the records.
     fn pass_hole(&mut self, end: u64, extent: &Extent) -> bool {
         let (positions, hole) = (&extent.positions, self.next..end);
         if extent.awaits(&hole) {
@@ -519,7 +524,7 @@ impl Reader {
         true
     }
 
-    /// How many events of a hole in a compacted log were not yet gone when this reader began.
+    /// How many events of a hole in a compacted log were still retained when this reader started.
     fn count(&self, hole: Range<u64>, positions: &Positions) -> u64 {
         let Some(Backlog { end, kept, .. }) = &self.backlog else { return positions.missed(hole) };
         let kept = kept.as_deref().unwrap_or_default();
@@ -550,7 +555,7 @@ impl Reader {
                     is_purged || matches!(self.start, Start::At(start) if position < start),
                 );
             }
-            // It has its place in the total order.
+            // An event that is not delivered still occupies a position in the total order.
             Ok(Record::Event(event) | Record::Withheld(event)) => {
                 if let Some(order) = &mut self.order {
                     order.push(known(event), None, false);
@@ -622,7 +627,7 @@ impl Reader {
         })
     }
 
-    /// `before` and `after`: the places on either side of it.
+    /// `before` and `after` are the offsets on either side of the event.
     fn push_event(&mut self, event: LogEvent, before: u64, after: u64) {
         let superseded = core::mem::take(&mut self.superseded);
         self.push_gap(superseded, before);
@@ -633,7 +638,7 @@ impl Reader {
         self.miss(count, true);
     }
 
-    /// Records are missing from the store. In total order the gap comes where their events belong.
+    /// Accounts for missing records. In total order, the gap is reported at their events' positions.
     fn miss(&mut self, count: u64, may_be_lost: bool) {
         match &mut self.order {
             Some(order) => order.on_missing(count, may_be_lost),
@@ -641,9 +646,9 @@ impl Reader {
         }
     }
 
-    /// `may_be_lost`: no later event need replace them, so the gap cannot wait for one.
+    /// If the events `may_be_lost`, no later event need supersede them, so the gap is reported at once.
     fn report(&mut self, count: u64, may_be_lost: bool, place: u64) {
-        // A reader from the end passes some older records, and is owed nothing of them.
+        // A reader that starts at the end scans some older records, but reports no gaps among them.
         if self.new_since.is_some() && !self.is_ready && self.next <= self.created_at {
             return;
         }
@@ -655,7 +660,7 @@ impl Reader {
         }
     }
 
-    /// The gap includes the superseded events, because its place lies behind them.
+    /// The gap includes the superseded events, because its offset is past them.
     fn push_gap(&mut self, count: u64, place: u64) {
         if count == 0 {
             return;
@@ -667,8 +672,8 @@ impl Reader {
         }
     }
 
-    /// The place once the queue is empty. An event can be compacted with no wanted event behind it. The place then stays before
-    /// it, so that a reader that resumes there still gets the gap.
+    /// The offset once the queue is empty. If no selected event follows a compacted one, the offset stays before it, so
+    /// that a reader that resumes there still gets the gap.
     fn idle_place(&self) -> u64 {
         if self.superseded > 0 && (self.order.is_some() || self.selection == Selection::default()) {
             self.place
@@ -677,7 +682,7 @@ impl Reader {
         }
     }
 
-    /// The place after all that is queued.
+    /// The offset after the last queued item.
     fn queued_place(&self) -> u64 {
         self.unordered_place.or(self.order.as_ref().map(Numbering::position)).unwrap_or(self.next)
     }

@@ -1,8 +1,8 @@
-//! What a log keeps at each position: an event, or a note about events that are missing.
+//! The record format: an event, or a note about missing events.
 //!
-//! An event has the same bytes at all members, so a damaged one can be fetched from another. It says what its writer had when it
-//! wrote: either everything, or what was new since an earlier event of the same writer that says everything. So two
-//! events tell which of them came first, or that neither knew of the other, and most events say little.
+//! An event has identical bytes on all members, so a damaged one can be refetched. It carries its causal predecessors:
+//! either its writer's full version vector, which makes it a *base event*, or the delta from an earlier base event of
+//! the same writer. Any two events can therefore be compared causally, and most carry little metadata.
 
 use alloc::vec::Vec;
 
@@ -17,36 +17,37 @@ const REMOVED: u8 = 3;
 const WITHHELD: u8 = 4;
 const SKIPPED: u8 = 5;
 
-/// The version of what may follow an event's data. Members that do not know it store and forward it unread.
+/// The version of the optional trailer after the payload. Members that do not know it store and forward it unparsed.
 const TRAILER: u8 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record<'a> {
     Event(Event<'a>),
-    /// Events that no member had any more when this one asked: of each writer, the first and the last.
+    /// Ranges of events that no member retained when this one requested them: the first event and the last sequence
+    /// number.
     Gap(Vec<(Dot, u64)>),
-    /// Events that gave way to later ones of their topic or member.
+    /// Events that compaction has removed.
     Removed(Vec<(Dot, u64)>),
-    /// An event without its data, which this member may not have (`access`).
+    /// A placeholder: an event without the payload, which this member may not read (see `access`).
     Withheld(Event<'a>),
-    /// How many events among the following ones another member had compacted away when this one fetched them. With 0 it only ends a
-    /// batch that was committed in part, or a lost tail. It is never sent.
+    /// How many events among the following ones the source had compacted when this member fetched them. A count of 0
+    /// only terminates a partially committed batch or a lost tail. Never sent.
     Skipped(u64),
-    /// A later version's.
+    /// A record type of a later version.
     Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event<'a> {
     pub dot: Dot,
-    /// In milliseconds since 1970, by its writer's clock.
+    /// Unix milliseconds, by the writer's clock.
     pub created: u64,
     /// The name of the member that wrote it.
     pub author: &'a str,
     pub topic: &'a str,
-    /// How many events of the same writer lie between this one and the one that says everything; 0: this one does.
+    /// The distance in sequence numbers back to this event's base, or 0 if it is a base event itself.
     pub back: u64,
-    /// What the writer had of others: the last event of each writer.
+    /// Causal predecessors: the last event that the writer had seen from each other writer.
     pub seen: Vec<Dot>,
     pub payload: &'a [u8],
     /// How many events of the same atomic batch follow it.
@@ -60,9 +61,10 @@ pub struct Event<'a> {
 pub enum Tag<'a> {
     #[default]
     None,
-    /// The hash of its batch's idempotency key. In the note that stands for a duplicate, it [names the original](Tag::original).
+    /// The hash of the batch's idempotency key. In the note that replaces a duplicate, it [names the
+    /// original](Tag::original).
     Key(&'a [u8]),
-    /// It is a copy of an event at which this group has failed.
+    /// The event is a dead letter of this group.
     DeadLetter(&'a str),
 }
 
@@ -79,13 +81,14 @@ impl Tag<'_> {
     }
 }
 
-/// The least stamp of an event that is created at that time.
+/// The lowest stamp of an event created at this time.
 pub fn stamp_of(created: u64) -> u64 {
     created.saturating_mul(1 << 10)
 }
 
 impl<'a> Event<'a> {
-    /// A hybrid logical timestamp: above those of the other writers' events that its writer had, and at least that of its last one.
+    /// A hybrid logical timestamp: above those of its predecessors from other writers, and at least that of its
+    /// writer's previous event.
     pub fn stamp(&self) -> u64 {
         stamp_of(self.created).saturating_add(self.lead)
     }
@@ -94,7 +97,7 @@ impl<'a> Event<'a> {
         self.write_before(false, w);
     }
 
-    /// If a proof follows, the trailer has all its fields.
+    /// If a proof follows, the trailer is written with all its fields.
     pub(super) fn write_before(&self, has_proof: bool, w: &mut Bytes<'_>) {
         w.byte(EVENT);
         self.write_parts(w);
@@ -191,7 +194,7 @@ impl<'a> Record<'a> {
         })
     }
 
-    /// How many events it stands for.
+    /// How many events the record represents.
     pub fn events(&self) -> u64 {
         match self {
             Record::Gap(ranges) | Record::Removed(ranges) => {
@@ -202,19 +205,19 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Whether it is an event with its data.
+    /// Whether the record is an event with its payload.
     pub fn has_data(bytes: &[u8]) -> bool {
         bytes.first() == Some(&EVENT)
     }
 
-    /// Only who wrote an event, and which of its own it is. That takes a fraction of the time.
+    /// Decodes only the event ID, which is much faster than decoding the whole record.
     pub fn dot(bytes: &[u8]) -> Option<Dot> {
         let r = &mut Reader::new(bytes);
         matches!(r.byte(), Ok(EVENT | WITHHELD)).then(|| read_dot(r).ok()).flatten()
     }
 }
 
-/// A version vector as a store keeps it.
+/// Encodes a version vector.
 pub fn vector_bytes(vector: &VersionVector) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut w = Bytes(&mut bytes);
@@ -264,7 +267,7 @@ mod tests {
         assert_eq!(Record::read(&longer), Ok(Record::Event(batched)));
         assert_eq!(longer, [&all[0][..], &[1, 172, 2]].concat(), "an earlier version reads up to the trailer");
         assert_eq!(read, [Record::Event(event), Record::Gap(gap), Record::Withheld(withheld)]);
-        // Stores have these bytes, and every later version reads them.
+        // These bytes are on disk, so every later version must read them.
         assert_eq!(all[2][..9], [4, 7, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(all[2].last(), Some(&0), "no data");
         for bytes in &all {

@@ -2,10 +2,12 @@
 //!
 //! A store promises only that a prefix of an interrupted append survives. The log makes batches atomic on top of that:
 //!
-//! - Every committed batch ends with a record that announces no successor. Trailing events that do announce one are a torn batch.
-//! - A failed append may have reached the disk completely. The value `aborted` names its events, so they never appear later.
-//! - The value `checkpoint` says how far the log was committed. Nothing before it is ever rolled back, so damage to the last records
-//!   is not mistaken for a crash. It also names the last events, which no later record could identify.
+//! - Every committed batch ends with a record whose `more` is 0. Trailing events that expect a successor are a torn
+//!   batch.
+//! - A failed append may have reached the disk completely. The value `aborted` names its events, so they never appear
+//!   later.
+//! - The value `checkpoint` records how far the log was committed. Nothing before it is ever rolled back, so damage to
+//!   the last records is not mistaken for a crash. It also names the last events, which no later record could identify.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -43,7 +45,7 @@ impl Mark {
         self.dots.iter().filter_map(|&(writer, seq)| Some(Dot { writer: Writer::new(writer)?, seq }))
     }
 
-    /// How many events up to its own `known` does not cover.
+    /// How many events up to this mark `known` does not cover.
     pub fn lacking(&self, known: &VersionVector) -> u64 {
         self.dots().map(|dot| dot.seq.saturating_sub(known.get(dot.writer))).fold(0, u64::saturating_add)
     }
@@ -62,7 +64,7 @@ impl Rollback {
         let aborted: Option<Mark> = load(store, ABORTED).filter(|_| !rules.lack(Mutant::KeepsFailedBatch));
         let mut failed = VersionVector::default();
         aborted.iter().flat_map(Mark::dots).for_each(|dot| failed.raise(dot));
-        // `torn_until`: where the batch that is being read has to end.
+        // `torn_until` is the expected end of the current batch.
         let (mut positions, mut torn_until) = (Vec::new(), 0);
         store.read(committed, &mut |position, found| {
             let record = match found {
@@ -110,8 +112,9 @@ impl Rollback {
     }
 }
 
-/// Whether an intact event may depend on one that only `checkpoint` names, and which therefore seems to belong to the lost tail.
-/// That takes a hole in its causal history. Without `may_be_lost`, the holes before the first damaged record are compaction.
+/// Whether an intact event may depend on one that only `checkpoint` names, and which therefore seems to belong to the
+/// lost tail. That requires a hole in its causal history. Unless `may_be_lost` is set, the holes before the first
+/// damaged record are attributed to compaction.
 pub(super) fn may_need_tail(
     store: &dyn Store,
     index: &Index,
@@ -142,7 +145,8 @@ pub(super) fn may_need_tail(
     Ok(index.with_stale(checkpoint).dots().any(may_be_in_hole))
 }
 
-/// Records that the append of these events at `position` has failed. Returns the error, with what became of them.
+/// Marks the append of these events at `position` as aborted. Returns the error, with a warning if the mark could not
+/// be stored.
 pub(super) fn abort(store: &dyn Store, position: u64, events: &VersionVector, error: StoreError) -> StoreError {
     match store.set(ABORTED, &encode(&Mark::new(position, events))) {
         Ok(()) => error,

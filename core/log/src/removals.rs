@@ -1,7 +1,7 @@
 //! The events that compaction has removed most recently. They are stored with each checkpoint.
 //!
-//! A restoration seeks every absent event, and needs a replica that has had them all. There is none for events that were appended and
-//! compacted while the others were down. This list shows that those are not lost.
+//! A restoration requests every absent event, and needs a replica that has had them all. There is none for events that
+//! were appended and compacted while the other replicas were down. This list proves that those are not lost.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -22,12 +22,12 @@ pub struct Removals {
     positions: BTreeMap<Writer, u64>,
 }
 
-/// One writer's part, as it is stored.
+/// The stored form of one writer's removals.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Packed {
     writer: Writer,
     position: u64,
-    /// The first and last number of each run, each as its distance from the number before.
+    /// The first and last sequence number of each run, delta-encoded.
     runs: Vec<(u64, u64)>,
 }
 
@@ -36,7 +36,7 @@ impl Removals {
         &self.events
     }
 
-    /// Takes events with their positions.
+    /// Adds removed events, each with its position.
     pub fn extend(&mut self, removed: impl Iterator<Item = (Dot, u64)>) {
         for (dot, position) in removed {
             self.events.insert(dot);
@@ -47,12 +47,12 @@ impl Removals {
         }
     }
 
-    /// The log retains this event after all, so its absence would be a loss.
+    /// Withdraws a removal: the log retains this event after all, so its absence would be a loss.
     pub fn revoke(&mut self, dot: Dot) {
         self.events.remove(dot);
     }
 
-    /// Estimates each run's position from its writer's last one.
+    /// Keeps the newest runs. A run's position is estimated from its writer's last removal.
     fn drop_oldest(&mut self) {
         let (runs, mut by_age) = (Vec::from_iter(self.events.runs()), Vec::new());
         for own in runs.chunk_by(|a, b| a.0.writer == b.0.writer) {

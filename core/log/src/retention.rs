@@ -1,7 +1,7 @@
 //! Retention removes the oldest events of a log, by count, size or age.
 //!
-//! The store loses whole spans, once all their events are beyond a limit. A new reader finds the exact boundary in the first span that
-//! stays ([`Cutoff`]). A reader that is already open gets whatever is still stored.
+//! The store drops whole spans, once all their events exceed a limit. A new reader finds the exact boundary in the
+//! first remaining span ([`Cutoff`]). A reader that is already open gets whatever is still stored.
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;
@@ -15,26 +15,26 @@ use super::total_order::CUT_TOPIC;
 use bruit_base::time::Duration;
 use bruit_data::replication::holdings::Retention;
 
-/// How much a log in memory keeps by default.
+/// The default size limit of an in-memory log.
 pub const MEMORY_BYTES: u64 = 256 << 20;
 
-/// A span, and a segment file, take at most this part of `keep_bytes` or `keep_time`.
+/// A span or a segment file covers at most 1/`PARTS` of `keep_bytes` or `keep_time`.
 pub const PARTS: u64 = 16;
 
-/// What a record counts towards `keep_bytes`. The minimum bounds the share of its header on disk.
+/// A record's size for `keep_bytes`. The minimum bounds the relative overhead of its header on disk.
 pub fn weight(bytes: u64) -> u64 {
     bytes.max(64)
 }
 
-/// The limits. The tightest one counts.
+/// The retention limits. The tightest one applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
     pub events: u64,
     pub bytes: u64,
     pub time: Duration,
-    /// How many events of each topic.
+    /// The maximum number of events per topic.
     pub of_topic: u64,
-    /// How many events of each member, by its name.
+    /// The maximum number of events per member name.
     pub of_member: u64,
 }
 
@@ -55,14 +55,15 @@ impl Keep {
         self.bytes < MEMORY_BYTES || Keep { bytes: u64::MAX, ..*self } != Keep::ALL
     }
 
-    /// Whether single events go, and not only the oldest of the log.
+    /// Whether the log is compacted, rather than only truncated at its oldest end.
     pub fn removes_single(&self) -> bool {
         self.of_topic < u64::MAX || self.of_member < u64::MAX
     }
 }
 
-/// The times from which the ages of some events count, in Unix milliseconds by this member's clock. An event that arrives by broadcast
-/// is new, whatever its writer's clock says. One that is fetched is at least as old as its arrival.
+/// The range of times from which some events' ages count, in Unix milliseconds by this member's clock. A broadcast
+/// event ages from its arrival, whatever its writer's clock says. A fetched one ages from its creation, but no later
+/// than its arrival.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
     pub oldest: u64,
@@ -75,7 +76,7 @@ impl Times {
     }
 }
 
-/// What is beyond the limits: all before a span, and this much of it.
+/// What exceeds the retention limits: everything before `span`, and the given amounts within it.
 #[derive(Clone, Debug, Default)]
 pub struct Cutoff {
     pub span: Range<u64>,
@@ -83,7 +84,7 @@ pub struct Cutoff {
     pub events: u64,
     pub bytes: u64,
     pub older_than: u64,
-    /// The last event of the log stays even if it exceeds `keep_bytes`.
+    /// How many events precede the last one, which stays even if it exceeds `keep_bytes`.
     pub others: u64,
     /// The positions of compacted events that are still in the store. They do not count as events.
     pub superseded: BTreeSet<u64>,
@@ -125,7 +126,8 @@ impl Cutoff {
         Ok(start)
     }
 
-    /// Their kinds and sizes are unknown. Rather than skip a retained event in their place, a reader gets some expired ones.
+    /// Accounts for unreadable records, whose kinds and sizes are unknown. A reader gets some expired events rather
+    /// than skip a retained one.
     pub(super) fn pass_unreadable(&mut self, records: u64) {
         if records > 0 {
             (self.events, self.bytes) = (self.events.saturating_sub(records), 0);

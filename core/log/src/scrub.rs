@@ -1,11 +1,11 @@
 //! Repairs damaged and lost records from the copies of other members.
 //!
-//! A damaged record does not say which event it held. But the index lists the events of its span, so the missing ones follow from
-//! those that are readable (`damage`). The log requests them from one member after another, and puts them back (`placement`). If all
-//! members have answered and none has an event, readers and other members get a gap. An unreachable member may have it, so the log waits
-//! until that member returns or is forgotten.
+//! A damaged record does not identify its event. But the index lists the events of its span, so the missing ones follow
+//! from the readable ones (`damage`). The log requests them from each member in turn, and writes them back
+//! (`placement`). If all members have answered and none has an event, readers and other members get a gap. An
+//! unreachable member may have it, so the log waits until that member returns or is forgotten.
 //!
-//! Readers and pages report the damage that they meet, and each opening slowly reads the whole store once.
+//! Readers and pages report the damage that they encounter, and each opening scrubs the whole store once, slowly.
 //!
 //! ```text
 //! reported ─▶ examined ─▶ seeking ─▶ placing ─▶ repaired, or given up
@@ -40,28 +40,28 @@ use bruit_base::time::{Instant, Now};
 use bruit_data::crdt::replica::{Outgoing, ReplicaPeer};
 use bruit_data::replication::version_vector::{Dot, Writer};
 
-/// How often all members are asked. An event that was just written may still be on its way to them.
+/// How many times all members are asked, because a new event may still be in flight to them.
 const ROUNDS: u32 = 3;
 
 #[derive(Debug, Default)]
 pub struct Scrub {
-    /// By the end of their span.
+    /// Keyed by the end of their span.
     repairs: BTreeMap<u64, Repair>,
     /// The positions that are being examined.
     reported: BTreeSet<u64>,
-    /// The runs of `lost` for which a new member has not been asked. Readers do not wait for that.
+    /// The runs of `lost` that a new member has not been asked for. Readers do not wait for these retries.
     retries: BTreeSet<u64>,
-    /// The end of the span that is being examined for them.
+    /// The end of the span that is being examined for a retry.
     retried: u64,
-    /// That of the last question.
+    /// The number of the last request.
     number: u64,
-    /// How often in a row all members have lacked something.
+    /// Consecutive rounds in which no member had all missing events.
     rounds: u32,
     /// What this opening has not verified yet.
     unverified: Range<u64>,
     can_refill: bool,
     restoration: Restoration,
-    /// How many have begun in this opening.
+    /// How many restorations this opening has started.
     restorations: u32,
     /// The opening has found damage, so compaction does not know all events that this replica had.
     has_unknown_events: bool,
@@ -78,14 +78,14 @@ pub struct Scrub {
 struct Repair {
     damage: Damage,
     found: BTreeMap<Dot, Vec<u8>>,
-    /// How many of them the last placement had to put back.
+    /// How many of the found events the last placement had to write.
     needed: usize,
     asked: Vec<RunId>,
     answered: Vec<RunId>,
     question: Option<Question>,
     until: Instant,
     is_final: bool,
-    /// The member that is being asked has vouched for its answers so far; one has done so for all.
+    /// Whether the current member has vouched for its replies so far, and whether some member has vouched for all.
     may_be_vouched: bool,
     is_vouched: bool,
 }
@@ -114,7 +114,7 @@ struct Question {
     had: usize,
 }
 
-/// The runs of positions whose events no member has, by their first. A clone is cheap.
+/// The runs of positions whose events no member has, keyed by their first position. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub struct Lost(Arc<BTreeMap<u64, LostRun>>);
 
@@ -125,12 +125,13 @@ struct LostRun {
 }
 
 impl Lost {
-    /// The end of the run that has this position.
+    /// The end of the run that contains this position.
     pub fn end(&self, position: u64) -> Option<u64> {
         self.0.range(..=position).next_back().map(|(_, run)| run.end).filter(|&end| position < end)
     }
 
-    /// Which event was at which position is unknown, so the first one of a span has them all.
+    /// The lost events at a position. Their exact positions are unknown, so a span's first lost position reports them
+    /// all.
     pub fn events(&self, position: u64) -> &[(Dot, u64)] {
         self.0.get(&position).map_or(&[], |run| &run.events)
     }
@@ -173,7 +174,7 @@ impl Scrub {
 }
 
 impl Log {
-    /// Whether a position without a record is repaired. In a compacted log that is no sign of damage.
+    /// Whether a position without a record gets repaired. In a compacted log, a hole is no sign of damage.
     pub(super) fn refills(&self) -> bool {
         self.scrub.can_refill && !self.positions.is_compacted && !self.rules.lack(Mutant::LeavesHoles)
     }
@@ -199,7 +200,7 @@ impl Log {
         self.scrub.repairs.values().any(|repair| !self.scrub.lost.covers(&repair.damage.positions))
     }
 
-    /// A record is damaged or absent. If nobody has it, returns the position from which to go on.
+    /// Reports a damaged or absent record. If no member has it, returns the position at which to continue.
     pub fn on_damage(&mut self, position: u64, out: &mut Outcome) -> Option<u64> {
         if position < self.positions.start() {
             return Some(self.positions.start());
@@ -292,7 +293,7 @@ impl Log {
             repair.may_be_vouched = true;
             return self.ask_member(now, key, to, 0, out);
         }
-        // No other member can vouch for events that were written and compacted in its absence.
+        // No other member can vouch for events that were written and compacted while it was offline.
         let knows_retained = !self.scrub.has_unknown_events && self.settings.keep.removes_single();
         repair.is_vouched |= knows_retained && repair.has_retained(&self.last_ones);
         let has_all = repair.has_all();
@@ -310,7 +311,7 @@ impl Log {
         if repair.is_final || !repair.found.is_empty() && !repair.damage.is_whole {
             let (damage, mut found, is_final) = (repair.damage.clone(), repair.found.clone(), repair.is_final);
             if (damage.is_whole || can_restore) && !self.scrub.has_unknown_events {
-                // This replica has compacted the others.
+                // Drop the events that this replica has already compacted.
                 found.retain(|dot, record| damage.homes.contains_key(dot) || !self.last_ones.applies_to(record));
             }
             repair.needed = found.len();
@@ -327,7 +328,7 @@ impl Log {
         }
     }
 
-    /// Asks for the missing events from an index on.
+    /// Requests the missing events, starting at index `from`.
     fn ask_member(&mut self, now: Now, key: u64, to: RunId, from: usize, out: &mut Outcome) {
         let (Some(repair), replicas) = (self.scrub.repairs.get_mut(&key), &self.peers.acks.replicas) else { return };
         let is_upgraded = replicas.live().any(|peer| peer.run == to && replicas.is_upgraded(peer));
@@ -360,15 +361,15 @@ impl Log {
         let (usable, mut next): (Vec<_>, _) = (usable.collect(), None);
         let vouches = messages::records(records).last() == Some(Ok(messages::VOUCHER))
             && messages::records(records).count() == usable.len() + 1;
-        // A late answer still helps.
+        // A late reply is still useful.
         for (&key, Repair { damage, found, question, may_be_vouched, .. }) in &mut self.scrub.repairs {
             let wanted = usable.iter().filter(|(dot, _)| damage.missing.binary_search(dot).is_ok());
             found.extend(wanted.map(|&(dot, bytes)| (dot, bytes.to_vec())));
             if let Some(Question { part, had, .. }) =
                 question.take_if(|asked| (asked.to, asked.number) == (from, number))
             {
-                // An answer ends when it is full, so only one without news says that the rest is not there.
-                // A late answer may have brought its news first.
+                // A full reply is truncated, so only one without new events proves that the member lacks the rest. A
+                // late reply may have delivered those events first.
                 *may_be_vouched &= vouches;
                 next = Some((key, if found.len() > had { part.start } else { part.end }));
             }
@@ -392,7 +393,7 @@ impl Log {
                 if repair.damage.is_whole {
                     self.prepare_restoration(&mut refill);
                 }
-                // Readers must know of it before they can see the records.
+                // Readers must learn of the reordering before they can see the records.
                 let shuffled = refill.shuffled.clone().filter(|_| !self.rules.lack(Mutant::TrustsShuffledPlaces));
                 if shuffled.is_some() {
                     self.scrub.layout.replace();
@@ -446,7 +447,8 @@ impl Log {
         out.has_news = true;
     }
 
-    /// The members have changed, so another one may have the missing events, or there is nobody left to wait for.
+    /// Retries paused repairs after a membership change: a new member may have the events, or nobody may be left to
+    /// wait for.
     pub(super) fn seek_again(&mut self, now: Now) {
         let paused = self.scrub.repairs.values_mut().filter(|repair| repair.question.is_none());
         paused.for_each(|repair| repair.until = repair.until.min(now.mono + self.settings.patience));

@@ -6,25 +6,27 @@ use super::record::Event;
 use super::replica::Log;
 use bruit_data::replication::version_vector::{Dot, Writer};
 
-/// The index has times of arrival, so a search by time allows for a writer's clock that is this far ahead, in milliseconds.
+/// The index holds arrival times, so a search by time allows for a writer's clock to be this far ahead, in
+/// milliseconds.
 const SKEW_MAX: u64 = 60_000;
 
 /// Selects events of a log. An event must meet all conditions, and the default selects all events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Selection {
-    /// The topic starts with this.
+    /// The topic prefix.
     pub topic: String,
-    /// It was created at or after this time, in Unix milliseconds by its writer's clock.
+    /// Selects events created at or after this time, in Unix milliseconds by the writer's clock.
     pub since: u64,
-    /// It was created before this time.
+    /// Selects events created before this time.
     pub until: Option<u64>,
-    /// This member wrote it.
+    /// Selects events that this member wrote.
     pub member: Option<String>,
     pub writer: Option<Writer>,
-    /// Its sequence number is higher than this.
+    /// Selects events with a higher sequence number than this.
     pub after: u64,
-    /// A reader without a position starts this many events before the end, counting all topics. With 0 it gets only new events.
+    /// A reader without a position starts this many events before the end, counting all topics. With 0 it gets only new
+    /// events.
     pub last: Option<u64>,
 }
 
@@ -33,8 +35,8 @@ impl Selection {
         Selection { topic: prefix.into(), ..Selection::default() }
     }
 
-    /// An empty prefix is not compared: `memcmp` then gets the address of no text, and reads there with a mask. On processors with
-    /// AVX-512 that takes longer than all else that a reader does with an event.
+    /// An empty prefix is not compared: `memcmp` would get a dangling pointer and issue a masked load from it. With
+    /// AVX-512, that costs more than everything else that a reader does with an event.
     pub(super) fn matches(&self, event: &Event<'_>) -> bool {
         (self.topic.is_empty() || event.topic.starts_with(&self.topic))
             && event.created >= self.since
@@ -44,12 +46,12 @@ impl Selection {
             && self.member.as_ref().is_none_or(|member| member == event.author)
     }
 
-    /// How many stored events a reader of the last ones wants.
+    /// The number of stored events that a tail reader wants.
     pub(super) fn tail(&self) -> Option<u64> {
         self.last.filter(|&last| last > 0)
     }
 
-    /// Whether the records that the disk has lost without a trace may have had selected events.
+    /// Whether the records that the disk has lost without a trace may have held selected events.
     pub(super) fn reaches_loss(&self, log: &Log) -> bool {
         log.loss.as_ref().is_some_and(|loss| match self.last {
             None => true,

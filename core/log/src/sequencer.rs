@@ -1,17 +1,17 @@
 //! Establishes the total order of a log that is opened with `one_order`.
 //!
-//! The members that have such a log open compete for a lock. For each [`Cut`], its holder stores a proposal on a majority of the
-//! *anchors*, commits it at the voters with a compare-and-set, and announces it in the log. The anchors are the voters in the replica
-//! set, or all replicas if it has no voter.
+//! The members that have such a log open compete for a lock. For each [`Cut`], its holder stores a proposal on a
+//! majority of the *anchors*, commits it at the voters with a compare-and-set, and announces it in the log. The anchors
+//! are the voters in the replica set, or all replicas if it has no voter.
 //!
-//! Volatile voters can forget the last cut. So, as in Paxos, a new holder first fences its predecessors off with a higher term, fetches
-//! from a majority of the anchors, and proposes again what the highest term had proposed.
+//! Volatile voters can forget the last cut. So, as in Paxos, a new holder first fences off its predecessors with a
+//! higher term, fetches from a majority of the anchors, and re-proposes the proposal with the highest term.
 //!
 //! ```text
 //! Idle ─▶ Acquiring ─▶ Refreshing ─▶ Fencing ─▶ Syncing ─▶ Leading ─▶ Drafting ─▶ Preparing ─▶ Replicating ─▶ Committing
 //!                                                             ▲───────────────── Announcing ◀───────────────────┘
 //! ```
-//! A sequencer resigns when a step fails or takes too long. Safety does not rest on the lock.
+//! A sequencer resigns when a step fails or times out. Safety does not depend on the lock.
 
 mod anchors;
 mod stall;
@@ -32,13 +32,13 @@ use bruit_base::time::{Duration, Instant, Now};
 use bruit_data::replication::peers::Copies;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
-/// How long a step may take. Chosen.
+/// The timeout of one step. Not derived.
 const ATTEMPT: Duration = Duration::from_secs(5);
 
-/// The pause after a failure. Chosen.
+/// The delay after a failure. Not derived.
 const BACKOFF: Duration = Duration::from_millis(500);
 
-/// How many removed events one note names. Chosen to keep it below 20 KB.
+/// The maximum number of removed events that one note names, which keeps it below 20 KB.
 const NAMED_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ enum State {
     },
 }
 
-/// What a sequencer asks of the voters.
+/// A sequencer's request to the voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Claim,
@@ -139,11 +139,11 @@ pub enum Commit {
 /// The result of [`Sequencer::step`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing happens before the next input or the deadline.
+    /// Nothing to do until the next input or the deadline.
     Waiting,
     /// Store and send the log's new events, and step again.
     Advanced,
-    /// The same after this request.
+    /// Submit this request, then continue as for `Advanced`.
     Request(Request),
 }
 
@@ -238,7 +238,7 @@ impl Sequencer {
         (next, Step::Advanced)
     }
 
-    /// Announces the last cut, unless its predecessor has.
+    /// Announces the last cut, unless the previous sequencer did.
     fn resume(&self, now: Now, agreed: Cut, log: &mut Log) -> State {
         if log.order.proposal().term >= self.term {
             return State::Acquiring;
@@ -267,8 +267,8 @@ impl Sequencer {
             return State::Drafting(None);
         }
         self.has_backlog = false;
-        // To keep it small, the cut omits writers whose events are all gone here. Readers that still have unordered ones must report a
-        // gap, so it covers notes that name them.
+        // To keep it small, the cut omits writers whose events are all gone here. Readers that still have unordered
+        // ones must report a gap, so it covers notes that name them.
         let (omitted, kept): (Vec<Dot>, _) =
             log.known().iter().partition(|&dot| log.floor().covers(dot) && !log.order.awaits(dot.writer));
         let omitted: Vec<Dot> = omitted.into_iter().filter(|&dot| !log.order.ordered().covers(dot)).collect();
@@ -290,7 +290,7 @@ impl Sequencer {
         }
     }
 
-    /// Whether a local append can make it advance.
+    /// Whether a local append can advance the sequencer.
     pub fn awaits_events(&self) -> bool {
         matches!(self.state, State::Leading | State::Preparing { .. } | State::Announcing { .. })
     }
@@ -311,7 +311,7 @@ fn announce(now: Now, cut: Cut, log: &mut Log) -> State {
     State::Announcing { note: append(now, &Note::Announcement(cut), log) }
 }
 
-/// A note names its events, so that it also follows those which this replica does not have.
+/// A note names its events as predecessors, so that it also follows those that this replica lacks.
 fn append(now: Now, note: &Note, log: &mut Log) -> u64 {
     let (Note::Proposal(cut) | Note::Announcement(cut)) = note;
     let is_repeated = cut.number <= log.order.last().number;

@@ -1,7 +1,7 @@
-//! Signs own events before they are stored, and verifies those of other members.
+//! Signs local events before they are stored, and verifies those of other members.
 //!
-//! A signed record is an event with its whole trailer, then the [proof](bruit_base::wire::authorship) over those bytes, then the proof's length
-//! (2 B). Members that do not verify store and forward it unchanged.
+//! A signed record is an event with its whole trailer, then the [proof](bruit_base::wire::authorship) over those bytes,
+//! then the proof's length (2 B). Members that do not verify store and forward it unchanged.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,7 +23,7 @@ impl Log {
     pub(super) fn sign_own_events(&mut self, batch: &mut Batch) {
         let Some(signer) = self.peers.signer() else { return };
         let own = Vec::from_iter(batch.events().filter(|(_, from)| from.is_none()).map(|(record, _)| record));
-        // A proof has the hashes of its neighbours, with which a member could guess events that it may not read.
+        // A proof contains the hashes of its neighbours, which would let a member guess events that it may not read.
         let audience = |record: &[u8]| match (self.access.as_ref()?, Record::read(record)) {
             (access, Ok(Record::Event(event))) => access.audience(event.topic),
             _ => None,
@@ -39,7 +39,8 @@ impl Log {
         self.queued_bytes += batch.extend_own_events(&suffixes);
     }
 
-    /// Whether all events in a message have their author's signature, if that is required. Records without data only withhold events.
+    /// Whether all events in a message carry their author's signature, if required. Records without a payload need
+    /// none: they can only withhold events.
     pub(super) fn accepts(&mut self, from: RunId, message: &Message<'_>) -> bool {
         let id = self.id();
         let are_signed = |records, notary: &mut Notary| {
@@ -64,7 +65,7 @@ impl Log {
 /// A part of a log, copied for an audit.
 #[derive(Debug, Default)]
 pub struct AuditedEvents {
-    /// Each with its topic.
+    /// Each event with its topic.
     pub events: Vec<(String, Item)>,
     pub damaged: u64,
     /// The position at which to continue.
@@ -72,7 +73,7 @@ pub struct AuditedEvents {
 }
 
 impl AuditedEvents {
-    /// Chosen.
+    /// Target size of one part. Not derived.
     const BYTES: usize = 256 << 10;
 
     pub fn read(store: &dyn Store, range: Range<u64>) -> Stored<AuditedEvents> {

@@ -1,4 +1,5 @@
-//! What a replica holds, and how far its readers and groups lag. An [`Outline`] is taken under the log's lock, and completed from the store.
+//! Statistics of a replica, and the lag of its readers and groups. An [`Outline`] is captured under the log's lock, and
+//! completed from the store.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -22,7 +23,7 @@ use bruit_data::replication::version_vector::{Dot, VersionVector};
 #[non_exhaustive]
 pub struct LogStats {
     pub events: u64,
-    /// The writer IDs with stored records. Each opening of the log that appends is one.
+    /// The number of writer IDs with stored records. Each opening of the log that appends has its own.
     pub writers: u64,
     /// The size of the stored records, as it counts towards `keep_bytes`.
     pub bytes: u64,
@@ -40,7 +41,7 @@ pub struct ReaderStats {
     pub position: Option<u64>,
     /// A group's topic prefix.
     pub topic: String,
-    /// For a reader, the events of all topics behind its position. For a group, its unfinished events in this replica.
+    /// For a reader, the events of all topics after its position. For a group, its unfinished events in this replica.
     pub lag: u64,
     /// How many of a group's events were delivered and are not finished.
     pub unacked: u64,
@@ -53,7 +54,7 @@ pub struct Outline {
     stats: LogStats,
     cutoff: Cutoff,
     positions: Positions,
-    /// It has the last event.
+    /// The range that contains the last event.
     tail: Range<u64>,
     purged: Arc<VersionVector>,
 }
@@ -97,7 +98,7 @@ impl Log {
 }
 
 impl Outline {
-    /// `first`: the start of [`Log::range`].
+    /// `first` is the start of [`Log::range`].
     pub fn stats(&self, store: &dyn Store, first: u64) -> Stored<LogStats> {
         let (start, mut stats) = (self.cutoff.clone().find(store, &self.positions)?, self.stats);
         each_event(store, first..self.tail.end, |position, event, _| {
@@ -115,7 +116,7 @@ impl Outline {
         Ok(stats)
     }
 
-    /// Counts for all readers in one pass.
+    /// Computes the lag of all readers in one pass.
     pub fn readers(&self, store: &dyn Store, mut readers: Vec<LagOutline>) -> Stored<Vec<ReaderStats>> {
         // In total order, a lag is a difference of positions, of which some may be vacant.
         if self.positions.is_compacted && readers.iter().any(|reader| reader.0.lag > 0) {
@@ -174,7 +175,7 @@ impl Outline {
     }
 }
 
-/// Calls `f` with each event of the application, and whether it has its data, until `f` returns false.
+/// Calls `f` with each application event, and whether it has its payload, until `f` returns false.
 fn each_event(store: &dyn Store, range: Range<u64>, mut f: impl FnMut(u64, &Event<'_>, bool) -> bool) -> Stored<()> {
     if range.is_empty() {
         return Ok(());

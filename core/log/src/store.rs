@@ -1,7 +1,7 @@
 //! The contract between a log and its storage.
 //!
-//! A store keeps opaque records in the order of their positions, and a few small values by name. `bruit-store` has one in memory,
-//! one for `data_dir`, and a function that checks your own store against this contract.
+//! A store keeps opaque records in position order, and a few small named values. `bruit-store` provides an in-memory
+//! store, the one for `data_dir`, and a function that checks your own store against this contract.
 //!
 //! One thread at a time changes a store, while others read it.
 
@@ -20,18 +20,20 @@ pub enum Found<'a> {
 
 /// Durable storage for one event log.
 pub trait Store: Send + Sync {
-    /// The positions from the first record to just after the last. If there are no records, the range is empty, and its `end` follows
-    /// the last record that the store ever had, or is 0.
+    /// The positions from the first record to just after the last. If there are no records, the range is empty, and its
+    /// `end` follows the last record that the store ever had, or is 0.
     fn range(&self) -> Range<u64>;
 
-    /// Appends records at consecutive positions from `at`, which is at or above the end of [`Store::range`]. They must be durable
-    /// when the call returns.
+    /// Appends records at consecutive positions from `at`, which is at or above the end of [`Store::range`]. They must
+    /// be durable when the call returns.
     ///
-    /// After an error none of them may be readable, and the log appends nothing until it is reopened. The reopened store may have any
-    /// prefix of them, as after a crash. The log removes the unfinished batch, so a store needs no transactions.
+    /// After an error none of them may be readable, and the log appends nothing until it is reopened. The reopened
+    /// store may have any prefix of them, as after a crash. The log removes the unfinished batch, so a store needs no
+    /// transactions.
     fn append(&self, at: u64, records: &[&[u8]]) -> Stored<()>;
 
-    /// Whether the last failed call has changed nothing, as when no descriptor was free. The log then remains writable.
+    /// Whether the last failed call changed nothing, as when no file descriptor was available. The log then remains
+    /// writable.
     fn is_intact(&self) -> bool {
         false
     }
@@ -39,8 +41,9 @@ pub trait Store: Send + Sync {
     /// Calls `f` with each record from position `from`, in order, until `f` returns false or the records end.
     fn read(&self, from: u64, f: &mut dyn FnMut(u64, Found<'_>) -> bool) -> Stored<()>;
 
-    /// Rewrites a damaged record with a copy from another member. If the copy belongs to another position, it changes nothing and
-    /// returns false. The repair need not survive a crash. A store that never reports damage can keep this default.
+    /// Rewrites a damaged record with a copy from another member. If the copy belongs to another position, it changes
+    /// nothing and returns false. The repair need not survive a crash. A store that never reports damage can keep this
+    /// default.
     fn mend(&self, _position: u64, _record: &[u8]) -> Stored<bool> {
         Ok(false)
     }
@@ -51,13 +54,13 @@ pub trait Store: Send + Sync {
         None
     }
 
-    /// Whether [`Store::refill`] works. Otherwise records that [`Store::mend`] does not recognize become a gap.
+    /// Whether [`Store::refill`] is supported. Otherwise records that [`Store::mend`] does not recognize become a gap.
     #[doc(hidden)]
     fn can_refill(&self) -> bool {
         false
     }
 
-    /// Writes records to ascending positions whose own are damaged or lost.
+    /// Writes replacements for damaged or lost records, in ascending order of position.
     #[doc(hidden)]
     fn refill(&self, _records: Vec<(u64, Vec<u8>)>) -> Stored<()> {
         Err(StoreError("this store cannot replace lost records".into()))
@@ -72,13 +75,13 @@ pub trait Store: Send + Sync {
     /// Drops the records before a position. A store may keep some of the most recent of them.
     fn cut(&self, before: u64) -> Stored<()>;
 
-    /// Drops single records. They become unreadable at once; the store may reclaim their space later.
+    /// Drops individual records. They become unreadable at once; the store may reclaim their space later.
     fn remove(&self, positions: &[u64]) -> Stored<()>;
 
     /// Replaces the value of a name. It must be durable when the call returns. An empty value deletes the name.
     fn set(&self, name: &str, value: &[u8]) -> Stored<()>;
 
-    /// Like [`Store::set`] for each. A store can override it to share one sync among them.
+    /// Calls [`Store::set`] for each value. A store can override it to share one fsync.
     #[doc(hidden)]
     fn set_all(&self, values: &[(&str, &[u8])]) -> Stored<()> {
         values.iter().try_for_each(|(name, value)| self.set(name, value))
@@ -87,7 +90,8 @@ pub trait Store: Send + Sync {
     /// Returns the value of a name, or `None` if it has none.
     fn get(&self, name: &str) -> Stored<Option<Vec<u8>>>;
 
-    /// After damage, resets the values to a consistent earlier state, except those whose name has this prefix. Returns whether there was damage.
+    /// After damage, resets the values to a consistent earlier state, except those whose name has this prefix. Returns
+    /// whether there was damage.
     #[doc(hidden)]
     fn salvage_values(&self, _prefix: &str) -> Stored<bool> {
         Ok(false)

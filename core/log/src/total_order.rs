@@ -1,7 +1,8 @@
-//! One order of all events, the same at all members.
+//! The total order of a log's events, identical on all members.
 //!
-//! The [sequencer](super::sequencer) orders new events in *cuts*, and announces each with a *note*: an event that applications do not
-//! see. A note follows all that its cut covers, so every member has the events before their cut, and the cuts in order.
+//! The [sequencer](super::sequencer) orders new events in batches called *cuts*, and announces each with a *note*: an
+//! internal event that applications do not see. A note causally follows everything that its cut covers, so every member
+//! receives the events before their cut, and the cuts in order.
 //!
 //! | file | |
 //! |---|---|
@@ -9,7 +10,7 @@
 //! | `draft` | builds the next cut from the store |
 //! | `progress` | what a replica remembers of all cuts, despite retention |
 //! | `sorter` | holds events until their cut arrives |
-//! | `numbering` | what a reader gets of a cut: events and gaps |
+//! | `numbering` | turns a cut into a reader's events and gaps |
 //! | `tail` | where the last events begin, if positions are vacant |
 
 mod cut;

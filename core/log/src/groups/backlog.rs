@@ -1,9 +1,11 @@
 //! Feeds a coordinator with the group's unfinished events, in the order of its replica.
 //!
-//! A jump in a writer's numbers reveals events that this replica lacks. They are sought at each live replica, because retention can
-//! differ. If none has them, and no replica or holder is down, they are finished, and counted as missing.
+//! A jump in a writer's sequence numbers reveals events that this replica lacks. They are requested from each live
+//! replica, because retention can differ. If none has them, and no replica or holder is down, they are marked as
+//! finished and counted as missing.
 //!
-//! An ordered group cannot wait for that jump: it seeks an absent event as soon as another names it as a predecessor.
+//! An ordered group cannot wait for that jump: it requests an absent event as soon as another names it as a
+//! predecessor.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -29,9 +31,9 @@ pub struct Backlog {
     reading_until: Option<Instant>,
     read: VecDeque<Vec<u8>>,
     found: VecDeque<Vec<u8>>,
-    /// These events are finished, handed on, sought or deferred.
+    /// These events are finished, passed to the coordinator, being searched for, or deferred.
     passed: VersionVector,
-    /// Only an ordered group has one.
+    /// Present only in an ordered group.
     tracer: Option<Tracer>,
     /// The events beyond `passed` that a search for predecessors has found.
     early: DotSet,
@@ -39,11 +41,11 @@ pub struct Backlog {
     floor: u64,
     has_damage: bool,
     search: Option<Search>,
-    /// A replica that may have these has not answered, or a repair is under way.
+    /// Events to retry later: a replica that may have them has not answered, or a repair is in progress.
     deferred: DotSet,
     retry_at: Instant,
     pub missing: u64,
-    /// The same with the events that were removed before the group existed.
+    /// Like `missing`, but including the events that were removed before the group existed.
     pub skipped: u64,
 }
 
@@ -55,8 +57,8 @@ impl Backlog {
         backlog.position = log.index.first_unknown(&backlog.passed, 0).unwrap_or(log.range().end);
         let traces = is_ordered && !log.rules.lack(Mutant::SeeksNoPredecessors);
         backlog.tracer = traces.then(|| Tracer::new(log, backlog.position));
-        // No jump reveals a lost tail. Its events stay unfinished, because a member may yet return with them.
-        // One just before the first unfinished span counts until the group has made progress in that span.
+        // No jump reveals a lost tail. Its events stay unfinished, because a member may still return with them. A tail
+        // just before the first unfinished span counts as missing until the group has made progress in that span.
         let has_begun = log.index.knows_part_of_span(&backlog.passed, backlog.position);
         let since = if has_begun { backlog.position } else { log.index.end_before(backlog.position) };
         let lost = DotSet::up_to(&log.positions.lost_since(since)).without(&DotSet::up_to(log.known()));
@@ -129,7 +131,7 @@ impl Backlog {
             self.search = Search::new(deferred.without(&ledger.all.done));
         } else if self.position < log.range().end {
             self.reading_until = Some(now + PATIENCE);
-            // A restoration can put events behind this scan.
+            // A restoration can insert events at positions that this scan has already passed.
             self.has_damage |= log.loss.is_some() || log.is_restoring();
             let scan = Scan { range: self.position..log.range().end, purpose: Purpose::Backlog(cx.key.clone()) };
             cx.out.jobs.push(Job::Scan(Box::new(scan)));
@@ -138,7 +140,7 @@ impl Backlog {
         }
     }
 
-    /// The store has no further events up to these.
+    /// Advances to `dots`. The store has no more events up to them, so the skipped ones are searched for or given up.
     fn pass(&mut self, log: &Log, dots: impl Iterator<Item = Dot>, ledger: &mut Ledger) {
         let absent: DotSet = dots.map(|dot| (Dot { seq: self.passed.get(dot.writer) + 1, ..dot }, dot.seq)).collect();
         for last in absent.runs().map(|(first, seq)| Dot { seq, ..first }) {
@@ -173,7 +175,7 @@ impl Backlog {
                 self.skipped =
                     self.skipped.saturating_add(unfinished.count() - unfinished.without(&ledger.unowed).count());
             } else {
-                // A new group is not owed what was compacted, but after a loss nobody knows which events those are.
+                // Compacted events are no gap for a new group, but after a loss they cannot be told from lost ones.
                 match cx.log.has_lost_records() {
                     None => return self.defer(cx, &wanted),
                     Some(true) => {

@@ -4,8 +4,8 @@
 //! granted ──its attempt is counted──▶ staged ──that is sent or stored──▶ visible ──take──▶ running ──▶ finished, released or dead
 //! ```
 //!
-//! A member asks for one job per waiting consumer, or for as many as they have just taken. So fast consumers get batches, and slow ones
-//! share the work evenly. Jobs that nobody takes are returned.
+//! A member requests one job per waiting consumer, or as many as its consumers have recently taken. Fast consumers
+//! therefore get batches, and slow ones share the work evenly. Jobs that nobody takes are returned.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -20,24 +20,27 @@ use bruit_base::error::{Code, Error, Result};
 use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_data::replication::version_vector::Dot;
 
-/// The prefetch is what consumers have taken in this period and the previous one. Chosen: many round trips in a data center.
+/// The prefetch is the number of jobs taken in this period and the previous one. Not derived: it spans many round trips
+/// in a data center.
 const PERIOD: Duration = Duration::from_millis(10);
 const PREFETCH_MAX: usize = 4096;
 
-/// A period does not end while all consumers wait for jobs, or a distant member would get one per round trip. After this long without a
-/// job, the queue is empty instead. Chosen: several round trips around the world.
+/// A period does not end while all consumers wait for jobs; otherwise a distant member would get one job per round
+/// trip. After this long without a job, the queue is assumed to be empty. Not derived: it spans several round trips
+/// around the world.
 const STARVED_MAX: Duration = Duration::from_secs(1);
 
-/// When a prefetched job is returned, and one for a consumer that had been waiting. The latter doubles while that keeps happening.
+/// How long an untaken job is buffered: a prefetched one, and one offered to a waiting consumer. The latter doubles
+/// with each missed offer.
 const PREFETCH_LIFE: Duration = Duration::from_millis(100);
 const OFFER_LIFE: Duration = Duration::from_millis(500);
 
-/// Longer timeouts are cut to this, so that deadlines cannot overflow.
+/// Timeouts are clamped to this, so that deadlines cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 #[derive(Debug, Default)]
 pub struct Consumers {
-    /// Those of the newest consumer.
+    /// The options of the newest consumer.
     pub options: ConsumerOptions,
     open: BTreeMap<u64, Consumer>,
     pub held: DotSet,
@@ -46,10 +49,10 @@ pub struct Consumers {
     staged: usize,
     visible: usize,
     running: BTreeMap<Dot, Running>,
-    /// No running job times out before the first, or after the second.
+    /// No running job times out before `expiry`, and none has a timeout longer than `horizon`.
     expiry: Option<Instant>,
     horizon: Duration,
-    /// They stay held until their dead letters are stored.
+    /// Failed jobs. They stay held until their dead letters are stored.
     pub dead: Vec<LogEvent>,
     period_end: Instant,
     taken: [usize; 2],
@@ -147,7 +150,8 @@ impl Consumers {
 
     /// Counts an attempt for the next jobs. Returns whether there were any.
     pub fn stage(&mut self, ledger: &mut Ledger) -> bool {
-        // A crash costs every staged job an attempt. Within a limit, that may happen to a prefetched job only once, and never last.
+        // A crash costs every staged job an attempt. With `max_attempts`, a prefetched job may risk only its first
+        // attempt, and never its last.
         let is_at_risk = |attempt| self.options.max_attempts == 1 || self.options.max_attempts > 0 && attempt > 1;
         let (before, waiting) = (self.staged, self.waiting());
         while let Some(job) = self.buffer.get_mut(self.staged) {
@@ -169,7 +173,7 @@ impl Consumers {
         core::mem::replace(&mut self.visible, self.staged) < self.staged
     }
 
-    /// Also returns whether the group should take a step.
+    /// Takes the consumer's next job. Also returns whether the group needs a step.
     pub fn take(&mut self, now: Instant, id: u64, ledger: &Ledger) -> (Option<Job>, bool) {
         let offer_life = self.offer_life();
         let Some(consumer) = self.open.get_mut(&id) else { return (None, false) };
@@ -203,7 +207,7 @@ impl Consumers {
         (None, !core::mem::replace(&mut consumer.is_waiting, true))
     }
 
-    /// Returns whether the group should take a step.
+    /// Returns whether the group needs a step.
     pub fn settle(
         &mut self,
         now: Now,
@@ -220,7 +224,7 @@ impl Consumers {
                     self.running.remove(&dot);
                 }
                 ledger.finish((dot, dot.seq));
-                // With more jobs at hand, the end of the period reports it.
+                // If more jobs are buffered, the acknowledgement is reported at the end of the period.
                 return Ok(self.visible == 0 || self.is_saturated);
             }
             (JobVerdict::Extend(time), Some(job)) if now.mono < job.until => {

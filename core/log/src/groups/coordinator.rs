@@ -1,4 +1,5 @@
-//! Leases a group's events to the members that have consumers. It keeps no state that the next one could not learn from them.
+//! Leases a group's events to the members that have consumers. A successor can rebuild all of the coordinator's state
+//! from those members.
 
 use alloc::vec::Vec;
 
@@ -15,19 +16,19 @@ use crate::record::Record;
 use bruit_base::blob::Blob;
 use bruit_data::replication::version_vector::Writer;
 
-/// A status carries about this many bytes of grants.
+/// Target size of the grants in one status message, in bytes.
 const GRANT_BYTES: usize = 128 << 10;
 
-/// Full statuses follow each other without a pause until this many are unanswered. They fit in the default `send_queue`.
+/// Full status messages are sent back to back until this many are unacknowledged. They fit in the default `send_queue`.
 const GRANTS_IN_FLIGHT: usize = 8;
 
 #[derive(Debug)]
 pub struct Coordinator {
     pub backlog: Backlog,
     pub window: Window,
-    /// The fingerprint of the purged events when it started.
+    /// The fingerprint of the purged events when the coordinator started.
     purged: u64,
-    /// The member that got the last grant. `None`: this one.
+    /// The member that got the last grant, or `None` for the local member.
     last: Option<Writer>,
     /// A member has credit left over from a full status, so the next step is due now.
     pub has_more: bool,
@@ -45,7 +46,7 @@ impl Coordinator {
         let (mut limit, mut is_ordered) = (own.options.max_unacked, own.options.ordered);
         for (&opening, link) in &*links {
             if link.is_live() && link.theirs.demand.is_none() {
-                // It may have a new consumer when these arrive.
+                // The member may have a new consumer by the time these grants arrive.
                 link.in_transit().for_each(|dots| held.join(dots));
             }
             let kept = link.theirs.demand.as_ref().filter(|_| cx.log.rules.lack(Mutant::KeepsLeasesOfDead));

@@ -12,10 +12,11 @@ use crate::record::Tag;
 use bruit_base::time::Duration;
 use bruit_data::replication::version_vector::Dot;
 
-/// The delay of a job whose dead letter could not be stored. Chosen.
+/// The redelivery delay of a job whose dead letter could not be stored. Not derived.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// For each job, the number of its copy and [`Log::refusals`](crate::replica::Log::refusals) before the append.
+/// For each job, the sequence number of its dead letter, and [`Log::refusals`](crate::replica::Log::refusals) before
+/// the append.
 #[derive(Debug, Default)]
 pub struct DeadLetters(Vec<(Dot, u64, u64)>);
 
@@ -46,7 +47,8 @@ impl DeadLetters {
                 cx.warning = Some(format!("cannot append a dead letter, so the job returns: {}", error.text));
                 consumers.release(cx.now, event.dot, RETRY_AFTER, ledger);
             } else {
-                // No group gets the copy of a copy, or two groups could feed each other for ever.
+                // No group receives the dead letter of a dead letter; otherwise two groups could feed each other
+                // forever.
                 let is_copy = event.topic.starts_with(DEAD_LETTERS.as_bytes()) || *event.topic == *topic.as_bytes();
                 let seq = cx.log.append_tagged(
                     cx.now.wall,

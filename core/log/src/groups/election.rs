@@ -1,8 +1,9 @@
 //! Chooses a group's coordinator among the members that have consumers.
 //!
-//! A candidate takes a higher term, and *surveys* all live replicas. Each answers with its progress and the jobs that it holds, and
-//! refuses grants of earlier terms from then on. So a change of coordinator causes no duplicates while members can reach each other.
-//! With voters, only the holder of the group's lock may stand, which keeps a minority from coordinating.
+//! A candidate starts a higher term and *surveys* all live replicas. Each replies with its progress and the jobs that
+//! it holds, and rejects grants from earlier terms afterwards. A failover therefore causes no duplicates while members
+//! can reach each other. With voters, only the holder of the group's lock may be a candidate, which prevents a minority
+//! from coordinating.
 //!
 //! ```text
 //! Following ──no coordinator, or the lock is granted──▶ Surveying ──all have answered──▶ Leading
@@ -19,10 +20,10 @@ use crate::sequencer::{Lock, Request};
 use bruit_base::time::{Duration, Instant};
 use bruit_data::replication::version_vector::Writer;
 
-/// How long a live member may be silent in a survey, or as the coordinator. Chosen.
+/// The timeout for a live member that is silent in a survey or as the coordinator. Not derived.
 pub const SILENCE: Duration = Duration::from_secs(5);
 
-/// How often a survey repeats its question, and the least time between two candidacies. Chosen.
+/// The retry interval of a survey, and the minimum time between two candidacies. Not derived.
 pub const REPEAT: Duration = Duration::from_millis(100);
 
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -31,10 +32,10 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 pub struct Election {
     pub term: Term,
     pub role: Role,
-    /// When the term or this member's wish to take part last changed.
+    /// When the term last changed, or this member last was inactive.
     since: Instant,
     stand_at: Instant,
-    /// While it has a claim on the lock: when it may claim again.
+    /// Set while this member has a claim on the lock: the earliest time to claim it again.
     claim: Option<Instant>,
     stepped_at: Instant,
     /// Since when its consumers have had no coordinator.
@@ -68,14 +69,14 @@ impl Election {
 
     pub fn step(&mut self, cx: &mut Cx<'_>, has_consumers: bool, links: &mut Links) {
         let now = cx.now.mono;
-        // After a pause of this process, the silence of others means nothing.
+        // If this process was paused, the silence of other members is no evidence of failure.
         if now.since(core::mem::replace(&mut self.stepped_at, now)) > HEARTBEAT * 3 || !has_consumers {
             (self.role, self.since) = (Role::Following, now);
         }
         let is_fit = has_consumers && cx.log.is_current() && cx.log.obstacle().is_none();
         self.follow_lock(cx, is_fit);
         let has_other = self.coordinator(links).is_some_and(|link| now.since(link.heard_at.max(self.since)) < SILENCE);
-        // Two members that cannot reach each other must not take turns.
+        // Two members that cannot reach each other must not keep deposing each other.
         let is_witness = |link: &Link| {
             link.is_live()
                 && link.theirs.term == self.term
@@ -134,7 +135,7 @@ impl Election {
         }
     }
 
-    /// A consumer that this member's table does not list yet is found through the others.
+    /// Whether the survey is complete. The replies reveal consumers that the local member table does not list yet.
     fn is_surveyed(&self, links: &Links) -> bool {
         let is_known =
             |opening: &Writer| links.contains_key(opening) || self.term.is_some_and(|(_, me)| me == *opening);

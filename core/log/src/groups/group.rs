@@ -17,10 +17,11 @@ use bruit_base::id::RunId;
 use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_data::replication::version_vector::Writer;
 
-/// Progress goes to one other replica at once, and to the rest after this time, or sooner if they are few. Chosen.
+/// Progress goes to one other replica immediately, and to the rest after this delay, or sooner if there are few. Not
+/// derived.
 const SPREAD: Duration = Duration::from_millis(100);
 
-/// Messages of further openings that the member table does not list are ignored.
+/// Limit on links to openings that the member table does not list. Messages from further ones are ignored.
 const UNLISTED_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -33,11 +34,11 @@ pub struct Group {
     dead_letters: DeadLetters,
     /// As of the last step.
     stance: Stance,
-    /// It has seen the log with events.
+    /// The group has seen a non-empty log.
     has_begun: bool,
     pub due: Option<Instant>,
     pub warn_at: Instant,
-    /// The skipped events that no warning has counted yet, and when the next one may.
+    /// The number of skipped events not yet reported, and the earliest time of the next warning.
     pub unreported: (u64, Instant),
 }
 
@@ -55,12 +56,12 @@ impl Group {
         self.stance.consumers.len() + usize::from(self.consumers.is_any())
     }
 
-    /// Whether all live replicas have confirmed this one's progress.
+    /// Whether all live replicas have acknowledged this replica's progress.
     pub fn is_flushed(&self) -> bool {
         !self.dead_letters.is_pending() && self.links.values().all(|link| !link.is_live() || link.is_confirmed())
     }
 
-    /// Returns false if a limit refuses the status.
+    /// Returns false if the status is rejected because of a limit.
     pub fn on_status(
         &mut self,
         now: Now,

@@ -1,4 +1,4 @@
-//! A group's conversation with one other replica. Deltas are numbered, and a lost one is replaced by the complete progress.
+//! A group's protocol state for one other replica. Deltas are numbered; after a loss, the full progress is sent.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -10,7 +10,8 @@ use bruit_base::id::RunId;
 use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_data::replication::version_vector::{Dot, Writer};
 
-/// How long a status may stay unconfirmed before its sender asks, and how often consumers report to their coordinator. Chosen.
+/// How long a status may stay unacknowledged before its sender asks for a reply, and how often consumers report to
+/// their coordinator. Not derived.
 pub const HEARTBEAT: Duration = Duration::from_millis(300);
 
 pub type Links = BTreeMap<Writer, Link>;
@@ -21,20 +22,20 @@ pub struct Link {
     pub standing: Standing,
     pub theirs: Stance,
     pub heard_at: Instant,
-    /// It has sent deltas, which may have reached no other replica.
+    /// The peer has sent deltas, which may have reached no other replica.
     pub has_contributed: bool,
     received: u64,
     pub is_synced: bool,
     sent: u64,
     asked_at: Instant,
-    /// The last status with news, and when the first unconfirmed one was sent.
+    /// The serial of the last status with changes, and when the first unacknowledged one was sent.
     unconfirmed: Option<(u64, Instant)>,
     send_at: Option<Instant>,
     ask_at: Option<Instant>,
     has_news: bool,
-    /// `None`: the complete progress.
+    /// The pending delta. `None` means that the full progress is due.
     unsent: Option<Progress>,
-    /// The serial of the last complete progress.
+    /// The serial of the last status with the full progress.
     based_on: u64,
     records: Vec<u8>,
     granting: DotSet,
@@ -44,7 +45,7 @@ pub struct Link {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Its message has overtaken its metadata.
+    /// The peer's message arrived before its metadata.
     Unlisted,
     Live,
     Gone,
@@ -82,7 +83,7 @@ impl Link {
         !self.has_news && self.unconfirmed.is_none()
     }
 
-    /// `None` unless it has consumers, and has been heard within their timeout.
+    /// `None` unless the peer has consumers, and has been heard from within their timeout.
     pub fn demand(&self, now: Instant) -> Option<&Demand> {
         let timeout = |demand: &Demand| Duration::from_millis(demand.timeout_ms.into()).max(HEARTBEAT * 4);
         self.theirs.demand.as_ref().filter(|demand| self.is_live() && now.since(self.heard_at) < timeout(demand))
@@ -92,7 +93,7 @@ impl Link {
         self.granted.iter().map(|(_, dots)| dots).chain([&self.granting])
     }
 
-    /// Returns the size of the records that the next status has.
+    /// Queues a grant. Returns the size of the records queued for the next status.
     pub fn grant(&mut self, now: Instant, dot: Dot, record: &[u8], progress: &Progress) -> usize {
         self.granting.insert(dot);
         self.unsent.iter_mut().for_each(|unsent| unsent.note(dot, progress.attempts(dot)));
@@ -115,7 +116,7 @@ impl Link {
         (self.has_news, self.send_at) = (true, earliest([self.send_at, Some(at)]));
     }
 
-    /// Asks for a reply once the last question is this old.
+    /// Requests a reply once `interval` has passed since the last request.
     pub fn poll(&mut self, interval: Duration) {
         self.ask_at = earliest([self.ask_at, Some(self.asked_at + interval)]);
     }
@@ -150,7 +151,7 @@ impl Link {
         (sequence, delta.unwrap_or_else(|| all.clone()), core::mem::take(&mut self.records))
     }
 
-    /// Returns false for a duplicate, or a status that a later one has overtaken.
+    /// Returns false for a duplicate or out-of-order status.
     pub fn receive(&mut self, now: Instant, sequence: Sequence, stance: Stance) -> bool {
         let Sequence { serial, previous, echo, .. } = sequence;
         if serial <= self.received {
@@ -158,7 +159,7 @@ impl Link {
         }
         self.is_synced = previous == 0 || self.is_synced && previous == self.received;
         (self.received, self.heard_at) = (serial, now);
-        // Otherwise a job that it no longer holds may have been acknowledged in the lost status.
+        // Only when in sync: a job that the peer no longer holds may have been acknowledged in a lost status.
         if self.is_synced {
             self.theirs = stance;
             self.granted.retain(|&(serial, _)| serial > echo);

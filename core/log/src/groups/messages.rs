@@ -11,7 +11,7 @@ use crate::messages::GROUP;
 use bruit_data::crdt::messages::{CollectionId, start};
 use bruit_data::replication::version_vector::Writer;
 
-/// It names openings, so that a late message has no effect on the next one.
+/// Addressed between openings of the log, so that a late message cannot affect a later opening.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Notice {
     pub group: GroupKey,
@@ -22,40 +22,40 @@ pub struct Notice {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Subject {
-    /// Its records are grants.
+    /// The records that follow are grants.
     Status(Sequence, Stance, Progress),
     /// Asks for events that the coordinator's replica lacks.
     Seek(u64, DotSet),
     /// Answers the `Seek` with that number, with up to a page of records.
     Found(u64),
-    /// Precedes the pages of a fetch, so that a replica that has caught up knows of all purges. It is for any opening.
+    /// Precedes the pages of a fetch, so that a replica that has caught up knows of all purges. Any opening accepts it.
     Purged(DotSet),
 }
 
-/// A number and the coordinator's opening. `None` precedes all.
+/// A term number and the coordinator's opening. `None` precedes all terms.
 pub type Term = Option<(u64, Writer)>;
 
 /// Lets both ends of a link detect a lost status.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Sequence {
     pub serial: u64,
-    /// The status on which the progress builds. 0: the progress is complete.
+    /// The serial of the status that this delta follows. 0 if the status carries the full progress.
     pub previous: u64,
     /// The last serial that the sender has received.
     pub echo: u64,
-    /// It has missed none since a complete one.
+    /// The sender has missed no status since the last full one.
     pub is_synced: bool,
     pub wants_reply: bool,
     pub wall: u64,
 }
 
-/// A member's part in a group.
+/// A member's role in a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stance {
-    /// It accepts grants only in this term.
+    /// The member accepts grants only in this term.
     pub term: Term,
     pub is_coordinator: bool,
-    /// It has heard from that term's coordinator lately.
+    /// The member has recently heard from that term's coordinator.
     pub is_following: bool,
     pub demand: Option<Demand>,
     /// The other openings that it knows to have consumers.
@@ -65,9 +65,9 @@ pub struct Stance {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Demand {
     pub held: DotSet,
-    /// How many more jobs it takes.
+    /// How many more jobs the member accepts.
     pub credit: u32,
-    /// Its jobs are revoked once it has been silent for this long.
+    /// The member's jobs are revoked once it has been silent for this long.
     pub timeout_ms: u32,
     pub max_unacked: u32,
     pub ordered: bool,

@@ -1,4 +1,4 @@
-//! What applications pass to a consumer group, and what they get.
+//! The public types of consumer groups.
 
 use alloc::format;
 use alloc::string::String;
@@ -18,19 +18,20 @@ pub(super) const DEAD_LETTERS: &str = "dead-letter/";
 
 pub(super) const UNACKED_MAX: u32 = 65_536;
 
-/// The options of a consumer. Give all consumers of a group the same.
+/// The options of a consumer. Use the same options for all consumers of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerOptions {
-    /// Only events whose topic starts with this. The same group name with another prefix is another group.
+    /// Selects the topics with this prefix. The same group name with a different prefix is a different group.
     pub topic: String,
     /// A job that is not settled in this time is delivered again. The default is 30 s.
     pub ack_timeout: Duration,
     /// After this many deliveries an event becomes a dead letter. The default, 0, sets no limit.
     pub max_attempts: u32,
-    /// The topic of dead letters. If empty, it is `dead-letter/GROUP/TOPIC`, cut to 64 bytes.
+    /// The dead-letter topic. If empty, it is `dead-letter/GROUP/TOPIC`, truncated to 64 bytes.
     pub dead_letter: String,
-    /// How many jobs of the whole group may be with consumers or waiting for a retry: 1 to 65,536. The default is 4,096.
+    /// The maximum number of the group's jobs that are in flight or waiting for a retry: 1 to 65,536. The default is
+    /// 4,096.
     pub max_unacked: u32,
     /// How many unsettled jobs this consumer may have. The default, 0, sets no limit.
     pub concurrency: u32,
@@ -43,9 +44,9 @@ pub struct ConsumerOptions {
 #[non_exhaustive]
 pub struct Job {
     pub event: LogEvent,
-    /// Counts from 1.
+    /// The delivery attempt, starting at 1.
     pub attempt: u32,
-    /// How many events the group has skipped because no member retains them. One consumer is told of each.
+    /// How many events the group has skipped because no member retains them. Each is reported to one consumer.
     pub missing: u64,
 }
 
@@ -56,21 +57,21 @@ pub struct JobId {
     pub attempt: u32,
 }
 
-/// What a consumer says about a job.
+/// How a consumer settles a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobVerdict {
-    /// It is finished. This also counts after the timeout.
+    /// Acknowledge the job. This takes effect even after the timeout.
     Ack,
-    /// Deliver it again after this delay.
+    /// Redeliver the job after this delay.
     Retry(Duration),
-    /// It times out this long from now.
+    /// Reset the job's timeout to this long from now.
     Extend(Duration),
-    /// Make it a dead letter.
+    /// Move the job to the dead-letter topic.
     Reject,
 }
 
-/// Identifies a group within its log. The default stands for the purged events.
+/// Identifies a group within its log. The default key is the unnamed group that tracks purged events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupKey {
     pub name: String,

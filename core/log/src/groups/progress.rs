@@ -1,4 +1,5 @@
-//! The replicated state of a group, as a delta-state CRDT: the finished events, and the attempts at the others.
+//! The replicated state of a group, as a delta-state CRDT: the finished events, and the delivery attempts of the
+//! others.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,7 +10,7 @@ use crate::dot_set::{DotSet, Run};
 use bruit_base::time::Wall;
 use bruit_data::replication::version_vector::Dot;
 
-/// A replica takes no further runs or attempts from the network. Their events may then be delivered again.
+/// Beyond this many entries, a replica rejects progress from the network. Those events may then be redelivered.
 const ENTRIES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -23,7 +24,7 @@ pub struct Progress {
 pub struct Attempts {
     version: u64,
     pub count: u32,
-    /// The earliest time of the next one, in Unix milliseconds by this member's clock, or 0.
+    /// The earliest time of the next attempt, in Unix milliseconds by this member's clock, or 0.
     pub due: u64,
 }
 
@@ -33,7 +34,7 @@ pub struct Ledger {
     pub all: Progress,
     pub unsent: Progress,
     pub is_unsaved: bool,
-    /// The events that were gone before the group existed, or that it has counted already, and so are no gap for it.
+    /// Events that are no gap for the group: they were removed before it existed, or it has already counted them.
     pub unowed: DotSet,
 }
 
@@ -100,7 +101,8 @@ impl Ledger {
         self.is_unsaved = true;
     }
 
-    /// Takes another member's progress, whose clock showed `theirs`. Returns false if it is too large.
+    /// Merges another member's progress, and converts its due times from that member's clock, which read `theirs`.
+    /// Returns false, without merging, if the local progress exceeds the entry limit.
     pub fn merge(&mut self, mut progress: Progress, theirs: Wall, now: Wall) -> bool {
         if self.all.done.runs().len() + self.all.attempts.len() > ENTRIES_MAX {
             return false;

@@ -1,7 +1,9 @@
-//! Asks one live replica after another for the events that a coordinator's replica lacks, first those that retain most.
+//! Requests the events that a coordinator's replica lacks from each live replica in turn, starting with those that
+//! retain the most.
 //!
-//! A replica answers in causal order, but only with events that it has and was asked for. So an ordered group also asks for the
-//! predecessors that an answer names, and takes an answer that omits some only if no replica has a better one.
+//! A replica replies in causal order, but only with the requested events that it has. An ordered group therefore also
+//! requests the predecessors that a reply names, and accepts a reply that omits some only if no replica has a better
+//! one.
 
 use alloc::vec::Vec;
 
@@ -15,10 +17,10 @@ use crate::replica::Log;
 use bruit_base::time::{Duration, Instant};
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// How long a read or a replica's answer may take, and the pause before a fruitless search is repeated. Chosen.
+/// The timeout of a read or of a replica's reply, and the delay before a failed search is retried. Not derived.
 pub const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Up to this many finished events in a row are fetched only for the predecessors that they name. Chosen.
+/// Up to this many consecutive finished events are fetched only for the predecessors that they name. Not derived.
 const TRACED_MAX: u64 = 4096;
 
 type Records = Vec<Vec<u8>>;
@@ -28,13 +30,13 @@ pub struct Search {
     pub wanted: DotSet,
     pub has_silence: bool,
     exhausted: Vec<Writer>,
-    /// Whom it has asked, under which number, and until when it waits.
+    /// The outstanding request: its target, its number and its deadline.
     question: Option<(Writer, u64, Instant)>,
     answer: Option<(Writer, Records)>,
     /// The replicas whose answers omit predecessors, and the answer that omits fewest.
     postponed: Vec<Writer>,
     best: Option<(u64, Records)>,
-    /// The predecessors of accepted events. Those that are still wanted no longer hold anything up.
+    /// The predecessors of accepted events. Those that are still missing no longer block delivery.
     overtaken: VersionVector,
 }
 
@@ -49,7 +51,7 @@ impl Search {
         (!wanted.is_empty()).then(|| Search { wanted, ..Search::default() })
     }
 
-    /// In an ordered group, `unsought` returns those of some predecessors that must be sought too.
+    /// In an ordered group, `unsought` selects which of the given predecessors must be requested too.
     pub fn step(
         &mut self,
         cx: &mut Cx<'_>,
@@ -111,7 +113,7 @@ impl Search {
     }
 }
 
-/// Finds the predecessors that an ordered group has neither read nor sought.
+/// Finds the predecessors that an ordered group has neither read nor requested.
 #[derive(Debug)]
 pub struct Tracer {
     pub traced: VersionVector,
@@ -123,7 +125,7 @@ impl Tracer {
         Tracer { traced: log.index.around(position).map_or_else(|| log.known().clone(), |(_, before, _)| before) }
     }
 
-    /// Those of the store's next record.
+    /// Returns the absent predecessors of the store's next record.
     pub fn visit(&mut self, record: &[u8], ledger: &Ledger, is_compacted: bool) -> DotSet {
         let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record) else { return DotSet::default() };
         let previous = Dot { seq: event.dot.seq - 1, ..event.dot };
@@ -132,8 +134,8 @@ impl Tracer {
         absent
     }
 
-    /// Those up to these events. A lost event may be the only one that names another, so it counts even if it is finished.
-    /// Compaction keeps such events.
+    /// Returns the absent events up to `dots`. A lost event may be the only one that names another, so it is included
+    /// even if it is finished. Compaction keeps such events.
     pub fn trace(&mut self, dots: impl Iterator<Item = Dot>, ledger: &Ledger, is_compacted: bool) -> DotSet {
         let mut absent = DotSet::default();
         for last in dots {

@@ -16,7 +16,7 @@ use bruit_base::blob::Blob;
 use bruit_base::time::Wall;
 use bruit_data::replication::version_vector::Dot;
 
-/// How many ready events are read ahead, and the limits of the whole window.
+/// The read-ahead of ready events, and the limits of the whole window.
 const AHEAD: usize = 2048;
 const EVENTS_MAX: usize = 2 * UNACKED_MAX as usize;
 const BYTES_MAX: usize = 64 << 20;
@@ -75,7 +75,7 @@ impl Window {
         let mut is_first = true;
         if let Some(queue) = topic.clone().map(|topic| self.topics.entry(topic).or_default()) {
             is_first = queue.is_empty();
-            // That coordinator may have had concurrent events in another order.
+            // That coordinator may have ordered concurrent events differently.
             if is_held { queue.push_front(dot) } else { queue.push_back(dot) }
         }
         (self.admitted, self.bytes) = (self.admitted + 1, self.bytes + record.len());
@@ -87,7 +87,7 @@ impl Window {
         }
     }
 
-    /// Takes back the events that no member holds, and those whose delay is over.
+    /// Requeues the events that no member holds, and those whose delay has elapsed.
     pub fn reclaim(&mut self, now: Wall, held: &DotSet, progress: &Progress) {
         let returned = self.leased.without(held);
         (self.leased, self.leases) = (self.leased.without(&returned), self.leases - returned.count() as usize);
@@ -100,7 +100,7 @@ impl Window {
         }
     }
 
-    /// Leases the oldest event that may run, unless `limit` are unacknowledged.
+    /// Leases the oldest ready event, unless `limit` events are unacknowledged.
     pub fn next(&mut self, now: Wall, limit: usize, held: &DotSet, progress: &Progress) -> Option<(Dot, &[u8])> {
         while self.leases + self.delayed.len() < limit {
             let (_, dot) = self.ready.pop_first()?;

@@ -12,7 +12,7 @@ use crate::store::{Found, Store, Stored};
 use bruit_base::sorted::sort;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
-/// How many more events are sought than there are positions. A damaged gap, or compaction, can account for any number.
+/// How many more events than positions are requested. A damaged gap record, or compaction, can account for any number.
 const SURPLUS_MAX: usize = 1 << 16;
 
 #[derive(Debug, Default)]
@@ -41,12 +41,12 @@ pub struct Examination {
 #[derive(Clone, Debug, Default)]
 pub struct Damage {
     pub span: Range<u64>,
-    /// The span is all of a compacted log, so most vacant positions have lost nothing.
+    /// The span is an entire compacted log, so most vacant positions are not losses.
     pub is_whole: bool,
     pub positions: Vec<u64>,
-    /// Those that the store reports as damaged, and so may recognize.
+    /// The positions that the store reports as damaged. It may recognize their records by checksum.
     pub damaged: Vec<u64>,
-    /// Those that can take any event.
+    /// The positions that can take any event.
     pub vacant: Vec<u64>,
     pub missing: Vec<Dot>,
     /// The positions of missing events, as far as compaction knows them.
@@ -64,7 +64,7 @@ impl Damage {
 }
 
 impl Examination {
-    /// Of the span that has this position, or else follows it.
+    /// Examines the span that contains this position, or else the next one.
     pub fn new(log: &Log, reported: u64) -> Option<Examination> {
         let (mut span, before, last) = log.index.around(reported)?;
         span.start = span.start.max(log.positions.start());
@@ -152,7 +152,7 @@ impl Examination {
         Ok(damage)
     }
 
-    /// The events of the span besides these sorted ranges.
+    /// The span's events that are not in these sorted ranges.
     fn missing(&self, there: &[(Dot, u64)]) -> impl Iterator<Item = Dot> {
         self.last.iter().flat_map(move |&last| {
             let own = there[there.partition_point(|(first, _)| first.writer < last.writer)..].iter();

@@ -1,8 +1,8 @@
-//! Puts fetched events back into a span.
+//! Writes fetched events back into a span.
 //!
-//! After slight damage the store recognizes each record by its checksum. Otherwise their order is lost, and they are scheduled into the
-//! vacant positions: each after its predecessors, and first the one that an intact record needs soonest (earliest deadline first).
-//! An event whose position compaction still knows returns to it.
+//! After minor damage, the store recognizes each record by its checksum. Otherwise their order is lost, and they are
+//! scheduled into the vacant positions in causal order, earliest deadline first: the deadline is the first intact
+//! record that depends on the event. An event whose position compaction still knows returns to it.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 /// Up to this many records are offered to a store that could also be refilled. Each offer costs a read.
 const MENDED_MAX: usize = 32;
 
-/// How many offers in a row a store may reject.
+/// How many consecutive offers a store may reject.
 const REJECTIONS_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -52,11 +52,11 @@ pub struct Refill {
     pub index: Option<Vec<u8>>,
     /// The positions within which the order may have changed.
     pub shuffled: Option<Range<u64>>,
-    /// The value that records that.
+    /// The encoded `shuffles` value that records this range.
     pub shuffles: Option<Vec<u8>>,
 }
 
-/// A fetched event. It belongs after its release, and before its deadline.
+/// A fetched event. Its position must be after `release` and before `deadline`.
 struct Waiting<'a> {
     event: Event<'a>,
     release: u64,
@@ -70,7 +70,7 @@ impl Placement {
         let Damage { positions, vacant, .. } = &self.damage;
         // A store that has guessed the wrong positions would recognize a record at the wrong one.
         let is_slight = !self.is_shuffled && positions.len() <= MENDED_MAX && *vacant == self.damage.damaged;
-        // Compaction leaves positions out, so there the guess is certain only for a single record.
+        // A compacted log has holes, so the guess is certain only for a single record.
         let is_safe = if self.can_restore { positions.len() == 1 } else { is_slight || vacant.is_empty() };
         let may_mend = !self.damage.is_whole && is_safe;
         let mended = if may_mend { self.mend(store)? } else { Vec::new() };
@@ -118,7 +118,7 @@ impl Placement {
         Ok(numbers)
     }
 
-    /// Offers the last records first, because a store recognizes a record by those behind it.
+    /// Offers the last records first, because a store recognizes a record by the checksums in its successors.
     fn mend(&self, store: &dyn Store) -> Stored<Vec<(u64, Vec<u8>)>> {
         let mut records: Vec<_> = self.found.values().filter_map(|bytes| Some((event(bytes)?, bytes))).collect();
         if store.can_refill() {

@@ -1,10 +1,10 @@
 //! Repairs wide damage in a compacted log, which cannot tell lost events from compacted ones.
 //!
-//! It seeks all events that it lacks, as one repair whose span is the whole log. Nothing is lost if a replica *vouches* for its answers:
-//! it has had all those events, and is intact, so the ones that it lacks were compacted.
+//! A restoration requests all absent events, as one repair whose span is the whole log. Nothing is lost if a replica
+//! *vouches* for its replies: it has had all those events and is intact, so the ones that it lacks were compacted.
 //!
-//! If the damage is newer than the opening, compaction still lists each event with its position. Only those events return, each to its
-//! own position, so readers notice nothing.
+//! If the damage occurred after the log was opened, compaction still lists each event with its position. Only those
+//! events are restored, each to its own position, so readers notice nothing.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -19,10 +19,10 @@ use crate::replica::{Log, Outcome};
 use crate::store::{Found, Store, Stored};
 use bruit_data::replication::version_vector::Dot;
 
-/// The most events, compacted ones included, that are examined. Each takes about 64 bytes meanwhile.
+/// The maximum number of events examined, including compacted ones. Each temporarily takes about 64 bytes.
 const HISTORY_MAX: u64 = 1 << 22;
 
-/// How many one opening makes, in case the damage keeps returning. Not derived.
+/// The maximum number of restorations per opening, in case the damage recurs. Not derived.
 const RESTORATIONS_MAX: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -30,18 +30,18 @@ pub enum Restoration {
     #[default]
     Unneeded,
     Due,
-    /// With the records that are being written, and their [numbers](Refill::numbers).
+    /// Holds the records that are being written, and their [numbers](Refill::numbers).
     Running(Vec<(u64, Vec<u8>)>, BTreeMap<Dot, u64>),
-    /// The store is dropping the damage, which a reader would report again.
+    /// The store is clearing the damage, which a reader would otherwise report again.
     Clearing {
         is_complete: bool,
     },
-    /// One has failed, so the opening makes no further attempt.
+    /// A restoration has failed, so this opening makes no further attempt.
     Over,
 }
 
 impl Log {
-    /// Readers wait meanwhile.
+    /// Readers wait during a restoration.
     pub(crate) fn is_restoring(&self) -> bool {
         matches!(self.scrub.restoration, Restoration::Due | Restoration::Running(..) | Restoration::Clearing { .. })
     }
@@ -55,7 +55,7 @@ impl Log {
             && !self.rules.lack(Mutant::NeverRestores)
     }
 
-    /// Returns false if it is not possible.
+    /// Returns false if a restoration is not possible.
     pub(crate) fn begin_restoration(&mut self) -> bool {
         if self.can_restore() {
             self.scrub.restoration = Restoration::Due;
@@ -64,8 +64,9 @@ impl Log {
         self.is_restoring()
     }
 
-    /// The compacted positions of a lost tail, or those that a damaged store guesses, can hide losses from the census. The next
-    /// checkpoint counts only what is left, so it must record that the holes so far are in doubt. Later ones are not.
+    /// The compacted positions of a lost tail, or those that a damaged store guesses, can hide losses from the census.
+    /// The next checkpoint counts only what is left, so it must record that the holes so far are in doubt. Later ones
+    /// are not.
     pub(crate) fn restore_after_opening(&mut self, store: &dyn Store, has_lost: bool) -> Stored<()> {
         let doubted_until = self.loss.as_ref().map_or(0, |loss| loss.position);
         let is_new = has_lost || self.last_ones.unread.iter().any(|&position| position >= doubted_until);
@@ -90,7 +91,7 @@ impl Log {
         Ok(())
     }
 
-    /// The store had no record at these positions. That is a loss unless compaction has removed them in the meantime.
+    /// Reports positions at which the store had no record. That is a loss unless compaction has removed them since.
     pub(crate) fn note_absent(&mut self, absent: &[u64]) {
         if absent.iter().any(|&position| self.last_ones.current(position).next() == Some(position)) {
             self.loss = Some(Mark::new(self.positions.end(), &self.stored));
@@ -100,7 +101,7 @@ impl Log {
         }
     }
 
-    /// Also starts over if the store has failed the examination, or retention has ended the repair.
+    /// Also restarts the restoration if the examination failed in the store, or retention ended the repair.
     pub(super) fn continue_restoration(&mut self, out: &mut Outcome) {
         if self.is_clearing() {
             // The removal has failed. Readers must not wait for it.
@@ -112,7 +113,7 @@ impl Log {
         }
     }
 
-    /// Whether this replica can have lost none of these events, as far as it knows without reading.
+    /// Whether this replica has lost none of these events, as far as it knows without reading the store.
     pub(crate) fn may_vouch_for(&self, dots: &[Dot]) -> bool {
         let is_intact = self.loss.is_none()
             && !self.is_restoring()
@@ -123,7 +124,7 @@ impl Log {
             && dots.iter().all(|&dot| self.stored.covers(dot) && !self.floor().covers(dot))
     }
 
-    /// The events can land in other spans than they had, so the store first gets an index with only one.
+    /// Restored events can land in different spans, so the index is first merged into a single span and saved.
     pub(super) fn prepare_restoration(&mut self, refill: &mut Refill) {
         refill.records.retain(|&(position, _)| position >= self.positions.start());
         let ends = refill.records.first().zip(refill.records.last());

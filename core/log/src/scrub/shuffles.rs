@@ -1,7 +1,8 @@
 //! The ranges of positions in which a repair may have reordered concurrent events.
 //!
-//! A reader's earlier place inside such a range could skip events, so it stands for the start of the range. Later places there are
-//! *aliases*: numbers that no position has. The same holds for the place at which another member continues a fetch.
+//! An earlier reader offset inside such a range could skip events, so it maps to the start of the range. Offsets issued
+//! after the repair are *aliases*: numbers that are not positions. The same applies to the cursor of another member's
+//! fetch.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,7 +16,7 @@ use crate::store::Store;
 
 pub const SHUFFLES: &str = "shuffles";
 
-/// Above the positions in total order, and below those of a store.
+/// Aliases lie above the positions in total order, and below those of a store.
 const ALIASES: u64 = 1 << 60;
 
 /// The ranges do not overlap. A clone is cheap.
@@ -25,7 +26,7 @@ pub struct Shuffles(Arc<Vec<Shuffle>>);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Shuffle {
     range: Range<u64>,
-    /// That of its start.
+    /// The alias of `range.start`.
     alias: u64,
 }
 
@@ -34,7 +35,7 @@ impl Shuffles {
         recovery::load(store, SHUFFLES).unwrap_or_default()
     }
 
-    /// Returns the value for the store. `start`: that of the log.
+    /// Adds a range, and returns the encoded value to store. `start` is the start of the log.
     pub fn add(&mut self, mut range: Range<u64>, start: u64, random: u64) -> Vec<u8> {
         let all = Arc::make_mut(&mut self.0);
         all.retain(|Shuffle { range: other, .. }| {
@@ -48,20 +49,21 @@ impl Shuffles {
         recovery::encode(self)
     }
 
-    /// The place of a reader that continues at this position.
+    /// The offset of a reader that continues at this position.
     #[inline]
     pub fn place(&self, position: u64) -> u64 {
         self.around(position).map_or(position, |one| one.alias + (position - one.range.start))
     }
 
-    /// Where a reader with this place continues. An outdated alias is no position, like a place from another copy.
+    /// The position at which a reader with this offset continues. A stale alias is invalid, like an offset from another
+    /// replica.
     pub fn position(&self, place: u64) -> u64 {
         let position =
             |one: &Shuffle| place.checked_sub(one.alias)?.checked_add(one.range.start).filter(|&at| at < one.range.end);
         self.0.iter().find_map(position).unwrap_or_else(|| self.around(place).map_or(place, |one| one.range.start))
     }
 
-    /// Where an open reader has to go back to, if it has got to this position under `earlier` ones.
+    /// The position to which an open reader must rewind, if it reached `position` under the `earlier` shuffles.
     pub fn rewind(&self, position: u64, earlier: &Shuffles) -> Option<u64> {
         self.around(position).filter(|one| !earlier.0.contains(one)).map(|one| one.range.start)
     }
@@ -75,12 +77,12 @@ impl Shuffles {
     }
 }
 
-/// Tells a reader that is in the store, and so holds no lock, that its [`Shuffles`] are out of date.
+/// Signals to a reader that is reading the store, and so holds no lock, that its [`Shuffles`] are stale.
 #[derive(Clone, Debug, Default)]
 pub struct Layout(Arc<AtomicBool>);
 
 impl Layout {
-    /// Outdates all clones.
+    /// Invalidates all clones.
     pub fn replace(&mut self) {
         core::mem::take(self).0.store(true, SeqCst);
     }

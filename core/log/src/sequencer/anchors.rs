@@ -1,4 +1,4 @@
-//! The anchors: the replicas on whose stores the total order rests.
+//! The anchors: the replicas whose stores make the total order durable.
 
 use alloc::vec::Vec;
 
@@ -36,7 +36,8 @@ impl<'a> Anchors<'a> {
         self.is_majority(|peer| self.log.peers.acks.has(peer, note))
     }
 
-    /// Whether the fetches since that time have brought every cut that a reader may have seen, or have shown that it is lost.
+    /// Whether the fetches since `since` have delivered every cut that a reader may have seen, or have shown that it is
+    /// lost.
     pub fn may_resume(&self, agreed: &Cut, since: Instant) -> bool {
         let (log, order) = (self.log, &self.log.order);
         let has_fetched = |peer: &ReplicaPeer| log.has_fetched_since(peer.run, since);
@@ -44,7 +45,7 @@ impl<'a> Anchors<'a> {
             || [&agreed.covered, order.ordered(), &order.proposal().covered]
                 .iter()
                 .any(|all| !log.known().covers_all(all));
-        // If the voters have forgotten, the anchors may have changed too.
+        // If the voters have lost their state, the anchors may have changed too.
         let needs_all = is_short || agreed.number < order.last().number.max(1);
         log.rules.lack(Mutant::ResumesAlone)
             || log.is_complete()

@@ -1,4 +1,4 @@
-//! Notices that events wait for their positions, and names the cause. Every replica does this for itself.
+//! Detects a stalled total order, and diagnoses the cause. Every replica does this independently.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,7 +9,7 @@ use super::anchors::Anchors;
 use crate::replica::Log;
 use bruit_base::time::{Duration, Instant};
 
-/// Chosen: longer than a change of the sequencer takes once its lock is free.
+/// Not derived: longer than a sequencer failover takes once the lock is free.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 const UNKNOWN_CAUSE: &str = "no sequencer makes progress; unless the voters have started within the last quorum_lease, \
@@ -17,7 +17,7 @@ const UNKNOWN_CAUSE: &str = "no sequencer makes progress; unless the voters have
 
 #[derive(Debug, Default)]
 pub struct Stall {
-    /// The last announced position, and since when events have waited behind it.
+    /// The last announced position, and since when later events have been waiting.
     waiting: Option<(u64, Instant)>,
     pub warning: Option<String>,
 }

@@ -1,7 +1,8 @@
 //! A cut: one step of the total order.
 //!
-//! A cut lists its events, so their positions do not depend on what a replica retains. Release 0.1.1 knows only the version vector,
-//! sorts the events itself, and numbers notes too. While such a member has the log open, cuts have no list.
+//! A cut lists its events, so their positions do not depend on what a replica retains. Release 0.1.1 knows only the
+//! version vector, sorts the events itself, and numbers notes too. While such a member has the log open, cuts have no
+//! list.
 
 use alloc::vec::Vec;
 
@@ -15,7 +16,7 @@ use bruit_data::replication::version_vector::{Dot, VersionVector};
 /// The topic of notes. Applications cannot use it.
 pub const CUT_TOPIC: &str = "\u{1}cut";
 
-/// The version of what follows the vector.
+/// The version of the trailer that follows the version vector.
 const TRAILER: u8 = 1;
 
 /// Release 0.1.1 reads this as cut number 0, and ignores it.
@@ -27,9 +28,9 @@ pub struct Cut {
     /// How many events and notes the earlier cuts cover, and how many this one adds.
     pub before: u64,
     pub size: u64,
-    /// With a list, it may omit the writers that have nothing in this cut.
+    /// The events up to the end of this cut. With a list, it may omit the writers that have nothing in this cut.
     pub covered: VersionVector,
-    /// Grows with each sequencer. 0 for one of release 0.1.1.
+    /// Increases with each sequencer. 0 for a sequencer of release 0.1.1.
     pub term: u64,
     pub list: Option<List>,
 }
@@ -38,7 +39,7 @@ pub struct Cut {
 pub struct List {
     /// The position before its first event.
     pub start: u64,
-    /// Consecutive events of one writer: the first, and how many.
+    /// Runs of one writer's consecutive events: the first event, and the count.
     pub runs: Vec<(Dot, u64)>,
 }
 
@@ -109,7 +110,7 @@ impl Cut {
         (self.number, self.before) == (last.number + 1, last.before.saturating_add(last.size))
     }
 
-    /// The next cut, without a list. `ordered`: what all cuts so far cover.
+    /// The next cut, without a list. `ordered` is what all cuts so far cover.
     pub fn next(&self, covered: VersionVector, ordered: &VersionVector) -> Cut {
         let (before, size) = (self.before.saturating_add(self.size), ordered.lacks(&covered));
         Cut { number: self.number + 1, before, size, covered, term: self.term, list: None }

@@ -1,6 +1,7 @@
 //! Builds the next cut from the unordered events in the store.
 //!
-//! It sorts them as release 0.1.1 would. Events that this replica no longer has get positions too, because others may have them.
+//! It sorts them as release 0.1.1 would. Events that this replica no longer has get positions too, because other
+//! replicas may have them.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -14,12 +15,13 @@ use crate::scrub::Lost;
 use crate::store::{Found, Store, Stored};
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
-/// These keep a cut below the 16 KiB of an agreed value, and bound the work for one.
+/// These limits keep a cut below the 16 KiB of an agreed value, and bound the work per cut.
 const RUNS_MAX: usize = 300;
 const WRITERS_MAX: usize = 64;
 const EVENTS_MAX: usize = 16_384;
 
-/// Up to this many writers, a cut names them all. A member of release 0.1.1 that joins later then finds the same order.
+/// Up to this many writers, a cut names them all. A member on release 0.1.1 that joins later then computes the same
+/// order.
 const NAMED_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -38,14 +40,14 @@ pub struct Drafted {
     pub cut: Cut,
     /// Where the next draft begins.
     pub resume_at: u64,
-    /// No event is left over.
+    /// The cut covers all unordered events.
     pub has_all: bool,
-    /// The record at which it has stopped.
+    /// The damaged record at which the draft stopped.
     pub damaged: Option<u64>,
 }
 
 impl Draft {
-    /// `from`: all events before this position are ordered.
+    /// All events before the position `from` are already ordered.
     pub fn new(log: &Log, from: u64) -> Draft {
         let (end, order) = (log.range().end, &log.order);
         let mut ordered = order.ordered().clone();
@@ -95,7 +97,7 @@ impl Draft {
         Ok(Drafted { cut, resume_at: if has_all { self.range.end } else { self.range.start }, has_all, damaged })
     }
 
-    /// Lists a writer's further events up to `last`, without notes. Returns false if the cut is full.
+    /// Lists a writer's remaining events up to `last`, skipping notes. Returns false if the cut is full.
     fn add(&self, last: Dot, runs: &mut Vec<(Dot, u64)>, covered: &mut VersionVector) -> bool {
         let mut next = Dot { seq: self.ordered.get(last.writer).max(covered.get(last.writer)) + 1, ..last };
         while next.seq <= last.seq && runs.len().max(covered.len()) < RUNS_MAX {

@@ -1,7 +1,8 @@
-//! What a reader in total order gets of each cut: its events with their positions, and gaps for the vacant ones.
+//! Turns each cut into a reader's items in total order: events with their positions, and gaps for the vacant positions.
 //!
-//! A reader counts every vacant position behind its own. Before its first event, and in the backlog of a compacted log, a new reader is
-//! owed only what this replica had. There its gaps count no more than the holes that it has passed in the store.
+//! A reader reports every vacant position after its offset. The exceptions are a new reader before its first event, and
+//! in the backlog of a compacted log: there it expects only what this replica had, so its gaps count at most the holes
+//! that it has passed in the store.
 
 use alloc::vec::Vec;
 
@@ -13,26 +14,26 @@ use bruit_data::replication::version_vector::{Dot, VersionVector};
 pub struct Numbering {
     sorter: Sorter<Option<Held>>,
     last: Cut,
-    /// All up to this position is done.
+    /// Everything up to this position has been processed.
     position: u64,
-    /// How many missing records a new reader has passed, and not reported yet. `None` once every vacant position counts.
+    /// How many missing records a new reader has passed but not yet reported. `None` once every vacant position counts.
     unreported: Option<u64>,
-    /// The positions behind this one were assigned after the reader had begun.
+    /// The positions after this one were assigned after the reader started.
     pub backlog_until: Option<u64>,
-    /// `keep_events` ended here when it began.
+    /// The last position that exceeded `keep_events` when the reader started.
     pub expired_until: u64,
     pub is_ready: bool,
-    /// It has returned an event.
+    /// The reader has returned an event.
     has_begun: bool,
-    /// The log is compacted, or the reader has skipped a part of the store.
+    /// The log is compacted, or the reader has skipped part of the store.
     pub is_sparse: bool,
-    /// What retention had removed when it began.
+    /// What retention had removed when the reader started.
     pub floor: VersionVector,
     /// Records are missing that compaction does not explain.
     has_hole: bool,
     /// The last event of each writer that a gap has named.
     lost: VersionVector,
-    /// This member's own events, without which the reader is not ready.
+    /// This member's own events, which must be ordered before the reader is ready.
     awaited: VersionVector,
 }
 
@@ -40,11 +41,11 @@ pub struct Numbering {
 struct Held {
     event: LogEvent,
     is_expired: bool,
-    /// It arrived after the reader had caught up, so the reader cannot begin behind it.
+    /// The event arrived after the reader had caught up, so the reader cannot start after it.
     is_live: bool,
 }
 
-/// Each comes with the position after it.
+/// Each item is paired with the offset after it.
 #[derive(Debug)]
 pub enum Item {
     Event(LogEvent),
@@ -74,12 +75,12 @@ impl Numbering {
         self.position
     }
 
-    /// A reader of the last events gets no gaps from before them.
+    /// A tail reader gets no gaps from before its tail.
     pub fn skip_expired(&mut self, announced: &Announced) {
         self.position = self.expired_until.min(announced.until);
     }
 
-    /// The next event or note of the store. `event`: `None` if the reader does not want it.
+    /// Adds the store's next event or note. `event` is `None` if the reader does not select it.
     pub fn push(&mut self, known: Known, event: Option<LogEvent>, is_expired: bool) {
         self.sorter.push(known, event.map(|event| Held { event, is_expired, is_live: self.is_ready }));
     }
@@ -105,7 +106,7 @@ impl Numbering {
     pub fn on_cut(&mut self, cut: Cut) -> Vec<(Item, u64)> {
         let mut items = Vec::new();
         if cut.list.is_some() && (cut.number <= self.last.number || cut.start() < self.last.end()) {
-            // Either a repetition, or two groups of voters have each continued the order.
+            // Either a duplicate, or two groups of voters have each continued the order.
             let count = self.discard(cut.covered.iter());
             let is_news = count > 0 && self.position <= self.last.end();
             return is_news.then_some((Item::Gap { count, may_be_lost: true }, self.position)).into_iter().collect();
@@ -116,7 +117,7 @@ impl Numbering {
             self.pass_lost_cuts(cut.start(), &mut items);
         }
         let slots = if cut.list.is_some() { self.sorter.listed(&cut) } else { self.sort(&cut, &mut items) };
-        // Retention follows the order of arrival. A reader begins behind all that it has removed.
+        // Retention follows arrival order. A new reader starts after everything that it has removed.
         let is_removed = |slot: &Slot<_>| matches!(slot, Slot::Vacant(_, Some(dot)) if self.floor.covers(*dot));
         let removed = if self.has_begun { 0 } else { slots.iter().rposition(is_removed).unwrap_or(0) };
         let is_within = cut.list.is_none() && cut.start() < self.position;
@@ -154,7 +155,7 @@ impl Numbering {
         items
     }
 
-    /// The reader is at the end of the store. Retention may have removed the last announcements.
+    /// Call at the end of the store. Retention may have removed the last announcements.
     pub fn on_end(&mut self, announced: &Announced) -> Vec<(Item, u64)> {
         let mut items = Vec::new();
         self.pass_lost_cuts(announced.until, &mut items);
@@ -163,7 +164,7 @@ impl Numbering {
 
     fn pass_lost_cuts(&mut self, end: u64, items: &mut Vec<(Item, u64)>) {
         if end > self.position {
-            // Their events may be here.
+            // The events of the lost cuts may still be buffered here.
             let held = self.sorter.items().flatten().filter(|held| self.has_hole && !held.is_expired).count();
             let is_new = self.backlog_until.is_some_and(|until| until <= self.position);
             self.on_missing(if is_new { end - self.position } else { held as u64 }, false);
@@ -177,16 +178,17 @@ impl Numbering {
         items.extend((count > 0).then_some((Item::Gap { count, may_be_lost }, end)));
     }
 
-    /// Drops the events up to these. Returns how many of them the reader wanted.
+    /// Drops the events up to `dots`. Returns how many of them the reader had selected.
     fn discard(&mut self, dots: impl Iterator<Item = Dot>) -> u64 {
         let wanted =
             |dot| core::iter::from_fn(|| self.sorter.pop_up_to(dot)).filter(|(_, held)| held.is_some()).count();
         dots.map(wanted).sum::<usize>() as u64
     }
 
-    /// A cut without a list is left out if events are missing, because the rest would get other positions than elsewhere.
+    /// Sorts a cut without a list. If events are missing, the cut is skipped, because the rest would get different
+    /// positions than on other members.
     fn sort(&mut self, cut: &Cut, items: &mut Vec<(Item, u64)>) -> Vec<Slot<Option<Held>>> {
-        // Its sequencer had removed all events of these writers, so they never get a position.
+        // The cut's sequencer had removed all events of these writers, so they never get a position.
         let seen = self.sorter.covered_by(&cut.covered).flat_map(|known| known.seen.iter().copied());
         let omitted: Vec<Dot> = seen.filter(|dot| cut.covered.get(dot.writer) == 0).collect();
         let present = self.sorter.covered_by(&cut.covered).count() as u64;

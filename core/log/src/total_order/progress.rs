@@ -1,6 +1,6 @@
-//! What a replica remembers of all cuts: the last one, the events that they cover, and the best proposal for the next.
+//! A replica's summary of all cuts: the last one, the events that they cover, and the highest proposal for the next.
 //!
-//! Retention removes notes like other events, so this summary is stored with each checkpoint, and travels with pages.
+//! Retention removes notes like other events, so this summary is stored with each checkpoint, and sent with pages.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -19,7 +19,7 @@ use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 /// The name of the value in the store.
 pub const ORDER: &str = "order";
 
-/// A further unordered note gets a position if retention removes it, and then counts in a gap.
+/// Limit on tracked unordered notes. A further one gets a position if retention removes it, and then counts in a gap.
 const NOTES_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
@@ -31,20 +31,20 @@ pub struct Progress {
     notes: BTreeSet<Dot>,
     /// Up to this position, each announcement is in the store or will never come.
     passed: u64,
-    /// The same for another replica. It holds here once these events are stored.
+    /// Another replica's `passed`, which applies here once these events are stored.
     fetched: Option<(u64, VersionVector)>,
-    /// What the cuts cover that have arrived after a page's summary had included them.
+    /// The events covered by cuts that arrived after a page's summary had already included them.
     replayed: VersionVector,
-    /// Of each writer, the last event that this opening has stored and no cut covers.
+    /// Each writer's last event that this opening has stored and no cut covers.
     unordered: BTreeMap<Writer, u64>,
     pub is_changed: bool,
 }
 
-/// The part of it that a reader needs.
+/// The part of the progress that a reader needs.
 #[derive(Clone, Debug)]
 pub struct Announced {
     pub until: u64,
-    /// The events up to there, unless later cuts are known.
+    /// The events up to `until`, unless later cuts are known.
     pub events: Option<Arc<VersionVector>>,
 }
 
@@ -86,7 +86,7 @@ impl Progress {
         Ok(progress)
     }
 
-    /// Call it after loading. The disk may have lost announcements, which are fetched again.
+    /// Call after loading. The disk may have lost announcements, which are then refetched.
     pub fn check_against(&mut self, stored: &VersionVector) {
         let mut needed = VersionVector::clone(&self.ordered);
         self.notes.iter().for_each(|&note| needed.raise(note));
@@ -116,7 +116,7 @@ impl Progress {
         &self.notes
     }
 
-    /// The one with the highest number and term. It may have been announced since.
+    /// The proposal with the highest number and term. It may have been announced since.
     pub fn proposal(&self) -> &Cut {
         &self.proposal
     }
@@ -139,7 +139,7 @@ impl Progress {
         Announced { until: self.passed, events: (self.passed >= self.last.end()).then(|| self.ordered.clone()) }
     }
 
-    /// An application's event is stored, or a gap that ends with it.
+    /// Call when an application event is stored, or a gap that ends with it.
     pub fn on_event(&mut self, dot: Dot) {
         if !self.ordered.covers(dot) {
             self.unordered.insert(dot.writer, dot.seq);
@@ -187,7 +187,7 @@ impl Progress {
         })
     }
 
-    /// `known`: all events of the sender, with the last page of a fetch.
+    /// Merges a page's summary. `known` is the sender's version vector, given with the last page of a fetch.
     pub fn on_page(&mut self, summary: &[u8], known: Option<&VersionVector>) {
         if let Some((passed, known)) = self.merge(summary).zip(known) {
             self.fetched = Some((passed, known.clone()));

@@ -1,6 +1,6 @@
-//! Holds events until their cut arrives, and sorts those of a cut that has no list.
+//! Buffers events until their cut arrives, and sorts those of a cut that has no list.
 //!
-//! The sort needs nothing but the events: one comes after all that its writer had, then the time of creation counts, then the writer.
+//! The sort depends only on the events: causal order first, then creation time, then writer ID.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -9,20 +9,20 @@ use super::Cut;
 use bruit_base::sorted::SortedMap;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// What the order of an event depends on.
+/// An event's sort key.
 #[derive(Clone, Debug)]
 pub struct Known {
     pub dot: Dot,
     pub created: u64,
-    /// What its writer had of others.
+    /// Its causal predecessors from other writers.
     pub seen: Vec<Dot>,
 }
 
-/// What stands at the next positions of a cut.
+/// The contents of a cut's next positions.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Slot<T> {
     Filled(T),
-    /// This many events are not here. A list names the first.
+    /// This many events are absent. In a cut with a list, the first one is known.
     Vacant(u64, Option<Dot>),
 }
 
@@ -45,10 +45,10 @@ impl<T> Default for Sorter<T> {
 }
 
 impl<T> Sorter<T> {
-    /// The next event of the log.
+    /// Adds the log's next event.
     pub fn push(&mut self, known: Known, item: T) {
         let events = self.waiting.entry(known.dot.writer).or_default();
-        // After a repair, a reader may pass some events again.
+        // After a repair, a reader may read some events again.
         if events.back().is_none_or(|(last, _)| last.dot < known.dot) {
             events.push_back((known, item));
         }
@@ -72,7 +72,7 @@ impl<T> Sorter<T> {
         queues.flat_map(|events| events.take_while(|known| covered.covers(known.dot)))
     }
 
-    /// Takes a writer's next event, unless it lies behind `last`.
+    /// Takes a writer's next event, unless it comes after `last`.
     pub fn pop_up_to(&mut self, last: Dot) -> Option<(Known, T)> {
         let events = self.waiting.get_mut(&last.writer).filter(|events| events[0].0.dot.seq <= last.seq)?;
         let event = events.pop_front();
@@ -82,7 +82,7 @@ impl<T> Sorter<T> {
         event
     }
 
-    /// Takes the covered event that sorts first. It does not wait for predecessors that are not here.
+    /// Takes the covered event that sorts first. It does not wait for absent predecessors.
     pub fn pop_first(&mut self, covered: &VersionVector) -> Option<(Known, T)> {
         let heads = self.waiting.values().map(|events| &events[0].0).filter(|known| covered.covers(known.dot));
         let is_blocked = |known: &Known| known.seen.iter().any(|&dot| self.has_up_to(dot) && covered.covers(dot));
@@ -106,8 +106,8 @@ impl<T> Sorter<T> {
         slots
     }
 
-    /// Takes the events of a cut without a list. An absent event gets the last position that causality allows. `done`: what the
-    /// previous cut covers.
+    /// Takes the events of a cut without a list. An absent event gets the last position that causality allows. `done`
+    /// is what the previous cut covers.
     pub fn sorted(&mut self, cut: &Cut, mut done: VersionVector) -> Vec<Slot<T>> {
         let (mut slots, mut absent) =
             (Vec::new(), cut.size.saturating_sub(self.covered_by(&cut.covered).count() as u64));
@@ -149,7 +149,7 @@ mod tests {
             }
             let mut covered = VersionVector::default();
             events.iter().for_each(|known| covered.raise(known.dot));
-            // Causal orders differ in the order of events that do not know of each other.
+            // Causal orders differ only in the order of concurrent events.
             let sort = |rng: &mut Rng| {
                 let (mut left, mut have, mut sorter) = (events.clone(), VersionVector::default(), Sorter::default());
                 while !left.is_empty() {

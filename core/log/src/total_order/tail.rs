@@ -21,7 +21,7 @@ impl Tail {
         Ok(last.iter().copied().min().filter(|_| last.len() as u64 == self.count).unwrap_or(0))
     }
 
-    /// The position in total order before each of them.
+    /// The position in total order before each event of the tail.
     pub fn places(&self, store: &dyn Store, start: u64, superseded: &BTreeSet<u64>) -> Stored<VecDeque<u64>> {
         let (mut unordered, mut last, mut end) = (BTreeSet::new(), VecDeque::new(), 0);
         let mut push = |before: u64| {
