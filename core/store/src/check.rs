@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use bruit_log::store::{Found, Store, Stored};
 
-/// The store, and what should be in it.
+/// The store under test, and its expected contents.
 struct Trial<'a> {
     open: &'a mut dyn FnMut() -> Stored<Arc<dyn Store>>,
     store: Arc<dyn Store>,
@@ -110,7 +110,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// One thread appends, and others read meanwhile.
+    /// One thread appends while others read concurrently.
     fn check_readers(&mut self) -> Verdict {
         let (from, count) = (self.end, 400);
         let record = |position: u64| vec![position as u8; (position % 300) as usize];
@@ -182,7 +182,7 @@ impl Trial<'_> {
     fn check_cuts(&mut self) -> Verdict {
         for before in [0, 5_250, self.end - 100, self.end] {
             done(&format!("cut({before})"), self.store.cut(before))?;
-            // Some of the last records before it may stay.
+            // A store may keep some of the last records before the cut.
             let start = self.store.range().start;
             if start > before && self.records.range(before..start).next().is_some() {
                 return Err(format!(
@@ -198,7 +198,7 @@ impl Trial<'_> {
     }
 
     fn reopen(&mut self, when: &str) -> Verdict {
-        // The old one has to be closed first.
+        // Close the old store first.
         self.store = Arc::new(crate::memory::Memory::default());
         self.store = (self.open)().map_err(|e| format!("it cannot be opened again: {e}"))?;
         self.compare(when)?;

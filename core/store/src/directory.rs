@@ -12,14 +12,15 @@ use bruit_os::file::{FileExt, StoredFile, id_at, id_of};
 use bruit_os::file_lock::{FileLock, LockError};
 use bruit_os::{durable, private, progress, spawn};
 
-/// How many zeros are written at once.
+/// The chunk size for zero-filling.
 const ZEROS: usize = 1 << 20;
 
-/// An fsync of another file can wait for all zeros that are being flushed, so they are flushed in pieces. Smaller ones gain nothing.
+/// An fsync of another file can wait for all zeros that are being flushed, so they are flushed in chunks. Smaller
+/// chunks gain nothing.
 const ZEROS_PER_SYNC: u64 = 2 * ZEROS as u64;
 
 pub struct Directory {
-    /// For messages.
+    /// For error messages.
     name: PathBuf,
     anchor: Arc<Anchor>,
     lock: Lock,
@@ -27,17 +28,17 @@ pub struct Directory {
 
 struct OpenFile {
     file: StoredFile,
-    /// For messages.
+    /// For error messages.
     path: PathBuf,
     directory: Arc<Anchor>,
     lock: Lock,
 }
 
-/// Keeps other stores out. Every change of the directory or its files holds it, so none happens once it is released.
+/// Excludes other stores. Every change to the directory or its files holds it, so none happens after its release.
 #[derive(Clone)]
 struct Lock(Arc<RwLock<Option<Holder>>>);
 
-/// Has no lock of its own if the directory's owner holds one.
+/// `None` if the directory's owner holds the file lock.
 type Holder = Option<FileLock>;
 
 impl Lock {
@@ -54,7 +55,7 @@ impl Lock {
 }
 
 impl Directory {
-    /// Creates the directory if there is none, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub fn open(path: &Path) -> Stored<Directory> {
         let path = std::path::absolute(path).map_err(|e| failed("find", path, &e))?;
         durable::create_dir_all(&path).map_err(|e| failed("create the directory", &path, &e))?;
@@ -65,7 +66,7 @@ impl Directory {
                 path.display()
             )),
         })?;
-        // A process that was killed may have left new names that are not on disk yet.
+        // A killed process may have left directory entries that are not durable yet.
         durable::sync_parent(&path.join("lock")).map_err(|e| failed("sync", &path, &e))?;
         Ok(Directory {
             anchor: Arc::new(Anchor::new(&path)),
@@ -164,7 +165,7 @@ impl Files for Directory {
     }
 
     fn aside(&self, work: Box<dyn FnOnce() + Send>) {
-        // Without a thread the work is dropped, and done when its result is needed.
+        // If no thread can be spawned, the work is dropped, and done synchronously when its result is needed.
         let _ = spawn::spawn("bruit-store", work);
     }
 
@@ -216,7 +217,7 @@ impl File for OpenFile {
     }
 }
 
-/// Reads fewer bytes only at the end of the file.
+/// Returns a short read only at the end of the file.
 pub(crate) fn read_fully(file: &fs::File, at: u64, buf: &mut [u8]) -> io::Result<usize> {
     let mut read = 0;
     while read < buf.len() {

@@ -1,9 +1,9 @@
-//! The end of a file, where records are added. After a crash it is put in order first.
+//! Appends records to a file, and recovers its tail after a crash.
 //!
-//! Each append is one write and one sync, and the next one begins only after that. So everything before the last append is
-//! on disk, and whatever is unreadable there is damage. In the last append it is taken for the work of a crash: the file is
-//! cut at the first unreadable record. When a store is closed it writes a mark, which shows that the last append was
-//! complete, too.
+//! Each append is one write and one fsync, and appends never overlap. Everything before the last append is therefore
+//! durable, and anything unreadable there is damage. An unreadable record in the last append is treated as a torn
+//! write, and discarded with all that follows it. Closing the store writes a mark, which proves that the last append
+//! was complete too.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) const MARKS: u64 = 64;
 pub(super) struct Tail {
     pub file: Arc<dyn File>,
     head: FileHead,
-    /// Where the next record goes. 0: not even the head of the file is written.
+    /// The offset of the next record. 0 until the file header is written.
     pub at: u64,
     len: u64,
     /// The link of the position after the last record.
@@ -32,24 +32,24 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// The file has only zeros.
+    /// The file must contain only zeros.
     pub fn new(file: Arc<dyn File>, len: u64, head: FileHead) -> Tail {
         Tail { file, head, at: 0, len, end: head.before, sums: Sums::default(), is_marked: false, buf: Vec::new() }
     }
 
-    /// Whether records with this footprint fit into the file, with a mark before and behind them.
+    /// Whether records with this footprint fit into the file, with a mark before and after them.
     pub fn fits(&self, footprint: u64) -> bool {
         self.at.max(FILE_HEAD) + footprint + MARKS <= self.len
     }
 
-    /// Adds records. They are on disk when this returns. Returns where the first one is.
+    /// Appends records, and returns the offset of the first. They are durable on return.
     pub fn append(&mut self, position: u64, records: &[&[u8]]) -> Stored<u64> {
         self.buf.clear();
         let (salt, mut end, mut before) = (self.head.salt, self.end, 0);
         if self.at == 0 {
             self.buf.extend(self.head.bytes());
         } else if end.is_jump(position) {
-            // It belongs to this append, so it counts.
+            // The mark is part of this append, so it counts in the records' index.
             format::push_mark(&mut self.buf, salt, end);
             before = 1;
         }
@@ -65,13 +65,13 @@ impl Tail {
         Ok(first)
     }
 
-    /// Nothing more is appended.
+    /// Truncates the unused preallocated space. Nothing may be appended afterwards.
     pub fn release_space(&self) -> Stored<()> {
         let needed = (self.at + MARKS).next_multiple_of(4096);
         if needed + self.len / 8 < self.len { self.file.truncate(needed) } else { Ok(()) }
     }
 
-    /// Notes that the last append was complete.
+    /// Writes a mark, which proves that the last append was complete.
     pub fn close(&mut self) -> Stored<()> {
         if self.is_marked || self.at == 0 {
             return Ok(());
@@ -85,7 +85,8 @@ impl Tail {
         Ok(())
     }
 
-    /// Opens the file that was written last. `None` if there is no record in it. `head` is missing if it is damaged.
+    /// Recovers the most recently written file. Returns `None` if it has no records. `head` is `None` if the file
+    /// header is damaged.
     pub fn recover(file: Arc<dyn File>, salt: u32, head: Option<FileHead>) -> Stored<Option<(Tail, FileHead, Index)>> {
         let len = file.size()?;
         let dirty = find_zeros(&*file, len)?;
@@ -97,8 +98,8 @@ impl Tail {
         let rebuilt = FileHead { salt, first: first.position, before: first.end_before() };
         let head_or_rebuilt = head.unwrap_or(rebuilt);
         if !survey.is_marked || dirty > survey.at || head.is_none() {
-            // The process may have ended between write and sync, or after a failed sync. What is read from now on has to be
-            // on disk, so it is written again.
+            // The process may have died between write and fsync, or after a failed fsync. Whatever is read from now on
+            // must be durable, so it is rewritten.
             let from = if survey.last_append == FILE_HEAD || head.is_none() { 0 } else { survey.last_append };
             let mut bytes = vec![0; (dirty.max(survey.at) - from) as usize];
             let records = &mut bytes[..(survey.at - from) as usize];
@@ -117,7 +118,7 @@ impl Tail {
     }
 }
 
-/// What is in a file whose end is not known.
+/// The result of scanning a file whose end is unknown.
 struct Survey {
     first: Option<Link>,
     at: u64,
@@ -180,7 +181,7 @@ impl Survey {
         }
     }
 
-    /// Where the last append becomes unreadable, if records follow there that have to go.
+    /// The offset at which the last append becomes unreadable, if records from there on must be discarded.
     fn torn(&self) -> Option<u64> {
         let torn = self.unreadable.iter().find(|part| part.end > self.last_append)?.start;
         (torn < self.at).then_some(torn)

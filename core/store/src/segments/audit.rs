@@ -1,6 +1,6 @@
 //! Checks every checksum of a store, one file at a time, without locking or changing it. The store may be in use.
 //!
-//! As at an opening, a torn last append is not damage. Neither are lost records that a patch replaces.
+//! As in crash recovery, a torn last append is not damage. Neither are lost records that a patch replaces.
 
 use std::ops::Range;
 use std::path::Path;
@@ -29,7 +29,7 @@ pub enum Defect {
 
 pub struct Audit<'a> {
     pub format: Option<u32>,
-    /// With the names of their files.
+    /// Each defect with the name of its file.
     pub defects: Vec<(String, Defect)>,
     path: &'a Path,
     listing: Listing,
@@ -54,7 +54,7 @@ struct Checked {
 
 impl<'a> Audit<'a> {
     pub fn open(path: &'a Path) -> Stored<Audit<'a>> {
-        // First, so that the segments have all that its checkpoint covers.
+        // Open the values first, so that the segments contain everything that their checkpoint covers.
         let values = Frozen::open(&path.join(values::NAME))?.map(Arc::new);
         let listing = Listing::read(path)?;
         let segments = listing.segments.values().filter_map(|name| listing.open(path, name).ok()?);
@@ -84,7 +84,8 @@ impl<'a> Audit<'a> {
         self.recover(Vec::new())
     }
 
-    /// The same with all records. Reads can fail or miss records if the owner removes some meanwhile.
+    /// Like `recovered_tail`, but with all records. Reads can fail or miss records if the owner removes some
+    /// concurrently.
     pub fn recovered(&self) -> Stored<Segments> {
         let sealed = self.listing.segments.values().filter(|&name| !self.listing.tail.contains_key(name));
         let patches = self.listing.names.iter().filter(|name| patches::parse_name(name).is_some());
@@ -97,7 +98,7 @@ impl<'a> Audit<'a> {
         Segments::open_on(Arc::new(View { path: self.path.into(), pinned, others }), SIZES)
     }
 
-    /// Whether the owner has left the values and the names of the files as they were at the opening.
+    /// Whether the values and the file names are unchanged since the audit was opened.
     pub fn is_unchanged(&self) -> Stored<bool> {
         let state = |audit: &Audit<'_>| audit.values.as_ref().map(|file| (file.written, file.metadata.modified().ok()));
         Audit::open(self.path).map(|now| state(&now) == state(self) && now.listing.names == self.listing.names)
@@ -132,8 +133,8 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// After [`Audit::run`]: a repair replaces records, but not the headers and files that were lost with them. Drops those defects
-    /// if `is_repaired` confirms that nothing else is missing.
+    /// After [`Audit::run`]: a repair replaces records, but not the headers and files that were lost with them. Drops
+    /// those defects if `is_repaired` confirms that nothing else is missing.
     pub fn ignore_repaired(&mut self, is_repaired: impl FnOnce() -> bool) {
         let is_trace = |(file, defect): &(String, Defect)| {
             file != values::NAME && matches!(defect, Defect::Header | Defect::Missing | Defect::Truncated)
@@ -143,7 +144,7 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// The log has committed records beyond the end of the store.
+    /// Reports that the log has committed records beyond the end of the store.
     pub fn report_lost_tail(&mut self) {
         match self.listing.segments.last_key_value() {
             Some((number, name)) => {
@@ -237,7 +238,7 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// Each header says where the previous segment ends.
+    /// Checks that the previous segment ends where this segment's header says.
     fn check_link(&mut self, previous: Checked, number: u64, head: FileHead) {
         if self.is_patched(previous.end..head.before.position) {
             return;
@@ -275,7 +276,7 @@ impl<'a> Audit<'a> {
         Ok(None)
     }
 
-    /// Where a file ends without its torn append.
+    /// The length of a file without its torn append.
     fn recovered_len(&self, file: &Arc<Frozen>, head: FileHead) -> Stored<u64> {
         Ok(Tail::recover(file.clone(), self.salt, Some(head))?.map_or(0, |(tail, ..)| tail.at))
     }
@@ -284,7 +285,7 @@ impl<'a> Audit<'a> {
         matches!(self.patches.load(position), Ok(Some((_, records))) if records.contains_key(&position))
     }
 
-    /// Positions jump at each opening, so only the last of a range is sure to have had a record.
+    /// Positions jump at each opening, so only the last position of a range is certain to have had a record.
     fn is_patched(&self, range: Range<u64>) -> bool {
         range.is_empty() || self.has_patch(range.end - 1)
     }
@@ -300,7 +301,7 @@ pub(super) fn read_head(file: &Frozen) -> Stored<Opened> {
     Ok(FileHead::read(&bytes[..read]))
 }
 
-/// From the offset `at`, where the position `next` is expected, to the end of the file.
+/// Walks from the offset `at`, where the position `next` is expected, to the end of the file.
 pub(super) fn walk(file: &Frozen, salt: u32, at: u64, next: u64) -> Walk<'_> {
     Walk { file, salt, at, next, limit: file.metadata.len(), end: None, zeros: file.written }
 }

@@ -1,8 +1,8 @@
-//! A second copy of the values, in a file that is replaced as a whole.
+//! A second copy of the values, in a file that is replaced atomically.
 //!
-//! If the file `values` loses its end, it looks like an older one. A log would then forget the events that it has deleted since,
-//! and fetch them again after their successors. So the backup is written before records are deleted. It is also written when
-//! `values` gains a name, is rewritten or is closed, which limits how far readers' positions can fall back.
+//! A truncated `values` file looks like an older one. A log would then forget the events that it has deleted since, and
+//! refetch them after their successors. So the backup is written before records are deleted. It is also written when
+//! `values` gains a name, is rewritten or is closed, which limits how far readers' offsets can regress.
 
 use super::appender::Tail;
 use super::blocks;
@@ -15,7 +15,7 @@ use bruit_log::store::Stored;
 pub(super) const NAME: &str = "values.backup";
 
 pub(super) struct Backup {
-    /// Where the file `values` ended.
+    /// The end of the file `values` at the time of the backup.
     pub end: Link,
     pub records: Vec<Vec<u8>>,
 }

@@ -1,15 +1,15 @@
-//! Reads and writes beside blocks that the disk cannot read any more.
+//! I/O that tolerates unreadable disk blocks.
 //!
-//! The bytes of such a block count as zeros, so its records are damaged like others. A disk takes a bad block out of use when it is
-//! written as a whole, which happens when its records are repaired.
+//! A bad block reads as zeros, so its records count as damaged. A disk remaps a bad block when the whole block is
+//! written, which happens when its records are repaired.
 
 use bruit_base::storage::files::File;
 use bruit_log::store::Stored;
 
-/// What systems read and write at once.
+/// The unit of disk I/O.
 const BLOCK: u64 = 4096;
 
-/// As [`File::read_at`]. An error only if not a single block can be read.
+/// Like [`File::read_at`], but zero-fills bad blocks. Fails only if the read spans several blocks and all are bad.
 pub(super) fn read(file: &dyn File, at: u64, buf: &mut [u8]) -> Stored<usize> {
     let error = match file.read_at(at, buf) {
         Ok(read) => return Ok(read),
@@ -34,7 +34,7 @@ pub(super) fn read(file: &dyn File, at: u64, buf: &mut [u8]) -> Stored<usize> {
     if blocks > 1 && bad == blocks { Err(error) } else { Ok(done) }
 }
 
-/// As [`File::write_at`]. A part of a bad block cannot be written, so the whole block is.
+/// Like [`File::write_at`]. A partial write to a bad block fails, so the whole block is rewritten.
 pub(super) fn write(file: &dyn File, at: u64, bytes: &[u8]) -> Stored<()> {
     let Err(error) = file.write_at(at, bytes) else { return Ok(()) };
     let start = at / BLOCK * BLOCK;

@@ -1,11 +1,12 @@
 //! Copies a store while its owner appends, compacts and applies retention.
 //!
-//! A log writes records before the checkpoint that covers them, and a checkpoint or index before it removes records. So the copy of
-//! `values` must be older than the copy's last append, but newer than its last removal. Otherwise the log reports lost events.
+//! A log writes records before the checkpoint that covers them, and a checkpoint or index before it removes records. So
+//! the copy of `values` must be older than the copy's last append, but newer than its last removal. Otherwise the log
+//! reports lost events.
 //!
-//! No single order of files achieves both. Each round therefore copies `values`, and then the segments that are new or were still
-//! growing. The copy is complete after a round that found nothing but appends. A sealed segment is copied once, so it can keep
-//! records that were removed later, as after a crash during their removal.
+//! No single order of files achieves both. Each round therefore copies `values`, and then the segments that are new or
+//! were still growing. The copy is complete after a round that found nothing but appends. A sealed segment is copied
+//! once, so it can keep records that were removed later, as after a crash during their removal.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,7 +37,7 @@ pub fn copy(from: &Path, to: &Path) -> Stored<()> {
     Err(too_busy(from))
 }
 
-/// Whether [`copy`] is responsible for the file of this name. It omits the backup of the values, which the next opening writes.
+/// Whether [`copy`] handles the file with this name. It omits the backup of the values, which the next opening writes.
 pub fn covers(name: &str) -> bool {
     [values::NAME, backup::NAME].contains(&name)
         || segment::parse_name(name).is_some()
@@ -44,7 +45,7 @@ pub fn covers(name: &str) -> bool {
         || open::is_half_made(name)
 }
 
-/// Gives `path` the original's mode without any access for other users, and its group and owner as far as this user may.
+/// Copies the original's mode to `path`, without access for other users, and its group and owner where permitted.
 pub fn set_access(path: &Path, original: &fs::Metadata) -> Stored<()> {
     bruit_os::private::copy_access(path, original).map_err(|e| failed("set the permissions of", path, &e))
 }

@@ -1,39 +1,39 @@
-//! The bytes of a file of records. Numbers are little-endian.
+//! The on-disk format of a record file. Integers are little-endian.
 //!
-//! A file begins with its head, and is as long from the start as it will ever be. Records follow one another, each at a
-//! multiple of 8. Behind the last one there are zeros.
+//! A file is preallocated to its full length, and begins with a header. Records follow, each aligned to 8 bytes. The
+//! rest of the file is zeros.
 //!
-//! | head of a file, 48 bytes | |
+//! | file header, 48 bytes | |
 //! |---|---|
 //! | 8 | `bruitlog` |
 //! | 4 | version |
-//! | 4 | salt: a random number of the store, with which the checksums of all its records begin |
+//! | 4 | salt: a random number per store, which seeds the checksum of every record header |
 //! | 8 | position of the first record |
-//! | 8 | the position after the last record of the file before |
-//! | 4 | 3 bytes of distances, as in a record |
-//! | 4 | 2 bytes of the checksum of the record before, as in a record |
+//! | 8 | position after the last record of the previous file |
+//! | 4 | position deltas (3 bytes), as in a record |
+//! | 4 | short checksum (2 bytes) of the previous record, as in a record |
 //! | 4 | zeros |
-//! | 4 | checksum (CRC-32) of what stands above |
+//! | 4 | CRC-32 of the preceding fields |
 //!
 //! | record | |
 //! |---|---|
-//! | 4 | checksum (CRC-32) of the rest of the head |
-//! | 1 | how many records of the same append stand before, at most 126; the highest bit is set in a removed record |
-//! | 3 | 12 bits: how far the position is above that of the record before; 12 bits: the same of the record before |
+//! | 4 | CRC-32 of the rest of the header |
+//! | 1 | index within its append, capped at 126; the high bit marks a removed record |
+//! | 3 | 12 bits: position delta from the previous record; 12 bits: the previous record's delta |
 //! | 4 | length of the data |
-//! | 4 | checksum (CRC-32) of the data |
+//! | 4 | CRC-32 of the data |
 //! | 8 | position |
-//! | 2 | the checksum of the data of the record before, halved: its upper 2 bytes XOR its lower 2 bytes; 0: unknown |
-//! | 2 | the same of the 32nd record before in this file |
-//! | … | data, then zeros up to a multiple of 8 |
+//! | 2 | short checksum of the previous record's data: the upper 2 bytes of its CRC XOR the lower 2; 0 if unknown |
+//! | 2 | short checksum of the 32nd preceding record in this file |
+//! | … | data, zero-padded to a multiple of 8 |
 //!
-//! A removed record without data before which 127 others stand is no record but a *mark*: `position` is the one after the last
-//! record. A mark is written when a file is closed, and before positions jump by 4094 or more. The distance is 0 after such a
-//! jump, and 4095 where it is unknown.
+//! A removed record with no data and index 127 is a *mark*: its `position` is the one after the last record. A mark is
+//! written when a file is closed, and before positions jump by 4094 or more. The delta is 0 after such a jump, and 4095
+//! if unknown.
 //!
-//! Why two checksums: when only data is damaged, the head still says which record it was, and how long. Why a salt: the data
-//! of a record may contain the bytes of another one, and nobody shall find those after some damage. Why checksums of other
-//! records: when a sector is lost, the records in it can be told by those that follow.
+//! Header and data have separate checksums, so that the header still identifies a record and its length when only the
+//! data is damaged. The salt prevents resynchronization after damage from mistaking record bytes embedded in a payload
+//! for a record. The checksums of earlier records identify the records of a lost sector.
 
 pub(super) use bruit_log::store::short_sum;
 
@@ -43,22 +43,22 @@ const UNKNOWN: u64 = 0xfff;
 const MARK: u64 = 0x7f;
 const REMOVED: u8 = 0x80;
 
-/// How far the second checksum looks back.
+/// How many records back the second short checksum refers.
 pub(super) const FAR: usize = 32;
 
-/// How long the head of a file is.
+/// The size of a file header.
 pub(super) const FILE_HEAD: u64 = 48;
 
-/// How long the head of a record is.
+/// The size of a record header.
 pub(super) const HEAD: usize = 28;
 
-/// The bytes that a record takes in its file.
+/// A record's size on disk, including its header and padding.
 pub(super) fn footprint(data: usize) -> u64 {
     (HEAD + data).next_multiple_of(8) as u64
 }
 
-/// A position, and what is known there of the two records before it: how far the last one is below the position, how far the
-/// last but one is below the last one, and a short checksum of the last one. So a damaged record can be told by its neighbour.
+/// A position with back-references to the two preceding records: the delta to the last one, the delta from that to the
+/// one before, and the last one's short checksum. They identify a damaged record from its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Link {
     pub position: u64,
@@ -69,12 +69,12 @@ pub(super) struct Link {
 impl Link {
     pub const START: Link = Link { position: 0, back: [UNKNOWN; 2], sum: 0 };
 
-    /// Whether it is known which record was before.
+    /// Whether the previous record's position is known.
     pub fn is_known(self) -> bool {
         self.back[0] != UNKNOWN
     }
 
-    /// The link of the next record. `self` is that of the position after the last record.
+    /// The link of a record at `position`. `self` is the link of the position after the last record.
     pub fn to(self, position: u64) -> Link {
         let back = match self.back[0] {
             UNKNOWN => UNKNOWN,
@@ -84,17 +84,17 @@ impl Link {
         Link { position, back: [back, self.back[1]], ..self }
     }
 
-    /// Whether a mark has to stand before the next record.
+    /// Whether a mark must precede a record at `position`.
     pub fn is_jump(self, position: u64) -> bool {
         self.is_known() && position - self.position >= UNKNOWN - 1
     }
 
-    /// The link of the position after this record, whose data has a checksum.
+    /// The link of the position after this record, given its data checksum.
     pub fn after(self, data_sum: u32) -> Link {
         Link { position: self.position + 1, back: [1, self.back[0]], sum: short_sum(data_sum) }
     }
 
-    /// The link of the position after the record before this one.
+    /// The link of the position after the previous record.
     pub fn end_before(self) -> Link {
         match self.back {
             [0 | UNKNOWN, _] => Link { position: self.position, ..Link::START },
@@ -102,8 +102,8 @@ impl Link {
         }
     }
 
-    /// The positions of unreadable records before this one. `next` is the position after the last readable one, and `footprint`
-    /// is how many bytes there are in between. Without damage at a jump the answer is exact.
+    /// The positions of the unreadable records before this one. `next` is the position after the last readable record,
+    /// and `footprint` is the size of the hole in bytes. The result is exact unless the damage covers a jump.
     pub fn lost(self, next: u64, footprint: u64) -> Vec<u64> {
         if footprint < self::footprint(0) || next >= self.position {
             return Vec::new();
@@ -121,7 +121,7 @@ impl Link {
         if before < next {
             return vec![last];
         }
-        // Further down nothing is known. Positions usually have no gaps.
+        // Nothing is known about earlier records, but positions are usually consecutive.
         let is_dense = (before - next + 1).saturating_mul(self::footprint(0)) <= footprint;
         let from = if is_dense { next } else { before };
         (from..=before).chain((before < last).then_some(last)).collect()
@@ -135,7 +135,7 @@ impl Link {
         Link { position, back: [u64::from(back) & UNKNOWN, u64::from(back >> 12) & UNKNOWN], sum }
     }
 
-    /// The link of the record before this one, which was lost at a position. `earlier`: others that were lost before it.
+    /// The link of the previous record, which was lost at `position`. `earlier` lists the lost positions before it.
     pub fn before(self, position: u64, earlier: &[u64]) -> Link {
         let back = match *earlier {
             [.., first, second] => [position - second, second - first],
@@ -146,7 +146,7 @@ impl Link {
     }
 }
 
-/// Short checksums of the last records.
+/// A ring buffer of the last records' short checksums.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sums {
     last: [u16; FAR],
@@ -154,7 +154,7 @@ pub(super) struct Sums {
 }
 
 impl Sums {
-    /// Adds a record, and returns the checksum of the 32nd before it.
+    /// Adds a record's checksum, and returns that of the 32nd preceding record.
     pub fn add(&mut self, sum: u16) -> u16 {
         self.count += 1;
         std::mem::replace(&mut self.last[self.count % FAR], sum)
@@ -165,13 +165,13 @@ impl Sums {
 pub(super) struct FileHead {
     pub salt: u32,
     pub first: u64,
-    /// The end of the file before.
+    /// The end of the previous file.
     pub before: Link,
 }
 
 pub(super) enum Opened {
     Head(FileHead),
-    /// The file is of a later version.
+    /// The file has a later format version.
     Later(u32),
     Damaged,
 }
@@ -211,12 +211,12 @@ pub(super) struct RecordHead {
     pub link: Link,
     pub len: u32,
     pub data_sum: u32,
-    /// How many records of the same append stand before.
+    /// The record's index within its append.
     pub index: u64,
-    /// The short checksum of the 32nd record before.
+    /// The short checksum of the 32nd preceding record.
     pub far: u16,
     pub is_removed: bool,
-    /// No record: the position after the last one.
+    /// A mark is not a record: it holds the position after the last one.
     pub is_mark: bool,
 }
 
@@ -230,7 +230,8 @@ impl RecordHead {
         if self.is_mark { self.link } else { self.link.after(self.data_sum) }
     }
 
-    /// The first bytes of the head when the record is removed. The others stay. A disk writes these 8 as a whole.
+    /// The first 8 bytes of the header with the removed bit set. The rest is unchanged, and a disk writes these 8
+    /// atomically.
     pub fn removed(&self, salt: u32) -> Vec<u8> {
         let mut head = Vec::new();
         push_head(&mut head, salt, self.link, REMOVED | self.index as u8, (self.len as usize, self.data_sum), self.far);
@@ -240,7 +241,7 @@ impl RecordHead {
 
     pub fn read(bytes: &[u8], salt: u32) -> Option<RecordHead> {
         let bytes = bytes.get(..HEAD)?;
-        // Zeros are frequent, and never a record.
+        // Zeros are common, and never a valid header.
         if bytes.iter().all(|&byte| byte == 0) || head_sum(&bytes[4..], salt) != u32_at(bytes, 0) {
             return None;
         }
@@ -258,7 +259,8 @@ impl RecordHead {
     }
 }
 
-/// Adds a record to a buffer. Returns the link of the position after it. `index`: how many records of the append are before it.
+/// Encodes a record into a buffer, and returns the link of the position after it. `index` is its index within the
+/// append.
 pub(super) fn push(buf: &mut Vec<u8>, salt: u32, link: Link, index: u64, sums: &mut Sums, data: &[u8]) -> Link {
     let sum = crc32fast::hash(data);
     push_head(buf, salt, link, index.min(MARK - 1) as u8, (data.len(), sum), sums.add(short_sum(sum)));
@@ -267,14 +269,14 @@ pub(super) fn push(buf: &mut Vec<u8>, salt: u32, link: Link, index: u64, sums: &
     link.after(sum)
 }
 
-/// Adds a removed record without its data. Returns the link of the position after it.
+/// Encodes a tombstone: a removed record without its data. Returns the link of the position after it.
 pub(super) fn push_removed(buf: &mut Vec<u8>, salt: u32, link: Link) -> Link {
     push_head(buf, salt, link, REMOVED, (0, 0), 0);
     buf.resize(buf.len().next_multiple_of(8), 0);
     link.after(0)
 }
 
-/// The head of a removed record that covers `footprint` bytes, whatever they hold.
+/// The header of a tombstone that covers `footprint` bytes, whatever they hold.
 pub(super) fn removed_head(salt: u32, link: Link, footprint: u64) -> Vec<u8> {
     let mut head = Vec::new();
     push_head(&mut head, salt, link, REMOVED, (footprint as usize - HEAD, 0), 0);

@@ -1,8 +1,8 @@
 //! Read-only access to files that another process appends to.
 //!
-//! A sequential reader of a preallocated file can see zeros, and then records that were written later: a hole that never existed.
-//! So a [`Frozen`] file first finds its last written byte, and reads as zeros from there on. Only its last append can be torn, as
-//! after a crash. Writes are discarded, so crash recovery can run on it.
+//! A sequential reader of a preallocated file can see zeros, and then records that were written later: a hole that
+//! never existed. So a [`Frozen`] file first finds its last written byte, and reads as zeros from there on. Only its
+//! last append can be torn, as after a crash. Writes are discarded, so crash recovery can run on it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +16,7 @@ use bruit_base::storage::files::{File, Files};
 use bruit_log::store::Stored;
 use bruit_os::file::FileExt;
 
-/// How much is copied at once.
+/// The copy buffer size.
 const CHUNK: usize = 256 << 10;
 
 pub struct Frozen {
@@ -44,7 +44,8 @@ impl Frozen {
         Frozen::with_header(path, 0)
     }
 
-    /// For a file whose first `len` bytes are rewritten in place. They are read first, so they are never ahead of the rest.
+    /// For a file whose first `len` bytes are rewritten in place. They are read first, so they are never ahead of the
+    /// rest.
     pub fn with_header(path: &Path, len: usize) -> Stored<Option<Frozen>> {
         let open = || -> io::Result<Frozen> {
             let (file, mut header) = (fs::File::open(path)?, vec![0; len]);

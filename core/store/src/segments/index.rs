@@ -1,11 +1,11 @@
-//! Where some of a file's records are. Reading begins at the nearest one.
+//! A sparse index from positions to file offsets. A read starts at the nearest entry.
 
-/// How many bytes lie between two places of the index.
+/// The minimum distance between two entries, in bytes.
 const STEP: u64 = 32 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
-    /// Positions and their places, in order.
+    /// Positions and their file offsets, in ascending order.
     places: Vec<(u64, u64)>,
     pub live: u64,
     pub removed: u64,
@@ -19,18 +19,18 @@ impl Index {
         *(if is_removed { &mut self.removed } else { &mut self.live }) += footprint;
     }
 
-    /// The last known place that is not behind a position.
+    /// The last entry at or before a position.
     pub fn find(&self, position: u64) -> Option<(u64, u64)> {
         let after = self.places.partition_point(|&(known, _)| known <= position);
         after.checked_sub(1).map(|last| self.places[last])
     }
 
-    /// No record begins at this offset any longer.
+    /// Drops the entry for an offset at which no record begins any longer.
     pub fn forget(&mut self, offset: u64) {
         self.places.retain(|&(_, at)| at != offset);
     }
 
-    /// Some records were removed.
+    /// Accounts for removed records.
     pub fn remove(&mut self, footprint: u64) {
         self.live = self.live.saturating_sub(footprint);
         self.removed += footprint;

@@ -10,7 +10,7 @@ use crate::directory::Directory;
 use bruit_base::storage::files::Files;
 use bruit_log::store::{StoreError, Stored};
 
-/// How often a step is tried that the store's owner can invalidate. Not derived.
+/// The maximum number of attempts at a step that the store's owner can invalidate. Not derived.
 pub(super) const ATTEMPTS: usize = 200;
 
 pub(super) struct Listing {

@@ -60,7 +60,7 @@ use bruit_log::retention::PARTS;
 use bruit_log::store::{Found, Store, StoreError, Stored};
 use bruit_os::lock::{Mutex, MutexGuard};
 
-/// The length of segments, unless the caller gives another one. Each is twice as long as the one before.
+/// The default range of segment sizes. Each segment is twice as large as the previous one.
 const SIZES: RangeInclusive<u64> = 256 << 10..=16 << 20;
 
 pub struct Segments {
@@ -73,7 +73,7 @@ pub struct Segments {
     content: Mutex<Content>,
     values: Values,
     patches: Patches,
-    /// How often patches have gained records.
+    /// How many times patches have gained records.
     refills: AtomicUsize,
 }
 
@@ -86,7 +86,7 @@ struct Writing {
     len: u64,
 }
 
-/// The next segment, which is being made.
+/// The next segment, which is being preallocated.
 struct Prepared {
     len: u64,
     file: Receiver<Stored<Arc<dyn File>>>,
@@ -147,7 +147,7 @@ impl Segments {
         Ok(store)
     }
 
-    /// The segment sizes that keep a log within twice its `keep_bytes` plus 1 MiB. 0: it has no such limit.
+    /// The segment sizes that keep a log within twice its `keep_bytes` plus 1 MiB. A `keep_bytes` of 0 means no limit.
     #[doc(hidden)]
     pub fn sizes_for(keep_bytes: u64) -> RangeInclusive<u64> {
         let most = (keep_bytes / PARTS).clamp(64 << 10, *SIZES.end());
@@ -160,7 +160,8 @@ impl Segments {
         self.files.clone()
     }
 
-    /// Unlocks the directory, after a write in progress has finished. Afterwards the store can be read, but not changed.
+    /// Unlocks the directory, after a write in progress has finished. Afterwards the store can be read, but not
+    /// changed.
     #[doc(hidden)]
     pub fn close(&self) {
         let mut writing = self.writing.lock();
@@ -182,7 +183,7 @@ impl Segments {
         self.content.lock()
     }
 
-    /// Looks for the first record, after it may have been removed.
+    /// Finds the first record again after a removal.
     fn find_first(&self) -> Stored<()> {
         let (mut first, known) = (None, self.content().first);
         self.read(known.unwrap_or(0), &mut |position, _| {
@@ -193,11 +194,11 @@ impl Segments {
         Ok(())
     }
 
-    /// Begins a new segment, with space for `footprint` bytes of records. Nothing has changed after an error.
+    /// Starts a new segment, with space for `footprint` bytes of records. On error, no record has changed.
     fn turn_over(&self, writing: &mut Writing, at: u64, footprint: u64) -> Stored<()> {
         let needed = FILE_HEAD + footprint + appender::MARKS;
         let number = writing.number + 1;
-        // Wait in any case: the other thread must not write to a file that has its successor's name.
+        // Always wait: the background thread must not write to a file whose name is being reused.
         let prepared = writing.next.take().and_then(|next| Some((next.len, next.file.recv().ok()?.ok()?)));
         let (len, file) = match prepared.filter(|(len, _)| *len >= needed) {
             Some(prepared) => prepared,
@@ -222,7 +223,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Begins an empty segment, so that the last one can be removed without waiting for it to fill up.
+    /// Starts an empty segment, so that the last one can be removed before it is full.
     fn roll(&self, writing: &mut Writing) -> Stored<()> {
         let end = self.content().end.position;
         writing.len = self.content().used / 2;
@@ -237,14 +238,14 @@ impl Segments {
         (writing.len * 2).clamp(*self.sizes.start(), *self.sizes.end()).next_multiple_of(4096)
     }
 
-    /// Makes the next segment on the side, so that no append waits for it.
+    /// Preallocates the next segment in the background, so that no append waits for it.
     fn prepare(&self, writing: &mut Writing) {
         let (len, name) = (self.next_len(writing), segment::name(writing.number + 1, 0));
         let (done, file) = crossbeam_channel::bounded(1);
         let files = self.files.clone();
         self.files.aside(Box::new(move || {
             let made = files.create(&name, len);
-            // Before the result is there: whoever has it may close the store, and open it again.
+            // Drop before sending: the receiver may close the store and reopen it at once.
             drop(files);
             let _ = done.send(made);
         }));
@@ -282,7 +283,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Frees the space of a segment's removed records.
+    /// Reclaims the space of a segment's removed records.
     fn shrink(&self, segment: &Arc<Segment>, extent: Extent) -> Stored<()> {
         let new = Arc::new(segment.shrink(&*self.files, extent)?);
         for old in self.content().segments.iter_mut().filter(|old| Arc::ptr_eq(old, segment)) {
@@ -301,7 +302,8 @@ impl Writing {
 }
 
 impl Content {
-    /// The segment where reading from a position on begins, how far it can be read, and where the next one begins.
+    /// The segment in which a read from this position starts, its readable extent, and the next segment's first
+    /// position.
     fn part(&self, from: u64) -> Option<(Arc<Segment>, Extent, u64)> {
         if from >= self.end.position {
             return None;
@@ -399,7 +401,7 @@ impl Store for Segments {
             return Ok(());
         };
         self.patches.rewrite(first..last + 1, |patch| {
-            // Under the patches' lock, so a read that starts over waits for the new files.
+            // Incremented under the patches' lock, so that a restarted read waits for the new files.
             self.refills.fetch_add(1, SeqCst);
             patch.extend(records);
         })?;
@@ -430,7 +432,8 @@ impl Store for Segments {
     fn cut(&self, before: u64) -> Stored<()> {
         let mut writing = self.writing.lock();
         if self.content().used == 0 {
-            // The first write to the last segment may have failed. Then only the one before it says where the store ends.
+            // The first write to the last segment may have failed. Then only the previous segment records where the
+            // store ends.
             writing.check()?;
         }
         self.values.back_up();
@@ -457,7 +460,7 @@ impl Store for Segments {
         for patch in &patches {
             obsolete.extend(self.patches.load(patch.start)?.iter().flat_map(|(_, records)| records.keys()));
         }
-        // The segments come first, or a reader would see the damage that a patch has covered.
+        // Remove from the segments first; otherwise a reader would see the damage that a patch has covered.
         self.remove_from_segments(obsolete, &mut writing)?;
         for patch in patches {
             self.patches.rewrite(patch, |records| records.retain(|position, _| !positions.contains(position)))?;

@@ -1,4 +1,4 @@
-//! Finds out what is in a directory. Nothing is changed before it is clear that all of it can be read.
+//! Scans a store's directory. Nothing is modified until all files are known to have a readable format.
 
 use std::sync::Arc;
 
@@ -18,16 +18,16 @@ pub(super) struct Found {
     pub values: Values,
     pub patches: Patches,
     pub segments: Vec<Arc<Segment>>,
-    /// The end of the last segment, and how long that is.
+    /// The tail of the last segment, and that segment's length.
     pub tail: Option<(Tail, u64)>,
 }
 
-/// A file of ours.
+/// A segment, or the values file.
 struct Listed {
     name: String,
     /// Number and generation of a segment.
     segment: Option<(u64, u32)>,
-    /// `None`: it is damaged, or not written yet.
+    /// `None` if the header is damaged or not written yet.
     head: Option<FileHead>,
 }
 
@@ -50,12 +50,12 @@ pub(super) fn open(files: &Arc<dyn Files>) -> Stored<Found> {
     listed.retain(|file| file.segment.is_some());
     sort_by_key(&mut listed, |file| file.segment);
     let (mut segments, mut tail): (Vec<Arc<Segment>>, _) = (Vec::new(), None);
-    // The last one with records is the one that is written. Those behind it were prepared.
+    // The last segment with records is the active one. Later ones were only preallocated.
     for Listed { name, segment, head } in listed.into_iter().rev() {
         let (number, generation) = segment.expect("only segments are left");
         let after = segments.last();
         if after.is_some_and(|after| after.number == number) {
-            // It was written anew without its removed records.
+            // A later generation has replaced this file.
             files.remove(&name)?;
         } else if let Some(after) = after {
             let known = FileHead { salt, first: 0, before: Link::START };
@@ -84,13 +84,13 @@ pub(super) fn open(files: &Arc<dyn Files>) -> Stored<Found> {
     Ok(Found { salt, values, patches: Patches::open(files.clone(), salt, &names), segments, tail })
 }
 
-/// Whether a crash has left this file before it got its name.
+/// Whether this is a temporary file that a crash left before its rename.
 pub(super) fn is_half_made(name: &str) -> bool {
     let made = name.strip_suffix(".new");
     name == patches::HALF_MADE || made.is_some_and(|made| made == values::NAME || segment::parse_name(made).is_some())
 }
 
-/// All files have the same salt, so one intact head is enough.
+/// All files have the same salt, so one intact header is enough.
 fn find_salt(files: &dyn Files, listed: &[Listed]) -> Stored<u32> {
     if let Some(head) = listed.iter().find_map(|file| file.head) {
         return Ok(head.salt);

@@ -1,6 +1,8 @@
-//! Records that replace lost ones. They lie in files of their own, because their place in a segment is unknown, or the segment is gone.
+//! Records that replace lost ones. They are kept in separate files, because their offset in the segment is unknown, or
+//! the segment is gone.
 //!
-//! A patch has the records of a segment, and its name has its range of positions. It overrides the segments, and a change replaces the file.
+//! A patch uses the record format of a segment, and its name holds its range of positions. It overrides the segments,
+//! and every change replaces the whole file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -27,7 +29,7 @@ pub(super) struct Patches {
 
 #[derive(Default)]
 struct State {
-    /// The start and the end of each. They overlap only after a crash.
+    /// The start and end of each patch. They overlap only after a crash.
     ranges: BTreeSet<(u64, u64)>,
     cached: Option<((u64, u64), Arc<Records>)>,
 }
@@ -44,13 +46,13 @@ impl Patches {
         Patches { files, salt, state: Mutex::new(State { ranges: ranges.collect(), cached: None }) }
     }
 
-    /// The positions of the next patch that ends behind `from`.
+    /// The range of the next patch that ends after `from`.
     pub fn next(&self, from: u64) -> Option<Range<u64>> {
         self.state.lock().next(from).map(|(start, end)| start..end)
     }
 
-    /// The end and the intact records of the patch that covers a position. The lookup and the read share one critical section,
-    /// because a rewrite can rename the file.
+    /// The end and the intact records of the patch that covers a position. The lookup and the read share one critical
+    /// section, because a rewrite can rename the file.
     pub fn load(&self, position: u64) -> Stored<Option<(u64, Arc<Records>)>> {
         let mut state = self.state.lock();
         let Some(key) = state.next(position).filter(|&(start, _)| start <= position) else { return Ok(None) };
@@ -67,7 +69,7 @@ impl Patches {
         let mut old: Vec<_> =
             state.ranges.iter().copied().filter(|&(start, end)| start < range.end && range.start < end).collect();
         for &key in &old {
-            // Readers have not noticed damage to the file of a cached patch.
+            // Prefer the cache: readers have not noticed any damage to the file of a cached patch.
             match state.cached.take_if(|(cached, _)| *cached == key) {
                 Some((_, cached)) => records.extend(Arc::unwrap_or_clone(cached)),
                 None => records.extend(self.read(key)?),

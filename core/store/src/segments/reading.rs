@@ -51,7 +51,7 @@ impl Segments {
         self.read_segments(from..u64::MAX, f).map(drop)
     }
 
-    /// Reads without the patches. Returns false if `f` has.
+    /// Reads the segments without the patches. Returns false if `f` did.
     fn read_segments(&self, mut range: Range<u64>, f: &mut impl FnMut(u64, Found<'_>) -> bool) -> Stored<bool> {
         let mut goes_on = true;
         while !range.is_empty() {

@@ -1,4 +1,4 @@
-//! One file of records: reading it, and changing single records in it.
+//! One segment file: reading, repairing and removing its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,18 +15,19 @@ use bruit_os::lock::Mutex;
 
 pub(super) struct Segment {
     pub number: u64,
-    /// How often it was written anew without its removed records.
+    /// How many times the segment has been rewritten without its removed records.
     pub generation: u32,
     pub head: FileHead,
-    /// The position after the last record. Not set in the segment that is written, nor where the next file is missing.
+    /// The position after the last record. Unset in the active segment, and if the next file is missing.
     pub end: OnceLock<Link>,
-    /// Open while records are added.
+    /// Open while this is the active segment.
     pub file: Mutex<Option<Arc<dyn File>>>,
-    /// Made when it is needed.
+    /// Built lazily.
     pub index: Mutex<Option<Index>>,
-    /// Records in holes. Where exactly they belong is known when those behind them are written, or those before them removed.
+    /// Pending changes to records in holes. Their offsets are known once the later records are written, or the earlier
+    /// ones removed.
     waiting: Mutex<BTreeMap<u64, Change>>,
-    /// Another segment has taken its place, or it was cut.
+    /// The segment has been replaced, or removed by retention.
     is_gone: AtomicBool,
 }
 
@@ -39,7 +40,7 @@ enum Change {
 /// How far a segment can be read at this moment.
 #[derive(Clone, Copy)]
 pub(super) struct Extent {
-    /// `None`: the whole file.
+    /// The end offset, or `None` for the whole file.
     pub limit: Option<u64>,
     pub end: Option<Link>,
 }
@@ -70,7 +71,7 @@ impl Segment {
         name(self.number, self.generation)
     }
 
-    /// Whoever opens the file from now on looks for another segment.
+    /// Marks the segment as gone, so that later reads look it up again.
     pub fn leave(&self) {
         self.is_gone.store(true, SeqCst);
     }
@@ -87,7 +88,7 @@ impl Segment {
         opened?.map(Some).ok_or_else(|| StoreError(format!("{} is missing", self.name())))
     }
 
-    /// Calls `f` with everything from about a position on, which may begin a little before it.
+    /// Calls `f` with each item, starting at or slightly before a position.
     fn walk(&self, file: &dyn File, extent: Extent, from: u64, f: &mut dyn FnMut(Item<'_>) -> bool) -> Stored<bool> {
         let Extent { limit, end } = extent;
         let limit = limit.map_or_else(|| file.size(), Ok)?;
@@ -96,7 +97,7 @@ impl Segment {
             self.ensure_index(file, extent)?;
             let find = || self.index.lock().as_ref().and_then(|index| index.find(from));
             while let Some(place @ (_, offset)) = find() {
-                // The index can be older than a hole. Only a walk that begins before the hole can tell which positions it had.
+                // The index can predate a hole. Only a walk that starts before the hole can determine its positions.
                 let mut is_in_hole = false;
                 let is_over = walk_from(place).run(&mut |item| {
                     is_in_hole = matches!(item, Item::Hole { at, .. } if at == offset);
@@ -155,8 +156,8 @@ impl Segment {
         Ok(if is_over { Went::ToTheEnd } else { Went::Stopped })
     }
 
-    /// Writes a damaged record again. Returns false if these are not its bytes, or if nobody can tell. `failure` is set if the
-    /// disk has failed.
+    /// Rewrites a damaged record. Returns false if `data` does not match its checksum, or cannot be verified. Sets
+    /// `failure` if the write fails.
     pub fn repair(
         &self,
         files: &dyn Files,
@@ -167,7 +168,7 @@ impl Segment {
     ) -> Stored<bool> {
         let Some(file) = self.open(files)? else { return Ok(false) };
         let sum = format::short_sum(crc32fast::hash(data));
-        // Where to write it; the hole in which it was; how many records further there is one that knows it.
+        // The write to make; the hole that held the record; the distance to the record that carries its checksum.
         let (mut place, mut hole, mut steps) = (None, None, 0);
         self.walk(&*file, extent, position, &mut |item| match item {
             Item::Record { head, .. } if head.is_mark => true,
@@ -219,7 +220,7 @@ impl Segment {
         Ok(true)
     }
 
-    /// Places changed records in a hole, from its end on: there it is known where they were.
+    /// Places changed records in a hole, backwards from its end, where their offsets are known.
     fn place(
         &self,
         hole: Range<u64>,
@@ -248,18 +249,18 @@ impl Segment {
         (writes, placed)
     }
 
-    /// Whether the change of this record is only in memory.
+    /// Whether this record's change is still only in memory.
     pub fn is_waiting(&self, position: u64) -> bool {
         self.waiting.lock().contains_key(&position)
     }
 
-    /// These changes are on disk.
+    /// Drops the pending changes that are now on disk.
     fn forget(&self, placed: &[u64]) {
         let mut waiting = self.waiting.lock();
         placed.iter().for_each(|position| _ = waiting.remove(position));
     }
 
-    /// Removes records. On disk when it returns, but for those in a hole that have damaged ones around them.
+    /// Removes records. The removal is durable on return, except for records that lie between damaged ones in a hole.
     pub fn remove(
         &self,
         files: &dyn Files,
@@ -321,7 +322,7 @@ impl Segment {
         let file = self.open(files)?.ok_or_else(|| StoreError(format!("{} is gone", self.name())))?;
         let (salt, mut index, mut first) = (self.head.salt, Index::default(), None);
         let mut buf = vec![0; FILE_HEAD as usize];
-        // The neighbours of a hole say which records it had. So these stay when they are removed, without their data.
+        // The neighbours of a hole identify its records, so removed neighbours are kept as tombstones.
         let (mut end, mut is_behind_hole, mut removed) = (self.head.before, false, None);
         let (mut copied, mut sums) = (Ok(()), Sums::default());
         self.walk(&*file, extent, 0, &mut |item| {
@@ -376,7 +377,7 @@ impl Segment {
     }
 }
 
-/// The head of a file whose own one is damaged, as its first record tells. `None`: there are no records.
+/// Reconstructs a damaged file header from the first record. `None` if the file has no records.
 pub(super) fn find_head(files: &dyn Files, segment: &Segment) -> Stored<Option<FileHead>> {
     let Some(file) = segment.open(files)? else { return Ok(None) };
     let mut found = None;
@@ -398,7 +399,7 @@ pub(super) fn name(number: u64, generation: u32) -> String {
     }
 }
 
-/// The number and the generation in the name of a file.
+/// Parses a file name into the segment's number and generation.
 pub(super) fn parse_name(text: &str) -> Option<(u64, u32)> {
     let rest = text.strip_prefix("segment-")?;
     let (number, generation) = rest.split_once('.').unwrap_or((rest, "0"));
@@ -406,7 +407,7 @@ pub(super) fn parse_name(text: &str) -> Option<(u64, u32)> {
     (name(found.0, found.1) == text).then_some(found)
 }
 
-/// The end of the usable part of a hole. A truncated file can end anywhere, but records lie at multiples of 8.
+/// The end of the usable part of a hole. A truncated file can end anywhere, but records are aligned to 8 bytes.
 fn aligned(end: u64) -> u64 {
     end / 8 * 8
 }
@@ -419,7 +420,7 @@ fn write(file: &dyn File, writes: &[(u64, Vec<u8>)], failure: &mut Option<StoreE
     written
 }
 
-/// The link of the next record behind `end`, with a mark before it if it needs one.
+/// The link of the next record after `end`. Writes a mark first if the position jumps.
 fn go_to(position: u64, end: Link, salt: u32, buf: &mut Vec<u8>) -> Link {
     if end.is_jump(position) {
         format::push_mark(buf, salt, end);

@@ -1,8 +1,8 @@
-//! Small values by name, in a file of their own.
+//! Small named values, in a file of their own.
 //!
-//! Each change is written as two equal records, the first of them at an even position. So one damaged place in the file costs
-//! nothing. All values are in memory, too. When the file is full or damaged, those in memory are written to a new one, which then
-//! takes its place.
+//! Each change is written as two identical records, the first at an even position, so one damaged record loses nothing.
+//! All values are also held in memory. When the file is full or damaged, they are written to a new file, which replaces
+//! it.
 
 use std::sync::Arc;
 
@@ -19,17 +19,17 @@ use bruit_os::lock::Mutex;
 pub(super) const NAME: &str = "values";
 pub(super) const HALF_MADE: &str = "values.new";
 
-/// The length of the file: at least this, and this many times what is in it.
+/// The minimum file size, and the ratio of the file size to its initial contents.
 const LEAST: u64 = 16 << 10;
 const SPARE: u64 = 4;
 
-/// The longest value. All of them are in memory.
+/// The maximum size of a value. All values are held in memory.
 const VALUE_MAX: usize = 16 << 20;
 
 /// Up to this many names, each new one is backed up at once. That takes quadratic time.
 const EAGER_NAMES_MAX: usize = 1024;
 
-/// Stands for records that could not be read any more. No name is so long.
+/// A placeholder for unreadable records. It is not a valid record, because no name that long follows.
 const LOST: [u8; 2] = [0xff; 2];
 
 pub(super) struct Values {
@@ -38,7 +38,7 @@ pub(super) struct Values {
     /// `None` once the store is closed.
     writing: Mutex<Option<Writing>>,
     known: Mutex<Known>,
-    /// The opening has found the file outdated or absent.
+    /// The file was stale or absent when the store was opened.
     was_lost: bool,
 }
 
@@ -53,14 +53,14 @@ struct Writing {
 
 #[derive(Clone, Default)]
 struct Known {
-    /// The values, and the positions of their records. Empty: forgotten.
+    /// Each value with the position of its record. An empty value is a tombstone.
     values: SortedMap<String, (u64, Vec<u8>)>,
-    /// The last record that cannot be read. It may have had any name, so older values may be out of date.
+    /// The position of the last unreadable record. It may have had any name, so older values may be stale.
     damage: Option<u64>,
 }
 
 impl Values {
-    /// `head` is missing if it is damaged, or if there is no file yet. `names`: the files of the store.
+    /// `head` is `None` if the header is damaged or there is no file yet. `names` lists the store's files.
     pub fn open(files: Arc<dyn Files>, salt: u32, head: Option<FileHead>, names: &[String]) -> Stored<Values> {
         let mut known = Known::default();
         let recovered = match files.open(NAME)? {
@@ -88,7 +88,8 @@ impl Values {
                             None => _ = unreadable.insert(head.link.position),
                         },
                         Item::Hole { at: FILE_HEAD, after: Some(after), .. } if head.is_none() => {
-                            // Nobody knows where the file began. Three in a row have both records of a change.
+                            // The file's first position is unknown. Any three consecutive positions include both
+                            // records of a change.
                             unreadable.extend(after.position.saturating_sub(3)..after.position);
                         }
                         Item::Hole { lost, .. } => unreadable.extend(lost),
@@ -219,10 +220,10 @@ impl Values {
         Ok(found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty()))
     }
 
-    /// Puts a new file in the place of the old one. After an error the old one stays in use, if it still has its name.
+    /// Replaces the file. After an error the old file stays in use, unless the rename took effect.
     fn replace(&self, writing: &mut Writing, known: &mut Known) -> Stored<()> {
         let new = write_all(&*self.files, self.salt, writing.tail.end, known)?;
-        // This closes the old file. Not every file system of Windows can replace an open one.
+        // This closes the old file. Some Windows file systems cannot replace an open file.
         writing.tail.file = new.file.clone();
         if let Err(e) = self.files.rename(HALF_MADE, NAME) {
             match self.files.open(NAME) {
@@ -246,12 +247,13 @@ impl Drop for Writing {
 
 enum Record<'a> {
     Value(&'a str, &'a [u8]),
-    /// A record that could not be read any more was here.
+    /// An unreadable record was here.
     Lost,
 }
 
 impl Known {
-    /// A value that the backup lacks could vanish unnoticed, whereas an outdated one only repeats work.
+    /// Whether this change adds a name. A value that the backup lacks could vanish unnoticed, whereas a stale one only
+    /// repeats work.
     fn gains_name(&self, values: &[(&str, &[u8])]) -> bool {
         let is_absent = |name: &str| self.values.get(name).is_none_or(|(_, value)| value.is_empty());
         self.values.len() < EAGER_NAMES_MAX && values.iter().any(|(name, value)| !value.is_empty() && is_absent(name))
@@ -276,7 +278,7 @@ impl From<&Backup> for Known {
 /// Writes a new file under the name [`HALF_MADE`].
 fn write_all(files: &dyn Files, salt: u32, end: Link, known: &mut Known) -> Stored<Tail> {
     let Known { values, damage } = std::mem::take(known);
-    // In their old order, so that it stays known which values are newer than the damaged record.
+    // Preserve the order, to keep track of which values are newer than the damaged record.
     let mut records: Vec<(u64, Vec<u8>)> = Vec::new();
     for (name, (position, value)) in values {
         if !value.is_empty() || damage.is_some() {

@@ -1,11 +1,11 @@
-//! Goes through the records of a file, and finds its way behind damage.
+//! Iterates over a file's records, and resynchronizes after damage.
 
 use super::blocks;
 use super::format::{HEAD, Link, RecordHead};
 use bruit_base::storage::files::File;
 use bruit_log::store::Stored;
 
-/// How much is read at once: first for a single record, then for many.
+/// The initial and maximum read size. The first suits a single record, and it doubles during a scan.
 const FIRST: usize = 32 << 10;
 const MOST: usize = 512 << 10;
 
@@ -13,29 +13,29 @@ pub(super) enum Item<'a> {
     Record {
         at: u64,
         head: RecordHead,
-        /// `None` if it is damaged.
+        /// `None` if the data is damaged.
         data: Option<&'a [u8]>,
     },
-    /// Bytes in which no record can be recognized, the positions of those that were there, and what follows.
+    /// Bytes that hold no recognizable record, the positions that were lost there, and the link that follows.
     Hole { at: u64, end: u64, lost: Vec<u64>, after: Option<Link> },
 }
 
-/// A part of a file.
+/// A scan over part of a file.
 pub(super) struct Walk<'a> {
     pub file: &'a dyn File,
     pub salt: u32,
-    /// Where to begin, and which position is expected there.
+    /// The start offset, and the position expected there.
     pub at: u64,
     pub next: u64,
-    /// Where to end, and the position after the last record, if it is known.
+    /// The end offset, and the position after the last record, if known.
     pub limit: u64,
     pub end: Option<Link>,
-    /// From here on there are only zeros.
+    /// The offset from which the file contains only zeros.
     pub zeros: u64,
 }
 
 impl Walk<'_> {
-    /// Calls `f` with everything that is there, until it returns false. Returns whether it got to the end.
+    /// Calls `f` with each item until it returns false. Returns whether the scan reached the end.
     pub fn run(self, f: &mut dyn FnMut(Item<'_>) -> bool) -> Stored<bool> {
         let Walk { file, salt, mut at, mut next, limit, end, zeros } = self;
         let mut window = Window { file, limit, start: at, buf: Vec::new(), filled: 0, chunk: FIRST };
@@ -65,7 +65,7 @@ impl Walk<'_> {
     }
 }
 
-/// The part of the file that is in memory.
+/// A read buffer over the file.
 struct Window<'a> {
     file: &'a dyn File,
     limit: u64,
@@ -76,7 +76,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// Returns some bytes of the file: fewer only where it ends.
+    /// Returns `len` bytes at an offset, or fewer at the end of the file.
     fn get(&mut self, at: u64, len: usize) -> Stored<&[u8]> {
         if at < self.start || at + len as u64 > self.start + self.filled as u64 {
             let wanted = self.limit.saturating_sub(at).min(len.max(self.chunk) as u64) as usize;
@@ -91,7 +91,7 @@ impl Window<'_> {
         Ok(&self.buf[from..(from + len).min(self.filled)])
     }
 
-    /// The next place where a record begins.
+    /// Finds the next valid record header.
     fn find(&mut self, from: u64, zeros: u64, salt: u32) -> Stored<Option<(u64, RecordHead)>> {
         let mut at = from;
         while at < zeros && at + HEAD as u64 <= self.limit {
@@ -113,14 +113,14 @@ impl Window<'_> {
     }
 }
 
-/// From where on a file has only zeros.
+/// The offset from which a file contains only zeros.
 pub(super) fn find_zeros(file: &dyn File, len: u64) -> Stored<u64> {
     let most = len.min(MOST as u64) as usize;
     let (mut end, mut buf, zeros) = (len, vec![0; most], vec![0; most]);
     while end > 0 {
         let start = end.saturating_sub(MOST as u64);
         let read = blocks::read(file, start, &mut buf[..(end - start) as usize])?;
-        // Whole blocks are compared much faster than single bytes.
+        // Comparing whole slices is much faster than scanning bytes.
         if buf[..read] != zeros[..read] {
             let last = buf[..read].iter().rposition(|&byte| byte != 0).expect("they differ");
             return Ok((start + last as u64 + 1).next_multiple_of(8));
