@@ -8,7 +8,7 @@
 //!
 //! | a broadcast at one member | then |
 //! |---|---|
-//! | is missing: a later one arrived, or a peer has it | after `gossip_flush`, the members that have it are asked in turn |
+//! | is missing: a later one arrived, or a peer has it | after `gossip_flush`, its holders are asked in turn |
 //! | has arrived | it is delivered once, pushed, announced, and retained in the [`window`] for repairs |
 //! | is no longer retained by any member | it is reported as [`Lost`] |
 //!

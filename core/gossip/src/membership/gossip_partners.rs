@@ -133,7 +133,7 @@ mod tests {
         members
     }
 
-    /// How often each member is chosen in so many rounds of 3. Number 7 never answers.
+    /// How often each member is chosen in `rounds` rounds with a fanout of 3. Member 7 never answers.
     fn counts(how: GossipOrder, size: u64, rounds: usize) -> SortedMap<u64, usize> {
         let (members, mut rng, mut partners) = (cluster(size), Rng::new(1), GossipPartners::default());
         let mut counts = SortedMap::new();

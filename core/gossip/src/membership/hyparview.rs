@@ -14,7 +14,7 @@
 //! ```
 //!
 //! With `membership = full` the overlay starts lazily. The first broadcast wakes it, and each of these frames wakes its
-//! receiver. Meanwhile small broadcasts travel without links (`broadcast/ring.rs`), and members wake one after another.
+//! receiver. Meanwhile small broadcasts travel without links (`plumtree/ring.rs`), and members wake one after another.
 //! A cluster that never broadcasts pays nothing for an overlay.
 //!
 //! Departures from the paper: an evicted neighbour is told which newcomer replaced it, because the newcomer has free

@@ -580,7 +580,7 @@ impl Contacts {
         }
     }
 
-    /// The same for a node that is leaving. It has no time to wait for a peer that crashed halfway through a call.
+    /// Like `on_unreachable`, for a leaving node, which has no time to wait for a peer that crashed in mid-call.
     pub fn on_unreachable_while_leaving(&mut self, cx: &mut Cx<'_>, addr: SocketAddr, via: Via) {
         let Some(i) = self.calls.iter().position(|c| c.addr == addr && !matches!(c.stage, Stage::Hello)) else {
             return;

@@ -72,8 +72,8 @@ struct Slot {
     since: Instant,
 }
 
-/// A member's metadata, uncommon [`Traits`] and datagram message counters. Most members have none of these, and then nothing is
-/// allocated.
+/// A member's metadata, uncommon [`Traits`] and datagram message counters. Most members have none of these, and then
+/// nothing is allocated.
 #[derive(Debug, Default)]
 pub struct SparseMetadata(Option<Box<Content>>);
 

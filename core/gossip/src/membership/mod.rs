@@ -3,7 +3,7 @@
 //! | | modules |
 //! |---|---|
 //! | state | [`table`], [`metadata`], [`entry_frames`], [`forgotten`] |
-//! | failure detection | [`probe`], [`reprobe`], [`suspicion`], [`suspicion_clock`], [`stall`], [`phi`], [`flap_damping`] |
+//! | detection | [`probe`], [`reprobe`], [`suspicion`], [`suspicion_clock`], [`stall`], [`phi`], [`flap_damping`] |
 //! | dissemination | [`rumor`], [`gossip_schedule`], [`gossip_partners`], [`anti_entropy`] |
 //! | joining | [`join`], [`join_burst`], [`admission`], [`name_conflict`] |
 //! | partial views | [`hyparview`], [`keepalive`], [`component_root`] |

@@ -14,8 +14,9 @@ use bruit_base::time::{Duration, Instant};
 /// The maximum number of open conflicts. Further joiners must retry.
 pub const CONFLICTS_MAX: usize = 64;
 
-/// How long a name's holder has to answer a joiner's claim, if a failed probe now takes `probe`. Local health extends that time, but
-/// only while the joiner still waits: a seed without relays worsens its own health with each predecessor that it probes in vain.
+/// How long a name's holder has to answer a joiner's claim, given that a failed probe currently takes `probe`. Local
+/// health extends that time, but only within the joiner's own timeout: a seed without relays degrades its health with
+/// each dead predecessor that it probes.
 pub fn holder_patience(config: &Config, probe: Duration) -> Duration {
     probe.min(config.joiner_patience() / 2).max(config.probe_timeout + config.probe_indirect_timeout)
 }
@@ -23,12 +24,14 @@ pub fn holder_patience(config: &Config, probe: Duration) -> Duration {
 #[derive(Debug, Default)]
 pub struct NameConflicts(Vec<Conflict>);
 
-/// The run at this node's own address that it has last taken the name from, and when. If that run takes it back, both share sockets.
+/// The run at this node's own address from which it last reclaimed the name, and when. If that run reclaims it in turn,
+/// the two share their sockets.
 #[derive(Debug, Default)]
 pub struct Overlap(Option<(RunId, Instant)>);
 
 impl Overlap {
-    /// Whether to take the name from that run now. It does so once per `pause`, because each change interrupts all traffic.
+    /// Whether to reclaim the name from that run now. Rate-limited to once per `pause`, because each change interrupts
+    /// all traffic.
     pub fn may_reclaim(&mut self, now: Instant, from: RunId, pause: Duration) -> bool {
         let is_due = self.0.is_none_or(|(run, at)| run != from || at + pause <= now);
         if is_due {

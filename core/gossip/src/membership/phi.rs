@@ -9,7 +9,7 @@
 //!
 //! | model | P(interval > t) | φ reaches Φ after | |
 //! |---|---|---|---|
-//! | normal | ½ erfc((t − μ) / σ√2) | μ + z(Φ) · σ, z(8) = 5.61 | the paper's: regular heartbeats, directly from their sender |
+//! | normal | ½ erfc((t − μ) / σ√2) | μ + z(Φ) · σ, z(8) = 5.61 | the paper's: regular, direct heartbeats |
 //! | exponential | e^(−t/μ) | Φ · ln 10 · μ, 18.4 μ for Φ = 8 | Cassandra's: heartbeats relayed by random members |
 //!
 //! Departures from the paper, each prompted by a bug in some implementation:
@@ -304,19 +304,20 @@ mod tests {
         Instant::ZERO + secs(s)
     }
 
-    /// A window of 1,000 samples; 2 s assumed, a deviation of at least 100 ms, at most 10 s per sample.
+    /// A window of 1,000 samples, an assumed interval of 2 s, a minimum deviation of 100 ms, and a cap of 10 s per
+    /// sample.
     fn parameters(model: PhiModel) -> Parameters {
         Parameters::new(model, 1000, secs(2.0), secs(0.1), secs(10.0))
     }
 
-    /// A member whose heartbeats arrive from 0 on, each `interval`, up to and including `end`.
+    /// A member whose heartbeats arrive every `interval`, from 0 to `end` inclusive.
     fn regular(parameters: &Parameters, interval: f64, end: f64) -> Arrivals {
         let mut arrivals = Arrivals::new(Instant::ZERO, parameters);
         (0..=(end / interval) as u64).for_each(|i| arrivals.arrive(at(i as f64 * interval), parameters));
         arrivals
     }
 
-    /// The second of silence in which the threshold of 8 is reached.
+    /// The seconds of silence after which φ reaches 8.
     fn patience(arrivals: &Arrivals, model: PhiModel) -> f64 {
         arrivals.deadline(Limit::new(model, 8.0)).since(arrivals.life).as_secs_f64()
     }
@@ -348,7 +349,7 @@ mod tests {
         for (z, phi) in TAIL {
             assert!((improbability(z) - phi).abs() < 1e-8, "z = {z}: {} is not {phi}", improbability(z));
         }
-        // In the range in which libm's erfc still has digits.
+        // Covers the range in which libm's erfc is still precise.
         for i in -800..3_700 {
             let z = f64::from(i) / 100.0;
             let exact = -libm::log10(0.5 * libm::erfc(z * FRAC_1_SQRT_2));
@@ -358,7 +359,7 @@ mod tests {
         assert_eq!(improbability(-1e6), 0.0);
     }
 
-    /// 1 − P is 1 beyond z = 8.3, and its logarithm infinite: the paper's implementation would fail there.
+    /// Beyond z = 8.3, 1 − P rounds to 1 and φ would be infinite, so the paper's implementation would fail there.
     #[test]
     fn phi_never_falls_while_silence_lasts_and_is_never_infinite() {
         let mut before = 0.0;
@@ -369,7 +370,8 @@ mod tests {
         }
     }
 
-    /// z(Φ) of tables: 1.2816 for 10 %, 2.3263 for 1 %, 3.0902 for 0.1 %; the others from mpmath as above.
+    /// z(Φ) from standard tables: 1.2816 for 10 %, 2.3263 for 1 %, 3.0902 for 0.1 %. The others are from mpmath, as
+    /// above.
     #[test]
     fn thresholds_become_quantiles() {
         for (threshold, z) in [
@@ -410,14 +412,15 @@ mod tests {
         assert!((patience(&arrivals, PhiModel::Exponential) - 55.262_042).abs() < 1e-5);
     }
 
-    /// Akka's and Hazelcast's least deviation of 100 ms: 1 + 5.612 · 0.1 s.
+    /// Akka's and Hazelcast's minimum deviation of 100 ms: 1 + 5.612 · 0.1 s.
     #[test]
     fn regular_arrivals_leave_the_least_deviation() {
         let arrivals = regular(&parameters(PhiModel::Normal), 1.0, 2_000.0);
         assert!((patience(&arrivals, PhiModel::Normal) - 1.561_200).abs() < 1e-5);
         let none = Parameters::new(PhiModel::Normal, 100, secs(1.0), Duration::ZERO, secs(10.0));
         assert!(regular(&none, 1.0, 200.0).phi(at(201.1), PhiModel::Normal).is_finite());
-        // A thousand arrive at one moment. After such a flood the mean must not turn its end into a death.
+        // A thousand heartbeats arrive at once. The resulting mean must not make the end of that burst look like a
+        // failure.
         for model in MODELS {
             let mut flood = Arrivals::new(Instant::ZERO, &parameters(model));
             (0..2_000).for_each(|_| flood.arrive(at(5.0), &parameters(model)));
@@ -425,7 +428,7 @@ mod tests {
         }
     }
 
-    /// Cassandra's real time-out: 18.4 times the interval.
+    /// Cassandra's effective timeout: 18.4 times the interval.
     #[test]
     fn the_exponential_model_waits_for_eighteen_intervals() {
         let arrivals = regular(&parameters(PhiModel::Exponential), 1.0, 300.0);
@@ -475,7 +478,7 @@ mod tests {
         assert!((arrivals.mean - 200_000.0).abs() < 1.0 && arrivals.deviation <= 1_000.0);
     }
 
-    /// Running sums of doubles lose some precision with each sample that leaves. Whole numbers lose none.
+    /// Floating-point running sums lose precision with each evicted sample. Integer sums lose none.
     #[test]
     fn sums_do_not_drift() {
         let parameters = Parameters::new(PhiModel::Normal, 1000, secs(2.0), secs(0.1), Duration::MAX);
@@ -520,7 +523,7 @@ mod tests {
         assert!((arrivals.phi(at(160.5), PhiModel::Exponential) - 0.5 / LN_10).abs() < 1e-3);
         arrivals.arrive(at(161.0), &parameters);
         assert_eq!(arrivals.samples.last(), Some(&1_000_000));
-        // The heartbeat arrived when this node was running again, so it must not lie in the future.
+        // The heartbeat arrived after this node had resumed, so it must not be shifted into the future.
         arrivals.give_back(secs(60.0), at(162.0));
         assert_eq!(arrivals.life, at(162.0));
     }
@@ -528,7 +531,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// At the deadline φ crosses the threshold: it is below before, and at it or above after.
+        /// φ is below the threshold before the deadline, and at or above it afterwards.
         #[test]
         fn a_deadline_is_where_phi_reaches_its_threshold(
             intervals in prop::collection::vec(0..20_000_000_u64, 0..40),
@@ -548,8 +551,8 @@ mod tests {
             prop_assert!(arrivals.phi(deadline + little, model) >= threshold);
         }
 
-        /// In whatever order heartbeats arrived, φ rises with silence, and the mean lies between the real and the
-        /// assumed intervals.
+        /// Whatever the arrival pattern, φ rises with silence, and the mean lies between the real and the assumed
+        /// intervals.
         #[test]
         fn phi_only_rises_in_a_silence(
             intervals in prop::collection::vec(0..u64::from(u32::MAX), 0..40),

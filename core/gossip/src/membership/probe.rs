@@ -236,8 +236,8 @@ impl Probe {
         (self.missed & 0b111).count_ones() >= 2 && now.since(self.last_ended) <= longest()
     }
 
-    /// A member has asked for this node's record. Under an authority it does so instead of answering a ping, so that miss
-    /// says nothing about the local link.
+    /// A member has asked for this node's record. Under an authority it does so instead of answering a ping, so that
+    /// miss says nothing about the local link.
     pub fn on_unrecognized(&mut self, by: RunId) {
         if self.flights.iter().any(|flight| flight.run == by && matches!(flight.stage, Stage::Direct { .. })) {
             self.silent = Some(by);

@@ -160,7 +160,8 @@ mod tests {
         stalls.on_tick(now, peer)
     }
 
-    /// In milliseconds, in a cluster so large that single stalls do not count for all.
+    /// The member's patience in milliseconds, in a cluster too large for single stalls to trigger the cluster-wide
+    /// extension.
     fn patience_of(stalls: &mut Stalls, now: Instant, slot: u32) -> u128 {
         stalls.patience(now, &Config::new(), 1_000, peer(slot)).as_millis()
     }

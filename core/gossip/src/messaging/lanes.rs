@@ -83,7 +83,8 @@ impl LaneItem {
     }
 }
 
-/// Each has a `send_queue` of its own, so that a catch-up refuses no message of the application, and a flood of those drops no page.
+/// Each account has its own `send_queue`, so that a catch-up cannot block application messages, and a flood of those
+/// cannot drop a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Account {
     Application,

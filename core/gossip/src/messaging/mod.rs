@@ -1,4 +1,5 @@
-//! Messages to one member: ordered [`lanes`], [`request`]s, [`query`] gathering, byte [`stream`]s, and [`flow_control`].
+//! Messages to one member: ordered [`lanes`], [`request`]s, [`query`] gathering, byte [`stream`]s, and
+//! [`flow_control`].
 
 pub mod flow_control;
 pub mod lanes;

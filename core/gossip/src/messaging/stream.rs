@@ -408,7 +408,7 @@ mod tests {
         assert_eq!(near.on_window(id, WINDOW), ItemResult::Nothing, "said again");
         assert_eq!(near.send(id, (WINDOW - FIRST) as usize), Some(FIRST));
         assert_eq!(far.on_data(there, FIRST, (WINDOW - FIRST) as usize), ItemResult::Data);
-        // A few bytes are not worth an item, and neither is data that was never sent.
+        // Reading a few bytes triggers no window update, and neither does data that was never sent.
         assert_eq!(far.read(there, 20_000), None);
         assert_eq!(far.read(there, 5_000), Some(WINDOW + 25_000));
         assert_eq!(far.read(there, usize::MAX >> 1), Some(2 * WINDOW));
@@ -487,7 +487,7 @@ mod tests {
         assert_eq!(far.read(over, size), None, "there is nobody to tell");
         assert_eq!((far.unread(), far.len()), (0, 1));
         assert!(far.on_open(StreamId { number: 99, ..there }, WINDOW, WINDOW, LIMITS).is_ok());
-        // Neither data that was read in the end nor data that was never read leaves anything behind.
+        // No state is left behind, whether or not the data was read.
         assert_eq!((near.close(id).is_some(), near.close(id)), (true, None));
         assert!(near.of.is_empty() && near.loads.is_empty());
         far.end_all();

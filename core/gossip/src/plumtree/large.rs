@@ -1,12 +1,12 @@
 //! Fragmentation and reassembly of large broadcasts.
 //!
-//! A large broadcast travels as [fragments](bruit_base::wire::fragments): an announcement, followed by parts of [`PART`]
-//! bytes. Small broadcasts interleave with the parts, which avoids head-of-line blocking. To the tree, each fragment is
-//! an ordinary broadcast that is sequenced, retained and repaired.
+//! A large broadcast travels as [fragments](bruit_base::wire::fragments): an announcement, followed by parts of
+//! [`PART`] bytes. Small broadcasts interleave with the parts, which avoids head-of-line blocking. To the tree, each
+//! fragment is an ordinary broadcast that is sequenced, retained and repaired.
 //!
 //! | step | what happens |
 //! |---|---|
-//! | [`Plumtree::broadcast`] | sends the announcement, whose sequence number identifies the whole, and queues the parts |
+//! | [`Plumtree::broadcast`] | sends the announcement, whose sequence number identifies the whole; queues the parts |
 //! | [`Plumtree::send_parts`] | sends the next parts, unless a neighbour has too many unacknowledged |
 //! | a fragment arrives | it is forwarded immediately, and buffered until the others arrive |
 //! | all fragments have arrived | the whole replaces the announcement, and is validated, ordered and delivered |

@@ -1,7 +1,7 @@
 //! Attaches [proofs of authorship](bruit_base::wire::authorship) to local broadcasts.
 //!
-//! A proof covers the sequence number, so that no relay can replay or reorder a broadcast. Only the engine knows that number, so signing,
-//! unlike verifying, runs under its lock.
+//! A proof covers the sequence number, so that no relay can replay or reorder a broadcast. Only the engine knows that
+//! number, so signing, unlike verifying, runs under its lock.
 
 use alloc::vec::Vec;
 

@@ -20,8 +20,8 @@ const OVERHEAD: usize = SLOT + footprint::<(Instant, RunId, u64)>(24) + 16;
 /// No slots are reserved for a longer gap. Everything before the gap is dropped instead.
 const GAP_MAX: u64 = 65_536;
 
-/// Bulk writes to collections and logs are emptied after this time, so that they do not occupy the window and the memory. A
-/// replica that has missed one by then fetches its entries by anti-entropy. Both chosen.
+/// The payloads of bulk writes to collections and logs are dropped after this time, to free the window and its memory.
+/// A replica that has missed one by then fetches its entries by anti-entropy. Neither constant is derived.
 pub const BULK_KEEP: Duration = Duration::from_secs(5);
 const BULK_MIN: usize = 2 << 10;
 
@@ -55,7 +55,7 @@ pub struct Window {
     by_origin: BTreeMap<RunId, OriginWindow>,
     /// In arrival order.
     order: VecDeque<(Instant, RunId, u64)>,
-    /// The same for the bulk writes that still have their data.
+    /// Like `order`, for the bulk writes that still have their payload.
     bulk: VecDeque<(Instant, RunId, u64)>,
     bytes: usize,
 }

@@ -62,7 +62,8 @@ impl Reach {
         }
     }
 
-    /// The member at `addr` has admitted this node. A seed with several addresses gets the benefit of the doubt.
+    /// Records that the member at `addr` has admitted this node. A seed with several addresses gets the benefit of the
+    /// doubt.
     pub fn on_welcome(&mut self, addr: SocketAddr) {
         self.is_reached |= self.candidates.contains(&addr) || self.has_many;
         if self.is_reached {
@@ -92,7 +93,8 @@ impl Contacts {
         count
     }
 
-    /// Whether this node is the first of its cluster: it is one of its own seeds or has none, and nothing runs at the others.
+    /// Whether this node is the first of its cluster: it is one of its own seeds or has none, and nothing runs at the
+    /// others.
     pub fn is_first(&self, members: &Members, names: &[String]) -> bool {
         let is_seed = self.seeds.iter().any(|seed| seed.reach.has_own)
             || names.iter().any(|name| matches!(config::Seed::parse(name), Ok(config::Seed::Link(_))))
@@ -110,7 +112,8 @@ impl Contacts {
         self.seeds.iter().any(|seed| seed.silence == Silence::Silent)
     }
 
-    /// A seed has answered a call that had timed out, as a paused process does when it resumes. The next tick calls it again.
+    /// A seed has answered a call that had timed out, as a paused process does when it resumes. The next tick calls it
+    /// again.
     pub(super) fn on_late_answer(&mut self, now: Instant, from: SocketAddr) {
         let is_awake = |seed: &Seed| seed.addr == Some(from) && seed.silence == Silence::Silent;
         if let Some(seed) =

@@ -72,7 +72,7 @@ impl Prober {
         act(&mut self.probe, &mut cx, &self.members)
     }
 
-    /// Pings member `id`. Returns the ping's number.
+    /// Pings member `id`. Returns the ping's sequence number.
     fn ping(&mut self, id: u64) -> u64 {
         self.with(|probe, cx, members| {
             let peer = members.find(run(id)).unwrap();
@@ -81,7 +81,7 @@ impl Prober {
         })
     }
 
-    /// Lets time pass. Returns the member that was silent.
+    /// Advances the clock. Returns the member that was found silent.
     fn wait(&mut self, ms: u64) -> Option<Peer> {
         self.now = self.now + Duration::from_millis(ms);
         self.with(|probe, cx, members| probe.on_deadline(cx, members))
@@ -91,7 +91,7 @@ impl Prober {
         self.with(|probe, cx, _| probe.on_ack(cx, run(from), seq, 0, Via::Datagram))
     }
 
-    /// The receivers of such frames since the last call.
+    /// The receivers of matching frames since the last call.
     fn sent(&mut self, wanted: impl Fn(&Frame<'_>) -> bool) -> Vec<Destination> {
         let sent = self.out.frames().filter(|(_, f)| wanted(f)).map(|(to, _)| to).collect();
         self.out.clear();
@@ -209,7 +209,7 @@ fn a_relay_whose_target_is_silent_answers_nack_and_a_late_ack_all_the_same() {
     assert_eq!(p.sent(|f| matches!(f, Frame::Ack { seq: 77, .. })), [to(3)]);
 }
 
-/// Lifeguard §IV-A: each relay that does not even answer NACK is a reason to doubt ourselves.
+/// Lifeguard §IV-A: each relay that does not even send NACK worsens local health.
 #[test]
 fn missing_nacks_worsen_local_health_and_answers_improve_it() {
     for nacks in 0..=3 {
@@ -230,7 +230,7 @@ fn missing_nacks_worsen_local_health_and_answers_improve_it() {
     }
 }
 
-/// If the member that answered last before says NACK, this node is well, too.
+/// A NACK from the member that answered last clears the local link.
 #[test]
 fn a_cleared_node_probes_two_more_members_after_a_silent_one() {
     for (by, health, pings) in [(3, 1, 2), (4, 4, 0)] {
@@ -265,7 +265,7 @@ fn the_member_that_answered_last_is_a_relay_and_without_answers_there_are_more()
     }
 }
 
-/// Lifeguard §IV-A: a node that doubts itself waits longer, by 1 + health.
+/// Lifeguard §IV-A: an unhealthy node multiplies its timeouts by 1 + health.
 #[test]
 fn bad_local_health_lengthens_both_stages() {
     let mut p = prober(5);
@@ -482,8 +482,7 @@ fn the_greatest_beat_wins() {
     assert_eq!(p.probe.beat(p.now), ours + 5_000);
 }
 
-/// A single packet with a beat at the end of time would spread to all nodes, and every receiver would refuse the next
-/// beat.
+/// A single packet with a near-maximal beat would spread to all nodes, and every receiver would reject the next beat.
 #[test]
 fn no_beat_takes_the_cluster_to_the_end_of_time() {
     let mut p = prober(2);

@@ -10,8 +10,8 @@ use bruit_base::time::{Duration, Instant};
 use bruit_base::view::MemberState;
 use bruit_base::wire::frame::{LISTS_REPLICAS, MAX_MESSAGE_DEFAULT, Record, STREAMS_ONLY, Traits};
 
-/// The bit of `Entry::last_alive` that holds the flag [`LISTS_REPLICAS`]. Nearly every member sets it, so keeping it with the other
-/// traits would allocate for each entry.
+/// The bit of `Entry::last_alive` that holds the flag [`LISTS_REPLICAS`]. Nearly every member sets it, so keeping it
+/// with the other traits would allocate for each entry.
 const LISTS: u32 = 1 << 31;
 
 /// One member. The table dominates a node's memory, and a simulated cluster of 10,000 nodes has 10^8 entries, so state

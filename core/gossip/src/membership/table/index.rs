@@ -113,7 +113,7 @@ mod tests {
     use super::*;
     use bruit_base::rng::{Rng, mix};
 
-    /// Hashes with few homes and few tags, so that many collide; and good ones.
+    /// Uses both good hashes and poor ones, with few home positions and tags, so that many collide.
     #[test]
     fn after_any_changes_everything_is_found_and_nothing_else() {
         for bits in [0x3, 0x8000_0000_0000_0001, 0xfff0_0000_0000_0007, u64::MAX] {

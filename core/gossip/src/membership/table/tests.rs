@@ -102,7 +102,7 @@ fn a_reused_slot_is_not_found_by_its_old_peer() {
     assert_eq!(members.get(new).unwrap().run, run(3));
 }
 
-/// Addresses of both families, also a mapped one, and the largest numbers.
+/// Covers both address families, an IPv4-mapped address, and the largest values.
 #[test]
 fn an_entry_keeps_of_an_address_what_the_wire_keeps() {
     let mut members = table(10);
@@ -177,7 +177,7 @@ fn a_full_table_lists_no_new_member_until_another_one_is_removed() {
     assert!(members.insert(newcomer(4)).is_some());
 }
 
-/// Everything that the table keeps besides its entries equals a recount.
+/// Checks all of the table's derived state against a recount.
 fn check(members: &Members, model: &BTreeMap<u64, Peer>) {
     assert_eq!(members.listed(), model.len());
     let live: Vec<u64> = members.iter().filter(|(_, e)| e.is_live()).map(|(_, e)| e.run.get()).collect();
@@ -289,7 +289,7 @@ fn insert_all_gives_the_same_table_as_insert() {
         (2..20).for_each(|id| assert!(members.insert(gone(id)).is_some()));
         (5..9).for_each(|id| assert!(members.remove(members.find(run(id)).unwrap()).is_some()));
     }
-    // This node and some known members are among them, and more than there is room for.
+    // The batch includes this node and some known members, and exceeds the table's capacity.
     let mut ids: Vec<u64> = (1..600).collect();
     rng.shuffle(&mut ids);
     assert_eq!(at_once.insert_all(1_000, ids.iter().map(|&id| gone(id))), 400 - 15);

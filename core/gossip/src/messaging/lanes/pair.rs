@@ -97,8 +97,8 @@ impl Pair {
         self.out[which].get_or_insert_with(Outbound::new)
     }
 
-    /// Queues a message, unless that would take its class and account beyond `most` bytes. An empty queue accepts any message.
-    /// Returns whether its lane can send now.
+    /// Queues a message, unless that would take its class and account beyond `most` bytes. An empty queue accepts any
+    /// message. Returns whether its lane can send now.
     pub(super) fn push(&mut self, message: LaneItem, most: usize) -> Result<bool, Full> {
         let (size, account) = (message.body.len() + WEIGHT, message.account());
         if is_answer(message.kind) {
@@ -116,7 +116,8 @@ impl Pair {
         let is_held = self.waiting.holds_any() && self.waiting.is_held(message.body.topic());
         let class = if is_held { Class::Held } else { Class::of(&message) };
         let bytes = self.bytes(class, account);
-        // The request for a page can overtake the acknowledgement of the previous one, and a dropped page costs seconds.
+        // The request for a page can overtake the acknowledgement of the previous one, and a dropped page costs
+        // seconds.
         let needed = if account == Account::Replicas { bytes } else { bytes + size };
         if bytes > 0 && needed > most {
             self.refused[class as usize] |= account == Account::Application;
@@ -163,7 +164,7 @@ impl Pair {
         has_room
     }
 
-    /// Whether one more message could be sent at once.
+    /// Whether another message could be sent immediately.
     fn takes(&self, which: usize) -> bool {
         self.out[which].as_ref().is_none_or(Outbound::wants_more)
     }
@@ -219,7 +220,7 @@ impl Pair {
         }
     }
 
-    /// When something is due next.
+    /// The next deadline.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let mut next = self.asks.map(|(at, _)| at);
         let mut note = |at: Option<Instant>| {

@@ -57,15 +57,15 @@ struct Two {
     lanes: [Lanes; 2],
     members: [Members; 2],
     got: [Vec<ArrivedMessage>; 2],
-    /// (when, to which side, by which way, frames), in no order.
+    /// Packets in flight, unordered: (arrival time, receiving side, transport, frames).
     wire: Vec<(Instant, usize, Via, Vec<u8>)>,
     /// When the last bytes of the stream to each side arrive.
     stream: [Instant; 2],
-    /// Out of 100 datagrams.
+    /// The datagram loss rate, in percent.
     lost: u64,
     room: [Credit; 2],
     fates: Vec<Fate>,
-    /// Topics about which a member asks.
+    /// The topics whose pause state a member has queried.
     asked: Vec<String>,
     sent_by: Vec<Via>,
     config: Config,
@@ -126,7 +126,7 @@ impl Two {
         self.at(side, |lanes, cx, _| lanes.push(cx, to(1 - side), message, room)).is_ok()
     }
 
-    /// The next thing that happens, unless it is later than `until`.
+    /// Runs the next event, unless it is later than `until`.
     fn step(&mut self, until: Instant) -> bool {
         let next = self.wire.iter().enumerate().min_by_key(|(_, w)| w.0).map(|(i, w)| (w.0, i));
         let timer = (0..2).filter_map(|side| self.lanes[side].deadline().map(|at| (at, side))).min();
@@ -167,7 +167,7 @@ impl Two {
                 other => panic!("{other}"),
             }
             self.got[side] = arrived;
-            // What is due at once is sent in this turn.
+            // Whatever is due immediately is sent in this turn.
             self.at(side, |lanes, cx, members| lanes.on_deadline(cx, members, room));
         }
     }
@@ -177,7 +177,7 @@ impl Two {
         while self.step(until) {}
     }
 
-    /// The connection breaks, and everything on it is lost.
+    /// Breaks the connection, losing everything in flight on it.
     fn sever(&mut self) {
         self.wire.retain(|w| w.2 != Via::Stream);
         for side in 0..2 {
@@ -193,7 +193,7 @@ impl Two {
 
 const LONG: Duration = Duration::from_secs(600);
 
-/// Whatever happens to links and datagrams, each message arrives once, in the order of its topic, and whole.
+/// Despite link failures and datagram loss, each message arrives exactly once, intact, and in order within its topic.
 #[test]
 fn everything_arrives_once_and_in_the_order_of_its_topic() {
     for seed in 0..60 {
@@ -231,7 +231,7 @@ fn everything_arrives_once_and_in_the_order_of_its_topic() {
     }
 }
 
-/// A member that was cut off for long is forgotten, and does not know that. It goes on where it was.
+/// A member that was partitioned for long is forgotten without knowing it, and continues where it left off.
 #[test]
 fn nothing_arrives_twice_or_in_pieces_if_one_side_sometimes_forgets_the_other() {
     for seed in 0..200 {
@@ -275,7 +275,7 @@ fn a_single_small_message_goes_by_datagram_and_the_next_one_carries_it_along() {
     assert_eq!(two.data(1), ["first", "second"], "long before anything is sent again for want of an answer");
 }
 
-/// After a broken network two members often have two links, one in each direction.
+/// After a network failure, two members often have two links, one in each direction.
 #[test]
 fn an_acknowledgement_that_was_lost_with_a_link_is_sent_again() {
     let mut two = Two::new(1);
@@ -366,7 +366,7 @@ fn a_member_that_is_gone_gets_nothing_more() {
     two.push(0, message("", b"x"));
     two.lanes[0].fail(run(1));
     assert_eq!((two.lanes[0].deadline(), two.lanes[0].waiting(run(1))), (None, 0));
-    // Messages that are sent when it is back are not taken for earlier ones.
+    // Messages sent after the member returns are not mistaken for earlier ones.
     two.wire.clear();
     two.push(0, message("", b"y"));
     two.run(LONG);
@@ -412,7 +412,7 @@ fn an_outdated_acknowledgement_changes_nothing() {
     assert_eq!((two.data(1), two.lanes[0].waiting(run(1))), (["a", "b", "c", "d"].map(String::from).to_vec(), 0));
 }
 
-/// The receiver has lost everything, even how far the lanes had come.
+/// The receiver has lost all state, including its receive positions.
 #[test]
 fn a_receiver_that_remembers_nothing_gets_whole_messages() {
     let mut two = Two::new(1);

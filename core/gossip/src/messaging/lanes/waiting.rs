@@ -18,12 +18,12 @@ pub(super) const HELD_MAX: usize = 4096;
 /// The number of empty queues kept for reuse.
 const IDLE_MAX: usize = 64;
 
-/// The classes of waiting messages. Each has a limit of its own.
+/// The classes of waiting messages. Each has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     Small,
     Large,
-    /// Of any size, under a paused topic.
+    /// Messages of any size on a paused topic.
     Held,
 }
 
@@ -83,7 +83,7 @@ impl Waiting {
         self.turns.iter().all(VecDeque::is_empty)
     }
 
-    /// All messages that wait.
+    /// All waiting messages.
     pub(super) fn messages(&self) -> impl Iterator<Item = &LaneItem> {
         self.topics.iter().flat_map(|topic| &topic.messages)
     }
@@ -110,7 +110,7 @@ impl Waiting {
         None
     }
 
-    /// The next message for the lane of large ones.
+    /// The next message for the bulk lane.
     pub(super) fn pop_large(&mut self) -> Option<LaneItem> {
         let i = self.next_turn(Class::Large)?;
         self.pop(i)
@@ -232,7 +232,7 @@ mod tests {
         LaneItem { kind: ItemKind::MESSAGE, id, status: 0, body: Body::new(topic, &vec![0; size]).unwrap() }
     }
 
-    /// Takes small and large messages in turn, like two lanes with room.
+    /// Takes small and large messages alternately, like two lanes with credit.
     fn drain(waiting: &mut Waiting) -> Vec<(String, u64)> {
         let mut all = Vec::new();
         loop {
