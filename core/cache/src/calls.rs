@@ -9,15 +9,15 @@ use bruit_base::id::RunId;
 use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::cache::{Action, Operation, Outcome, Refusal};
 
-/// How long an operation waits after a member has redirected it. Chosen: rings differ for about a round trip.
+/// The retry delay after a member has redirected an operation. Not derived: rings differ for about a round trip.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// A call's operations have consecutive ids, starting with that of the call.
 #[derive(Default)]
 pub struct Calls {
-    /// Each with the number of its unfinished operations.
+    /// Each call with the number of its unfinished operations, and its results so far.
     calls: BTreeMap<u64, (usize, Result<Vec<Outcome>>)>,
-    /// Each with the member that has it.
+    /// Each operation with the member that it was sent to.
     operations: BTreeMap<u64, (Operation, Option<RunId>)>,
     unsent: Vec<u64>,
     deferred: Vec<u64>,
@@ -41,14 +41,14 @@ impl Calls {
         self.operations.len()
     }
 
-    /// Returns a member that had yet to answer.
+    /// Cancels a call. Returns a member whose reply was outstanding.
     pub fn cancel(&mut self, call: u64) -> Option<RunId> {
         let (unfinished, _) = self.calls.remove(&call)?;
         let ids = Vec::from_iter(self.operations.range(call..).take(unfinished).map(|(&id, _)| id));
         ids.iter().filter_map(|id| self.operations.remove(id)?.1).max()
     }
 
-    /// Offers the operations that are due to `send`, which returns the member that gets one.
+    /// Passes each due operation to `send`, which returns its destination, or `None` to defer it.
     pub fn dispatch(&mut self, now: Instant, mut send: impl FnMut(u64, &Operation) -> Option<RunId>) {
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.unsent.splice(..0, self.deferred.drain(..));
@@ -84,7 +84,8 @@ impl Calls {
         self.finish(id, Err(Error::new(code, text)));
     }
 
-    /// That member will not answer, but may have executed its operations. Only the idempotent ones are repeated.
+    /// Handles a member that will not reply, but may have executed its operations. Only idempotent ones are retried;
+    /// the others fail.
     pub fn on_lost(&mut self, member: RunId) {
         let mut failed = Vec::new();
         for (&id, (Operation { key, action, .. }, to)) in

@@ -1,10 +1,10 @@
-//! An ordered stream of messages to one member, whose acknowledgements mean "applied".
+//! An ordered message stream to one member. An acknowledgement means that the messages have been applied.
 //!
-//! Lanes carry it, but they drop their queue when a member is wrongly declared dead, so the channel retransmits too (go-back-N). Values are
-//! queued by reference, and copied one segment at a time.
+//! The stream runs over lanes, but they drop their queue when a member is wrongly declared dead, so the channel also
+//! retransmits (go-back-N). Values are queued by reference, and copied one segment at a time.
 //!
-//! While all that is unacknowledged fits into one datagram, it bypasses the lanes. Each such datagram repeats all of it, so their order does
-//! not matter.
+//! While all unacknowledged data fits in one datagram, it bypasses the lanes. Each such datagram repeats all of that
+//! data, so reordering is harmless.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,22 +13,22 @@ use bruit_base::outbox::Via;
 use bruit_base::wire::cache::{Message, VALUE_MAX, Value};
 use bruit_base::wire::cursor::Writer;
 
-/// Chosen: copying one takes microseconds.
+/// The maximum segment size. Not derived: copying one takes microseconds.
 const SEGMENT: u64 = 60 << 10;
-/// With its headers, this fits the default `datagram_max`.
+/// With its headers, this fits the default `max_datagram`.
 const DATAGRAM: u64 = 1200;
 const WINDOW: u64 = 512 << 10;
 
-/// With more than this queued, further operations wait at their callers. Chosen.
+/// Backpressure threshold: with more than this queued, further operations wait at their callers. Not derived.
 const BACKLOG_MAX: u64 = 32 << 20;
 
 const PREFIX: usize = 6;
 
 #[derive(Default)]
 pub struct Sender {
-    /// The unacknowledged messages, each with the offset of its start.
+    /// The unacknowledged messages, each with its start offset.
     queue: VecDeque<(u64, Vec<u8>, Value)>,
-    /// How much the lanes have been given, and how much has gone by datagram.
+    /// The offsets up to which data has been sent by lane, and by datagram.
     sent: u64,
     offered: u64,
     pub acked: u64,
@@ -40,12 +40,12 @@ pub struct Receiver {
     head: Vec<u8>,
     value: Vec<u8>,
     pub received: u64,
-    /// What the last acknowledgement said.
+    /// The offset in the last acknowledgement sent.
     pub reported: u64,
 }
 
 impl Sender {
-    /// Returns the offset that acknowledges it.
+    /// Queues a message. Returns the offset that acknowledges it.
     pub fn push(&mut self, mut message: Message) -> u64 {
         let (value, mut head) = (message.value().map(core::mem::take).unwrap_or_default(), Vec::with_capacity(96));
         head.extend([0; 2].into_iter().chain((value.len() as u32).to_le_bytes()));
@@ -65,7 +65,7 @@ impl Sender {
         self.sent - self.acked
     }
 
-    /// The offset and the way of the next segment, if one may be sent.
+    /// The offset and transport of the next segment, if one may be sent.
     pub fn next(&self, may_use_datagram: bool, window: u64) -> Option<(u64, Via)> {
         if may_use_datagram && self.end - self.acked <= DATAGRAM {
             return (self.sent.max(self.offered) < self.end).then_some((self.acked, Via::Datagram));
@@ -73,7 +73,7 @@ impl Sender {
         (self.sent < self.end.min(self.acked + window.clamp(1, WINDOW))).then_some((self.sent, Via::Stream))
     }
 
-    /// The end of the bytes that only a datagram has carried, unless they are acknowledged.
+    /// The end offset of the unacknowledged bytes that were sent only by datagram, if any.
     pub fn at_risk(&self) -> Option<u64> {
         Some(self.offered).filter(|&offered| self.sent < offered)
     }

@@ -11,7 +11,7 @@ use bruit_base::id::RunId;
 use bruit_base::time::Instant;
 use bruit_base::wire::cache::{Header, KEY_MAX, Message, Packet, Rank};
 
-/// How much more than the whole store may be queued for one member. Chosen.
+/// How far one member's send queue may exceed the size of the whole store. Not derived.
 const UNACKED_MAX: u64 = 256 << 20;
 
 impl Cache {
@@ -29,7 +29,7 @@ impl Cache {
         let link = self.find_link(now, from, header)?;
         link.on_header(now, header).then_some(())?;
         let is_first = link.was_established.1.replace(header.was_established).is_none();
-        // Both have been serving without each other, so any entry may be stale.
+        // Both members have been serving independently, so any entry may be stale.
         let is_merge = is_first && link.was_established == (true, Some(true));
         let (echoed, released, messages) = (link.echoed, link.released(), link.receiver.receive(header.offset, bytes));
         self.lease_end = self.lease_end.max(echoed + LEASE);
@@ -44,7 +44,7 @@ impl Cache {
         for message in messages? {
             self.install_ring();
             self.on_message(now, from, header, message, out);
-            // Only a member that keeps asking, and acknowledges nothing, gets this far.
+            // Only a member that keeps sending requests without acknowledging anything reaches this limit.
             let sender = &self.links[&from].sender;
             if sender.end - sender.acked > self.owner.store.max_bytes as u64 + UNACKED_MAX {
                 out.malformed += 1;
@@ -55,7 +55,7 @@ impl Cache {
         Some(())
     }
 
-    /// Returns the link with the header's remote end, unless that is outdated.
+    /// Returns the link for the header's remote end, or `None` if that end is stale.
     fn find_link(&mut self, now: Instant, from: RunId, header: &Header) -> Option<&mut Link> {
         if self.members.table.get(&from).is_none_or(|listing| listing.is_live) {
             self.link(now, from, header.link.opening);

@@ -1,21 +1,25 @@
-//! A partitioned cache: each key has one owner, which serializes its operations. A miss is allowed, but a stale value is not.
+//! A partitioned cache: each key has one owner, which serializes its operations. A miss is allowed, but a stale value
+//! is not.
 //!
-//! Four rules keep that promise, unless the network is partitioned:
+//! Four rules guarantee this, unless the network is partitioned:
 //!
-//! 1. **Agreement.** A member gives up a partition as soon as its ring says so, but takes one only after every member of its ring has accepted
-//!    that same ring (compare Ricart and Agrawala 1981). Partitions that do not move are served throughout.
-//! 2. **Leases.** A member serves only while another has echoed one of its packets within [`LEASE`], and nobody excludes it before twice that
-//!    silence. After a pause that could be that long, it starts over without entries.
-//! 3. **Every copy is current.** It gets each write before the caller is answered, or has been discarded before the partition was served.
-//! 4. **Eras.** When two members meet that have served without each other, a new era begins, and all members drop their entries.
+//! 1. **Agreement.** A member gives up a partition as soon as its ring says so, but takes one only after every member
+//!    of its ring has accepted that same ring (compare Ricart and Agrawala 1981). Partitions that do not move are
+//!    served throughout.
+//! 2. **Leases.** A member serves only while another has echoed one of its packets within [`LEASE`], and is excluded
+//!    only after twice that much silence. After a pause that could be that long, it restarts with no entries.
+//! 3. **Every copy is current.** A copy either receives each write before the caller gets its reply, or was discarded
+//!    before the partition was served.
+//! 4. **Eras.** When two members that have served independently meet, a new era begins, and all members drop their
+//!    entries.
 //!
 //! | file | |
 //! |---|---|
-//! | `ring`, `members` | which member owns a key; who is in the ring |
+//! | `ring`, `members` | key ownership; ring membership |
 //! | `link`, `channel`, `inbound` | heartbeats and the message stream between two members |
 //! | `calls` | the caller's side |
 //! | `owner`, `transfer` | the owner's side; moving a partition |
-//! | `operations`, `limiter`, `store` | what happens to an entry; rate limits; eviction |
+//! | `operations`, `limiter`, `store` | operations on an entry; rate limits; eviction |
 
 #![cfg_attr(not(test), no_std)]
 #![deny(unsafe_code)]
@@ -52,14 +56,14 @@ use bruit_base::rng::Rng;
 use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::cache::{Message, Operation, Outcome, Packet, Rank, VALUE_MAX};
 
-/// Part of the protocol. Chosen: failure detection takes about as long as two leases.
+/// Part of the protocol. Not derived: failure detection takes about as long as two leases.
 pub const LEASE: Duration = Duration::from_secs(2);
 const BEAT: Duration = Duration::from_millis(500);
 
 /// A shorter pause between two heartbeats leaves less than two leases of silence.
 pub const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// How many partitions each beat sweeps, so that all are swept in about a minute.
+/// How many partitions are swept per heartbeat, so that a full sweep takes about a minute.
 const SWEPT: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,21 +72,21 @@ pub struct Settings {
     pub copies: usize,
 }
 
-/// This member's part of a cache.
+/// Statistics for this member's part of a cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
-    /// The entries that it holds, including backup copies and expired entries that are not yet freed.
+    /// The entries that this member holds, including backup copies and expired entries that are not yet freed.
     pub entries: u64,
     /// Their memory, which counts towards `cache_bytes`.
     pub bytes: u64,
-    /// The results of its own reads.
+    /// The number of this member's own reads that found an entry.
     pub hits: u64,
     pub misses: u64,
     pub evictions: u64,
     /// The members that have the cache open, including this one.
     pub members: u64,
-    /// All of them agree on the owners, and no entries are moving to this member.
+    /// All members agree on the owners, and no entries are moving to this member.
     pub is_settled: bool,
 }
 
@@ -92,7 +96,7 @@ pub struct Output {
     pub finished: Vec<(u64, Result<Vec<Outcome>>)>,
     pub losses: Vec<Loss>,
     pub malformed: u64,
-    /// To be dropped one at a time.
+    /// Discarded shards, to be freed one at a time.
     pub garbage: Vec<Shard>,
 }
 
@@ -101,12 +105,12 @@ pub struct Output {
 pub enum Loss {
     Pause,
     Merge,
-    /// It has ended before other members had taken them.
+    /// The cache was closed before other members had taken over its entries.
     HandOver,
 }
 
 pub struct Cache {
-    /// How many unacknowledged bytes a link may give to the lanes, which drop what exceeds `send_queue`.
+    /// How many unacknowledged bytes a link may queue in the lanes, which drop what exceeds `send_queue`.
     pub window: u64,
     id: u64,
     me: RunId,
@@ -114,17 +118,17 @@ pub struct Cache {
     copies: usize,
     members: Members,
     links: Links,
-    /// That of the last link.
+    /// The serial of the most recent link.
     serial: u64,
     era: u64,
     ring: Ring,
     is_ring_outdated: bool,
-    /// Counts the rings that it has installed.
+    /// The number of rings installed so far.
     round: u64,
     is_agreed: bool,
-    /// It has been part of an agreed ring since it last started over.
+    /// This member has been part of an agreed ring since it last started over.
     is_established: bool,
-    /// It has had a lease without a break since an agreement.
+    /// This member has held its lease continuously since an agreement.
     is_leased: bool,
     lease_end: Instant,
     rank: Rank,
@@ -135,13 +139,13 @@ pub struct Cache {
     last_input: Instant,
     has_input: bool,
     next_beat: Instant,
-    /// One timer for all links, which a busy cache rarely has to move.
+    /// One timer for all links, so that a busy cache rarely has to reset it.
     review_at: Option<Instant>,
     swept: Partition,
 }
 
 impl Cache {
-    /// `opening` is higher than all earlier ones of this run.
+    /// `opening` must be higher than all earlier ones of this run.
     pub fn new(now: Instant, (id, me, opening): (u64, RunId, u64), settings: Settings, rng: &mut Rng) -> Cache {
         Cache {
             window: u64::MAX,
@@ -172,7 +176,7 @@ impl Cache {
         }
     }
 
-    /// Of the busiest link.
+    /// The bytes that the busiest link has queued in the lanes.
     pub fn bytes_in_lanes(&self) -> u64 {
         self.links.values().map(|link| link.sender.bytes_in_lanes()).max().unwrap_or(0)
     }
@@ -220,26 +224,26 @@ impl Cache {
         self.calls.len() + self.clears.len()
     }
 
-    /// Ends a call without a result. Returns the member that has most likely held it up.
+    /// Cancels a call. Returns the member that most likely delayed it.
     pub fn cancel(&mut self, now: Instant, call: u64) -> Option<RunId> {
         self.clears.retain(|&(other, _)| other != call);
         let silent = self.links.iter().find(|(_, link)| link.heard + 2 * BEAT < now).map(|(&run, _)| run);
         silent.or(self.calls.cancel(call).filter(|&run| run != self.me))
     }
 
-    /// The others fetch the entries that this member no longer owns.
+    /// Changes this member's rank. Other members fetch the entries that it no longer owns.
     pub fn set_rank(&mut self, rank: Rank) {
         if core::mem::replace(&mut self.rank, rank) != rank {
             (self.is_ring_outdated, self.has_input) = (true, true);
         }
     }
 
-    /// Whether any member stays.
+    /// Whether any member is not leaving.
     pub fn has_owners(&self) -> bool {
         self.ring.has_owners()
     }
 
-    /// Whether a leaving member holds no entries, and owes no answers.
+    /// Whether a leaving member holds no entries, and has no replies outstanding.
     pub fn has_handed_over(&self) -> bool {
         let is_idle = self.links.values().all(|link| link.sender.acked == link.sender.end);
         self.is_agreed && is_idle && self.owner.store.len == 0 && self.in_flight() == 0
@@ -266,7 +270,7 @@ impl Cache {
         [self.calls.retry_at, self.review_at].into_iter().flatten().fold(self.next_beat, Instant::min)
     }
 
-    /// Acts on the inputs since the last step, and on the time.
+    /// Processes the inputs since the last step, and any expired timers.
     pub fn step(&mut self, now: Instant, out: &mut Output) {
         if !self.has_input && now < self.deadline() {
             return;
@@ -298,7 +302,7 @@ impl Cache {
         self.has_input = false;
     }
 
-    /// Precedes every input, so that nothing is served after a pause or without a lease.
+    /// Runs before every input, so that nothing is served after a pause or without a lease.
     fn enter(&mut self, now: Instant, out: &mut Output) {
         let pause = now.since(self.last_input);
         (self.last_input, self.has_input) = (self.last_input.max(now), true);
@@ -318,7 +322,7 @@ impl Cache {
         }
     }
 
-    /// Becomes a newcomer, because the others may have excluded this member.
+    /// Rejoins as a new member, because the others may have excluded this one.
     fn start_over(&mut self, now: Instant) {
         (self.is_established, self.members.roll_call) = (false, None);
         for (run, opening) in Vec::from_iter(self.links.iter().map(|(&run, link)| (run, link.opening))) {
@@ -328,7 +332,7 @@ impl Cache {
         self.owner.on_link_end(self.me, core::iter::empty(), &mut self.links);
         self.calls.on_lost(self.me);
         self.clears.iter_mut().for_each(|(_, has_begun)| *has_begun = false);
-        // An era that nobody has heard of must not clear the cache now.
+        // An era that no other member has seen must not clear the cache now.
         self.begin_era(0);
     }
 
@@ -365,7 +369,7 @@ impl Cache {
         }
     }
 
-    /// Accepts the proposals of others, and acts on the acceptance of its own.
+    /// Accepts other members' proposals, and completes the agreement once all have accepted this member's.
     fn agree(&mut self, now: Instant, is_beat: bool, out: &mut Output) {
         let has_found_all = self.has_found_all(now, is_beat, out);
         self.install_ring();
@@ -391,7 +395,7 @@ impl Cache {
                 self.clears.extract_if(.., |(_, has_begun)| *has_begun).map(|(call, _)| (call, Ok(Vec::new()))),
             );
         }
-        // Only now is the next era known to be a new one.
+        // Only after an agreement is the next era number known to be unused.
         if self.is_agreed && !self.clears.is_empty() {
             self.clears.iter_mut().for_each(|(_, has_begun)| *has_begun = true);
             self.begin_era(self.era.saturating_add(1));

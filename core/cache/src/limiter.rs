@@ -1,7 +1,8 @@
 //! An exact rate limiter: a sliding log of the admitted requests, stored as a cache entry.
 //!
-//! Requests that are close in time share a bucket, which expires with the last of them. So an entry stays small whatever the limit, and no
-//! window ever has more than the limit. Times are relative to the entry's expiry, so they stay valid when it moves to another clock.
+//! Requests that are close in time share a bucket, which expires with the last of them. An entry therefore stays small
+//! whatever the limit, and no window ever exceeds the limit. Times are relative to the entry's expiry, so they stay
+//! valid when it moves to a member with another clock.
 
 use alloc::vec::Vec;
 
@@ -11,15 +12,15 @@ use bruit_base::time::{Duration, Instant, nanos};
 use bruit_base::wire::cache::{Outcome, Refusal};
 use bruit_base::wire::cursor::Writer;
 
-/// A request counts for at most this fraction longer than the window. Chosen.
+/// A request counts for at most 1/`BUCKETS` longer than the window. Not derived.
 const BUCKETS: u32 = 100;
 
 const MAGIC: &[u8] = b"\xfflimit1";
 
-/// Only calls with ever shorter windows could reach it. The last bucket then takes all further requests.
+/// Only calls with ever shorter windows can reach this limit. The last bucket then takes all further requests.
 const BUCKETS_MAX: usize = 4 * BUCKETS as usize;
 
-/// When its first and its last request expire, and their total cost.
+/// The expiry times of a bucket's first and last request, and its total cost.
 type Bucket<T> = (T, T, u32);
 
 pub fn acquire(

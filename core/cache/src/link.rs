@@ -1,7 +1,7 @@
-//! What a member knows of one other member of the cache.
+//! The state of the link to one other member of the cache.
 //!
-//! Each of the two numbers its end of the link. One that excludes the other, or starts over, forgets its end. The higher number of the next
-//! one tells the other that the channel has broken.
+//! Each member numbers its own end of the link. A member that excludes the other, or starts over, discards its end. The
+//! higher number of its next end tells the peer that the channel was reset.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -14,9 +14,10 @@ use bruit_base::outbox::Via;
 use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::cache::{Header, LinkId, Packet, Rank, VALUE_MAX};
 
-/// How long an acknowledgement waits for a segment to carry it. Chosen.
+/// How long an acknowledgement is delayed, to piggyback on a segment. Not derived.
 pub const ACK_DELAY: Duration = Duration::from_millis(15);
-/// A datagram that is unacknowledged for this long counts as lost, and the link keeps to the lanes for a beat. Chosen.
+/// A datagram that is unacknowledged for this long counts as lost, and the link then uses only the lanes for one
+/// heartbeat interval. Not derived.
 const DATAGRAM_TIMEOUT: Duration = Duration::from_millis(45);
 
 pub type Links = BTreeMap<RunId, Link>;
@@ -24,30 +25,30 @@ pub type Links = BTreeMap<RunId, Link>;
 pub struct Link {
     pub mine: LinkId,
     pub theirs: Option<LinkId>,
-    /// The highest one that it is known to have.
+    /// The peer's highest known opening.
     pub opening: u64,
-    /// Whether this member was established when the link began, and whether that one was, once both know both ends.
+    /// Whether this member was established when the link began, and whether the peer was, once both know both ends.
     pub was_established: (bool, Option<bool>),
     pub rank: Rank,
-    /// The largest value that it stores.
+    /// The largest value that the peer stores.
     pub value_max: usize,
     pub heard: Instant,
-    /// The latest time of its clock that this member has received, and the other way round.
+    /// The latest timestamp received from the peer, and the latest local one that the peer has echoed.
     their_clock: u64,
     pub echoed: Instant,
     pub sender: Sender,
     pub receiver: Receiver,
     /// When the sender last was idle or made progress.
     progressed: Instant,
-    /// An offset that has gone by datagram, and when it must be acknowledged.
+    /// An offset that was sent by datagram, and the deadline for its acknowledgement.
     timed: Option<(u64, Instant)>,
     datagrams_from: Instant,
     pub owes_ack: bool,
-    /// The answers that wait until it has acknowledged an offset, as the backup.
+    /// Replies that are held until the peer, as the backup, has acknowledged an offset.
     pub held: VecDeque<(u64, Answer)>,
-    /// Its unanswered proposal: the round and the ring.
+    /// The peer's pending proposal: the round and the ring's fingerprint.
     pub proposal: Option<(u64, u64)>,
-    /// The offset after this member's proposal, and whether it has accepted that.
+    /// The offset after this member's proposal, and whether the peer has accepted it.
     pub proposed: u64,
     pub has_accepted: bool,
 }
@@ -77,7 +78,7 @@ impl Link {
         }
     }
 
-    /// Takes a header with this link's remote end. Returns whether it has the local end too.
+    /// Handles a header from this link's remote end. Returns whether it also names the local end.
     pub fn on_header(&mut self, now: Instant, header: &Header) -> bool {
         (self.heard, self.their_clock) = (now, self.their_clock.max(header.sent));
         if header.your_link != Some(self.mine) {
@@ -89,7 +90,7 @@ impl Link {
         }
         self.echoed = self.echoed.max(Instant::from_nanos(header.echo).min(now));
         self.sender.on_ack(header.acked);
-        // It hears this member, but not the stream.
+        // The peer receives heartbeats but the stream makes no progress, so retransmit.
         if self.progressed + 2 * BEAT < self.echoed {
             self.sender.rewind();
             self.progressed = now;
@@ -97,7 +98,7 @@ impl Link {
         true
     }
 
-    /// Removes the held answers whose writes it has applied.
+    /// Takes the held replies whose writes the peer has applied.
     pub fn released(&mut self) -> Vec<Answer> {
         let count = self.held.iter().take_while(|(offset, _)| *offset <= self.sender.acked).count();
         self.held.drain(..count).map(|(_, answer)| answer).collect()
@@ -148,7 +149,7 @@ impl Link {
             };
             let mut bytes = Packet::Segment(header).bytes(cache);
             segment.into_iter().for_each(|segment| self.sender.fill(segment, window, &mut bytes));
-            // Heartbeats go by datagram only while those arrive.
+            // Heartbeats use datagrams only while datagrams get through.
             let is_optional = !is_needed && now < self.echoed + BEAT * 3 / 2;
             out.send(to, bytes, is_optional || matches!(segment, Some((_, Via::Datagram))));
         }

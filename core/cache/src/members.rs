@@ -1,7 +1,8 @@
 //! Decides which members are in the ring.
 //!
-//! A member enters when gossip, a roll call or its own packet shows that it has the cache open. It is excluded at once if it is known to have
-//! stopped serving. Otherwise gossip must have declared it dead, and its lease must have run out.
+//! A member is added when gossip, a roll call or its own packet shows that it has the cache open. It is excluded at
+//! once if it is known to have stopped serving. Otherwise gossip must have declared it dead, and its lease must have
+//! expired.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -13,16 +14,16 @@ use bruit_base::id::RunId;
 use bruit_base::time::Instant;
 use bruit_base::wire::cache::{LinkId, Packet};
 
-/// Rosters add no members beyond this number. Chosen.
+/// Rosters add no members beyond this number. Not derived.
 const LINKS_MAX: usize = 4096;
 
 /// What the member table says about another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
     pub is_live: bool,
-    /// It has left, or its process has exited.
+    /// The member has left, or its process has exited.
     pub has_ended: bool,
-    /// It answers roll calls.
+    /// The member supports roll calls.
     pub can_answer: bool,
     pub opening: Option<u64>,
 }
@@ -34,7 +35,7 @@ pub struct Members {
     is_complete: bool,
     /// The last opening that each member has closed.
     closed: BTreeMap<RunId, u64>,
-    /// Its nonce, and who has answered.
+    /// The current roll call's nonce, and the members that have replied.
     pub roll_call: Option<(u64, BTreeSet<RunId>)>,
 }
 
@@ -55,7 +56,7 @@ impl Cache {
         }
     }
 
-    /// Adds a member, unless that opening is over.
+    /// Adds a member, unless it has closed that opening.
     pub(super) fn link(&mut self, now: Instant, run: RunId, opening: u64) {
         let Members { table, closed, .. } = &self.members;
         if let Some(link) = self.links.get_mut(&run) {
@@ -97,9 +98,10 @@ impl Cache {
         Vec::from_iter(silent.map(|(&run, _)| run)).into_iter().for_each(|run| self.unlink(run));
     }
 
-    /// Whether the ring has every member that may be serving, if all in it accept it.
+    /// Whether the ring, once all its members accept it, includes every member that may be serving.
     ///
-    /// Established members know each other. Without one, this asks the whole cluster, so that of two founders at least one finds the other.
+    /// Established members know each other. If none is known, this polls the whole cluster, so that of two concurrent
+    /// founders at least one finds the other.
     pub(super) fn has_found_all(&mut self, now: Instant, is_beat: bool, out: &mut Output) -> bool {
         if self.is_established
             || self.links.values().any(|link| link.was_established.1 == Some(true))
@@ -107,7 +109,7 @@ impl Cache {
         {
             return true;
         }
-        // An unused cache stays unfounded, so that its node can still join a cluster without clearing the cache there.
+        // Do not found an unused cache, so that its node can still join a cluster without clearing the cache there.
         if !self.members.is_complete || self.links.is_empty() && self.calls.len() == 0 && self.clears.is_empty() {
             return false;
         }
@@ -129,7 +131,7 @@ impl Cache {
         missing.next().is_none()
     }
 
-    /// Dead members count too, because they may only be paused.
+    /// Handles a reply to a roll call. Dead members are added too, because they may only be paused.
     pub(super) fn on_roster(&mut self, now: Instant, from: RunId, nonce: u64, openings: Vec<(RunId, u64)>) {
         if self.members.roll_call.as_mut().is_some_and(|(asked, answered)| *asked == nonce && answered.insert(from)) {
             let space = LINKS_MAX.saturating_sub(self.links.len());

@@ -1,11 +1,11 @@
-//! The mutants of caches.
+//! Injected bugs for mutation testing of the cache.
 
 use bruit_base::mutation::mutants;
 
 mutants! {
     /// A member serves a partition before all others have accepted its ring.
     SkipsAgreement,
-    /// The first member asks nobody who else has the cache open.
+    /// The first member skips the roll call for others that have the cache open.
     SkipsRollCall,
     /// A member keeps serving after a pause.
     IgnoresPauses,

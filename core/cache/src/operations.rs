@@ -13,7 +13,7 @@ pub enum Effect {
     Remove,
 }
 
-/// `version`: that of a new value.
+/// Applies an operation to an entry. `version` is the version for a new value.
 pub fn apply(
     now: Instant,
     operation: &Operation,

@@ -1,4 +1,5 @@
-//! The owner's side: executes operations on the partitions that it serves, and queues those for the ones that it is about to serve.
+//! The owner's side: executes operations on the partitions that it serves, and queues those for the ones that it is
+//! about to serve.
 //!
 //! ```text
 //! Foreign ──the ring assigns it──▶ Assigned ──all accept the ring, and its `transfer` ends──▶ Served
@@ -20,11 +21,11 @@ use bruit_base::rng::Rng;
 use bruit_base::time::Instant;
 use bruit_base::wire::cache::{Message, Operation, Outcome, Refusal};
 
-/// How many partitions move at once, and how many if operations wait for them. Chosen.
+/// The maximum number of concurrent transfers, normally and when operations are waiting for them. Not derived.
 const TRANSFERS: usize = 16;
 const TRANSFERS_URGENT: usize = 64;
 
-/// The memory of the queued operations. Further ones wait at their callers. Chosen.
+/// The memory limit for queued operations. Further ones wait at their callers. Not derived.
 const QUEUED_MAX: usize = 64 << 20;
 
 pub struct Owner {
@@ -35,9 +36,10 @@ pub struct Owner {
     pub transfers: BTreeMap<Partition, Transfer>,
     queued: BTreeMap<Partition, Vec<Request>>,
     queued_bytes: usize,
-    /// Ready to be sent.
+    /// Replies that are ready to be sent.
     pub answers: Vec<Answer>,
-    /// Their backup is gone. They wait until all members have accepted that, so that none can take its entries.
+    /// Replies whose backup is gone. They are held until all members have accepted a ring without it, so that none can
+    /// fetch its stale entries.
     unbacked: Vec<Answer>,
     rng: Rng,
     pub rules: Rules,
@@ -47,7 +49,7 @@ pub struct Owner {
 enum State {
     Foreign,
     Assigned,
-    /// `written`: the offset of its last write in the channel to the backup.
+    /// `written` is the offset of the partition's last write in the channel to the backup.
     Served {
         backup: Option<RunId>,
         written: u64,
@@ -120,14 +122,14 @@ impl Owner {
                 self.store.remove(partition, &key);
             }
         }
-        // A read waits too, or it could show a value that a crash takes back.
+        // Reads wait too; otherwise they could return a value that a crash rolls back.
         match backup.filter(|link| link.sender.acked < *written && !self.rules.lack(Mutant::AcksEarly)) {
             Some(link) => link.held.push_back((*written, answer)),
             None => self.answers.push(answer),
         }
     }
 
-    /// Gives up at once the partitions that a new ring assigns to others.
+    /// Immediately gives up the partitions that a new ring assigns to other members.
     pub fn install(&mut self, me: RunId, ring: &Ring) {
         for (partition, state) in Partition::all().zip(&mut self.states) {
             *state = match *state {
@@ -141,7 +143,7 @@ impl Owner {
         self.redirect_queued();
     }
 
-    /// Stops serving the partitions with such a backup, until the next agreement.
+    /// Stops serving the partitions whose backup matches, until the next agreement.
     pub fn suspend(&mut self, is_affected: impl Fn(Option<RunId>) -> bool) {
         let served = self
             .states
@@ -150,7 +152,8 @@ impl Owner {
         served.for_each(|state| *state = State::Assigned);
     }
 
-    /// That member will repeat its operations or give them up, so they are dropped here. `held`: the answers that waited for it.
+    /// Drops a member's operations, which it will retry or fail. `held` are the replies that were waiting for it as
+    /// their backup.
     pub fn on_link_end(&mut self, member: RunId, held: impl Iterator<Item = Answer>, links: &mut Links) {
         self.suspend(|backup| backup == Some(member));
         self.redirect_queued();

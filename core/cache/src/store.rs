@@ -1,6 +1,7 @@
 //! The entries that one member holds, bounded in bytes.
 //!
-//! Each partition has its own LRU list, so that it can move as a whole. A heap of their oldest entries makes eviction LRU overall.
+//! Each partition has its own LRU list, so that it can move as a whole. A heap of their oldest entries makes eviction
+//! LRU overall.
 
 use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
@@ -15,7 +16,7 @@ use bruit_base::blob::Blob;
 use bruit_base::time::Instant;
 use bruit_base::wire::cache::Value;
 
-/// The memory of an entry besides its key and its value: the list node, the table slot, and the allocator's headers.
+/// The per-entry memory overhead: the list node, the table slot, and the allocator's headers.
 const OVERHEAD: usize = 192;
 
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ pub struct Entry {
 
 pub struct Store {
     shards: Vec<Shard>,
-    /// Has each shard once, with a lower bound on the last use of its entries.
+    /// One item per shard, with a lower bound on the last use of its entries.
     oldest: BinaryHeap<Reverse<(u64, Partition)>>,
     clock: u64,
     keys: HashKeys,
@@ -40,12 +41,12 @@ pub struct Store {
 }
 
 pub struct Shard {
-    /// Each with its last use.
+    /// Each entry with the logical time of its last use.
     entries: LinkedHashMap<Blob, (Entry, u64), HashKeys>,
     bytes: usize,
 }
 
-/// They are random, because applications put their users' input into keys.
+/// Random hash keys, because applications put untrusted input into cache keys.
 #[derive(Clone, Copy)]
 pub struct HashKeys(pub u64, pub u64);
 
@@ -93,7 +94,7 @@ impl Store {
         self.shards[partition.index()].entries.len() as u64
     }
 
-    /// The least recently used first.
+    /// Iterates in LRU order, least recently used first.
     pub fn entries(&self, partition: Partition) -> impl Iterator<Item = (&Blob, &Entry)> {
         self.shards[partition.index()].entries.iter().map(|(key, (entry, _))| (key, entry))
     }

@@ -1,8 +1,8 @@
-//! Moves one partition to its owner and its backup. Nobody serves the partition meanwhile.
+//! Moves one partition to its owner and its backup. The partition is not served meanwhile.
 //!
-//! The owner asks all members how many entries they hold, fetches from those with more, fills the backup, and has the other holders discard
-//! theirs. A copy may be incomplete, but it gets every later write or is discarded first. So any copy is a safe source, and a transfer can
-//! be abandoned at any step.
+//! The owner asks all members how many entries they hold, fetches from those with more, fills the backup, and tells the
+//! other holders to discard theirs. A copy may be incomplete, but it either receives every later write or is discarded
+//! first. Any copy is therefore a safe source, and a transfer can be abandoned at any step.
 
 use alloc::vec::Vec;
 
@@ -20,9 +20,10 @@ pub struct Transfer {
     pub backup: Option<RunId>,
     round: u64,
     step: Step,
-    /// The members that owe a HOLDING. Each step ends with a survey, whose answer proves that the step has arrived.
+    /// The members whose HOLDING is outstanding. Each step ends with a survey, whose reply proves that the step was
+    /// applied.
     awaited: Vec<RunId>,
-    /// The members with entries and their counts, and those that have not been fetched from.
+    /// The members that hold entries, with their counts, and those of them not yet fetched from.
     holders: Vec<(u64, RunId)>,
     sources: Vec<(u64, RunId)>,
 }
