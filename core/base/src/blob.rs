@@ -1,4 +1,4 @@
-//! Shared bytes.
+//! An immutable byte string that is cheap to clone.
 
 use alloc::sync::Arc;
 use core::borrow::Borrow;
@@ -9,7 +9,7 @@ use core::{fmt, iter};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// So many bytes lie in a [`Blob`] itself. Most keys are as short, and so are many values.
+/// The inline capacity of a [`Blob`]. Most keys fit, and so do many values.
 const SHORT: usize = 21;
 
 /// A key or a value. Clones of a long blob share its bytes. A NUL byte follows the data and is not counted in the
@@ -31,7 +31,7 @@ impl Blob {
             all[..bytes.len()].copy_from_slice(bytes);
             return Blob(Bytes::Short { len: bytes.len() as u8, all });
         }
-        // One allocation. A vector would have to be copied once more.
+        // A single allocation; going through a vector would add a copy.
         let mut all: Arc<[u8]> = iter::repeat_n(0, bytes.len() + 1).collect();
         Arc::get_mut(&mut all).expect("no other copy exists yet")[..bytes.len()].copy_from_slice(bytes);
         Blob(Bytes::Long(all))

@@ -12,14 +12,14 @@ use crate::error::{Code, Error};
 /// The largest counter accepted from a peer. No real counter gets this far, and incrementing it cannot overflow.
 pub const COUNTER_MAX: u64 = 1 << 62;
 
-/// The highest epoch that a wall clock can give, in the year 2248.
+/// The highest epoch that a wall clock can yield, in the year 2248.
 const CLOCK_MAX: u64 = 1 << 43;
 
 /// How far one message can advance a counter that its owner increments by one. Honest members stay far below this, and
 /// exhausting the range would take infeasibly many messages.
 const LEAP_MAX: u64 = 1 << 16;
 
-/// How many changes of a member's metadata another member may have missed.
+/// The maximum number of a member's metadata changes that another member can have missed.
 const CHANGES_MAX: u64 = 1 << 32;
 
 /// Longest node name, in bytes.
@@ -223,8 +223,8 @@ pub struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CollectionId(pub u64);
 
-/// One opening of a collection by one member, drawn at random. A later opening writes under it only if it has
-/// inherited it, so no dot is ever used twice.
+/// The random ID of one opening of a collection by one member. A later opening reuses it only by inheriting it, so no
+/// dot is ever used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Writer(NonZeroU64);
 
@@ -239,8 +239,8 @@ impl Writer {
         self.0.get()
     }
 
-    /// Where this opening starts to number its requests. Replies are addressed to a run, so a late one for the previous opening
-    /// must not match a request of this one. Below 2^20, to keep the varints short.
+    /// The first request number of this opening. Replies are addressed to a run, so a late reply to the previous
+    /// opening must not match a request of this one. Below 2^20, to keep the varints short.
     pub fn request_base(self) -> u64 {
         self.get() % (1 << 20)
     }

@@ -28,14 +28,14 @@ impl KeyMemory {
     }
 }
 
-// SAFETY: see `imp`. The allocator has no state, so all copies are one.
+// SAFETY: see `imp`. The allocator is stateless, so all copies are interchangeable.
 unsafe impl Allocator for KeyMemory {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         imp::allocate(layout).ok_or(AllocError)
     }
 
     unsafe fn deallocate(&self, at: NonNull<u8>, layout: Layout) {
-        // SAFETY: the caller passes what `allocate` has returned, with its layout.
+        // SAFETY: the caller passes a pointer that `allocate` returned, with its layout.
         unsafe { imp::deallocate(at, layout) }
     }
 }
@@ -53,9 +53,9 @@ mod imp {
     }
 
     /// # Safety
-    /// `at` and `layout` are those of an [`allocate`], and nothing uses the memory any more.
+    /// `at` must come from [`allocate`] with the same `layout`, and the memory must no longer be in use.
     pub unsafe fn deallocate(at: NonNull<u8>, layout: Layout) {
-        // SAFETY: the caller's promise is the one that is needed.
+        // SAFETY: guaranteed by the caller.
         unsafe { Global.deallocate(at, layout) }
     }
 }

@@ -1,4 +1,5 @@
-//! What all of bruit's protocols share: time, randomness, identifiers, errors, the configuration, the wire format and the outbox.
+//! What all of bruit's protocols share: time, randomness, identifiers, errors, the configuration, the wire format and
+//! the outbox.
 //!
 //! The architecture is described in `bruit-core`. Programs use the crate `bruit`; these modules are unstable.
 

@@ -91,16 +91,16 @@ pub enum Stage {
     Connecting {
         until: Instant,
     },
-    /// Accepted, without a valid record yet.
+    /// Accepted, but no valid record has arrived yet.
     Stranger {
         until: Instant,
     },
-    /// Accepted, with a valid record of that run.
+    /// Accepted, and a valid record from that run has arrived.
     Claimed {
         run: RunId,
         until: Instant,
     },
-    /// `run`: the run that has answered our challenge.
+    /// `run` is the run that has answered our challenge.
     Open {
         run: Option<RunId>,
     },
@@ -250,7 +250,7 @@ impl LinkEnd {
             && let Some(Packet { to, buf: mut sealed }) = self.queue.pop_front()
         {
             if !self.has_addressed && to.run.is_some() && sealed.len() > FIRST_MAX {
-                // The peer would close the link. An empty record goes first.
+                // The peer would close the link on so large a first record, so send an empty one first.
                 self.queue.push_front(Packet { to, buf: core::mem::replace(&mut sealed, vec![0; HEADER]) });
                 self.queued += HEADER;
             }
@@ -281,7 +281,8 @@ mod tests {
     use crate::wire::envelope::Limits;
     use crate::wire::stream::write_record;
 
-    /// Found by fuzzing: a broadcast of more than 128 KiB was the first record of a new link, and the peer closed the link.
+    /// Found by fuzzing: a broadcast of more than 128 KiB was the first record of a new link, and the peer closed the
+    /// link.
     #[test]
     fn a_large_first_packet_follows_an_empty_record() {
         let (run, addr, now) = (|id| RunId::new(id).unwrap(), "127.0.0.1:1".parse().unwrap(), Instant::ZERO);

@@ -15,14 +15,14 @@ use crate::time::{Instant, Wall};
 /// Longest topic, in bytes.
 pub const TOPIC_MAX: usize = 64;
 
-/// The topic of what replicas of collections send each other. Applications never see it. All names that begin with `bruit/` are
-/// reserved.
+/// The topic of replication traffic between replicas. Applications never see it. All topics that start with `bruit/`
+/// are reserved.
 pub const DATA_TOPIC: &str = "bruit/data";
 
 /// The overhead charged per message against byte limits, which bounds the number of empty messages.
 pub const WEIGHT: usize = 64;
 
-/// The most bytes in one part of a stream. With its headers, such a part fits into one record of a link.
+/// The maximum size of a stream chunk. With its headers, a chunk fits in one record of a link.
 pub const CHUNK_MAX: usize = 60 << 10;
 
 /// From this size up, messages use fallible allocation. Any other allocation failure aborts the process, and a program
@@ -40,7 +40,7 @@ pub struct Body {
 #[derive(Clone)]
 enum Bytes {
     Small(Arc<[u8]>),
-    /// Two allocations. The large one can fail with an error.
+    /// Two allocations, so that the large one can be fallible.
     Large(Arc<Vec<u8>>),
 }
 
@@ -93,7 +93,7 @@ impl Body {
         Body { bytes, topic: topic as u8, terms: 0 }
     }
 
-    /// Puts the data together from its parts. `None`: there is no memory for it.
+    /// Concatenates the data from its parts. Returns `None` if allocation fails.
     pub fn joining(topic: &str, terms: &[u8], data: &[&[u8]]) -> Option<Body> {
         let mut bytes = Vec::new();
         let len = data.iter().map(|part| part.len()).sum::<usize>() + topic.len() + terms.len();
@@ -109,10 +109,10 @@ impl Body {
     pub fn asking(topic: &str, terms: &[u8], data: &[u8]) -> Body {
         let terms_len = u16::try_from(terms.len()).expect("terms are bounded");
         if topic.is_empty() && terms.is_empty() {
-            // Copied directly. The general way below would first fill up to 60 KiB of a stream with zeros.
+            // Copy directly: the general path below would first zero-fill up to 60 KiB of a stream chunk.
             return Body { bytes: Bytes::Small(data.into()), topic: 0, terms: 0 };
         }
-        // One allocation. A vector would have to be copied once more.
+        // A single allocation; going through a vector would add a copy.
         let mut bytes: Arc<[u8]> = iter::repeat_n(0, topic.len() + terms.len() + data.len()).collect();
         let (head, tail) = Arc::get_mut(&mut bytes).expect("nobody else has it yet").split_at_mut(topic.len());
         head.copy_from_slice(topic.as_bytes());
@@ -137,7 +137,7 @@ impl Body {
         &self.bytes[usize::from(self.topic) + usize::from(self.terms)..]
     }
 
-    /// The members that a query is for, as in the packet. Empty for other messages.
+    /// A query's encoded terms, which select its target members. Empty for other messages.
     pub fn terms(&self) -> &[u8] {
         &self.bytes[self.topic.into()..][..self.terms.into()]
     }
@@ -181,14 +181,14 @@ pub struct ToAll {
     pub ordered: bool,
 }
 
-/// Identifies a byte stream while both of its ends run.
+/// Identifies a byte stream for the lifetime of both runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId {
     /// The member at the other end.
     pub run: RunId,
     /// This node opened the stream.
     pub ours: bool,
-    /// Counts the streams that the same side opened.
+    /// A sequence number among the streams that the same side opened.
     pub number: u64,
 }
 
@@ -204,7 +204,7 @@ impl StreamId {
     }
 }
 
-/// Some bytes of a stream.
+/// A chunk of a byte stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     /// The bytes, without a topic.
@@ -214,7 +214,7 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// How many bytes it counts towards the window of its stream.
+    /// The chunk's size for its stream's flow control window.
     pub fn weight(&self) -> usize {
         self.body.len() + WEIGHT
     }
@@ -248,7 +248,8 @@ pub enum ValidationResult {
     Reject,
 }
 
-/// Replaces control characters except line ends and tabs, so that text from other members cannot inject terminal escapes.
+/// Replaces control characters except line ends and tabs, so that text from other members cannot inject terminal
+/// escapes.
 #[doc(hidden)]
 pub fn printable(text: &str) -> String {
     text.replace("\r\n", "\n").replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "\u{fffd}")
@@ -257,31 +258,30 @@ pub fn printable(text: &str) -> String {
 /// A message that a member sent to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// The member that sent it. For a broadcast, this is not the member that passed it on.
+    /// The sender. For a broadcast this is its origin, not the member that forwarded it.
     pub from: NodeName,
     pub epoch: Epoch,
     pub run: RunId,
     pub manner: Manner,
     pub body: Body,
-    /// The number of the receipt that the sender wants when the application has the message. 0: it wants none.
+    /// The ID of the receipt to send once the application has the message, or 0 if none was requested.
     pub receipt: u64,
-    /// The topic that its bytes count for until they are read.
+    /// The topic account that the message is charged to until it is read.
     pub account: Account,
     pub passage: Passage,
 }
 
-/// How a message came to this node.
+/// How a message reached this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Passage {
     /// When it arrived.
     pub received: Wall,
-    /// Of a broadcast and a query: how many milliseconds before that it was sent, as the members on its way have counted
-    /// them.
+    /// For a broadcast or a query, its age on arrival in milliseconds, accumulated by the members along its path.
     pub age: u32,
-    /// The member from which this node got it. `None`: it is this node's own.
+    /// The member that forwarded it to this node, or `None` for a local message.
     pub through: Option<RunId>,
-    /// The only listener that gets it. `None`: all listeners of its topic do.
+    /// The only listener that receives it, or `None` for all listeners of its topic.
     pub listener: Option<Listener>,
 }
 
@@ -293,7 +293,7 @@ impl Passage {
     }
 }
 
-/// The number that the application's side gave a listener.
+/// A listener's ID, assigned by the application side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Listener(pub NonZeroU64);
@@ -309,8 +309,8 @@ impl Delivery {
         Delivery { from, epoch, run, manner, body, receipt: 0, account: Account::NONE, passage: Passage::default() }
     }
 
-    /// Follows the history that a late listener gets. From here on the listener gets what all others get. No broadcast
-    /// has the sequence 0.
+    /// The marker that ends a late listener's history; live messages follow it. It has sequence number 0, which no
+    /// broadcast uses.
     pub fn end_of_history(me: NodeName, epoch: Epoch, run: RunId, topic: &str) -> Delivery {
         Delivery::new(me, epoch, run, Manner::Broadcast { seq: 0 }, Body::read(topic, &[]))
     }
@@ -320,7 +320,7 @@ impl Delivery {
         self.manner == Manner::Broadcast { seq: 0 }
     }
 
-    /// How many bytes it counts until the application has handled it.
+    /// The bytes that the message is charged until the application has handled it.
     pub fn weight(&self) -> Weight {
         let bytes = self.body.len() + WEIGHT;
         match self.manner {
@@ -333,7 +333,7 @@ impl Delivery {
     }
 }
 
-/// A topic that the application is behind with. The engine counts the bytes of each such topic.
+/// Identifies a topic on which the application lags. The engine tracks the unread bytes of each such topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Account(Option<NonZeroU32>);
 
@@ -349,15 +349,14 @@ impl Account {
     }
 }
 
-/// Bytes that wait for the application. `inbox_bytes` limits each kind separately, so that none takes the room of
-/// another.
+/// Bytes that are queued for the application. `inbox_bytes` limits each kind separately, so that none starves another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weight {
-    /// Messages and requests. Their senders may send no more than there is room for.
+    /// Messages and requests. Their senders are limited by flow control.
     pub messages: usize,
     /// Queries. Further ones are refused.
     pub queries: usize,
-    /// Answers to queries. Their senders may send no more than there is room for.
+    /// Answers to queries. Their senders are limited by flow control.
     pub answers: usize,
     /// Broadcasts. Further ones wait in the engine.
     pub broadcasts: usize,
@@ -373,7 +372,7 @@ impl AddAssign for Weight {
 }
 
 impl SubAssign for Weight {
-    /// Bytes that were never counted are not subtracted.
+    /// Saturates at zero.
     fn sub_assign(&mut self, other: Weight) {
         self.messages = self.messages.saturating_sub(other.messages);
         self.queries = self.queries.saturating_sub(other.queries);
@@ -387,7 +386,7 @@ impl SubAssign for Weight {
 #[non_exhaustive]
 pub struct Read {
     pub weight: Weight,
-    /// The part of each topic that the application was behind with.
+    /// The bytes read from each topic on which the application lagged.
     pub topics: Vec<(Account, usize)>,
 }
 
@@ -459,7 +458,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// How many bytes it counts towards `inbox_bytes` until the application has handled it.
+    /// The bytes that the answer counts towards `inbox_bytes` until the application has handled it.
     pub fn weight(&self) -> Weight {
         let bytes = WEIGHT + self.said.as_ref().map_or_else(|e| e.text.len(), Body::len);
         Weight { answers: bytes, ..Weight::default() }

@@ -1,7 +1,7 @@
-//! Mutation testing: a test switches off one rule of a protocol, and shows that its invariants catch that.
+//! Mutation testing: a test disables one rule of a protocol, and shows that the invariants catch it.
 //!
-//! Each subject lists its mutants with `mutants!`, and asks its [`Rules`] where it enforces one. Only a build with the feature `testing`
-//! can switch a rule off, and a node with real sockets never does.
+//! Each protocol lists its mutants with `mutants!`, and consults its [`Rules`] wherever it enforces one. Only a build
+//! with the feature `testing` can disable a rule, and a node with real sockets never does.
 
 /// Defines the enum `Mutant`, the list `Mutant::ALL`, and the alias `Rules`.
 #[macro_export]
@@ -20,7 +20,7 @@ macro_rules! mutants {
 }
 pub use mutants;
 
-/// The rules in force: all, except the one that a test has switched off. Without the feature `testing` this takes no memory.
+/// The rules in force: all except the one that a test has disabled. Zero-sized without the feature `testing`.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules<M> {
     #[cfg(feature = "testing")]

@@ -34,8 +34,8 @@ const SMALL_MAX: usize = 4096;
 
 const _: () = assert!(TOGETHER_MAX + envelope::OVERHEAD <= stream::RECORD_MAX_STRANGER);
 
-/// The receiver of a packet. Without a run id the packet is sealed for a node that is no member yet, and only HELLO,
-/// COOKIE and REFUSED may be in it.
+/// A packet's destination. Without a run id, the packet is sealed for a node that is not yet a member, and may contain
+/// only HELLO, COOKIE and REFUSED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Destination {
     pub addr: SocketAddr,
@@ -65,7 +65,7 @@ impl Packet {
         &self.buf[envelope::HEADER..]
     }
 
-    /// Whether it leaves as a datagram. The buffer of a packet that a link has taken may be empty.
+    /// Whether the packet is sent as a datagram. The buffer of a packet that a link has taken may be empty.
     pub fn is_datagram(&self) -> bool {
         self.to.via == Via::Datagram && !self.buf.is_empty()
     }
@@ -83,12 +83,12 @@ pub struct Outgoing {
 /// The completion of a call that the application may be waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Completion {
-    /// A join ended: `answered` of the contacts accepted this node. `refused` says what is wrong. If no contact
-    /// accepted, it is the first refusal. If some did, it says that no member table arrived within `join_timeout`.
+    /// A join ended, and `answered` contacts accepted this node. If none did, `refused` is the first refusal. Otherwise
+    /// it reports, if set, that no member table arrived within `join_timeout`.
     Joined { id: u64, answered: usize, refused: Option<alloc::string::String> },
     /// Enough peers acknowledged that this node left, or the deadline passed (`told` is false).
     LeaveDone { told: bool },
-    /// The member has a message for which a receipt was wanted (`status` 0), or nothing confirms that (an error code).
+    /// The result of a receipt request: `status` is 0 if the member has the message, and otherwise an error code.
     Received { id: u64, status: i32 },
     /// A call on a cache has ended, with an outcome for each operation or with the first error.
     Cached { id: u64, outcomes: crate::error::Result<Vec<crate::wire::cache::Outcome>> },
@@ -100,8 +100,9 @@ pub enum Completion {
     Heard { id: u64, by: NodeName },
     /// A query has ended.
     Gathered { id: u64, gathered: Gathered },
-    /// A callback of that member waits until this node accepts more messages of the topic. With `is_answer`, the member
-    /// has received the same report about a callback of this node, which waits for the callbacks of that member.
+    /// A callback on that member is blocked until this node accepts more messages on the topic. With `is_answer`, the
+    /// member has received the same report about a callback on this node, which in turn waits for that member's
+    /// callbacks.
     Stuck { by: NodeName, topic: Arc<str>, is_answer: bool },
     /// A queue to that member that refused a message has space again.
     Writable { to: NodeName },
@@ -130,13 +131,13 @@ pub enum Agreed {
     Found { number: u64, found: Option<agreement::Found> },
     /// This node's session has expired, and its ephemeral values with it.
     EphemeralsLost,
-    /// Other members vote now, this node has learned which ones do, or a reset was refused.
+    /// The set of voters has changed or become known, or a reset was refused.
     Voters,
-    /// If that run's process is on this machine, the driver reports its exit: [`Engine::on_exit`](crate::engine::Engine::on_exit).
+    /// If that run's process is on this machine, the driver reports its exit with `Engine::on_exit`.
     Witness { run: RunId, process: Process },
-    /// This node was a voter in a generation that has lost against another group. These were its keys.
+    /// This node was a voter in a generation that another group has superseded. `entries` are that generation's keys.
     SetAside { generation: u32, entries: Vec<agreement::Entry> },
-    /// This member's voter has something to store: [`Engine::take_voter_flush`](crate::engine::Engine::take_voter_flush).
+    /// This member's voter has state to persist: see `Engine::take_voter_flush`.
     Flush,
     /// A watched key has changed, or is gone.
     Changed(agreement::Entry),
@@ -159,12 +160,12 @@ pub enum Streamed {
     Ended { id: StreamId, error: Error },
 }
 
-/// What came from a command-line tool, or from a member on its behalf.
+/// Input from a command-line tool, or from a member on its behalf.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToolNews {
-    /// The body of a TOOL, and where the answer goes.
+    /// The body of a TOOL frame, and the destination for the reply.
     Frame { from: Destination, is_member: bool, body: Vec<u8> },
-    /// The last link to that run has ended, and it is no member.
+    /// The last link to that run, which is not a member, has closed.
     Gone(RunId),
 }
 
@@ -183,16 +184,16 @@ pub struct Outbox {
     pub messages: Vec<Delivery>,
     /// Messages for the collections that this node has open.
     pub data: Vec<Delivery>,
-    /// The time that [`Engine::wake_at`](crate::engine::Engine::wake_at) set has come.
+    /// The timer set with `Engine::wake_at` has expired.
     pub wake: bool,
-    /// There are new [revocations](crate::engine::Engine::revocations) to store.
+    /// There are new revocations to store: see `Engine::revocations`.
     pub revocations: bool,
-    /// Broadcasts that wait for a verdict: [`Engine::validated`](crate::engine::Engine::validated).
+    /// Broadcasts that await a verdict: see `Engine::validated`.
     pub questions: Vec<Delivery>,
-    /// Joiners that wait for a verdict: [`Engine::judged_joiner`](crate::engine::Engine::judged_joiner).
+    /// Joiners that await a verdict: see `Engine::judged_joiner`.
     pub joiners: Vec<Arc<Member>>,
     pub completions: Vec<Completion>,
-    /// What gossip has done. Empty unless [`Engine::report_gossip`](crate::engine::Engine::report_gossip) asks for it.
+    /// Gossip events. Empty unless `Engine::report_gossip` has enabled them.
     pub gossip: Vec<GossipEvent>,
     /// The events of byte streams.
     pub streams: Vec<Streamed>,
@@ -200,11 +201,11 @@ pub struct Outbox {
     pub resolve: Vec<usize>,
     /// Members whose link no longer reaches them. The link is closed, and the next packet opens a new one.
     pub hang_up: Vec<RunId>,
-    /// Packets for this node that a relay has passed on, still sealed.
+    /// Sealed packets for this node that a relay has forwarded.
     pub relayed: Vec<Vec<u8>>,
-    /// The engine asks for this machine's addresses. `Input::Interfaces` gives them.
+    /// The engine requests this machine's addresses. `Input::Interfaces` supplies them.
     pub interfaces: bool,
-    /// Questions of command-line tools. The driver answers them without the engine.
+    /// Requests from command-line tools. The driver answers them without the engine.
     pub tools: Vec<ToolNews>,
 }
 
@@ -217,7 +218,7 @@ fn empty<T>(list: &mut Vec<T>) {
 }
 
 impl Outbox {
-    /// `datagram_max`: the largest datagram, with its envelope.
+    /// `datagram_max` is the maximum datagram size, including the envelope.
     pub fn new(datagram_max: usize) -> Outbox {
         Outbox {
             packets: Vec::new(),
@@ -275,7 +276,8 @@ impl Outbox {
         empty(&mut self.tools);
     }
 
-    /// Buffers circulate between outboxes and links. Without this, rare large packets would inflate all of them over hours.
+    /// Buffers circulate between outboxes and links. Without this, rare large packets would inflate all of them over
+    /// hours.
     #[cold]
     pub fn release_large_buffers(&mut self) {
         debug_assert_eq!(self.used, 0);
@@ -291,7 +293,7 @@ impl Outbox {
         self.used == 0 && !self.has_more_than_packets()
     }
 
-    /// Whether there is news, data for collections, or a question for the system.
+    /// Whether there is output for the application or for collections, or a request to the driver.
     #[inline]
     pub fn has_more_than_packets(&self) -> bool {
         self.has_news() || !self.data.is_empty() || self.wake || !self.resolve.is_empty() || self.interfaces
@@ -323,7 +325,7 @@ impl Outbox {
         }
     }
 
-    /// Opens a packet of its own, so that other rumors can be added to it.
+    /// Starts a new packet, to which rumors can be added.
     pub fn add(&mut self, to: Destination) -> Option<usize> {
         if self.used == PACKETS_MAX {
             self.dropped += 1;
@@ -365,12 +367,12 @@ impl Outbox {
         self.used -= 1;
     }
 
-    /// The size of all packets together.
+    /// The total size of all packets.
     pub fn bytes(&self) -> usize {
         self.packets[..self.used].iter().map(|p| p.buf.len()).sum()
     }
 
-    /// Whether half of the packets are used. The other half is for the rest of this turn.
+    /// Whether half of the packets are used. The other half is reserved for the rest of this turn.
     pub fn is_half_full(&self) -> bool {
         self.used >= PACKETS_MAX / 2
     }

@@ -1,14 +1,15 @@
-//! Tells a slow transfer from a lost one.
+//! An adaptive timeout that distinguishes a slow transfer from a lost one.
 //!
-//! Large messages travel on a link, which rarely loses them but may be slow. Sending them again after a fixed timeout would slow it
-//! further, until nothing arrives in time. So the timeout follows the recent intervals between arrivals.
+//! Large messages travel on a link, which rarely loses them but may be slow. Retransmitting after a fixed timeout would
+//! slow it further, until nothing arrives in time. The timeout therefore tracks the recent intervals between arrivals.
 
 use crate::time::{Duration, Instant};
 
-/// The timeout as a multiple of the recent interval. It outlasts a window of four duplicates, which one early timeout puts on the link.
+/// The timeout as a multiple of the recent interval. It outlasts a window of four duplicates, which one early timeout
+/// puts on the link.
 const MARGIN: u32 = 6;
 
-/// The longest timeout as a multiple of the shortest. Chosen.
+/// The longest timeout as a multiple of the shortest. Not derived.
 const STRETCH_MAX: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -19,12 +20,12 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// A transfer starts after a pause, which says nothing about the link.
+    /// Starts a transfer. The idle time before it says nothing about the link, and is not sampled.
     pub fn start(&mut self, now: Instant) {
         self.since = now;
     }
 
-    /// Something has arrived. Called for a timeout, it backs off.
+    /// Records an arrival. Calling it after a timeout backs off.
     pub fn advance(&mut self, now: Instant) {
         (self.interval, self.since) = (now.since(self.since).max(self.interval * 3 / 4), now);
     }

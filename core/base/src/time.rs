@@ -11,7 +11,7 @@ pub use core::time::Duration;
 /// The runtime uses `CLOCK_BOOTTIME`, which includes time spent suspended.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(
-    /// One more than the nanoseconds, so that an `Option<Instant>` takes 8 bytes. There are many of them.
+    /// The nanoseconds plus one, so that an `Option<Instant>`, of which there are many, takes 8 bytes.
     NonZeroU64,
 );
 
@@ -73,7 +73,7 @@ impl fmt::Debug for Instant {
 
 /// Returns the earliest of the times that are set. It is branch-free, because drivers call it after every input.
 pub fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
-    // A time that is not set becomes the last one of all.
+    // `None` sorts last.
     let order = |at: Option<Instant>| at.map_or(0, |at| at.0.get()).wrapping_sub(1);
     let first = times.into_iter().fold(u64::MAX, |first, at| first.min(order(at)));
     NonZeroU64::new(first.wrapping_add(1)).map(Instant)

@@ -21,7 +21,7 @@ use crate::error::{Code, Error, Result};
 use crate::id::{COUNTER_MAX, NodeName};
 use crate::wire::cursor::{Malformed, Read, Reader, Writer};
 
-/// The first byte of every clock that was written as bytes.
+/// The format version: the first byte of an encoded clock.
 const FORMAT: u8 = 1;
 
 /// A vector clock: the number of known events per participant. A participant is any valid [`NodeName`].
@@ -134,7 +134,7 @@ impl VectorClock {
             for _ in 0..count {
                 clock.set(r.text()?, r.varint()?).map_err(|_| Malformed)?;
             }
-            // A clock has only one form. So this finds other formats, missing ends, and names in a wrong order.
+            // The encoding is canonical, so this detects other formats, truncation, and unsorted names.
             if clock.to_bytes() == bytes { Ok(clock) } else { Err(Malformed) }
         };
         read().map_err(|_| invalid("these bytes are not a vector clock"))

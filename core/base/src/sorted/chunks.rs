@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::{mem, slice};
 
-/// A longer chunk is split, and a shorter one is merged with a neighbour. Both chosen.
+/// A longer chunk is split, and a shorter one is merged with a neighbour. Neither bound is derived.
 const CHUNK_MAX: usize = 64;
 const CHUNK_MIN: usize = 16;
 

@@ -1,6 +1,7 @@
 //! An ordered map whose clones share their pages until one of them writes (copy-on-write).
 //!
-//! A clone costs one pointer per page, so a snapshot of a million entries can be taken under a lock and read outside it.
+//! A clone costs one pointer per page, so a snapshot of a million entries can be taken under a lock and read outside
+//! it.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -45,7 +46,7 @@ impl<K, V> CowMap<K, V> {
         self.pages[page..].iter().flat_map(|page| page.iter()).skip(at)
     }
 
-    /// The first entry that is not below `key`.
+    /// The first entry at or above `key`.
     pub fn ceiling(&self, key: &K) -> Option<&(K, V)>
     where
         K: Ord,

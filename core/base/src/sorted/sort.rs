@@ -1,4 +1,5 @@
-//! Stable sorts that share one instance of the standard sort, at the cost of an allocation and a dynamic call per comparison.
+//! Stable sorts that share one instance of the standard sort, at the cost of an allocation and a dynamic call per
+//! comparison.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;

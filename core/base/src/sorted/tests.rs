@@ -1,4 +1,4 @@
-//! The standard library is the model.
+//! Model-based tests against the standard library's collections.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -1,6 +1,7 @@
 //! The file system as collections and logs use it. All of their storage goes through these two traits.
 //!
-//! `bruit-store` implements them for a real directory. The simulator's disk loses power, runs full and flips bits.
+//! `bruit-store` implements them for a real directory. The simulator's disk injects power failures, a full disk and bit
+//! flips.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -9,9 +10,9 @@ use alloc::vec::Vec;
 
 use super::Stored;
 
-/// One directory. Changes of names are durable when the call returns, except for [`Files::create_empty`].
+/// One directory. Changes to its entries are durable when the call returns, except for [`Files::create_empty`].
 pub trait Files: Send + Sync {
-    /// The path of the directory, for messages.
+    /// The directory's path, for error messages.
     fn location(&self) -> String;
 
     /// False once the directory has been removed.

@@ -1,4 +1,5 @@
-//! What collections and logs need from a disk: the [`files`] interface, and a [`record_file`] of checksummed records on top of it.
+//! Storage primitives for collections and logs: the [`files`] interface, and a checksummed [`record_file`] on top of
+//! it.
 
 pub mod files;
 pub mod record_file;
@@ -6,7 +7,7 @@ pub mod record_file;
 use alloc::string::String;
 use core::fmt;
 
-/// Why a store has failed, for the user: the operation, and the system's error.
+/// A store's error message: the operation that failed, and the system's error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreError(pub String);
 

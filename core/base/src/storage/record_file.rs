@@ -1,8 +1,8 @@
-//! A file of records that only grows at its end.
+//! An append-only file of records.
 //!
-//! A record is `magic · length · checksum · data`: three numbers of four bytes, little-endian, then the data. The checksum
-//! (CRC-32) covers the length and the data. A crash may leave half a record at the end, which is cut off at the next
-//! opening. A damaged record elsewhere is skipped, and those after it are found by their magic number.
+//! A record is `magic · length · checksum · data`: three little-endian 4-byte integers, then the data. The checksum
+//! (CRC-32) covers the length and the data. A crash may leave a torn record at the end, which is truncated at the next
+//! opening. A damaged record elsewhere is skipped, and the reader resynchronizes on the next magic number.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ const HEAD: usize = 12;
 /// The longest record, in bytes.
 pub const RECORD_MAX: usize = 16 << 20;
 
-/// How much is read at once: at first, and from a file that is longer than that.
+/// The initial read size, and the read size for a file that is longer than that.
 const FIRST_CHUNK: usize = 16 << 10;
 const CHUNK: usize = 1 << 20;
 
@@ -31,9 +31,9 @@ pub struct RecordFile {
 /// The parts of a file that could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Damage {
-    /// Bytes at the end, of a record that was not finished.
+    /// The bytes of a torn record at the end.
     pub cut: u64,
-    /// Bytes in front of intact records.
+    /// The unreadable bytes that were skipped before intact records.
     pub skipped: u64,
 }
 
@@ -47,7 +47,8 @@ pub struct Salvage {
 
 impl Salvage {
     const SECTOR: usize = 4096;
-    /// More than these, or than half of the file, suggest a fault of the device or the mount, which may pass. Chosen.
+    /// More bad sectors than this, or than half of the file, suggest a device or mount fault, which may be transient.
+    /// Not derived.
     const BAD_MAX: u64 = 256;
 
     pub fn read(&mut self, file: &dyn File, at: u64, buf: &mut [u8]) -> Stored<usize> {
@@ -68,7 +69,7 @@ impl Salvage {
     }
 }
 
-/// Appends a record to a buffer that is to be written.
+/// Encodes a record into a write buffer.
 pub fn push(buf: &mut Vec<u8>, parts: &[&[u8]]) {
     let len = parts.iter().map(|part| part.len()).sum::<usize>();
     debug_assert!(len <= RECORD_MAX, "records are bounded");
@@ -93,7 +94,7 @@ impl RecordFile {
         RecordFile::open_with(files, name, &mut |file, at, buf| file.read_at(at, buf), each)
     }
 
-    /// The same with another way to read, such as [`Salvage::read`].
+    /// Like `open`, with a custom read function such as [`Salvage::read`].
     pub fn open_with(
         files: &dyn Files,
         name: &str,
@@ -124,8 +125,8 @@ impl RecordFile {
         Ok(())
     }
 
-    /// The last record may be only in the page cache, and a power cut would turn it into a hole before later ones. It is written
-    /// again first, because Linux marks pages clean when their fsync fails.
+    /// The last record may be only in the page cache, and a power failure would turn it into a hole before later ones.
+    /// It is rewritten before the fsync, because Linux marks pages clean when their fsync fails.
     fn sync_inherited(&mut self) -> Stored<()> {
         if self.inherited > 0 {
             let (at, mut record) = (self.len - self.inherited as u64, alloc::vec![0; self.inherited]);
@@ -141,7 +142,8 @@ impl RecordFile {
         self.file.sync()
     }
 
-    /// Whether the file begins like a record or with a zeroed sector. Otherwise a file without intact records is not bruit's.
+    /// Whether the file begins like a record or with a zeroed sector. Otherwise a file without intact records is not
+    /// bruit's.
     pub fn has_remains(&self) -> bool {
         let mut first = [0; MAGIC.len()];
         self.file.read_at(0, &mut first).is_ok_and(|read| read == first.len()) && (first == MAGIC || first == [0; 4])
@@ -161,13 +163,14 @@ impl RecordFile {
     }
 }
 
-/// Calls `each` with every intact record, in bounded memory. Returns where the last one ends. `read` fills a buffer from consecutive
-/// offsets, and returns 0 at the end of the file.
+/// Calls `each` with every intact record, in bounded memory. Returns where the last one ends. `read` fills a buffer
+/// from consecutive offsets, and returns 0 at the end of the file.
 pub fn scan<E>(
     mut read: impl FnMut(u64, &mut [u8]) -> Result<usize, E>,
     mut each: impl FnMut(&[u8]),
 ) -> Result<(u64, Damage), E> {
-    // `buf` begins at `start` in the file, and its first `at` bytes are processed. The last intact record ends at `end`.
+    // `buf` begins at `start` in the file, and its first `at` bytes are processed. The last intact record ends at
+    // `end`.
     let (mut buf, mut start, mut at, mut end) = (Vec::new(), 0u64, 0, 0u64);
     let (mut skipped, mut is_over, mut chunk) = (0, false, FIRST_CHUNK);
     loop {

@@ -32,7 +32,7 @@ use super::{Filter, Member, View};
 #[derive(Clone, Debug)]
 pub struct Group {
     filter: Filter,
-    /// In the order of their names.
+    /// Sorted by name.
     members: Vec<Arc<Member>>,
     version: u64,
 }
@@ -83,7 +83,7 @@ impl Group {
     }
 }
 
-/// The same run of the same member, in a list that is sorted by name.
+/// Finds the same run of a member in a list that is sorted by name.
 fn same_run<'a>(members: &'a [Arc<Member>], of: &Member) -> Option<&'a Arc<Member>> {
     let at = members.binary_search_by(|member| member.name.cmp(&of.name)).ok()?;
     Some(&members[at]).filter(|member| member.run == of.run)

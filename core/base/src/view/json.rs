@@ -11,8 +11,9 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 //!
-//! Instants are meaningless on another machine, so a view serializes ages instead. A [`Member`] alone has none, and is read as
-//! if it had always been in its state. A value of metadata that is no text is a list of bytes.
+//! Instants are meaningless on another machine, so a view serializes ages instead. A [`Member`] alone has none, and is
+//! deserialized as if it had always been in its state. A metadata value that is not UTF-8 is serialized as a list of
+//! bytes.
 
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -60,7 +61,7 @@ struct MemberKeys {
     is_local: bool,
     #[serde(default)]
     is_neighbour: bool,
-    /// In seconds, as the next one.
+    /// In seconds, like `state_age`.
     #[serde(default)]
     rtt: Option<f64>,
     #[serde(default)]

@@ -33,8 +33,8 @@ pub struct About {
     pub accusers: Vec<NodeName>,
     /// Whether its member table differs from this node's, or did at a recent comparison.
     pub lists_differ: bool,
-    /// The cipher of this node's packets to the member, or `None` for plaintext. With `cipher = auto`, small packets use
-    /// ChaCha20-Poly1305 regardless.
+    /// The cipher of this node's packets to the member, or `None` for plaintext. With `cipher = auto`, small packets
+    /// use ChaCha20-Poly1305 regardless.
     pub cipher: Option<Cipher>,
     /// Whether this node compresses large packets to the member, because both use the same `compressor`.
     pub is_compressed: bool,
@@ -92,7 +92,8 @@ pub enum GossipEvent {
     Tick,
     /// A packet to or from `member` described its sender's member table, so that the receiver can find the differences.
     Digest { member: NodeName, is_sent: bool },
-    /// A packet to or from `member` carried updates to the state or metadata of the members in `about`. They may be duplicates.
+    /// A packet to or from `member` carried updates to the state or metadata of the members in `about`. They may be
+    /// duplicates.
     Delta { member: NodeName, is_sent: bool, about: Vec<NodeName> },
 }
 

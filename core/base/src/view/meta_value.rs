@@ -123,8 +123,8 @@ impl MetaValue for Wall {
     }
 }
 
-/// Year, month and day of a day after 1970, in the Gregorian calendar. The year is counted from March, so that the day that
-/// only some years have is the last one. 400 years have 146,097 days.
+/// Converts days since 1970 to a Gregorian year, month and day. Years are counted from March, so that the leap day
+/// comes last. 400 years have 146,097 days.
 fn date(day: u64) -> (u64, u64, u64) {
     let day = day + 719_468;
     let (era, day) = (day / 146_097, day % 146_097);
@@ -136,7 +136,7 @@ fn date(day: u64) -> (u64, u64, u64) {
     (400 * era + year + later, month, day_of_month)
 }
 
-/// The inverse. `None`: there is no such day, or it is before 1970.
+/// The inverse of `date`. `None` if the date is invalid or before 1970.
 fn days(year: u64, month: u64, day: u64) -> Option<u64> {
     if !(1..=12).contains(&month) || day == 0 {
         return None;

@@ -33,8 +33,8 @@ pub struct Voting {
 /// A histogram of ping round-trip times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoundTrips {
-    /// How many took at most as long as each of [`RoundTrips::BOUNDS`], and longer than the one before. The last number
-    /// counts those that took longer than all of them.
+    /// The number of samples per bucket: at most each of [`RoundTrips::BOUNDS`], and above the previous bound. The last
+    /// bucket counts the samples above all bounds.
     counts: [u64; RoundTrips::BOUNDS.len() + 1],
     micros: u64,
 }

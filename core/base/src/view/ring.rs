@@ -22,11 +22,11 @@ use crate::time::Instant;
 /// each view.
 #[derive(Clone, Debug)]
 pub struct Ring {
-    /// In the order of their names.
+    /// Sorted by name.
     members: Box<[Arc<Member>]>,
     /// The hashes of their names.
     hashes: Box<[u64]>,
-    /// The members that ended while one of `members` was suspected. Empty most of the time.
+    /// The members that died or left while one of `members` was suspected. Usually empty.
     ended: Box<[Ended]>,
 }
 
@@ -98,8 +98,7 @@ impl Ring {
         self.owner(key).map(|member| &member.name) != before.owner(key).map(|member| &member.name)
     }
 
-    /// Writes the members with the highest scores, the highest first. Members with equal scores are in the order of their
-    /// names.
+    /// Writes the highest-scoring members in descending order. Ties are broken by name.
     fn highest(&self, key: u64, out: &mut [usize]) {
         let score_of = |at: usize| score(self.hashes[at], key);
         let (mut found, mut lowest) = (0, 0);
@@ -117,10 +116,10 @@ impl Ring {
         }
     }
 
-    /// The next best member after members ended while others were suspected. `better` have a place already.
+    /// The next member in rank order, if members died or left while others were suspected. `better` are already ranked.
     ///
-    /// A suspected member leaves as many places to others as members with a higher score have ended during its
-    /// suspicion. Of these places, members with a lower score have taken some already.
+    /// A suspect yields one rank for each higher-scoring member that has gone during its suspicion, minus the ranks
+    /// that lower-scoring members have already taken.
     fn next_in_doubt(&self, key: u64, better: &[usize]) -> Option<usize> {
         let order = |at: usize| (Reverse(score(self.hashes[at], key)), at);
         let places_to_leave = |at: usize| {
@@ -133,7 +132,7 @@ impl Ring {
     }
 }
 
-/// Since when the member is suspected.
+/// When the member became suspect.
 fn suspected(member: &Member) -> Option<Instant> {
     (member.state == MemberState::Suspect).then_some(member.since)
 }
@@ -142,12 +141,12 @@ fn score(member: u64, key: u64) -> u64 {
     mix(member.wrapping_add(key))
 }
 
-/// FNV-1a with 64 bits, mixed.
+/// 64-bit FNV-1a, followed by `mix`.
 fn hash(bytes: &[u8]) -> u64 {
     mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)))
 }
 
-/// The last steps of SplitMix64 (Steele, Lea and Flood 2014). Each bit of the result depends on all bits of `x`.
+/// The finalizer of SplitMix64 (Steele, Lea and Flood 2014). Each bit of the result depends on all bits of `x`.
 fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -24,7 +24,8 @@ pub const FIRST_COMMANDS: u32 = 2;
 /// The maximum size of a key, including its collection's name.
 pub const KEY_MAX: usize = 1 << 10;
 
-/// The protocol version that introduced [`Settings`], streamed snapshots, durable voters, conditions, expiry and lookups.
+/// The protocol version that introduced [`Settings`], streamed snapshots, durable voters, conditions, expiry and
+/// lookups.
 pub const LARGE_STORE: u32 = 3;
 
 /// The maximum total size of the keys and values in one write: a value of 256 KiB under the longest key.
@@ -90,7 +91,8 @@ pub enum Answer {
     Lost,
     /// All keys were written. The last has this version, and the others the versions just below.
     Written(u64),
-    /// A key has this version, and is not as expected. `at` counts the writes, then the conditions. Nothing was written.
+    /// A key has this version, and is not as expected. `at` counts the writes, then the conditions. Nothing was
+    /// written.
     Changed { at: u32, version: u64 },
     /// Nothing was done.
     Refused(Refusal),
@@ -181,7 +183,7 @@ pub struct Watch {
     pub prefix: Bytes,
     /// The client has all changes up to this version.
     pub version: u64,
-    /// During a full resync, the version from which on the client must be told of deletions.
+    /// During a full resync, the version from which the client must be told of deletions.
     pub gone: u64,
 }
 
@@ -206,7 +208,8 @@ pub struct Reply {
     pub answers: Vec<(u64, Answer)>,
     pub claims: Vec<(u64, Standing)>,
     pub news: Vec<News>,
-    /// For error messages: a member that holds the key of each claim that was not granted. Protocol 2 ignores the fields from here on.
+    /// For error messages: a member that holds the key of each claim that was not granted. Protocol 2 ignores the
+    /// fields from here on.
     pub blockers: Vec<(u64, NodeName)>,
     pub found: Vec<(u64, Found)>,
     /// The session owns values, so its client must keep renewing it.
@@ -270,7 +273,7 @@ impl Entry {
 }
 
 impl Act {
-    /// Roughly the memory that it takes, and more than its encoding.
+    /// Its approximate memory use, which exceeds its encoded size.
     pub fn weight(&self) -> usize {
         64 + match self {
             Act::Claim { key, .. } => key.len(),

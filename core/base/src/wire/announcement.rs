@@ -1,11 +1,11 @@
-//! What a member publishes about its part in consensus, under the hidden metadata key `bruit/voters`.
+//! A member's consensus status, published under the hidden metadata key `bruit/voters`.
 //!
 //! ```text
 //! roster · format (u8) · status (postcard) · flags (u8, omitted if 0)
 //! ```
-//! Voters and past voters publish the roster that they follow, and so does a member that has just abandoned a group. All others
-//! publish a roster without seats. Release 0.1.1 reads the roster and ignores the rest. It skips a roster without seats as
-//! malformed, but still takes the key as the signal to publish its own.
+//! Voters and past voters publish the roster that they follow, and so does a member that has just abandoned a group.
+//! All others publish a roster without seats. Release 0.1.1 reads the roster and ignores the rest. It skips a roster
+//! without seats as malformed, but still takes the key as the signal to publish its own.
 
 use alloc::vec::Vec;
 
@@ -46,12 +46,12 @@ pub struct Status {
     pub abandoned: Option<(Generation, Grants)>,
     /// The store of a durable voter, with 0 for `writes`.
     pub store: Option<StoreMark>,
-    /// A digest of its option `quorum`, if that was edited since the seats last changed.
+    /// A digest of the member's `quorum` option, if it was edited since the seats last changed.
     pub edited_option: Option<u64>,
-    /// Its store has keys, and was written under another name.
+    /// The member's store has keys, and was written under another name.
     #[serde(skip)]
     pub is_renamed: bool,
-    /// It has a seat, but cannot use its `data_dir`, which may hold the keys.
+    /// The member has a seat, but cannot use its `data_dir`, which may hold the keys.
     #[serde(skip)]
     pub lacks_store: bool,
 }
@@ -67,12 +67,12 @@ pub struct Process {
 /// A member's role in the group that it follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
-    /// It has no vote, or no log yet.
+    /// The member has no vote, or no log yet.
     #[default]
     Observer,
-    /// It is a voter and has the log, but knows no leader.
+    /// The member is a voter and has the log, but knows no leader.
     Voter,
-    /// It is a voter that leads, or hears a leader: the group has a working majority.
+    /// The member is a voter that leads or hears from a leader, so the group has a quorum.
     Working,
 }
 
@@ -81,7 +81,7 @@ pub enum Role {
 pub struct Grants {
     /// A Bloom filter with one hash function: [`Grants::bit`] of each key that may have been granted.
     pub keys: u64,
-    /// No fencing token had a higher upper half.
+    /// An upper bound on the upper half of every fencing token issued.
     pub top: u32,
     pub lease_ms: u32,
 }
@@ -99,12 +99,12 @@ impl Grants {
         }
     }
 
-    /// At most the longest `quorum_lease`, whatever a peer has published.
+    /// The lease, clamped to the longest valid `quorum_lease`, whatever a peer has published.
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.lease_ms.into()).min(Duration::from_secs(600))
     }
 
-    /// Whether a token for this key may have been issued that is not below `fence`.
+    /// Whether a token at or above `fence` may have been issued for this key.
     pub fn may_exceed(&self, key: &[u8], fence: u64) -> bool {
         self.keys != 0 && fence >> 32 <= self.top.into() && self.keys & Grants::bit(key) != 0
     }
@@ -125,7 +125,7 @@ impl Announcement {
         bytes
     }
 
-    /// A later version may add fields behind the status. A status in another format counts as absent.
+    /// A later version may append fields to the status. A status in another format counts as absent.
     pub fn read(bytes: &[u8]) -> Read<Announcement> {
         let (roster, rest) = match bytes.strip_prefix(&NO_ROSTER) {
             Some(rest) => (None, rest),

@@ -1,11 +1,12 @@
 //! Proofs of authorship for broadcasts, collection values and log events.
 //!
-//! An author signs a batch once, through the root of a Merkle tree (Wong and Lam, *Digital signatures for flows and multicasts*, 1999).
-//! Each item gets a self-contained proof, because repair, compaction and overwrites separate it from its batch, and because data outlives
-//! its author's membership.
+//! An author signs a batch once, through the root of a Merkle tree (Wong and Lam, *Digital signatures for flows and
+//! multicasts*, 1999). Each item gets a self-contained proof, because repair, compaction and overwrites separate it
+//! from its batch, and because data outlives its author's membership.
 //!
 //! ```text
-//! proof  name · public key (32 B) · certificate (72 B) · signature over "bruit data" ‖ label ‖ name ‖ root · steps, from the root down
+//! proof  name · public key (32 B) · certificate (72 B) · signature over "bruit data" ‖ label ‖ name ‖ root ·
+//!        steps, from the root down
 //! step   1 if the path turns right, else 0 · the hash of the other child
 //! leaf   H(kind of subject ‖ its id (8 B) ‖ content)
 //! node   H(0 ‖ left ‖ right). The last node of a level moves up unchanged if it has no sibling
@@ -29,7 +30,7 @@ use super::identity::{Identity, PublicKey, Signature, is_signed, message};
 use crate::id::{NodeName, RunId};
 use crate::key_memory::KeyBox;
 
-/// One signature covers up to 2^DEPTH items. Chosen: verifying it then costs about one hash per item.
+/// One signature covers up to 2^DEPTH items. Not derived: verification then costs about one hash per item.
 const DEPTH: usize = 9;
 pub const BATCH_MAX: usize = 1 << DEPTH;
 const STEP: usize = 1 + size_of::<Hash>();
@@ -37,18 +38,18 @@ const CERTIFICATE: usize = 72;
 /// The size of a proof, without the text of its name.
 const PROOF_FIXED: usize = 2 + size_of::<PublicKey>() + CERTIFICATE + size_of::<Signature>() + DEPTH * STEP;
 pub const PROOF_MAX: usize = PROOF_FIXED + 255;
-/// The size of the cache of verified signatures, which is cleared when full. Chosen.
+/// The size of the cache of verified signatures, which is cleared when full. Not derived.
 const VERIFIED_MAX: usize = 8 << 10;
 
 pub type Hash = [u8; 24];
 
-/// What an item belongs to. Its proof is void anywhere else.
+/// The context that an item belongs to. Its proof is invalid in any other.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject {
     Broadcasts(RunId),
     /// A collection or a log, by its id.
     Data(u64),
-    /// The same in a baseline, which nobody signs.
+    /// Like `Data`, for an item of a baseline, which is not signed.
     Baseline(u64),
 }
 
@@ -130,7 +131,7 @@ pub fn broadcast_author(terms: &[u8]) -> Option<&str> {
     Proof::of_broadcast(terms).map(|(proof, _)| proof.author)
 }
 
-/// Covers all that relays leave unchanged. `gossip` is without its proof.
+/// Hashes every field that relays leave unchanged. `gossip` must not include its proof.
 pub fn broadcast_leaf(scratch: &mut Vec<u8>, gossip: &Gossip<'_>) -> Hash {
     Subject::Broadcasts(gossip.origin).leaf(scratch, |w| {
         w.varint(gossip.seq);
@@ -176,7 +177,7 @@ impl Signer {
         }
     }
 
-    /// The one of these authorities that has certified this signer.
+    /// The authority among these that has certified this signer.
     pub fn issuer(&self, authorities: &[PublicKey]) -> Option<PublicKey> {
         let (certificate, public) = (self.identity.certificate?, self.identity.public());
         authorities.iter().copied().find(|&one| certificate.is_from(&[one], &self.label, &self.name, &public))
@@ -204,8 +205,8 @@ impl ProofVerifier {
         ProofVerifier { label: label.into(), authorities: authorities.into(), verified, last, path }
     }
 
-    /// Whether the proof's author has signed this leaf, with a certificate that allows writes. Data outlives certificates, so their
-    /// expiry does not count.
+    /// Whether the proof's author has signed this leaf, with a certificate that allows writes. Data outlives
+    /// certificates, so their expiry is ignored.
     pub fn verify(&mut self, leaf: Hash, proof: &Proof<'_>) -> bool {
         let last = Proof::read(&self.last).filter(|last| last.head == proof.head);
         let shared = last.map(|last| last.steps.iter().zip(proof.steps).take_while(|(a, b)| a == b).count());

@@ -1,4 +1,4 @@
-//! The operations of a [cache](bruit_cache), and what its members send each other.
+//! The operations of a cache (`bruit-cache`), and the messages between its members.
 //!
 //! ```text
 //! packet   cache id (8 B) · 40 · `Packet` in postcard · for `Segment`, bytes of the stream
@@ -16,7 +16,7 @@ use crate::blob::Blob;
 use crate::id::RunId;
 use crate::time::Duration;
 
-/// The kind of message that caches have among those of shared data. Another format would take another number.
+/// The message kind of caches, among those of shared data. A new format would use a new number.
 const KIND: u8 = 40;
 
 pub const KEY_MAX: usize = 4096;
@@ -75,14 +75,15 @@ pub enum Action {
 pub struct Outcome {
     /// False for a miss, an unmet condition, or a request beyond the rate limit.
     pub ok: bool,
-    /// After `Get` and `Pop`.
+    /// The value, for `Get` and `Pop`.
     #[serde(skip)]
     pub value: Value,
     /// The entry's version, which changes with its value, or 0 if there is no entry.
     pub version: u64,
     /// After `Incr` the new value, and after `Acquire` the remaining quota.
     pub number: i64,
-    /// The entry's remaining TTL. After `Acquire`, the time until a refused request fits, or else until the quota next grows.
+    /// The entry's remaining TTL. After `Acquire`, the time until a refused request fits, or else until the quota next
+    /// grows.
     pub ttl: Option<Duration>,
 }
 
@@ -97,7 +98,7 @@ impl Outcome {
 /// Why an owner has not executed an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// It does not serve the key at present.
+    /// The member is not serving the key at present.
     Retry,
     TooBig {
         max: u64,
@@ -109,13 +110,13 @@ pub enum Refusal {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Packet {
-    /// Without bytes, it is a heartbeat.
+    /// A segment of the message stream, or a heartbeat if it has no bytes.
     Segment(Header),
-    /// This opening has stopped serving for good.
+    /// This opening has permanently stopped serving.
     Goodbye {
         opening: u64,
     },
-    /// Asks any member who has the cache open.
+    /// Asks a member which members have the cache open.
     RollCall {
         nonce: u64,
     },
@@ -129,17 +130,17 @@ pub enum Packet {
     },
 }
 
-/// Times are nanoseconds on the monotonic clock of the member that has read them.
+/// Timestamps are nanoseconds on the monotonic clock of the member that took them.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Header {
     pub link: LinkId,
     /// The receiver's end of the link, as far as the sender knows it.
     pub your_link: Option<LinkId>,
-    /// The sender may have had entries when it made its end.
+    /// The sender may have had entries when it created its end of the link.
     pub was_established: bool,
     pub era: u64,
     pub sent: u64,
-    /// The latest `sent` that it has received. It renews the receiver's lease.
+    /// The latest `sent` that the sender has received. It renews the receiver's lease.
     pub echo: u64,
     pub offset: u64,
     pub acked: u64,
@@ -150,13 +151,13 @@ pub struct Header {
 pub enum Rank {
     /// An equal share.
     Owner,
-    /// None.
+    /// No partitions.
     Leaving,
-    /// Only those for which there is no owner or no backup.
+    /// Only the partitions that would otherwise lack an owner or a backup.
     Standby,
 }
 
-/// One end of a link. Those of a run only grow.
+/// Identifies one end of a link. A run's IDs increase monotonically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LinkId {
     pub opening: u64,
@@ -180,11 +181,11 @@ pub enum Message {
         rank: Rank,
         value_max: u32,
     },
-    /// The sender has the same ring, and all that it sent under earlier ones has arrived.
+    /// The sender has the same ring, and everything that it sent under earlier rings has arrived.
     Accept {
         round: u64,
     },
-    /// Asks for the number of entries in a partition, and with `fetch` first for the entries.
+    /// Requests the number of entries in a partition, preceded by the entries themselves with `fetch`.
     Survey {
         round: u64,
         partition: u16,
@@ -240,7 +241,7 @@ impl Packet {
 }
 
 impl Message {
-    /// The part that follows the message in the stream.
+    /// The value, which follows the encoded message in the stream.
     pub fn value(&mut self) -> Option<&mut Value> {
         match self {
             Message::Request { operation: Operation { value, .. }, .. }

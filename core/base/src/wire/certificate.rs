@@ -1,11 +1,12 @@
-//! What an authority signs, and how a tool and a node present their certificates to each other.
+//! Certificates and revocations, and how a tool and a node present their certificates to each other.
 //!
 //! ```text
 //! certificate  terms (8 B) · signature over "bruit name" ‖ label ‖ name ‖ public key ‖ terms
-//! terms        the expiry in seconds since 1970, or 0. A top byte of 0x80 to 0x83 is a role: read-only, member, voter, admin
+//! terms        the expiry in seconds since 1970, or 0.
+//!              A top byte of 0x80 to 0x83 is a role: read-only, member, voter, admin
 //! revocation   public key (32 B) · authority (32 B) · signature over "bruit revoke" ‖ label ‖ "" ‖ public key
-//! credential   name · public key (32 B) · run key (32 B) · signature over "bruit tool" ‖ label ‖ name ‖ the peer's run id ‖ run key ·
-//!              certificate, or nothing
+//! credential   name · public key (32 B) · run key (32 B) ·
+//!              signature over "bruit tool" ‖ label ‖ name ‖ the peer's run id ‖ run key · certificate, or nothing
 //! ```
 //!
 //! The role shares a field with the expiry, so that release 0.1.1 verifies and forwards it.
@@ -34,22 +35,22 @@ pub enum Role {
     ReadOnly,
     /// Sends, writes and takes locks.
     Member,
-    /// Can have a seat among the voters.
+    /// Can be a Raft voter.
     Voter,
-    /// A certificate without a role. It changes keys and voters, and forgets members.
+    /// A certificate without a role. It can change keys and voters, and forget members.
     Unspecified,
-    /// As a tool, it also acts in the name of any member.
+    /// In a tool, can also act on behalf of any member.
     Admin,
 }
 
 impl Role {
-    /// The least role that may change keys and voters, and forget members.
+    /// The lowest role that may change keys and voters, and forget members.
     pub const MANAGER: Role = Role::Unspecified;
 
     /// In the order of their codes.
     const NAMED: [Role; 4] = [Role::ReadOnly, Role::Member, Role::Voter, Role::Admin];
 
-    /// The name by which the CLI and the other languages know it.
+    /// The role's name in the CLI and the language bindings.
     pub fn name(self) -> &'static str {
         match self {
             Role::ReadOnly => "read-only",
@@ -85,7 +86,7 @@ impl FromStr for Role {
     }
 }
 
-/// An authority's confirmation that a name and a role belong to an identity.
+/// An authority's signature that binds a name and a role to an identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Certificate {
     pub terms: u64,
@@ -117,7 +118,7 @@ impl Certificate {
     }
 
     pub fn role(&self) -> Role {
-        // A later version's role gets the least rights.
+        // A role from a later version gets the fewest rights.
         let named = |at| Role::NAMED.get(at as usize).copied().unwrap_or(Role::ReadOnly);
         (self.terms >> ROLE_SHIFT).checked_sub(FIRST_ROLE).map_or(Role::Unspecified, named)
     }
@@ -161,7 +162,7 @@ impl Revocation {
         authorities.contains(self.signer()) && self.is_signed_for(label)
     }
 
-    /// Whether the key that it names has signed it. That key need not be trusted.
+    /// Whether the revocation is signed by the key that it names. That key need not be trusted.
     pub fn is_signed_for(&self, label: &str) -> bool {
         is_signed(self.signer(), &message("bruit revoke", label, "", self.public()), &self.0[64..])
     }
@@ -178,7 +179,7 @@ pub struct Credential<'a> {
     pub name: &'a str,
     pub public: PublicKey,
     pub run_key: [u8; 32],
-    /// It is not verified yet.
+    /// Not yet verified.
     pub certificate: Option<Certificate>,
 }
 
@@ -193,7 +194,7 @@ impl<'a> Credential<'a> {
         bytes
     }
 
-    /// `None` unless the run `from` has made it for the run `to`.
+    /// Returns `None` unless the run `from` created the credential for the run `to`.
     pub fn verify(bytes: &'a [u8], label: &str, from: RunId, to: RunId) -> Option<Credential<'a>> {
         let mut r = Reader::new(bytes);
         let name = r.text().ok().filter(|name| name.is_empty() || NodeName::is_valid(name))?;

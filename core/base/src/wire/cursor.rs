@@ -193,7 +193,7 @@ impl Writer<'_> {
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.varint(bytes.len() as u64);
-        // Many fields are empty, and this saves their call of memcpy.
+        // Many fields are empty, and this avoids a memcpy call for them.
         if !bytes.is_empty() {
             self.0.extend_from_slice(bytes);
         }

@@ -17,9 +17,10 @@
 //! prk              HKDF-Extract(salt = "bruit" ‖ label, ikm = key)                                    RFC 5869 §2.2
 //! session key      HKDF-Expand(prk, "session" ‖ suite ‖ generation (1 byte each) ‖ run id, 32)        RFC 5869 §2.3
 //! nonce            lane (0 datagram, 1 record) ‖ 3 zero bytes ‖ counter (8 bytes)                     RFC 8439 §2.3
-//! associated data  header (18 bytes, `more` in the upper half of the first one) ‖ run id of the receiver (8 bytes; 0 with
-//!                  TO_STRANGER)                                                                       RFC 8439 §2.8
-//! with AES         AES-256-GCM under HMAC-SHA256(session key, "aes" ‖ lane ‖ counter / 2^16 (8 bytes)); the rest is the same
+//! associated data  header (18 bytes, `more` in the upper half of the first one) ‖ run id of the receiver
+//!                  (8 bytes; 0 with TO_STRANGER)                                                      RFC 8439 §2.8
+//! with AES         AES-256-GCM under HMAC-SHA256(session key, "aes" ‖ lane ‖ counter / 2^16 (8 bytes));
+//!                  the rest is the same
 //! CRC-32           over label ‖ run id of the receiver ‖ lane ‖ header ‖ frames (IEEE 802.3, as in zlib)
 //! ```
 //!
@@ -137,7 +138,7 @@ pub struct Limits {
 /// An authenticated packet for this run that is not a replay.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Opened<'a> {
-    /// The sender. With keys this is as certain as the key is secret.
+    /// The sender. With keys, this is authentic as long as the key is secret.
     pub from: RunId,
     /// The packet is addressed to no run and may be a replay, so only a HELLO in it may be processed.
     pub stranger: bool,
@@ -301,7 +302,7 @@ impl Envelope {
         self.ring.keys.iter().map(|key| key.id)
     }
 
-    /// The place in the keyring of the key that an unopened packet names.
+    /// The index in the keyring of the key that an unopened packet names.
     pub fn key_of(&self, packet: &[u8]) -> Option<usize> {
         self.key_ids().position(|id| packet.get(2..4) == Some(&id.to_le_bytes()[..2]))
     }
@@ -636,7 +637,7 @@ impl Envelope {
             (frames, keyring) = (guard::greeting(frames, !counts), None);
         }
         if frames.is_empty() && self.role_of(head.run).is_none() {
-            // It would get no keys and ask again, forever.
+            // The peer would get no keys, and request them again forever.
             (reply.sends_keys, reply.requests_keys) = (false, false);
         }
         if !counts && !head.stranger {

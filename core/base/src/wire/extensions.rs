@@ -11,11 +11,11 @@ use super::cursor::{Read, Reader, Writer};
 pub const IDENTITY: u32 = 1;
 /// In a record: the members that relay packets to the owner, 8 bytes each.
 pub const RELAYS: u32 = 2;
-/// In a broadcast: it is a query, and these are its [`Terms`](super::query_terms::Terms).
+/// In a broadcast: marks it as a query, with these [`Terms`](super::query_terms::Terms).
 pub const QUERY: u32 = 1;
-/// In a broadcast: its sender wants receipts, as [`Confirm`](super::query_terms::Confirm) says.
+/// In a broadcast: requests receipts. See [`Confirm`](super::query_terms::Confirm).
 pub const RECEIPTS: u32 = 2;
-/// In a broadcast: the members whose applications do not get it, as [`Except`](super::query_terms::Except) says.
+/// In a broadcast: the members whose applications do not receive it. See [`Except`](super::query_terms::Except).
 pub const EXCEPT: u32 = 3;
 
 /// In a broadcast that changes the cluster's keys: the signature of the origin's identity.

@@ -1,5 +1,5 @@
-//! The fragments of a large broadcast: an announcement, and parts. Each is a broadcast of its own on the internal topic
-//! `bruit/large`. `broadcast/large.rs` reassembles them.
+//! The fragments of a large broadcast: an announcement, and parts. Each is a separate broadcast on the internal topic
+//! `bruit/large`. `plumtree/large.rs` in `bruit-gossip` reassembles them.
 //!
 //! | code | data |
 //! |---|---|
@@ -25,7 +25,7 @@ pub enum Fragment<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part<'a> {
-    /// The sequence of the announcement.
+    /// The announcement's sequence number.
     pub of: u64,
     /// The length of the whole.
     pub len: usize,

@@ -1,10 +1,10 @@
 //! All frames that nodes send to each other. This file is the wire specification.
 //!
-//! A frame is `kind (u8) · length (varint) · body`. A packet holds one frame or several. A reader skips frames of kinds
-//! that it does not know, and fields behind those that it knows, and counts both. A missing field reads as zero.
-//! docs/reference/protocol.md, "Versions", says how later versions may extend the format.
+//! A frame is `kind (u8) · length (varint) · body`. A packet holds one or more frames. A reader skips frames of unknown
+//! kinds and unknown trailing fields, and counts both. A missing field reads as zero. docs/reference/protocol.md,
+//! "Versions", says how later versions may extend the format.
 //!
-//! Numbers are varints unless a size is given. Texts, data and lists have their length in bytes in front.
+//! Numbers are varints unless a size is given. Strings, data and lists are prefixed with their length in bytes.
 //!
 //! | kind | frame | sent | body |
 //! |---:|---|---|---|
@@ -13,7 +13,7 @@
 //! | 3 | REFUSED | answers HELLO or JOIN; the same in all versions | reason · text |
 //! | 4 | JOIN | with the cookie: asks to become a member | cookie (16 B) · record · 0, or with `membership = partial` 1 + how many neighbours the joiner looks for |
 //! | 5 | WELCOME | answers JOIN | highest known epoch of an earlier run with the joiner's name · how many members are live · fingerprint (8 B), or with `membership = partial` the island's root |
-//! | 8 | PING | SWIM §3.1: once a period, to the probed member | seq · beat · fingerprint (8 B, or missing). A [short](bruit_gossip::membership::probe::short_ping) one: seq · a hash of both, 1 to 127 |
+//! | 8 | PING | SWIM §3.1: once a period, to the probed member | seq · beat · fingerprint (8 B, optional). A short ping (`probe::short_ping`): seq · a hash of both, 1 to 127 |
 //! | 9 | ACK | answers PING; also relayed | seq · beat · fingerprint (8 B, or missing). If the hash of a short PING agrees: seq alone |
 //! | 10 | PING_REQ | SWIM §3.1: asks k members to ping a target that sent no ACK | seq · target (8 B) · its address |
 //! | 11 | NACK | Lifeguard §IV-A: the target did not answer the relay either | seq |
@@ -22,8 +22,8 @@
 //! | 17 | ALIVE | the member refuted a suspicion | run (8 B) · incarnation |
 //! | 18 | SUSPECT | the member did not answer a probe | run (8 B) · incarnation · accusers (8 B each) |
 //! | 19 | DEAD | the suspicion was not refuted in time | run (8 B) · incarnation · age |
-//! | 20 | LEFT | the member left | run (8 B) · incarnation · age · signature of the member's [identity](super::identity), or missing |
-//! | 21 | STALLED | the member got no CPU for a while: give it more time | run (8 B) · for how many seconds |
+//! | 20 | LEFT | the member left | run (8 B) · incarnation · age · optional [identity](super::identity) signature |
+//! | 21 | STALLED | the member was starved of CPU: extend its timeouts | run (8 B) · for how many seconds |
 //! | 22 | FORGET | an application removes a dead member from the list | run (8 B) · incarnation in which it died · for how many seconds no member may list it again |
 //! | 23 | REVOKED | between members under an authority: compares and spreads revocations | a message of `engine/membership/revocation.rs` |
 //! | 24 | STATE | changes of a member's metadata | run (8 B) · version before · version after · 1 if the entries replace all earlier ones · state entries |
@@ -36,10 +36,10 @@
 //! | 36 | TABLE_NEXT | ends that part | next cursor, 0 at the end of the table |
 //! | 40 | MESSAGE | a best-effort message to one member | topic · data |
 //! | 41 | ITEM | in a lane, in order, again until it is acknowledged: a message, a part of one, or a frame of a byte stream | lane · series · seq · behind · kind · id · status · rest · after · topic · data. See [`Item`] |
-//! | 42 | ITEM_ACK | acknowledges all items of a lane before this one, and says how many more bytes may come | lane · series · seq · room |
+//! | 42 | ITEM_ACK | acknowledges a lane's items before seq, and grants credit | lane · series · seq · room (bytes) |
 //! | 43 | TOPIC | flow control of one topic | 0 continue, 1 pause, 2 "is it still paused?", 3 and 4 a callback waits. See [`Hold`] · topic |
 //! | 48 | OVERLAY_JOIN | HyParView §4.3: from a node without neighbours, to a contact | – |
-//! | 49 | FORWARD_JOIN | HyParView §4.3: passes the newcomer on, on a random walk | steps left · the newcomer, a contact |
+//! | 49 | FORWARD_JOIN | HyParView §4.3: forwards the joiner on a random walk | steps left · the joiner, a contact |
 //! | 50 | NEIGHBOR | HyParView §4.4: asks the receiver to become a neighbour | flags · record of the sender |
 //! | 51 | NEIGHBOR_REPLY | answers NEIGHBOR | flags · record of the sender |
 //! | 52 | DISCONNECT | the two are no longer neighbours | 0; or 1 · the member that took the receiver's place and may have room, a contact |
@@ -48,29 +48,29 @@
 //! | 56 | GOSSIP | a broadcast | length · (flags · hops · age in ms) of the member that passes it on · origin (8 B) · sequence · topic · data · how far back in the sequence the broadcast is that it must follow, or 0 · extensions of the origin · name of the origin, or an empty one · epoch, if there is a name |
 //! | 57 | IHAVE | Plumtree §3.7: announces broadcasts on a lazy link; also confirms pushed ones | origin (8 B) · first · last · hops of the last · 1 if the origin has a tree of its own |
 //! | 58 | GRAFT | asks for missing broadcasts; can make the link eager | origin (8 B) · flags · for how many ms the sender has been running · spans |
-//! | 59 | PRUNE | the sender had that broadcast already: makes the link lazy | origin (8 B) · 1 if the origin has a tree of its own |
+//! | 59 | PRUNE | a duplicate arrived: makes the link lazy | origin (8 B) · 1 if the origin has its own tree |
 //! | 60 | IDONTWANT | the sender has received a large broadcast: do not send it | origin (8 B) · sequence |
 //! | 61 | VECTOR | the highest sequence that the sender has of each origin | flags · marks |
 //! | 62 | GONE | answers GRAFT: the sender will send no more of the requested broadcasts up to this one | origin (8 B) · sequence · 0 if it no longer keeps them, 1 if they are older than the receiver's run · with 1, age of the last one in ms |
-//! | 63 | KEPT | asks a member for the broadcasts that it still keeps, and answers that | a [`Kept`](super::history::Kept) |
-//! | 64 | RAFT | between the voters of a quorum group: one of Raft's calls, or its answer | a [`Message`](super::quorum::Message) |
-//! | 65 | AGREE | a member asks the leader of the quorum group, through any voter | a [`Request`](super::agreement::Request) |
-//! | 66 | AGREED | what the voters have agreed on; answers AGREE, and comes unasked | a [`Reply`](super::agreement::Reply) |
+//! | 63 | KEPT | requests or returns a member's retained broadcasts | a [`Kept`](super::history::Kept) |
+//! | 64 | RAFT | between voters: a Raft RPC or its response | a [`Message`](super::quorum::Message) |
+//! | 65 | AGREE | a request to the Raft leader, through any voter | a [`Request`](super::agreement::Request) |
+//! | 66 | AGREED | committed results: answers AGREE, or is pushed | a [`Reply`](super::agreement::Reply) |
 //! | 67 | PACKED | the whole content of a packet, for a member with the same [`COMPRESSOR`] | how many bytes the frames have · the frames as a compressed block |
-//! | 68 | RELAY | to a member that has a link with the receiver of a packet: passes it on | run of the receiver (8 B) · sealed packet |
-//! | 69 | RELAYED | a packet that the sender passes on | sealed packet |
+//! | 68 | RELAY | asks a member to forward a packet over its link | run of the receiver (8 B) · sealed packet |
+//! | 69 | RELAYED | a forwarded packet | sealed packet |
 //! | 72 | TOOL | between a command-line tool and a running program, by stream | a [`Tool`](super::tools::Tool) |
 //!
-//! What these bodies are made of:
+//! The parts of these bodies:
 //!
 //! | part | content |
 //! |---|---|
 //! | address | 4 or 6 · IP address (4 or 16 B) · port (2 B, little-endian) |
 //! | contact | length · (run (8 B) · address) |
-//! | record | length · (owner's part · age · state entries · proof of the owner's [identity](super::identity), or missing) |
+//! | record | length · (owner's part · age · state entries · optional [identity](super::identity) proof of the owner) |
 //! | owner's part | length · (name · run (8 B) · epoch · incarnation · address · protocol · application version · state version · traits) |
 //! | traits | oldest protocol understood · flags · largest message accepted · extensions. Nothing if all of it is zero. See [`Traits`] |
-//! | extension | kind · length · bytes. A member keeps and passes on kinds that it does not know. See [`extensions`](super::extensions) |
+//! | extension | kind · length · bytes. Unknown kinds are stored and forwarded. See [`extensions`](super::extensions) |
 //! | state entry | length · (key · version · 0, or 1 and the value) |
 //! | summary entry | length · (run (8 B) · epoch · incarnation · state version) |
 //! | heartbeat count | run (8 B) · how many heartbeats that run has sent |
@@ -102,9 +102,9 @@
 //! be alive. The age in DEAD and LEFT is the time since the member died or left. A beat is the cluster's clock, in
 //! milliseconds.
 //!
-//! This file lists the frames. In `frame/`, `codec` writes and reads the fields of each kind, `list` reads and writes
-//! the lists in a frame, `kind` has the numbers of the kinds, `display` makes the text for transcripts, and
-//! `next_version` writes frames as a later version may send them, for the simulator.
+//! This file lists the frames. In `frame/`, `codec` encodes and decodes the fields of each kind, `list` handles the
+//! lists in a frame, `kind` defines the kind numbers, `display` renders frames for transcripts, and `next_version`
+//! emulates a later version for the simulator.
 
 mod codec;
 mod display;
@@ -164,7 +164,8 @@ pub const UNPACKS: u64 = 1;
 /// The flags in [`Traits`] that identify a member's compressor.
 pub const COMPRESSOR: u64 = UNPACKS | !0 << 32;
 
-/// Any compressor but LZ4 is identified by the CRC-32 of its name, so earlier releases see a member that does not compress.
+/// Any compressor but LZ4 is identified by the CRC-32 of its name, so earlier releases see a member that does not
+/// compress.
 pub fn compressor_flags(name: &str) -> u64 {
     match &*name.to_ascii_lowercase() {
         "lz4" => UNPACKS,
@@ -172,13 +173,14 @@ pub fn compressor_flags(name: &str) -> u64 {
     }
 }
 
-/// A flag in [`Traits`]: the member sends and takes no datagrams.
+/// A flag in [`Traits`]: the member neither sends nor accepts datagrams.
 pub const STREAMS_ONLY: u64 = 2;
 
-/// A flag in [`Traits`]: the member answers LIST (`crdt::messages`).
+/// A flag in [`Traits`]: the member answers LIST (`replication::messages` in `bruit-data`).
 pub const LISTS_REPLICAS: u64 = 4;
 
-/// A flag in [`Traits`]: the member's identity signs its run's key and its changes of the cluster's keys. It understands REVOKED.
+/// A flag in [`Traits`]: the member's identity signs its run's key and its changes of the cluster's keys. It
+/// understands REVOKED.
 pub const SIGNS_KEY: u64 = 8;
 
 /// A flag in [`Traits`]: the member had stored collections or logs when it started, or could not tell.
@@ -209,7 +211,7 @@ pub enum Frame<'a> {
         reason: u32,
         text: &'a str,
     },
-    /// `seeks`: with `membership = partial`, how many neighbours the joiner looks for.
+    /// With `membership = partial`, `seeks` is the number of neighbours that the joiner wants.
     Join {
         cookie: [u8; COOKIE_LEN],
         record: Record<'a>,
@@ -258,7 +260,7 @@ pub enum Frame<'a> {
         incarnation: Incarnation,
         age: u64,
     },
-    /// `signature`: empty unless the member has an [identity](super::identity).
+    /// `signature` is empty unless the member has an [identity](super::identity).
     Left {
         run: RunId,
         incarnation: Incarnation,
@@ -413,17 +415,16 @@ pub struct Item<'a> {
     /// acknowledged. All items before those have arrived.
     pub behind: u64,
     pub kind: ItemKind,
-    /// Of a request, a query, and what answers them: the number that the asking member gave it. Of a message: the
-    /// number of the receipt that its sender wants, or 0. Of a byte stream: twice its opener's number, and 1 more on
-    /// the way back to the opener.
+    /// For a request, a query or their responses: the ID that the requester assigned. For a message: the ID of the
+    /// requested receipt, or 0. For a byte stream: twice its opener's stream number, plus 1 in the direction towards
+    /// the opener.
     pub id: u64,
-    /// Of a reply and of STREAM_RESET: 0, or an error code without its sign. Of STREAM_OPEN and STREAM_DATA: flags.
+    /// For a reply or STREAM_RESET: 0, or the absolute value of an error code. For STREAM_OPEN and STREAM_DATA: flags.
     pub status: u32,
     /// The number of the message's bytes that follow in later items.
     pub rest: u64,
-    /// In the lane for large messages: all items of the lane for small ones with a lower `seq` must be delivered before
-    /// it. Of a byte stream: the position of this part; with STREAM_OPEN and STREAM_WINDOW the position up to which the
-    /// receiver may write.
+    /// In the bulk lane: all items of the small lane with a lower `seq` must be delivered first. For a byte stream: the
+    /// position of this part or, with STREAM_OPEN and STREAM_WINDOW, the position up to which the receiver may write.
     pub after: u64,
     pub topic: &'a str,
     pub data: &'a [u8],
@@ -445,7 +446,7 @@ pub struct Gossip<'a> {
     /// For an ordered broadcast, the sequence number of its predecessor with the same origin and topic. Otherwise 0.
     pub after: u64,
     /// [`extensions`](super::extensions) that the origin adds, such as the [`Terms`](super::query_terms::Terms) of a
-    /// query. Other members pass all of them on.
+    /// query. Other members forward all of them.
     pub terms: &'a [u8],
     /// Name and epoch of the origin, for members that do not list it.
     pub by: Option<(&'a str, Epoch)>,
@@ -468,7 +469,7 @@ pub struct Way {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ihave {
     pub origin: RunId,
-    /// The first one that is new at the sender, and that the receiver may not have.
+    /// The first sequence number that is new at the sender, and that the receiver may lack.
     pub first: u64,
     pub last: u64,
     /// The hop count of the last one.
@@ -500,7 +501,7 @@ impl ItemKind {
     pub const REPLY: ItemKind = ItemKind(2);
     /// An answer to a query.
     pub const ANSWER: ItemKind = ItemKind(3);
-    /// A receipt: the member has the query, the broadcast or the message, or (`status`) will not take it.
+    /// A receipt: the member has the query, broadcast or message, or rejects it with `status`.
     pub const HEARD: ItemKind = ItemKind(4);
     /// An answer or a receipt that another member relays.
     pub const RELAY: ItemKind = ItemKind(5);
@@ -508,8 +509,7 @@ impl ItemKind {
     pub const STREAM_OPEN: ItemKind = ItemKind(8);
     /// A part of a stream's bytes.
     pub const STREAM_DATA: ItemKind = ItemKind(9);
-    /// The receiver may write up to this position. Sent again, it also asks whether the other side still knows the
-    /// stream.
+    /// The receiver may write up to this position. A repeat also probes whether the peer still knows the stream.
     pub const STREAM_WINDOW: ItemKind = ItemKind(10);
     /// The sender has written everything.
     pub const STREAM_FIN: ItemKind = ItemKind(11);
@@ -547,16 +547,16 @@ impl Lane {
 /// Flow control of a topic between two members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// Continue to send messages of this topic.
+    /// Resume sending on this topic.
     Free,
-    /// The sender's application is behind with this topic. Send no more of it until the sender says `Free`.
+    /// The sender's application lags on this topic. Pause it until the sender sends `Free`.
     Held,
-    /// The sender has paused this topic for the receiver, and asks whether it is still to wait.
+    /// The sender has paused this topic for the receiver, and asks whether it must stay paused.
     Ask,
-    /// A callback of the sender waits until the receiver accepts more of this topic.
+    /// A callback on the sender is blocked until the receiver accepts more on this topic.
     Stuck,
-    /// The same, as the answer to such a report: the messages for which the receiver's callback waits are for
-    /// callbacks, too.
+    /// Like `Stuck`, in reply to such a report: the messages that block the receiver's callback are also destined for
+    /// callbacks.
     StuckToo,
 }
 

@@ -127,7 +127,7 @@ mod tests {
         ] {
             let bytes = written(&kept);
             assert_eq!(Kept::read(&bytes), Ok(kept));
-            // Numbers that are missing at the end count as 0.
+            // Missing trailing numbers read as 0.
             let is_zero = |rest: &[u8]| rest.iter().all(|&byte| byte == 0);
             assert!((0..bytes.len()).all(|len| Kept::read(&bytes[..len]) != Ok(kept) || is_zero(&bytes[len..])));
         }

@@ -8,15 +8,16 @@
 //!    8  start: in ms since 1970, and higher than that of any earlier run of this identity
 //!    4  serial: one higher with each change of what the signature covers
 //!   32  public key of the identity
-//!   64  signature over "bruit run" ‖ label ‖ name ‖ run id ‖ start ‖ serial ‖ address ‖ protocol ‖ application version ‖
-//!       traits, without this extension
+//!   64  signature over "bruit run" ‖ label ‖ name ‖ run id ‖ start ‖ serial ‖ address ‖ protocol ‖
+//!       application version ‖ traits, without this extension
 //! ```
 //!
 //! Two more signatures travel with the data that they cover:
 //!
 //! ```text
 //! in LEFT                          over "bruit left" ‖ label ‖ name ‖ run id
-//! in the metadata, as a key        over "bruit state" ‖ label ‖ name ‖ run id ‖ state version (8 bytes) ‖ all other state entries
+//! in the metadata, as a key        over "bruit state" ‖ label ‖ name ‖ run id ‖ state version (8 bytes) ‖
+//!                                       all other state entries
 //! ```
 //!
 //! The record ends with the *proof*, which the first release with protocol 2 does not forward:
@@ -26,8 +27,9 @@
 //!   72  the `certificate`, or nothing
 //! ```
 //!
-//! With the flag `SIGNS_KEY`, the *binding* follows as a field of its own, which release 0.1.1 does not forward: a signature over
-//! "bruit key" ‖ label ‖ name ‖ run id ‖ public key of the run. `Traits::proof` includes that field with its length byte.
+//! With the flag `SIGNS_KEY`, the *binding* follows as a field of its own, which release 0.1.1 does not forward: a
+//! signature over "bruit key" ‖ label ‖ name ‖ run id ‖ public key of the run. `Traits::proof` includes that field with
+//! its length byte.
 //!
 //! Strings are signed with a 2-byte length prefix, and a record's fields in their wire encoding.
 //!
@@ -86,7 +88,7 @@ impl Claim<'_> {
     }
 }
 
-/// An identity with its secret.
+/// An identity with its private key.
 pub struct Identity {
     pair: Ed25519KeyPair,
     pub certificate: Option<Certificate>,
@@ -132,7 +134,7 @@ pub(super) fn is_signed(public: &[u8; 32], message: &[u8], signature: &[u8]) -> 
     UnparsedPublicKey::new(&ED25519, public).verify(message, signature).is_ok()
 }
 
-/// The fields of a record that only its owner decides, and that a statement covers.
+/// The fields of a record that only its owner sets, and that a statement covers.
 pub fn signed_fields(record: &Record<'_>) -> Vec<u8> {
     let Traits { protocol_min, flags, max_message, extension, .. } = record.traits;
     let mut bytes = Vec::new();
@@ -160,7 +162,7 @@ pub(super) fn message(kind: &str, label: &str, name: &str, rest: &[u8]) -> Vec<u
     message
 }
 
-/// What a record says of its owner's identity.
+/// A record's signed statement of its owner's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Statement<'a> {
     pub start: u64,
@@ -194,14 +196,15 @@ pub fn run_key<'a>(traits: &Traits<'a>) -> Option<&'a [u8; 32]> {
 pub enum Unproven {
     /// The records of this run.
     Record(RunId),
-    /// The broadcast with this origin and sequence number, and all after it, which are not verified: a packet may have thousands.
+    /// The broadcast with this origin and sequence number, and all after it, which are not verified: a packet may have
+    /// thousands.
     Broadcast(RunId, u64),
 }
 
 /// Verifies the signatures in records and broadcasts, and caches the results.
 pub struct Verifier {
     label: String,
-    /// If there are any, each member needs the certificate of one.
+    /// If there are any, each member needs a certificate from one of them.
     authorities: Vec<PublicKey>,
     /// Members without an identity are refused.
     is_required: bool,

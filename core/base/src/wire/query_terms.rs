@@ -24,7 +24,7 @@ pub const RELAY_OVERHEAD: usize = 8 + 8 + 1;
 pub struct Terms<'a> {
     /// The sender's number for the query.
     pub id: u64,
-    /// How long answers are gathered, in milliseconds from the time at which the query was sent.
+    /// How long answers are gathered, in milliseconds from when the query was sent.
     pub patience: u32,
     /// Whether each member acknowledges that it received the query.
     pub acks: bool,
@@ -39,7 +39,7 @@ pub struct Terms<'a> {
 /// Requests a receipt from every application that receives the broadcast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirm {
-    /// The sender's number for it.
+    /// The sender's ID for the receipts.
     pub id: u64,
     /// How long the sender waits for receipts, in milliseconds.
     pub patience: u32,
@@ -53,8 +53,8 @@ pub struct Except<'a>(pub Texts<'a>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Texts<'a>(pub &'a [u8]);
 
-/// An answer or an acknowledgement of the member `by`, which another member relays to `to`. Its number and its status
-/// are those of its item.
+/// An answer or acknowledgement from the member `by`, which another member relays to `to`. Its ID and status are those
+/// of its item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Relayed<'a> {
     pub to: RunId,
@@ -76,13 +76,13 @@ impl<'a> Terms<'a> {
         });
     }
 
-    /// What an answer needs to know of the query. `sent`: when the query was sent.
+    /// The state needed to answer the query, which was sent at `sent`.
     pub fn query(&self, sent: Instant) -> Query {
         let until = sent + Duration::from_millis(self.patience.into());
         Query { id: self.id, until, relay: self.relay }
     }
 
-    /// Finds the terms among the extensions of a broadcast. `Malformed` also if the broadcast is no query.
+    /// Finds the terms among a broadcast's extensions. Also returns `Malformed` if the broadcast is not a query.
     #[inline]
     pub fn read(all: &'a [u8]) -> Read<Terms<'a>> {
         let r = &mut Reader::new(extensions::find(all, QUERY).ok_or(Malformed)?);
@@ -128,8 +128,7 @@ impl<'a> Except<'a> {
     }
 }
 
-/// Reads the extensions that the origin added to a broadcast, and checks the kinds that are known. The bytes stay as
-/// they are.
+/// Reads the extensions that the origin added to a broadcast, and validates the known kinds. Returns the raw bytes.
 pub(super) fn read_extensions<'a>(r: &mut Reader<'a>) -> Read<&'a [u8]> {
     let all = r.bytes()?;
     if all.len() > TERMS_MAX {

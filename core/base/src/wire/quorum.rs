@@ -1,7 +1,7 @@
 //! Raft's RPCs and their responses, as exchanged by the voters of a group.
 //!
-//! A message is `group · term · kind (u8) · fields · trailer`. The group identifies the sender's log: each generation starts its
-//! own, and positions from different generations must never be compared.
+//! A message is `group · term · kind (u8) · fields · trailer`. The group identifies the sender's log: each generation
+//! starts its own, and positions from different generations must never be compared.
 //!
 //! Durable voters store the types that derive `Serialize`, so their fields are fixed.
 
@@ -29,11 +29,12 @@ pub const SNAPSHOT_MAX_V2: usize = 4 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Term(pub u64);
 
-/// Counts the entries of a log, from 1.
+/// A log index, starting at 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Index(pub u64);
 
-/// An entry's place. Raft §5.4.1: of two logs, the one whose last entry has the greater position is more up-to-date.
+/// An entry's term and index. Raft §5.4.1: of two logs, the one whose last entry has the greater position is more
+/// up-to-date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub term: Term,
@@ -45,8 +46,8 @@ pub struct Position {
 pub struct Generation {
     /// The upper half of the group's fencing tokens. 0 means no group.
     pub number: u32,
-    /// The upper 40 bits are the random identity of its *lineage*, which all descendants of a group inherit. The rest tells
-    /// siblings with one number apart.
+    /// The upper 40 bits are the random identity of its *lineage*, which all descendants of a group inherit. The rest
+    /// tells siblings with one number apart.
     pub founder: u64,
 }
 
@@ -59,7 +60,8 @@ pub struct Voter {
     pub seat: NodeName,
     /// The server's id. A durable voter keeps that of the run that created its store.
     pub run: RunId,
-    /// Orders the successive runs that held the seat. It is not stored, because clocks may go back while all members are down.
+    /// Orders the successive runs that held the seat. It is not stored, because clocks may go back while all members
+    /// are down.
     #[serde(skip)]
     pub epoch: Epoch,
     /// The protocol that it speaks. It understands no newer commands.
@@ -77,11 +79,11 @@ pub struct Configuration {
     pub change: u64,
 }
 
-/// The seats, as all members remember them. Within a lineage the greatest one counts.
+/// The seats, as all members remember them. Within a lineage, the greatest roster wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Roster {
     pub group: Generation,
-    /// That of the [`Configuration`].
+    /// The `change` of the [`Configuration`].
     pub change: u64,
     pub seats: Vec<NodeName>,
 }
@@ -104,7 +106,7 @@ pub enum Payload {
 /// A run's inputs to founding a new generation. The maximum across all seats is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// The highest generation that it has heard of.
+    /// The highest generation that the run has seen.
     pub generation: u32,
     /// Seconds since 2025 by its wall clock.
     pub clock: u32,
@@ -112,7 +114,7 @@ pub struct Memory {
     pub lease: u32,
 }
 
-/// Which vote is asked for.
+/// The kind of vote requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ballot {
     /// Dissertation §9.6: a poll that changes no server's term.
@@ -178,9 +180,9 @@ pub enum Call {
         is_trial: bool,
         last: Position,
         voters: Vec<Voter>,
-        /// That of the sender's [`Configuration`].
+        /// The `change` of the sender's [`Configuration`].
         change: u64,
-        /// The number of the application's order to begin with these seats, or 0.
+        /// The number of the application's request to start with these seats, or 0.
         order: u64,
     },
     Founding {
@@ -199,7 +201,8 @@ pub enum Call {
 }
 
 impl Generation {
-    /// The generation that `founder` begins: a descendant of `ancestor`, or the first of a new lineage if that does not exist.
+    /// The generation that `founder` begins: a descendant of `ancestor`, or the first of a new lineage if that does not
+    /// exist.
     pub fn new(number: u32, founder: RunId, ancestor: Generation) -> Generation {
         let own = crate::rng::mix(founder.get());
         let lineage = if ancestor.exists() { ancestor.founder } else { own };
@@ -248,7 +251,7 @@ impl Configuration {
         self.runs().any(|r| r == run)
     }
 
-    /// All voters, those that a change replaces included. A run may come twice.
+    /// All voters, including those that a change replaces. A run may appear twice.
     pub fn runs(&self) -> impl Iterator<Item = RunId> + '_ {
         self.voters.iter().chain(&self.old).map(|v| v.run)
     }
@@ -269,7 +272,7 @@ impl Configuration {
 }
 
 impl Roster {
-    /// Whether it has exactly these seats, in any order. No name is among them twice.
+    /// Whether it has exactly these seats, in any order. The names must be distinct.
     pub fn has_seats(&self, seats: &[NodeName]) -> bool {
         self.seats.len() == seats.len() && seats.iter().all(|seat| self.seats.contains(seat))
     }
@@ -285,13 +288,13 @@ impl Roster {
     }
 }
 
-/// Names of seats, each once.
+/// Encodes a list of distinct seat names.
 pub fn write_seats(w: &mut Writer<'_>, seats: &[NodeName]) {
     w.varint(seats.len() as u64);
     seats.iter().for_each(|seat| w.text(seat));
 }
 
-/// At least one.
+/// Decodes a non-empty list of seat names.
 pub fn read_seats(r: &mut Reader<'_>) -> Read<Vec<NodeName>> {
     let count = r.varint()?;
     if !(1..=SEATS_MAX as u64).contains(&count) {
@@ -334,7 +337,7 @@ impl Entry {
         }
     }
 
-    /// A kind that this version does not know makes the whole message unreadable: entries are never skipped.
+    /// An unknown entry kind makes the whole message unreadable, because entries are never skipped.
     fn read(r: &mut Reader<'_>) -> Read<Entry> {
         let term = Term(r.counter()?);
         let payload = match r.byte()? {
@@ -434,7 +437,7 @@ impl Message {
         self.trailer.write(w);
     }
 
-    /// `None`: a kind of message that only later versions know.
+    /// Returns `None` for a message kind of a later version.
     pub fn read(r: &mut Reader<'_>) -> Read<Option<Message>> {
         let (group, term) = (read_generation(r)?, Term(r.counter()?));
         let call = match r.byte()? {
@@ -448,7 +451,7 @@ impl Message {
                 for _ in 0..count {
                     entries.push(r.part(Entry::read)?);
                 }
-                // Within one log terms only grow.
+                // Terms never decrease within a log.
                 let terms = entries.iter().map(|e| e.term);
                 if !terms.clone().zip(terms.skip(1)).all(|(a, b)| a <= b)
                     || entries.first().is_some_and(|e| e.term < previous.term)

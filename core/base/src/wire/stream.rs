@@ -51,10 +51,10 @@ impl StreamReader {
         StreamReader::default()
     }
 
-    /// Takes the bytes that the socket gave, and calls `record` with each record that they complete. `record` returns
-    /// whether the record was valid. It may open the record in place; `bytes` is scratch afterwards.
+    /// Consumes bytes from the socket, and calls `record` with each record that they complete. `record` returns whether
+    /// the record was valid. It may decrypt the record in place, so `bytes` is unspecified afterwards.
     ///
-    /// After `Err` every further call fails too. The records before the bad length have been handed out.
+    /// After an error, every further call fails too. The records before the bad length have been delivered.
     pub fn push(&mut self, mut bytes: &mut [u8], mut record: impl FnMut(&mut [u8]) -> bool) -> Result<(), BadLength> {
         loop {
             if self.held.is_empty()
@@ -130,7 +130,7 @@ mod tests {
         bytes
     }
 
-    /// Pushes `bytes` in pieces of these lengths, over and over.
+    /// Pushes `bytes` in pieces, cycling through these lengths.
     fn read(
         reader: &mut StreamReader,
         mut bytes: &[u8],

@@ -12,9 +12,9 @@ const FORMAT: u8 = 1;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trailer {
-    /// In a leader's calls and in votes.
+    /// Present in a leader's RPCs and in votes.
     pub overdue: Option<OverdueList>,
-    /// In every message of a durable voter.
+    /// Present in every message of a durable voter.
     pub store: Option<StoreMark>,
 }
 
@@ -27,7 +27,7 @@ pub struct OverdueList {
     pub sessions: Vec<(Session, u32)>,
 }
 
-/// Identifies a voter's store, and how far it has come.
+/// Identifies a voter's store, and its write progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreMark {
     /// The voter's id in Raft: the run that created the store.

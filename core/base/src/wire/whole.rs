@@ -1,4 +1,5 @@
-//! For `#[serde(with)]`: copies a byte string at once, where serde would take it byte by byte. The encoding is the same.
+//! For `#[serde(with)]`: copies a byte string in one piece, where serde would process it byte by byte. The encoding is
+//! the same.
 
 use alloc::sync::Arc;
 

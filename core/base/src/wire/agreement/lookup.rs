@@ -15,7 +15,7 @@ pub const FEEDS_MAX: usize = 128;
 pub enum Lookup {
     Revision,
     Key(#[serde(with = "crate::wire::whole")] Bytes),
-    /// The next claimed keys. An empty page ends them.
+    /// The next page of claimed keys. An empty page is the last.
     Claims {
         after: Bytes,
     },
@@ -31,12 +31,12 @@ pub enum Found {
     Revision(u64),
     Key(Option<Entry>),
     Claims(Vec<Contention>),
-    /// There are no others up to that revision.
+    /// The transactions, which are complete up to the revision `upto`.
     Changes {
         commits: Vec<Commit>,
         upto: u64,
     },
-    /// The changes are known only after this revision.
+    /// History is retained only after this revision.
     Gap(u64),
 }
 
@@ -106,7 +106,7 @@ impl Lookup {
 }
 
 impl Commit {
-    /// Roughly the memory that it takes, and more than its encoding.
+    /// Its approximate memory use, which exceeds its encoded size.
     pub fn weight(&self) -> usize {
         let weight = |change: &Change| 64 + change.key.len() + change.value.as_ref().map_or(0, |value| value.len());
         64 + self.writer.len() + self.changes.iter().map(weight).sum::<usize>()

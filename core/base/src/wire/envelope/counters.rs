@@ -79,7 +79,7 @@ mod tests {
     use super::*;
     use crate::time::{Duration, Instant, Wall};
 
-    /// The process has run for some seconds, and the wall clock shows some seconds since 2026.
+    /// The time after `mono` seconds of uptime, with the wall clock `wall` seconds into 2026.
     fn at(mono: u64, wall: u64) -> Now {
         Now { mono: Instant::ZERO + Duration::from_secs(mono), wall: Wall((1_767_225_600 + wall) * 1000) }
     }
@@ -88,7 +88,7 @@ mod tests {
         (0..count).map(|_| counters.take(Lane::Datagram)).collect()
     }
 
-    /// The same numbers, as a snapshot of the machine has them.
+    /// A copy of the counters, as in a snapshot of the machine.
     fn copied(counters: &Counters) -> Counters {
         let copy = |from: &AtomicU64| AtomicU64::new(from.load(Relaxed));
         Counters { next: [copy(&counters.next[0]), copy(&counters.next[1])], ahead: copy(&counters.ahead) }
@@ -100,7 +100,7 @@ mod tests {
         original.follow_clock(at(5, 5), || unreachable!("no clock has jumped"));
         taken(&original, 100);
         let copies = [3 << 20, 7 << 30].map(|random| (copied(&original), random));
-        // An hour passes, in which the machine also sleeps. That is no jump.
+        // An hour passes, including a suspend. That is not a jump.
         original.follow_clock(at(3605, 3605), || unreachable!("no clock has jumped"));
         let mut all = taken(&original, 10_000);
         for (copy, random) in copies {

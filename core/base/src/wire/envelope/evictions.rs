@@ -1,7 +1,8 @@
-//! Remembers, in bounded memory, which runs may have had a session evicted. Their old packets must not count as new.
+//! Remembers, in bounded memory, which runs may have had a session evicted. Their old packets must not be accepted as
+//! new.
 //!
-//! A table indexed by hash covers all time, but fills up under churn. So recent evictions are also listed exactly, which clears a run
-//! that has just started.
+//! A table indexed by hash covers all time, but fills up under churn. So recent evictions are also listed exactly,
+//! which clears a run that has just started.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -8,8 +8,8 @@ use super::{COUNTER_END, Envelope};
 use crate::id::RunId;
 
 impl Envelope {
-    /// A packet with a valid tag and any body. `choice` has the further flags in its low three bits, then 8 for a packet to
-    /// a stranger, 16 for a handshake, and 128 for the next generation.
+    /// A packet with a valid tag and an arbitrary body. `choice` holds the extra flags in its low three bits, then 8
+    /// for a packet to a stranger, 16 for a handshake, and 128 for the next generation.
     pub fn seal_anything(&self, is_record: bool, to: RunId, choice: u8, counter: u64, body: &[u8]) -> Vec<u8> {
         let own = self.ring.own.as_ref();
         let head = Header {

@@ -1,7 +1,8 @@
 //! The envelope's part of access control under an authority, where the cluster key proves nothing.
 //!
-//! Anyone with that key can use the run id of a member that this node does not list yet. So without a pairwise key, a packet can only
-//! greet. Keyrings go only to certified runs, and come only from those that may change keys.
+//! Anyone with that key can use the run id of a member that this node does not list yet, so a packet without a pairwise
+//! key may carry only greeting frames. Keyrings are sent only to certified runs, and accepted only from those that may
+//! change keys.
 
 use alloc::boxed::Box;
 
@@ -22,7 +23,8 @@ impl Envelope {
         self.guard = Some(Guard::default());
     }
 
-    /// Sets the role of a paired run, or `None` if it has lost its rights. Of the pairs without a role, only the latest are kept.
+    /// Sets the role of a paired run, or `None` if it has lost its rights. Of the pairs without a role, only the latest
+    /// are kept.
     pub fn set_role(&mut self, run: RunId, role: Option<Role>) {
         self.pairs.iter_mut().for_each(|pairs| pairs.set_role(run, role));
         if let Some((_, ring)) = self.guard.as_mut().and_then(|guard| guard.offer.take_if(|(from, _)| *from == run)) {
@@ -44,8 +46,9 @@ impl Envelope {
     }
 }
 
-/// The frames that count in a packet without a pairwise key. A tool authenticates later, so its frame passes, unless a record before
-/// it could make it look like a member's. `is_held`: the packet waits with others for the answer to a challenge.
+/// The frames to accept from a packet without a pairwise key. A tool authenticates later, so its frame is accepted,
+/// unless a preceding record could make it look like a member's. `is_held` means that the packet is held with others
+/// until a challenge is answered.
 pub(super) fn greeting(frames: &[u8], is_held: bool) -> &[u8] {
     if !is_held && Frames::parse(frames).is_ok_and(|mut all| all.all(|frame| matches!(frame, Frame::Tool { .. }))) {
         return frames;

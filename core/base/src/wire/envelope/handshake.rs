@@ -117,8 +117,7 @@ impl Handshake {
         buf.push((buf.len() - start) as u8);
     }
 
-    /// The length of the frames before the handshake, and its fields. `None`: the length field is larger than the
-    /// packet.
+    /// The length of the frames before the handshake, and its fields. `None` if the length field exceeds the packet.
     pub(super) fn split(bytes: &[u8]) -> Option<(usize, HandshakeFields<'_>)> {
         let (&len, before) = bytes.split_last()?;
         let frames = before.len().checked_sub(usize::from(len))?;

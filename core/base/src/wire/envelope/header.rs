@@ -10,12 +10,12 @@ use crate::id::RunId;
 const TO_STRANGER: u8 = 1 << 0;
 const PLAIN: u8 = 1 << 1;
 const HANDSHAKE: u8 = 1 << 2;
-/// The last byte of the packet has further flags.
+/// The last byte of the packet holds extra flags.
 const MORE: u8 = 1 << 3;
-/// The generation is in the upper bits of the flags' byte.
+/// The bit offset of the generation in the flags byte.
 const GENERATION: u32 = 4;
 
-/// The further flags: see `envelope`.
+/// The extra flags: see `envelope`.
 pub(super) const PAIR: u8 = 1 << 0;
 pub(super) const INTRODUCES: u8 = 1 << 1;
 pub(super) const AES: u8 = 1 << 2;
@@ -60,8 +60,8 @@ impl Header {
         bytes
     }
 
-    /// Reads the header of a whole envelope that arrived in that lane. An envelope that is shorter than an empty one is
-    /// refused.
+    /// Parses the header of a complete envelope that arrived in that lane. Rejects an envelope shorter than an empty
+    /// one.
     pub(super) fn read(lane: Lane, bytes: &[u8]) -> Result<Header, Reject> {
         if bytes.len() < OVERHEAD {
             return Err(Reject::Short);

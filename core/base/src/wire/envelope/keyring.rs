@@ -81,10 +81,10 @@ pub(super) struct Ring {
     pub from: Keyring,
     /// The CRC state after hashing the label.
     pub checksum: crc32fast::Hasher,
-    /// Our session key, and the id of the key that it is derived from. `None`: packets are sent in clear.
+    /// Our session key, and the id of the key that it is derived from. `None` if packets are sent in plaintext.
     pub own: Option<(u64, [u8; 32])>,
-    /// The key id in the header of most packets, and the number of that key in [`SessionKey::of`]. `None` if packets are
-    /// not sealed, or if two keys have that id.
+    /// The key id in the header of most packets, and the number of that key in [`SessionKey::of`]. `None` if packets
+    /// are not sealed, or if two keys have that id.
     pub usual: Option<(u16, u64)>,
     pub keys: KeyVec<Key>,
     /// Expanded AES keys. There are two caches, because one thread seals while another opens.
@@ -136,7 +136,7 @@ impl Ring {
         }
     }
 
-    /// The session keys that the sender of a packet can have: nearly always one.
+    /// The candidate session keys of a packet's sender: nearly always one.
     pub(super) fn session_keys(&self, head: &Header) -> impl Iterator<Item = [u8; 32]> {
         self.keys.iter().filter(|key| key.id as u16 == head.key_id).map(|key| key.session(head.run, head.generation))
     }

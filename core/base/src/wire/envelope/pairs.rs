@@ -66,7 +66,7 @@ pub(super) struct Pairs {
     secret: StaticSecret,
     pub public: [u8; 32],
     all: KeyVec<Pair>,
-    /// Places in `all`.
+    /// Indices into `all`.
     index: SortedMap<RunId, usize>,
     /// The unlisted runs, oldest first.
     met: VecDeque<RunId>,
@@ -112,7 +112,7 @@ impl Pairs {
         (run_of(public) == run && shared.was_contributory()).then(|| Met { run, shared: shared.to_bytes() })
     }
 
-    /// `session`: this run's session key.
+    /// `session` is this run's session key.
     pub fn add(&mut self, met: &Met, session: &[u8; 32]) {
         if self.of(met.run).is_none() {
             let (shared, seal) = (met.shared, pair_key(&met.shared, session));
@@ -155,7 +155,7 @@ impl Pairs {
 }
 
 impl Pair {
-    /// The key of packets that the owner of this session key seals.
+    /// The pairwise key for packets sealed by the owner of this session key.
     pub fn key(&self, session: &[u8; 32]) -> [u8; 32] {
         pair_key(&self.shared, session)
     }
@@ -180,12 +180,12 @@ fn pair_key(shared: &[u8; 32], session: &[u8; 32]) -> [u8; 32] {
     mac(shared, &[b"pair", session])
 }
 
-/// The tag of an introduction. `session`: the session key of the run that introduces itself.
+/// The tag of an introduction. `session` is the session key of the run that introduces itself.
 pub(super) fn tag(session: &[u8; 32], associated: &AssociatedData, public: &[u8; 32]) -> [u8; TAG] {
     *mac(session, &[b"introduction", associated.bytes(), public]).first_chunk().expect("32 bytes")
 }
 
-/// The public key in an introduction, if its tag is right. `rest`: the bytes behind the packet's own tag.
+/// The public key in an introduction, if its tag is valid. `rest` is the bytes after the packet's own tag.
 pub(super) fn introduced<'a>(session: &[u8; 32], associated: &AssociatedData, rest: &'a [u8]) -> Option<&'a [u8; 32]> {
     let (public, given) = rest.split_first_chunk()?;
     given.starts_with(&tag(session, associated, public)).then_some(public)

@@ -110,7 +110,7 @@ mod tests {
         assert!(window.has_seen(10) && !window.has_seen(11));
     }
 
-    /// The sender talks to a thousand others between two packets for us.
+    /// The sender sends to a thousand other nodes between two packets to this one.
     #[test]
     fn packets_to_others_push_nothing_out_of_the_window() {
         let mut window = open();

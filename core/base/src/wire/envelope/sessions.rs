@@ -78,7 +78,7 @@ struct Session {
     is_active: bool,
 }
 
-/// The key with which a run seals, derived from one key of the ring.
+/// A run's sealing key, derived from one key of the keyring.
 #[derive(Clone, Copy)]
 pub(super) struct SessionKey {
     /// The id of the ring's key, and the generation.
@@ -253,22 +253,22 @@ impl Sessions {
         }
     }
 
-    /// The derived key, if it comes from the key `of` the ring.
+    /// The session's derived key, if it was derived from the keyring's key `of`.
     #[inline]
     pub(super) fn usual_key(&self, slot: u32, of: u64) -> Option<&[u8; 32]> {
         let key = &self.keys[slot as usize];
         if key.of == of { Some(&key.key) } else { None }
     }
 
-    /// The derived key, if it comes from this key of the ring.
+    /// The session's derived key, if it was derived from this key of the keyring.
     #[inline]
     pub(super) fn key(&self, slot: u32, of: u64) -> Option<[u8; 32]> {
         Some(self.keys[slot as usize]).filter(|key| key.of == of).map(|key| key.key)
     }
 
-    /// The same for a run without a session. Members keep sending to the run that previously had this node's port.
-    /// Those packets fail authentication and open no session, so without this cache they would exhaust the derivations
-    /// that joiners need.
+    /// The cached derived key of a run without a session. Members keep sending to the run that previously had this
+    /// node's port. Those packets fail authentication and open no session, so without this cache they would exhaust the
+    /// derivations that joiners need.
     pub(super) fn derived(&self, run: RunId, of: u64) -> Option<[u8; 32]> {
         self.derived.iter().find(|(known, key)| *known == run && key.of == of).map(|(_, key)| key.key)
     }
@@ -315,8 +315,8 @@ impl Sessions {
         self.challenges.number(&Responder::Run(run, self.dropped_of(run).count), period(now))
     }
 
-    /// The fast path for most packets: the run is known in this lane, and uses the same key (`of`) as before. False:
-    /// [`accept`](Sessions::accept) has to decide.
+    /// The fast path for most packets: the run is known in this lane, and uses the same key (`of`) as before. If it
+    /// returns false, [`accept`](Sessions::accept) must decide.
     #[inline(always)]
     pub(super) fn accept_usual(&mut self, slot: u32, head: &Header, of: u64) -> bool {
         let session = &mut self.slots[slot as usize];
@@ -564,7 +564,7 @@ impl Bucket {
     }
 }
 
-/// By SipHash-1-3.
+/// Uses SipHash-1-3.
 fn hash_run(key: [u64; 2], run: RunId) -> u64 {
     let mut hasher = SipHasher13::new_with_keys(key[0], key[1]);
     hasher.write_u64(run.get().to_le());
@@ -617,7 +617,7 @@ mod tests {
         assert!(!bucket.take(Instant::ZERO, 0));
     }
 
-    /// The table without any optimisation: sessions in the order of their use, oldest first.
+    /// A reference model of the table: sessions in LRU order, oldest first.
     #[derive(Default)]
     struct PlainTable {
         members: Vec<u64>,

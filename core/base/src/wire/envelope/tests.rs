@@ -78,13 +78,13 @@ impl Node {
         opened.map(|o| (o.from, o.stranger, o.frames.to_vec()))
     }
 
-    /// The handshake that the sender of that datagram gets.
+    /// The handshake that the datagram's sender gets in reply.
     fn reply(&mut self, now: Instant, packet: &[u8]) -> Handshake {
         let (mut bytes, from) = (packet.to_vec(), FROM.parse().unwrap());
         self.envelope.open(&mut self.sessions, now, from, &mut bytes).unwrap().reply
     }
 
-    /// `other` answers a challenge of this node, unless it need not.
+    /// Makes `other` answer this node's challenge, if it has to.
     fn meet(&mut self, now: Instant, other: &Node) {
         let id = self.envelope.run.get();
         let reply = self.reply(now, &other.seal(id, b""));
@@ -217,7 +217,7 @@ fn a_recorded_packet_is_worthless_at_the_same_node_at_another_and_after_a_restar
     }
 }
 
-/// Such as a datagram that was lost on its way.
+/// For example, a datagram that was lost in transit and is replayed on a stream.
 #[test]
 fn a_packet_that_was_sealed_for_one_lane_is_refused_in_the_other() {
     for (keys, wrong) in [(&[KEY][..], Reject::Tag), (&[], Reject::Checksum)] {
@@ -306,7 +306,7 @@ fn reordering_within_the_window_is_accepted_and_beyond_it_refused() {
     let datagrams: Vec<_> = (0..12 * 64).map(|_| a.seal(2, b"d")).collect();
     let records: Vec<_> = (0..4 * 64).map(|_| a.seal_record(2, b"r")).collect();
     for (packets, open) in [(datagrams, Node::open as fn(&mut Node, &[u8]) -> _), (records, Node::open_record)] {
-        // Counters begin with 1, so the last one has a block of its own, for which the first one's goes.
+        // Counters start at 1, so the last one falls in a new block, which evicts the first block.
         let (old, within) = packets.split_at(63);
         for packet in within.iter().rev() {
             open(&mut b, packet).unwrap();
@@ -421,7 +421,7 @@ fn a_cluster_in_clear_gets_its_first_key_and_no_packet_is_refused_on_the_way() {
     assert_eq!(nodes[0].open(&Node::plain(3).seal(1, b"x")), Err(Reject::Mode));
 }
 
-/// The node was away while the cluster changed its keys, and has only the old one.
+/// The node was offline during a key rotation, and has only the old key.
 #[test]
 fn a_packet_under_an_old_key_is_answered_under_it_with_the_new_keys() {
     let (a, mut b) = (Node::member("test", &[OLD_KEY], 1), Node::new(2));
@@ -444,7 +444,7 @@ fn a_packet_under_an_old_key_is_answered_under_it_with_the_new_keys() {
     assert!(b.reply(T0, &a.seal(2, b"z")).is_empty());
 }
 
-/// A node that has the old key may be one that must not have the new one.
+/// A node with the old key may be one that must not get the new one.
 #[test]
 fn keys_from_a_configuration_are_sent_to_nobody() {
     let (a, mut b) = (Node::member("test", &[OLD_KEY], 1), Node::new(2));
@@ -507,7 +507,7 @@ fn an_unknown_run_answers_a_challenge_before_any_of_its_frames_count() {
     assert_eq!(b.next_held(), None);
     let right = Handshake::new(0, challenge);
     assert_eq!(b.open(&a.seal_with(right, 2, b"third")), Ok((run(1), false, b"third".to_vec())));
-    // The packets before it have waited, and come once.
+    // The earlier packets were held, and are released exactly once.
     assert_eq!(
         [b.next_held(), b.next_held(), b.next_held()],
         [Some(b"first".to_vec()), Some(b"second".to_vec()), None]
@@ -516,7 +516,7 @@ fn an_unknown_run_answers_a_challenge_before_any_of_its_frames_count() {
     assert_eq!(b.open(&a.seal(2, b"fourth")), Ok((run(1), false, b"fourth".to_vec())));
 }
 
-/// The run has answered by datagram before its first record could be handed over.
+/// The run has answered by datagram before its first record could be released.
 #[test]
 fn records_that_wait_are_not_overtaken_and_not_forgotten() {
     let (a, mut b) = (Node::new(1), Node::of("test", &[KEY], 2, LIMITS));
@@ -533,7 +533,7 @@ fn records_that_wait_are_not_overtaken_and_not_forgotten() {
     assert_eq!(b.open_record(&a.seal_record(2, b"fourth")).unwrap().2, b"fourth");
 }
 
-/// As HELLO, COOKIE and JOIN carry the challenge: no packet waits.
+/// HELLO, COOKIE and JOIN carry the challenge, so no packet is held.
 #[test]
 fn the_answer_to_a_hello_and_the_join_after_it_count_at_once() {
     let (mut a, mut b) = (Node::of("test", &[KEY], 1, LIMITS), Node::of("test", &[KEY], 2, LIMITS));
@@ -556,7 +556,7 @@ fn a_late_answer_opens_nothing() {
     assert!(b.sessions.is_empty());
 }
 
-/// Every packet that was accepted before its sender's session was dropped, also the answer that opened the session.
+/// Covers every packet accepted before the session was evicted, including the answer that opened the session.
 #[test]
 fn recorded_packets_of_a_run_whose_session_was_dropped_stay_worthless() {
     let mut b = Node::of("test", &[KEY], 99, Limits { max_sessions: 1, ..LIMITS });
@@ -575,7 +575,7 @@ fn recorded_packets_of_a_run_whose_session_was_dropped_stay_worthless() {
             assert_eq!(b.open(packet), Ok((run(1), false, vec![])), "listed: {listed}");
         }
     }
-    // The run itself is accepted again after one answer, and its old packets are not.
+    // The run is accepted again after one answer, but its old packets are not.
     b.meet(T0, &a);
     assert_eq!(b.next_held(), None);
     assert_eq!([b.open(&answer), b.open(&news)], [const { Err(Reject::Replay) }; 2]);
@@ -712,8 +712,8 @@ proptest! {
     }
 }
 
-/// Found by the target `packets` of `make fuzz`. A challenge stayed the same if the session was dropped twice within ten
-/// seconds. The recorded answer then opened the next session, and counted again.
+/// Found by the target `packets` of `make fuzz`. A challenge stayed the same if the session was evicted twice within
+/// ten seconds. The recorded answer then opened the next session, and was accepted again.
 #[test]
 fn a_recorded_answer_opens_no_second_session() {
     let mut b = Node::of("test", &[KEY], 2, Limits { max_sessions: 1, ..LIMITS });
@@ -816,7 +816,7 @@ fn more_senders_than_prepared_keys_are_all_understood() {
     }
 }
 
-/// No version sends that number. It made a subtraction overflow.
+/// No version sends that counter. It caused a subtraction to overflow.
 #[test]
 fn a_first_packet_with_the_number_zero_does_no_harm() {
     let (a, mut b) = (Node::new(1), Node::new(2));
@@ -890,7 +890,7 @@ fn a_run_that_is_not_listed_introduces_itself() {
     assert_eq!(met.run, run_a);
     b.envelope.meet(&met);
     assert_eq!(a.open(&b.seal(run_a.get(), b"y")).unwrap().2, b"y");
-    // The keys of the cluster change, and those of the pair with them.
+    // A rotation of the cluster's keys also rotates the pairwise keys.
     for keys in [&[KEY, OLD_KEY][..], &[OLD_KEY, KEY], &[OLD_KEY]] {
         for node in [&mut a, &mut b] {
             rekey(node, keys, Plaintext::Refused);
@@ -906,14 +906,14 @@ fn a_node_without_an_identity_refuses_packets_of_pairs() {
     lists(&mut a, run_b, &key_b);
     let mut plain = Node::of("test", &[KEY], run_b.get(), LIMITS);
     assert_eq!(plain.open(&a.seal(run_b.get(), b"x")), Err(Reject::Key));
-    // In the other direction both understand each other.
+    // A node without an identity still accepts packets from a node that has one.
     let mut c = Node::new(3);
     c.sessions.set_member(T0, run_a, true);
     assert_eq!(c.open(&a.seal(3, b"x")).unwrap().2, b"x");
     drop(b);
 }
 
-/// Found by fuzzing: the sender became a member while its packet waited, and the packet arrived once more.
+/// Found by fuzzing: the sender became a member while its packet was held, and the packet was delivered twice.
 #[test]
 fn a_packet_that_waits_counts_once_if_a_copy_arrives() {
     let (a, mut b) = (Node::new(1), Node::of("test", &[KEY], 2, LIMITS));
@@ -925,7 +925,7 @@ fn a_packet_that_waits_counts_once_if_a_copy_arrives() {
     assert_eq!(b.open(&packet), Err(Reject::Replay));
 }
 
-/// Found by fuzzing: in clear and with the flag of a pair, a handshake that was longer than its packet caused a panic.
+/// Found by fuzzing: in a plaintext packet with the PAIR flag, a handshake longer than the packet caused a panic.
 #[test]
 fn a_packet_in_clear_with_a_broken_handshake_is_refused_whatever_its_flags() {
     let (a, mut b) = (Node::plain(1), Node::plain(2));

@@ -512,7 +512,7 @@ impl<'a> Traits<'a> {
 
     #[inline]
     fn read(r: &mut Reader<'a>) -> Read<Traits<'a>> {
-        // Most members have nothing to say here.
+        // Most members have default traits, which are omitted.
         if r.is_empty() {
             return Ok(Traits::default());
         }
@@ -657,7 +657,7 @@ fn bits(r: &mut Reader<'_>) -> Read<(bool, bool)> {
     Ok((flags & 1 != 0, flags & 2 != 0))
 }
 
-/// A yes or no, and the sender's record if there is one.
+/// A boolean, and the sender's record if present.
 fn with_record<'a>(r: &mut Reader<'a>) -> Read<(bool, Option<Record<'a>>)> {
     let (yes, has_record) = bits(r)?;
     Ok((yes, has_record.then(|| Record::read(r)).transpose()?))

@@ -36,7 +36,7 @@ impl Frame<'_> {
         matches!(kind, ITEM | GOSSIP | GRAFT)
     }
 
-    /// Whether a packet that begins with such a frame has to be unpacked.
+    /// Whether a packet that begins with such a frame must be decompressed.
     pub const fn is_packed(kind: u8) -> bool {
         kind == PACKED
     }
@@ -108,7 +108,7 @@ impl Frame<'_> {
         }
     }
 
-    /// Whether the frame belongs to the overlay: it says who is whose neighbour.
+    /// Whether the frame belongs to the overlay protocol, which manages neighbours.
     pub const fn is_of_overlay(&self) -> bool {
         matches!(self.kind(), OVERLAY_JOIN..=SHUFFLE_REPLY)
     }

@@ -137,7 +137,7 @@ impl<'a> Runs<'a> {
         Writer(buf).run(run);
     }
 
-    /// Leaves out zero, which stands for no run.
+    /// Skips zero, which is not a valid run id.
     pub fn iter(self) -> impl Iterator<Item = RunId> + 'a {
         self.0.chunks_exact(8).filter_map(|c| RunId::new(u64::from_le_bytes(c.try_into().expect("eight bytes"))))
     }

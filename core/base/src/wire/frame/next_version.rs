@@ -32,7 +32,7 @@ pub fn in_later_words(run: RunId, packet: &[u8], buf: &mut Vec<u8>) {
                 Frame::Hello { protocol: (PROTOCOL_MAX, PROTOCOL_LATER), app, name, epoch }.write(buf);
                 continue;
             }
-            // A last field of zero is left out only while nothing follows it, so nothing can be added here.
+            // A trailing zero field may be omitted only if nothing follows it, so nothing can be appended here.
             Frame::Cookie { .. }
             | Frame::Refused { .. }
             | Frame::Ping { fingerprint: 0, .. }
@@ -58,7 +58,7 @@ pub fn in_later_words(run: RunId, packet: &[u8], buf: &mut Vec<u8>) {
         w.byte(frame.kind());
         w.prefixed(|w| {
             if let Frame::Record(record) = frame {
-                // The fields of the member that passes the record on.
+                // The fields that the forwarding member writes.
                 let no_proof: &[u8] = if record.traits.proof.is_empty() { &[0] } else { &[] };
                 w.bytes(&[body.bytes().expect("we wrote it"), no_proof, MORE].concat());
             }
@@ -70,7 +70,7 @@ pub fn in_later_words(run: RunId, packet: &[u8], buf: &mut Vec<u8>) {
     }
 }
 
-/// The record that a member of the later version announces of itself.
+/// The record that a member on the later version would announce for itself.
 fn announced<'a>(run: RunId, record: Record<'a>, extension: &'a [u8]) -> Record<'a> {
     if record.run != run {
         return record;
