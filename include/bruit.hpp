@@ -1209,6 +1209,11 @@ private:
 
 // ==== 7. The node ====================================================================================================
 
+/// Selects the constructor of a minimal member: `bruit::node node(bruit::minimal_t{}, config);`
+struct minimal_t {
+    explicit minimal_t() = default;
+};
+
 /// A member of a cluster. All methods are thread-safe, but moving the object is not.
 ///
 /// Like std::jthread, the destructor stops the node and waits for any running callback. Callbacks can therefore capture
@@ -1219,6 +1224,11 @@ class node {
 public:
     explicit node(const config &from) : sink_(std::make_shared<detail::sink>()) {
         detail::check(bruit_node_new(from.raw_, &raw_));
+        sink_->log = from.log_;
+    }
+    /// Creates a member with only membership and messaging. See bruit_node_new_minimal().
+    node(minimal_t, const config &from) : sink_(std::make_shared<detail::sink>()) {
+        detail::check(bruit_node_new_minimal(from.raw_, &raw_));
         sink_->log = from.log_;
     }
     node(node &&other) noexcept : raw_(std::exchange(other.raw_, nullptr)), sink_(std::move(other.sink_)) {}

@@ -489,6 +489,25 @@ fn example_hello() {
 }
 
 #[test]
+fn example_minimal() {
+    let minimal = c::example("minimal.c");
+    let mut full = Process::start(c::example("hello.c"), &["full", "127.0.0.1:0"]);
+    let seed = full.line_after("full is at ");
+    let [mut a, mut b] = ["a", "b"].map(|name| Process::start(&minimal, &[name, "127.0.0.1:0", &seed]));
+    a.line_after("b is alive");
+    b.line_after("a is alive");
+    a.send("hello\n");
+    b.line_after("a sent 5 bytes");
+    a.end_input();
+    a.passed();
+    b.line_after("a is left");
+    for mut process in [b, full] {
+        process.end_input();
+        process.passed();
+    }
+}
+
+#[test]
 fn example_epoll_service() {
     let service = c::example("epoll_service.c");
     let file = |name: &str, seed: &str| {

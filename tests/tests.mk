@@ -9,7 +9,7 @@ FIRST ?= 0
 .PHONY: lint test check stages check-figures quick quick-python mutants swarm faults linearizable fuzz sanitizers miri \
         $(addprefix build-,library wheel rust check portable shipped cmake) \
         $(addprefix test-,tools upstream rust core simulated c rustdoc wheel python harness simulated-slow rust-slow python-slow valgrind \
-          frozen compat compat-loaded compat-idle docs faults install nginx cmake portable papers counts cross)
+          frozen compat compat-loaded compat-idle docs faults install size nginx cmake portable papers counts cross)
 
 STAGES = PYTHONPATH=tests $(PYTHON) -m stages
 
@@ -151,6 +151,9 @@ build-shipped: tools
 
 test-install: build-shipped
 	PROFILE=dev $(PYTHON) tests/install.py
+
+test-size: $(RELEASED)
+	$(PYTHON) tests/size.py $(dir $(RELEASED))
 
 test-nginx: $(LIB)
 	$(PYTHON) tests/nginx.py

@@ -36,6 +36,23 @@ fn members_are_listed_in_the_format_of_serf() {
 }
 
 #[test]
+fn a_minimal_member_is_listed_but_refuses_requests() {
+    let cluster = Cluster::new(1, &[]);
+    let mut config = Config::new();
+    [("name", "small"), ("bind", "127.0.0.1:0")].iter().for_each(|(key, value)| config.set(key, value).unwrap());
+    config.add_key_text(KEY).unwrap();
+    let small = Node::minimal(&config, None).unwrap();
+    small.start().unwrap();
+    small.join(&[&cluster.nodes[0].address().unwrap().to_string()], PATIENCE).unwrap();
+    assert!(cluster.run("members --expect-alive 2 --wait 20s").contains("small"));
+
+    let direct = cluster.command("members").env("BRUIT_ADDRESS", small.address().unwrap().to_string()).output();
+    for (status, error) in [ended(&direct.unwrap()), cluster.fails("info small")] {
+        assert!(status != 0 && error.contains("small is a minimal member"), "{error}");
+    }
+}
+
+#[test]
 fn a_program_says_who_it_is_and_asks_others_for_the_tool() {
     let cluster = Cluster::new(2, &[("cluster", "orders")]);
     let run = |line: &str| cluster.command(line).env("BRUIT_CLUSTER", "orders").output().unwrap();

@@ -199,6 +199,8 @@ void test_null_pointers(void) {
     /* node */
     ROW(bruit_node_new(NULL, &node), BRUIT_E_HANDLE);
     ROW(bruit_node_new(config, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_new_minimal(NULL, &node), BRUIT_E_HANDLE);
+    ROW(bruit_node_new_minimal(config, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_start(NULL), BRUIT_E_HANDLE);
     ROW(bruit_node_join(NULL, &address, 1, 0), BRUIT_E_HANDLE);
     ROW(bruit_node_join(node, NULL, 1, 0), BRUIT_E_INVALID);

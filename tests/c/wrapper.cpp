@@ -96,6 +96,13 @@ static void errors_are_exceptions() {
     CHECK(code_of([&] { node.state(); }) == BRUIT_E_HANDLE);
 }
 
+static void a_minimal_member_has_no_shared_data() {
+    CHECK(code_of([] { bruit::node(bruit::minimal_t{}, local("voter").set("quorum", "voter")); }) == BRUIT_E_UNSUPPORTED);
+    bruit::node a(bruit::minimal_t{}, local("a"));
+    a.start();
+    CHECK(code_of([&] { bruit::map(a, "m"); }) == BRUIT_E_UNSUPPORTED);
+}
+
 static void members_are_a_range() {
     bruit::runtime shared;
     bruit::node a(local("a").runtime(shared).meta("role", "db"));
@@ -1751,6 +1758,7 @@ int main() {
     streams_are_closed_by_their_destructor();
     many_are_asked_and_several_are_told();
     errors_are_exceptions();
+    a_minimal_member_has_no_shared_data();
     members_are_a_range();
     events_can_be_dispatched_or_pulled();
     exceptions_stay_out_of_bruit();

@@ -186,7 +186,7 @@ macro_rules! event_kinds {
         /// The kind of an event. Each kind is a bit; combine them with `|` to form a subscription mask:
         ///
         /// ```
-        /// use bruit_proto::EventKind::{Dead, Join, Left};
+        /// use bruit_base::view::EventKind::{Dead, Join, Left};
         ///
         /// let mask: u32 = Join | Dead | Left;
         /// assert_eq!(mask, Join.bit() + Dead.bit() + Left.bit());

@@ -28,6 +28,7 @@ mod log_order;
 mod messages;
 mod metadata;
 mod metrics;
+mod minimal;
 mod network;
 mod node;
 mod objects;

@@ -161,7 +161,11 @@ impl Witness {
     }
 
     pub fn start_on(config: &Config, runtime: Option<Runtime>) -> Witness {
-        let node = Node::new(config, runtime).expect("the configuration is valid");
+        Witness::of(Node::new(config, runtime).expect("the configuration is valid"))
+    }
+
+    /// Starts a new node.
+    pub fn of(node: Node) -> Witness {
         let events = Arc::new(Mutex::new(Vec::new()));
         let journal = events.clone();
         node.on_event(u32::MAX, Box::new(move |event: &Event| journal.lock().unwrap().push(event.clone())))

@@ -20,7 +20,7 @@ impl Config {
     /// Starts a builder with a profile's defaults.
     ///
     /// ```
-    /// use bruit_proto::config::{Config, Profile};
+    /// use bruit_base::config::{Config, Profile};
     /// use std::time::Duration;
     ///
     /// let config = Config::builder(Profile::Wan)
@@ -31,7 +31,7 @@ impl Config {
     ///     .meta("role", "db")
     ///     .build()?;
     /// assert_eq!(config.get("probe_timeout")?, "1500ms"); // the `wan` default
-    /// # Ok::<(), bruit_proto::Error>(())
+    /// # Ok::<(), bruit_base::error::Error>(())
     /// ```
     pub fn builder(profile: Profile) -> ConfigBuilder {
         let config = Config::new();

@@ -11,9 +11,9 @@ use super::{Filter, Member, View};
 /// The members that match a filter, as of the last [`Group::update`].
 ///
 /// ```
-/// use bruit_proto::view::{Filter, Group, GroupChange, View};
-/// # fn connect(_: &bruit_proto::Member) {}
-/// # fn disconnect(_: &bruit_proto::Member) {}
+/// use bruit_base::view::{Filter, Group, GroupChange, View};
+/// # fn connect(_: &bruit_base::view::Member) {}
+/// # fn disconnect(_: &bruit_base::view::Member) {}
 ///
 /// // Call this after every event, with the node's current view.
 /// fn follow(databases: &mut Group, view: &View) {
@@ -27,7 +27,7 @@ use super::{Filter, Member, View};
 /// }
 ///
 /// let mut databases = Group::new(Filter::new(&["role=db"])?);
-/// # Ok::<(), bruit_proto::Error>(())
+/// # Ok::<(), bruit_base::error::Error>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Group {

@@ -1,7 +1,7 @@
 //! Serde support for members, views and events.
 //!
 //! ```
-//! # use bruit_proto::view::{Member, View};
+//! # use bruit_base::view::{Member, View};
 //! let text = r#"{"view":7,"local":"a","members":[{"name":"a","state":"alive","address":"10.0.0.1:18946","epoch":3,"run":5,
 //!     "incarnation":0,"protocol":1,"app_version":0,"meta":{"role":"db"},"is_local":true,"is_neighbour":false,
 //!     "rtt":null,"state_age":12.5}]}"#;

@@ -1,7 +1,7 @@
 //! How full every table, queue and list is that has a bound.
 //!
 //! This file only reports. Each bound is enforced where the memory is used: what bounds the memory for broadcasts, for
-//! example, is `broadcast/window.rs`. docs/reference/limits.md lists all bounds, and what happens when one is
+//! example, is `plumtree/window.rs`. docs/reference/limits.md lists all bounds, and what happens when one is
 //! reached.
 
 use crate::engine::Engine;
