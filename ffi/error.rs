@@ -137,6 +137,13 @@ pub extern "C" fn bruit_last_errno() -> c_int {
 
 /// Runs the body of a call. An error becomes its code and this thread's last error; a panic becomes `E_PANIC`.
 pub fn guard(body: impl FnOnce() -> Result<c_int>) -> c_int {
+    let mut body = Some(body);
+    guard_dyn(&mut || body.take().map_or(Ok(BRUIT_OK), |body| body()))
+}
+
+/// Not generic, because nearly every exported function calls it.
+#[inline(never)]
+fn guard_dyn(body: &mut dyn FnMut() -> Result<c_int>) -> c_int {
     caught(body).unwrap_or_else(|error| {
         remember(&error);
         error.code as c_int
@@ -164,11 +171,14 @@ pub fn guard_or<T>(failed: T, body: impl FnOnce() -> Result<T>) -> T {
 pub fn caught<T>(body: impl FnOnce() -> Result<T>) -> Result<T> {
     let _running = Running::ours();
     // Core marks a node FAILED if a panic left it half-changed.
-    panic::catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|payload| {
-        // None on a thread that is ending.
-        let place = PANICKED_AT.try_with(RefCell::take).unwrap_or_default();
-        Err(Error::new(Code::Panic, format!("bug in bruit{place}: {}", panic_text(&*payload))))
-    })
+    panic::catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|payload| Err(panic_error(payload)))
+}
+
+#[cold]
+fn panic_error(payload: Box<dyn Any + Send>) -> Error {
+    // None on a thread that is ending.
+    let place = PANICKED_AT.try_with(RefCell::take).unwrap_or_default();
+    Error::new(Code::Panic, format!("bug in bruit{place}: {}", panic_text(&*payload)))
 }
 
 fn panic_text(payload: &(dyn Any + Send)) -> &str {

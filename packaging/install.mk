@@ -60,7 +60,8 @@ $(RELEASED): $(RUST_FILES) $(NATIVE_LIBS)
 	$(SAY) 'building the library that is installed: $(PROFILE)'
 	@$(CARGO) rustc --profile $(PROFILE) --package bruit-c --lib --crate-type staticlib $(FEATURES)
 	@sed -n 's/^ *\(bruit_.*\);$$/-Wl,--undefined=\1/p' ffi/bruit.map >$(@D)/roots
-	@$(LINKER) -r -nostdlib -o $(@D)/bruit.o @$(@D)/roots '$(COMPILED)/libbruit.a'
+	@# Without --unique, the assembly routines of ring would become one section, which --gc-sections keeps or drops as a whole.
+	@$(LINKER) -r -nostdlib -Wl,--unique=.text -o $(@D)/bruit.o @$(@D)/roots '$(COMPILED)/libbruit.a'
 	@$(OBJCOPY) --strip-debug --remove-section=.llvmbc --remove-section=.llvmcmd $(@D)/bruit.o
 	@# --keep-global-symbol would be shorter, but then the library would require functions that only newer C libraries have.
 	@$(NM) --extern-only --defined-only $(@D)/bruit.o | sed 's/.* //; /^bruit_/d' >$(@D)/inside

@@ -10,6 +10,11 @@ use crate::sys::thread;
 const STACK: usize = 2 << 20;
 
 pub fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    spawn_boxed(name, Box::new(f))
+}
+
+/// Not generic, because each instance of `Builder::spawn` takes several kilobytes.
+fn spawn_boxed(name: &str, f: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
     let builder = Builder::new().name(name.into()).stack_size(STACK + thread::stack_overhead());
     thread::as_library(|| {
         builder.spawn(|| {

@@ -12,6 +12,7 @@ use super::queue::Queue;
 use super::registry::Queues;
 use bruit_proto::engine::Engine;
 use bruit_proto::outbox::Outbox;
+use bruit_proto::sorted::sort;
 use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Now;
 
@@ -79,7 +80,7 @@ fn backlogs(handlers: &Inbox, queues: &[Arc<Queue>]) -> Vec<usize> {
 
 /// The highest limit per backlog with which all of them fit in `budget`.
 fn fair_share(mut backlogs: Vec<usize>, mut budget: usize) -> usize {
-    backlogs.sort_unstable();
+    sort(&mut backlogs);
     for (shorter, &bytes) in backlogs.iter().enumerate() {
         let share = budget / (backlogs.len() - shorter);
         if bytes > share {

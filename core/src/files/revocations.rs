@@ -20,6 +20,7 @@ use bruit_os::spawn;
 use bruit_proto::config::Config;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::hex::{hex, unhex};
+use bruit_proto::sorted::sort_by_key;
 use bruit_proto::wire::certificate::Revocation;
 
 pub(super) const FILE: &str = "revocations";
@@ -81,7 +82,7 @@ impl RevocationFile {
             }
             paths.push(Anchor::new(&path));
         }
-        doubtful.sort_unstable_by_key(|it| it.0);
+        sort_by_key(&mut doubtful, |it| it.0);
         if !all.is_empty() && doubtful.is_empty() && !paths[0].name().exists() {
             let _ = write(&paths[0], &all, &[]);
         }

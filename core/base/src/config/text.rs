@@ -39,10 +39,7 @@ pub(super) trait Codec {
 
     #[inline(never)]
     fn read(key: &str, text: &str, range: Option<(&str, &str)>) -> Result<Self::Value> {
-        let refuse = |expected: &str| {
-            let shown = if Self::KIND == OptionKind::Text { redact(text) } else { text.into() };
-            Error::new(Self::CODE, format!("{key} = {shown:?}: expected {expected}"))
-        };
+        let refuse = |expected: &str| refusal(Self::CODE, Self::KIND, key, text, expected);
         let value = Self::parse(text).ok_or_else(|| refuse(&Self::expected(text)))?;
         if let Some((low, high)) = range
             && let (Some(least), Some(most)) = (Self::parse(low), Self::parse(high))
@@ -52,6 +49,12 @@ pub(super) trait Codec {
         }
         Ok(value)
     }
+}
+
+#[inline(never)]
+fn refusal(code: Code, kind: OptionKind, key: &str, text: &str, expected: &str) -> Error {
+    let shown = if kind == OptionKind::Text { redact(text) } else { text.into() };
+    Error::new(code, format!("{key} = {shown:?}: expected {expected}"))
 }
 
 macro_rules! ordered {

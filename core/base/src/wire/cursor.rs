@@ -106,6 +106,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline(never)]
     fn long_varint(&mut self) -> Read<u64> {
         if let [low, high @ ..0x80, ref rest @ ..] = *self.rest {
             self.rest = rest;
@@ -182,7 +183,12 @@ impl Writer<'_> {
     }
 
     #[inline]
-    pub fn varint(&mut self, mut value: u64) {
+    pub fn varint(&mut self, value: u64) {
+        if value < 0x80 { self.0.push(value as u8) } else { self.long_varint(value) }
+    }
+
+    #[inline(never)]
+    fn long_varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push(value as u8 | 0x80);
             value >>= 7;
@@ -237,8 +243,13 @@ impl Writer<'_> {
         let len = self.0.len() - at - 1;
         if len < 0x80 {
             self.0[at] = len as u8;
-            return;
+        } else {
+            self.widen_prefix(at, len);
         }
+    }
+
+    #[inline(never)]
+    fn widen_prefix(&mut self, at: usize, len: usize) {
         let width = len.ilog2() as usize / 7 + 1;
         self.0.resize(at + width + len, 0);
         self.0.copy_within(at + 1..at + 1 + len, at + width);

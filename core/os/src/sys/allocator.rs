@@ -186,7 +186,8 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { System.alloc_zeroed(layout) }
     }
 
-    #[inline]
+    // LTO would copy this into every destructor, which adds 7 % to the library.
+    #[inline(never)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         if LEAKERS.load(Relaxed) > 0 {
             return;
@@ -195,7 +196,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { if is_foreign(block, layout) { list(block.cast(), layout) } else { System.dealloc(block, layout) } }
     }
 
-    #[inline]
+    #[inline(never)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller promises that `size` is valid with this alignment. The blocks are distinct, and both have the copied bytes.
         unsafe {

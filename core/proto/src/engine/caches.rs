@@ -14,6 +14,7 @@ use super::{Counters, Engine};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::RunId;
 use bruit_base::outbox::{Completion, Outbox};
+use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant, Now};
 use bruit_base::wire::cache::{Action, KEY_MAX, Operation, Packet, Rank, VALUE_MAX};
 use bruit_base::wire::certificate::Role;
@@ -274,7 +275,7 @@ impl Engine {
         let free =
             self.members.live().filter(|(_, entry)| is_free(self.cache_listing(id, entry)) && !is_minimal(entry));
         // In a rolling restart, the youngest members stay.
-        let by_age = BTreeMap::from_iter(free.map(|(_, entry)| ((entry.epoch, entry.run), entry.run)));
+        let by_age = SortedMap::from_iter(free.map(|(_, entry)| ((entry.epoch, entry.run), entry.run)));
         by_age.values().rev().take(PARKERS).for_each(|&run| self.caches.out.send(run, request.clone(), false));
         self.caches.open.entry(id).and_modify(|open| open.offered_until = Some(now.mono + PARKING_WAIT));
         // The application may be about to open it again, with other settings.

@@ -62,7 +62,7 @@ pub fn names(path: &Path) -> Stored<Vec<String>> {
     let (directory, mut last) = (Directory::of_owner(path.into()), None);
     for _ in 0..ATTEMPTS {
         let mut names = directory.names()?;
-        names.sort();
+        bruit_base::sorted::sort(&mut names);
         if last.as_ref() == Some(&names) {
             return Ok(names);
         }

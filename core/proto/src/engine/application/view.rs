@@ -266,12 +266,15 @@ impl Views {
     }
 
     pub(in crate::engine) fn warn(&mut self, now: Now, sort: Warning, text: impl FnOnce() -> String, out: &mut Outbox) {
-        let last = &mut self.warned[sort as usize];
-        if last.is_some_and(|at| now.mono.since(at) < WARN_AGAIN) {
-            return;
+        if self.warned[sort as usize].is_none_or(|at| now.mono.since(at) >= WARN_AGAIN) {
+            self.report_warning(now, sort, text(), out);
         }
-        *last = Some(now.mono);
-        let mut event = Event::new(EventKind::Warning, self.version).text(text());
+    }
+
+    #[cold]
+    fn report_warning(&mut self, now: Now, sort: Warning, text: String, out: &mut Outbox) {
+        self.warned[sort as usize] = Some(now.mono);
+        let mut event = Event::new(EventKind::Warning, self.version).text(text);
         if matches!(sort, Warning::Refused) {
             event.status = Code::Refused as i32;
         }

@@ -67,6 +67,8 @@ const ELECTION: u32 = 5;
 /// The first second of 2025, in seconds since 1970.
 const FIRST_SECOND: u64 = 1_735_689_600;
 
+type Step<'a> = dyn FnMut(&mut Agreement, &mut GroupCx<'_>, &mut Vec<Agreed>) + 'a;
+
 /// What this node knows of the quorum group, and its part in it.
 pub(super) struct Agreement {
     /// Knows the group that this node follows, and its seats.
@@ -479,6 +481,16 @@ impl Engine {
         out: &mut Outbox,
         act: impl FnOnce(&mut Agreement, &mut GroupCx<'_>, &mut Vec<Agreed>) -> T,
     ) -> T {
+        let (mut act, mut result) = (Some(act), None);
+        self.agree_dyn(now, out, &mut |agreement, cx, events| {
+            result = act.take().map(|act| act(agreement, cx, events))
+        });
+        result.expect("a turn calls it once")
+    }
+
+    /// Not generic, because a turn is large and has many callers.
+    #[inline(never)]
+    fn agree_dyn(&mut self, now: Now, out: &mut Outbox, act: &mut Step<'_>) {
         let (mut said, mut events) = (Vec::new(), Vec::new());
         self.find_voters(now, &mut events, out);
         let (may_found, reset_obstacle) = (self.may_found(), self.reset_obstacle());
@@ -494,7 +506,7 @@ impl Engine {
         if agreement.group.is_none() && agreement.has_seat() && agreement.abstention.is_none() {
             agreement.join(&mut cx).allow_founding(may_found);
         }
-        let result = act(agreement, &mut cx, &mut events);
+        act(agreement, &mut cx, &mut events);
         let reset_refusal = agreement.continue_reset(&mut cx, reset_obstacle, &mut events);
         agreement.client.flush(&mut cx, &mut events);
         // Messages of this node to itself are handled at once.
@@ -529,7 +541,6 @@ impl Engine {
         events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));
         to_others.into_iter().for_each(|(to, say)| self.tell_voter(to, say, out));
         out.completions.extend(events.into_iter().map(Completion::Agreed));
-        result
     }
 
     fn count_agreed(&mut self, now: Now, events: &[Agreed]) {
