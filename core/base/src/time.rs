@@ -71,12 +71,30 @@ impl fmt::Debug for Instant {
     }
 }
 
-/// Returns the earliest of the times that are set. It is branch-free, because drivers call it after every input.
+/// Returns the earliest of the times that are set.
+#[inline]
 pub fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
-    // `None` sorts last.
-    let order = |at: Option<Instant>| at.map_or(0, |at| at.0.get()).wrapping_sub(1);
-    let first = times.into_iter().fold(u64::MAX, |first, at| first.min(order(at)));
-    NonZeroU64::new(first.wrapping_add(1)).map(Instant)
+    times.into_iter().fold(Earliest::NONE, Earliest::or).get()
+}
+
+/// The earliest of several optional times. It is branch-free, because drivers compute deadlines after every input. Unlike the
+/// loop in [`earliest`], a chain of calls stays fast in a crate that is optimised for size.
+#[derive(Clone, Copy)]
+pub struct Earliest(u64);
+
+impl Earliest {
+    pub const NONE: Earliest = Earliest(u64::MAX);
+
+    #[inline]
+    pub fn or(self, at: Option<Instant>) -> Earliest {
+        // `None` sorts last.
+        Earliest(self.0.min(at.map_or(0, |at| at.0.get()).wrapping_sub(1)))
+    }
+
+    #[inline]
+    pub fn get(self) -> Option<Instant> {
+        NonZeroU64::new(self.0.wrapping_add(1)).map(Instant)
+    }
 }
 
 /// Converts a duration to whole nanoseconds, which cover 584 years.

@@ -106,7 +106,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    #[inline(never)]
     fn long_varint(&mut self) -> Read<u64> {
         if let [low, high @ ..0x80, ref rest @ ..] = *self.rest {
             self.rest = rest;
@@ -183,12 +182,7 @@ impl Writer<'_> {
     }
 
     #[inline]
-    pub fn varint(&mut self, value: u64) {
-        if value < 0x80 { self.0.push(value as u8) } else { self.long_varint(value) }
-    }
-
-    #[inline(never)]
-    fn long_varint(&mut self, mut value: u64) {
+    pub fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push(value as u8 | 0x80);
             value >>= 7;

@@ -61,7 +61,7 @@ use bruit_base::cx::Cx;
 use bruit_base::id::{Epoch, Incarnation, NodeName, RunId, Version};
 use bruit_base::outbox::{Outbox, ToolNews, Via};
 use bruit_base::rng::Rng;
-use bruit_base::time::{Instant, Now, earliest};
+use bruit_base::time::{Earliest, Instant, Now, earliest};
 use bruit_base::view::MemberState;
 use bruit_base::wire::PROTOCOL_MAX;
 use bruit_base::wire::frame::{Entries, MAX_MESSAGE_DEFAULT, MINIMAL, Record, STREAMS_ONLY, Traits, compressor_flags};
@@ -316,28 +316,33 @@ impl Engine {
             Life::Member => {}
         }
         let runs = !self.is_paused();
-        earliest([
-            self.detection.probe.deadline(&self.config, &self.members, now),
-            self.detection.heartbeats.deadline(&self.config, &self.members, now),
-            self.detection.suspicions.deadline().filter(|_| runs).map(|at| self.detection.clock.when(at, self.pace())),
-            self.detection.reprobes.deadline().filter(|_| runs),
-            self.dissemination.rumors.deadline().filter(|_| runs && self.members.live_len() > 1),
-            self.dissemination.anti_entropy.deadline(&self.members).filter(|_| runs),
-            self.joining.contacts.deadline(&self.members),
-            self.dissemination.join_burst.deadline(),
-            self.dissemination.tick_at,
-            self.messaging.deadline(),
-            self.broadcasts.deadline(&self.config),
-            self.membership_deadline(),
-            self.joining.settles_at(&self.config),
-            self.leave.deadline(),
-            self.departed.next_sweep,
-            self.wake_at,
-            self.open.backlog.deadline(),
-            self.caches.deadline,
-            self.lifetimes.deadline(),
-            self.agreement.deadline(&self.config),
-        ])
+        Earliest::NONE
+            .or(self.detection.probe.deadline(&self.config, &self.members, now))
+            .or(self.detection.heartbeats.deadline(&self.config, &self.members, now))
+            .or(self
+                .detection
+                .suspicions
+                .deadline()
+                .filter(|_| runs)
+                .map(|at| self.detection.clock.when(at, self.pace())))
+            .or(self.detection.reprobes.deadline().filter(|_| runs))
+            .or(self.dissemination.rumors.deadline().filter(|_| runs && self.members.live_len() > 1))
+            .or(self.dissemination.anti_entropy.deadline(&self.members).filter(|_| runs))
+            .or(self.joining.contacts.deadline(&self.members))
+            .or(self.dissemination.join_burst.deadline())
+            .or(self.dissemination.tick_at)
+            .or(self.messaging.deadline())
+            .or(self.broadcasts.deadline(&self.config))
+            .or(self.membership_deadline())
+            .or(self.joining.settles_at(&self.config))
+            .or(self.leave.deadline())
+            .or(self.departed.next_sweep)
+            .or(self.wake_at)
+            .or(self.open.backlog.deadline())
+            .or(self.caches.deadline)
+            .or(self.lifetimes.deadline())
+            .or(self.agreement.deadline(&self.config))
+            .get()
     }
 
     /// The part of [`Engine::deadline`] that a message, request or reply to a single member can bring forward.
