@@ -44,6 +44,7 @@ impl NodeName {
         }
     }
 
+    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }

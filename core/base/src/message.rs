@@ -123,6 +123,7 @@ impl Body {
 
     /// Builds a body from a parsed frame, whose topic is already validated.
     #[doc(hidden)]
+    #[inline]
     pub fn read(topic: &str, data: &[u8]) -> Body {
         Body::asking(topic, &[], data)
     }
@@ -138,6 +139,7 @@ impl Body {
     }
 
     /// A query's encoded terms, which select its target members. Empty for other messages.
+    #[inline]
     pub fn terms(&self) -> &[u8] {
         &self.bytes[self.topic.into()..][..self.terms.into()]
     }

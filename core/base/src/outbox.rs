@@ -368,6 +368,7 @@ impl Outbox {
     }
 
     /// The total size of all packets.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.packets[..self.used].iter().map(|p| p.buf.len()).sum()
     }

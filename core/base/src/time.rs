@@ -18,6 +18,7 @@ pub struct Instant(
 impl Instant {
     pub const ZERO: Instant = Instant(NonZeroU64::MIN);
 
+    #[inline]
     pub const fn from_nanos(nanos: u64) -> Instant {
         Instant(NonZeroU64::MIN.saturating_add(nanos))
     }
@@ -37,6 +38,7 @@ impl Instant {
     }
 
     /// Returns the instant `nanos` nanoseconds later.
+    #[inline]
     pub const fn plus(self, nanos: u64) -> Instant {
         Instant(self.0.saturating_add(nanos))
     }
@@ -51,6 +53,7 @@ impl Default for Instant {
 impl Add<Duration> for Instant {
     type Output = Instant;
 
+    #[inline]
     fn add(self, d: Duration) -> Instant {
         self.plus(nanos(d))
     }
@@ -59,6 +62,7 @@ impl Add<Duration> for Instant {
 impl Sub<Duration> for Instant {
     type Output = Instant;
 
+    #[inline]
     fn sub(self, d: Duration) -> Instant {
         Instant::from_nanos(self.as_nanos().saturating_sub(nanos(d)))
     }

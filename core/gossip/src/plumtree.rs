@@ -258,6 +258,7 @@ impl Plumtree {
     }
 
     /// The next broadcast to deliver, if the application holds less than `quota` bytes.
+    #[inline]
     pub fn next_delivery(&mut self, quota: usize) -> Option<Delivery> {
         self.ready.next(quota)
     }

@@ -79,6 +79,7 @@ impl RoundTrips {
 }
 
 impl AddAssign<Duration> for RoundTrips {
+    #[inline]
     fn add_assign(&mut self, took: Duration) {
         self.counts[RoundTrips::BOUNDS.partition_point(|&bound| bound < took)] += 1;
         self.micros = self.micros.saturating_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));

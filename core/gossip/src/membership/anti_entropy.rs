@@ -129,6 +129,7 @@ impl AntiEntropy {
         self.periodic = self.periodic.min(now);
     }
 
+    #[inline]
     pub fn deadline(&self, members: &Members) -> Option<Instant> {
         if members.live_len() < 2 || !self.lists_all {
             return None;
@@ -197,6 +198,7 @@ impl AntiEntropy {
         }
     }
 
+    #[inline]
     pub fn exchange(&mut self, cx: &mut Cx<'_>, members: &Members, with: Destination) {
         self.asked = Some(cx.now.mono);
         self.partner = Some(with);

@@ -164,6 +164,7 @@ impl Hyparview {
         true
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         let due = |doubt: &Doubt| if doubt.again { doubt.next.min(doubt.until) } else { doubt.until };
         let (asked, doubted) = (self.asked.iter().map(|a| a.until), self.doubted.iter().map(due));
@@ -442,6 +443,7 @@ impl Hyparview {
     }
 
     /// Returns the next neighbour whose link closed again and that is due for another check.
+    #[inline]
     pub fn asks_again(&mut self, cx: &mut Cx<'_>) -> Option<RunId> {
         let now = cx.now.mono;
         let doubt = self.doubted.iter_mut().find(|doubt| doubt.again && doubt.next <= now)?;
@@ -518,6 +520,7 @@ impl Hyparview {
         cx.out.send(to, &Frame::Neighbor { urgent, record });
     }
 
+    #[inline]
     fn trust(&mut self, run: RunId) {
         self.doubted.retain(|doubt| doubt.run != run);
     }

@@ -281,6 +281,7 @@ impl Contacts {
     }
 
     /// Sets whether this node has been isolated for so long that the listed members may be gone.
+    #[inline]
     pub fn set_doubts(&mut self, now: Instant, config: &Config, doubts: bool) {
         if doubts && !self.doubts {
             self.heal_doublings = 0;
@@ -315,6 +316,7 @@ impl Contacts {
 
     /// Whether the initial view is as complete as it can be: a seed's table has been applied, or every seed has failed
     /// once.
+    #[inline]
     pub fn is_first_round_over(&self) -> bool {
         self.applied || (self.has_every_seed_failed() && self.calls.is_empty())
     }

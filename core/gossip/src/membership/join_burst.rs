@@ -42,6 +42,7 @@ impl Crowd {
     }
 
     /// Returns the joiners, in order, if it is time to introduce them to each other.
+    #[inline]
     pub fn on_deadline(&mut self, now: Instant) -> Option<Vec<RunId>> {
         self.until.take_if(|until| *until <= now)?;
         Some(core::mem::take(&mut self.joiners)).filter(|joiners| (CROWD_MIN..=CROWD_MAX).contains(&joiners.len()))

@@ -32,6 +32,7 @@ impl Keepalive {
         }
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.watched.iter().map(|&(_, due)| due).min()
     }

@@ -94,10 +94,12 @@ impl SparseMetadata {
         self.0.as_deref().map_or(BothWays::default(), |content| content.by_datagram)
     }
 
+    #[inline]
     pub fn count_by_datagram(&mut self) -> &mut BothWays {
         &mut self.0.get_or_insert_default().by_datagram
     }
 
+    #[inline]
     pub(super) fn traits(&self) -> Traits<'_> {
         self.0.as_deref().map_or(Traits::default(), |f| Traits {
             protocol_min: f.protocol_min,

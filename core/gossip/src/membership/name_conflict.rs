@@ -93,6 +93,7 @@ impl NameConflicts {
     }
 
     /// Records that the run answered a ping.
+    #[inline]
     pub fn on_answer(&mut self, run: RunId) {
         self.0.iter_mut().filter(|c| c.holder == run).for_each(|c| c.answered = true);
     }

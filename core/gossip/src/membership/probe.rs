@@ -359,6 +359,7 @@ impl Probe {
 
     /// Sends a ping whose timeout has no consequence: to compare tables, to let a suspect refute, or to check whether a
     /// run still holds a name.
+    #[inline]
     pub fn send_ping(&mut self, cx: &mut Cx<'_>, members: &Members, to: Destination) {
         self.send_numbered_ping(cx, members, to);
     }
@@ -384,6 +385,7 @@ impl Probe {
     }
 
     /// Whether the sender of a short ping has the same table as this node, and nearly the same beat.
+    #[inline]
     pub fn agrees_with(&self, now: Instant, config: &Config, members: &Members, check: u64) -> bool {
         short_ping::agrees(config, check, self.beat(now), members.fingerprint())
     }

@@ -81,6 +81,7 @@ impl Reprobes {
     }
 
     /// Ends a doubt, because the member answered or other news superseded it. Returns when the doubt began.
+    #[inline]
     pub fn end(&mut self, peer: Peer) -> Option<Instant> {
         let i = self.0.iter().position(|d| d.peer == peer)?;
         Some(self.0.swap_remove(i).since)
@@ -91,11 +92,13 @@ impl Reprobes {
         self.0.iter_mut().for_each(|d| d.until = d.until + lost);
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.0.iter().map(|d| d.ping.min(d.until)).min()
     }
 
     /// Returns the next action. Call it until it returns `None`. The caller must end expired doubts.
+    #[inline]
     pub fn on_deadline(&mut self, now: Instant) -> Option<Due> {
         let reprobe = self.0.iter_mut().find(|d| d.ping.min(d.until) <= now)?;
         if reprobe.until <= now {

@@ -202,6 +202,7 @@ impl Rumors {
     }
 
     /// Returns whether a round is due and, if so, schedules the next.
+    #[inline]
     pub fn is_due(&mut self, now: Instant, config: &Config) -> bool {
         if self.is_empty() {
             // Stop only at the deadline, because a new rumor may start before then.

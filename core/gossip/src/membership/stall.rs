@@ -112,6 +112,7 @@ impl Stalls {
         patience(config, self.order.last().map_or(0, |&(until, _)| remembered(now, until)))
     }
 
+    #[inline]
     fn grade(&self, now: Instant, peer: Peer) -> u32 {
         self.of.get(&peer).map_or(0, |&until| remembered(now, until))
     }
@@ -134,6 +135,7 @@ fn patience(config: &Config, grade: u32) -> Duration {
     }
 }
 
+#[inline]
 fn grade(lost: Duration) -> u32 {
     let times = nanos(lost) / nanos(LEAST);
     times.checked_ilog2().map_or(0, |log| (log + 1).min(GRADES))

@@ -167,6 +167,7 @@ impl Suspicions {
     }
 
     /// Returns an expired suspicion. Call it until it returns `None`.
+    #[inline]
     pub fn on_deadline(&mut self, now: Instant) -> Option<ExpiredSuspicion> {
         let &(_, peer) = self.due.first().filter(|&&(at, _)| at <= now)?;
         let declared = self.of.get(&peer).is_some_and(|s| s.is_declared_dead);

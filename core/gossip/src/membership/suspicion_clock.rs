@@ -41,6 +41,7 @@ pub struct Pace {
 
 impl Pace {
     /// The pace among `live` members.
+    #[inline]
     pub fn among(live: usize, config: &Config) -> Pace {
         let slow = config.local_health_max * config.suspicion_max_mult.0 as usize / 1000;
         // QUIET is one probe period, plus a quarter for a late answer.
@@ -72,6 +73,7 @@ impl SuspicionClock {
     }
 
     /// Reads the clock, after the driver has reported how late it is.
+    #[inline]
     pub fn tick(&mut self, now: Instant, pace: Pace) -> Instant {
         if core::mem::take(&mut self.stands) {
             (self.shows, self.at) = (self.shows.min(self.ticked), now);
@@ -81,6 +83,7 @@ impl SuspicionClock {
     }
 
     /// Records an answer from any member. Returns whether it ends a silence.
+    #[inline]
     pub fn on_answer(&mut self, now: Instant, pace: Pace) -> bool {
         self.time(now, pace);
         let silent = pace.slow > 1 && now.nanos_since(self.answered) > pace.quiet;

@@ -154,10 +154,12 @@ impl Members {
         self.me
     }
 
+    #[inline]
     pub fn local(&self) -> &Entry {
         self.get(self.me).expect("we are always in our own table")
     }
 
+    #[inline]
     pub fn get(&self, peer: Peer) -> Option<&Entry> {
         self.slots.get(peer.slot as usize)?.as_ref().filter(|e| e.generation == peer.generation)
     }
@@ -421,6 +423,7 @@ impl Members {
         self.ring[first..].iter().take_while(move |&place| bucket(place) == which).map(|place| self.at(place.slot()))
     }
 
+    #[inline]
     fn at(&self, slot: u32) -> (Peer, &Entry) {
         let entry = entry_in(&self.slots, slot);
         (Peer { slot, generation: entry.generation }, entry)
@@ -520,6 +523,7 @@ impl Members {
         self.by_run.home(hash_run(self.key, run))
     }
 
+    #[inline]
     pub fn likely_slot(&self, run: RunId) -> Option<u32> {
         self.by_run.find(hash_run(self.key, run), |_| true)
     }
@@ -530,6 +534,7 @@ impl Members {
 }
 
 /// The entry in a slot that an index refers to.
+#[inline]
 fn entry_in(slots: &[Option<Entry>], slot: u32) -> &Entry {
     slots[slot as usize].as_ref().expect("indexed slots are taken")
 }

@@ -239,6 +239,7 @@ impl Lanes {
     }
 
     /// Sends what the credit allows.
+    #[inline]
     pub fn flush(&mut self, cx: &mut Cx<'_>, to: Destination, room: Credit) {
         let Some((run, pair)) = to.run.and_then(|run| Some((run, self.of.get_mut(&run)?))) else { return };
         let via = pair.flush(cx, to);
@@ -414,6 +415,7 @@ impl Lanes {
         }
     }
 
+    #[inline]
     fn pair<'a>(
         of: &'a mut BTreeMap<RunId, Pair>,
         forgotten: &mut VecDeque<ForgottenLanes>,
@@ -434,6 +436,7 @@ impl Lanes {
         place.insert(pair)
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.due.first().map(|&(at, _)| at)
     }

@@ -170,11 +170,13 @@ impl Queries {
         self.of.keys().copied().collect()
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.due.first().map(|&(at, _)| at).into_iter().chain(self.receipts.deadline()).min()
     }
 
     /// Ends a query that has timed out.
+    #[inline]
     pub fn on_deadline(&mut self, now: Instant) -> Option<(u64, Gathered)> {
         let &(_, id) = self.due.first().filter(|(at, _)| *at <= now)?;
         self.end(id, Some(Code::Timeout)).map(|tally| (id, tally))

@@ -69,11 +69,13 @@ impl Requests {
         ids
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.due.first().map(|&(at, _)| at)
     }
 
     /// Ends a request that has timed out.
+    #[inline]
     pub fn on_deadline(&mut self, now: Instant) -> Option<u64> {
         let &(at, id) = self.due.first()?;
         (at <= now && self.end(id, None)).then_some(id)

@@ -154,6 +154,7 @@ impl Streams {
 
     /// Reserves `weight` bytes of the window, and returns their position. Returns `None` if the window is full or the
     /// stream has ended.
+    #[inline]
     pub fn send(&mut self, id: StreamId, weight: usize) -> Option<u64> {
         let stream = self.live(id).filter(|s| !s.finished && s.sent + weight as u64 <= s.limit)?;
         let at = stream.sent;
@@ -240,6 +241,7 @@ impl Streams {
         ItemResult::Data
     }
 
+    #[inline]
     pub fn on_window(&mut self, id: StreamId, limit: u64) -> ItemResult {
         match self.on_item(id) {
             None => ItemResult::Unknown,

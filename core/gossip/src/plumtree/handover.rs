@@ -24,6 +24,7 @@ pub(super) struct Ticks {
 }
 
 impl Plumtree {
+    #[inline]
     pub fn note_tick(&mut self, cx: &mut Cx<'_>, me: RunId) {
         if cx.now.mono >= self.ticks.at + cx.config.gossip_interval {
             self.ticks.at = cx.now.mono;

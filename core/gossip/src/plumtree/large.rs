@@ -173,6 +173,7 @@ fn piece(terms: &[u8], piece: Fragment<'_>) -> Body {
 }
 
 impl LargeBroadcasts {
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         if self.incoming.is_empty() {
             return self.next;
@@ -466,6 +467,7 @@ impl Plumtree {
     }
 
     /// The next abandoned broadcast. Report it before delivering anything that was waiting for it.
+    #[inline]
     pub fn given_up(&mut self) -> Option<Lost> {
         let lost = self.large.given_up.pop_front()?;
         self.counts.lost += lost.count;

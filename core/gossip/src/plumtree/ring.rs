@@ -69,6 +69,7 @@ impl Ring {
     }
 
     /// Whether the overlay must wake now. Returns `true` only once.
+    #[inline]
     pub fn wakes(&mut self, now: Instant) -> bool {
         self.wake.take_if(|at| *at <= now).is_some()
     }
@@ -83,6 +84,7 @@ impl Plumtree {
     }
 
     /// Whether a broadcast arrived by the ring and continues on it.
+    #[inline]
     pub fn stays_on_ring(&self, config: &Config, gossip: &Gossip<'_>) -> bool {
         let &Gossip { way, topic, terms, data, .. } = gossip;
         way.ring && self.suits_ring(config, topic, topic.len() + terms.len() + data.len())

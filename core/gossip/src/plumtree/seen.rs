@@ -48,6 +48,7 @@ impl SeenSequences {
         self.above.len()
     }
 
+    #[inline]
     pub fn contains(&self, seq: u64) -> bool {
         let at = self.above.partition_point(|&(_, last)| last < seq);
         seq < self.next || self.above.get(at).is_some_and(|&(first, _)| first <= seq)
@@ -97,6 +98,7 @@ impl SeenSequences {
         begins.zip(ends).map(move |(first, last)| (first, last.min(top))).take_while(|(first, last)| first <= last)
     }
 
+    #[inline]
     fn join(&mut self) {
         while let Some(&(first, last)) = self.above.first().filter(|&&(first, _)| first <= self.next) {
             debug_assert!(first > 0);

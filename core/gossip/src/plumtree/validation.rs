@@ -89,6 +89,7 @@ impl Validations {
         !self.questions.is_empty()
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.due.first().map(|&(until, ..)| until)
     }

@@ -206,6 +206,7 @@ impl Window {
     }
 
     /// When the oldest broadcast expires.
+    #[inline]
     pub fn deadline(&self, keep: Duration) -> Option<Instant> {
         let bulk = self.bulk.front().map(|&(since, ..)| since + BULK_KEEP);
         self.order.front().map(|&(since, ..)| since + keep).into_iter().chain(bulk).min()

@@ -380,6 +380,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Decodes as many frames as fit into `kept`, and returns them.
+    #[inline]
     pub fn keep<'b>(&mut self, kept: &'b mut [Frame<'a>]) -> Read<&'b [Frame<'a>]> {
         let mut n = 0;
         while n < kept.len() && !self.reader.is_empty() {
@@ -402,6 +403,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Validates the remaining frames, and returns them.
+    #[inline]
     pub fn rest(mut self) -> Read<Frames<'a>> {
         let rest = Reader::new(self.reader.rest());
         while !self.reader.is_empty() {

@@ -210,6 +210,7 @@ impl Heartbeats {
     }
 
     /// Whether this node sends heartbeats.
+    #[inline]
     fn beats(&self, config: &Config, now: Instant) -> bool {
         let most = config.probe_interval * IDLE_MAX;
         config.detector == Detector::Phi || self.watched.is_some_and(|at| now.since(at) < most)

@@ -85,6 +85,7 @@ impl DeadLinks {
     }
 
     /// Records a frame that the member sent over a stream.
+    #[inline]
     pub fn on_frame(&mut self, run: RunId) {
         if self.of.get(&run).is_some_and(|watch| !watch.stuck) {
             self.of.remove(&run);

@@ -41,6 +41,7 @@ impl Probe {
     }
 
     /// When the next round begins. `None` if there are no rounds.
+    #[inline]
     pub(super) fn next_round(&self, config: &Config, members: &Members, now: Instant) -> Option<Instant> {
         has_rounds(config, members).then(|| {
             let wait = self.plan.map_or(0, |plan| plan.at.saturating_sub(self.beat(now)));
@@ -102,6 +103,7 @@ impl Probe {
     }
 
     /// For prefetching: the addresses of the probes in progress, and of the ring position of the target after next.
+    #[inline]
     pub fn first_reads(&self, members: &Members) -> (*const u8, *const u8) {
         let steps = self.plan.and_then(|plan| steps(members, plan.round + 1));
         (self.flights.as_ptr().cast(), members.address_of_place(steps.unwrap_or(0)))

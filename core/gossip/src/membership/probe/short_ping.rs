@@ -18,6 +18,7 @@ pub(super) const ONE_BYTE: u64 = 128;
 const PARTS: u64 = 32;
 
 /// Whether a PING with these fields is a short one.
+#[inline]
 pub fn is_short(beat: u64, fingerprint: u64) -> bool {
     fingerprint == 0 && (1..ONE_BYTE).contains(&beat)
 }

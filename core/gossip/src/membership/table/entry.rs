@@ -51,6 +51,7 @@ impl Entry {
         self.status <= MemberState::Suspect
     }
 
+    #[inline]
     pub fn to(&self) -> Destination {
         Destination { addr: self.addr(), run: Some(self.run), via: Via::Datagram }
     }
@@ -69,6 +70,7 @@ impl Entry {
     }
 
     /// Records that the member is alive.
+    #[inline]
     pub fn note_alive(&mut self, now: Instant) {
         self.last_alive = self.last_alive & LISTS | second(now);
     }
@@ -96,6 +98,7 @@ impl Entry {
     }
 
     /// The largest message that the member accepts, in bytes.
+    #[inline]
     pub fn max_message(&self) -> u64 {
         match self.traits().max_message {
             0 => MAX_MESSAGE_DEFAULT,

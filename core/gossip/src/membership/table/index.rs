@@ -102,6 +102,7 @@ impl Index {
 }
 
 /// The top bits of the hash; the low bits select the home position. Never all ones, which marks an empty cell.
+#[inline]
 fn tag(hash: u64) -> u32 {
     ((hash >> 32) as u32 & !SLOT).min(!SLOT - (1 << SLOT_BITS))
 }

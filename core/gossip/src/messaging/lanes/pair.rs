@@ -86,6 +86,7 @@ impl Pair {
     }
 
     /// Begins a series if nothing is queued.
+    #[inline]
     pub(super) fn begin(&mut self, latest: &mut u64) {
         if self.out.iter().all(Option::is_none) && self.waiting.all_bytes() == 0 {
             *latest += 1;
@@ -152,6 +153,7 @@ impl Pair {
     }
 
     /// Whether a queue that refused a message has space again.
+    #[inline]
     pub(super) fn has_room_again(&mut self, most: usize) -> bool {
         let classes = [Class::Small, Class::Large, Class::Held].map(|class| self.bytes(class, Account::Application));
         let answers = [ANSWER, LARGE_ANSWER].map(|which| self.lane_bytes(which, Account::Application));
@@ -169,6 +171,7 @@ impl Pair {
         self.out[which].as_ref().is_none_or(Outbound::wants_more)
     }
 
+    #[inline]
     fn enter(&mut self, which: usize, message: LaneItem) {
         let after = match (which, &self.out[SMALL]) {
             (BULK, Some(small)) => small.base + small.queue.len() as u64,

@@ -112,11 +112,13 @@ impl Receipts {
         self.due.remove(&(at, to, id));
     }
 
+    #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.due.first().map(|&(at, ..)| at)
     }
 
     /// The next receipt that is due.
+    #[inline]
     pub fn on_deadline(&mut self, now: Instant) -> Option<Receipt> {
         self.due.first().filter(|(at, ..)| *at <= now)?;
         self.pop()
