@@ -88,7 +88,7 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::message::{Body, DATA_TOPIC, Delivery, Manner, Passage};
 use bruit_base::outbox::Destination;
 use bruit_base::sorted::SortedSet;
-use bruit_base::time::{Duration, Instant, earliest};
+use bruit_base::time::{Duration, Earliest, Instant};
 use bruit_base::wire::authorship::{Signer, broadcast_author};
 use bruit_base::wire::frame::{Gossip, Way};
 use bruit_base::wire::query_terms::{Except, Terms};
@@ -528,19 +528,19 @@ impl Plumtree {
         let repair = self.repairs.first().map(|&(at, _)| at);
         let waiting = self.waiting.front().map(|w| w.until);
         let (window, late, rumors) = (self.window.deadline(keep), self.validations.deadline(), self.rumors.deadline());
-        earliest([
-            repair,
-            self.announce,
-            self.compare,
-            waiting,
-            window,
-            late,
-            rumors,
-            self.ring.deadline(),
-            self.backpressure_until,
-            self.history_deadline(),
-            self.large.deadline(),
-        ])
+        Earliest::NONE
+            .or(repair)
+            .or(self.announce)
+            .or(self.compare)
+            .or(waiting)
+            .or(window)
+            .or(late)
+            .or(rumors)
+            .or(self.ring.deadline())
+            .or(self.backpressure_until)
+            .or(self.history_deadline())
+            .or(self.large.deadline())
+            .get()
     }
 
     /// Runs expired timers, and returns a loss. Call it until it returns `None`.

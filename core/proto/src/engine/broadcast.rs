@@ -16,7 +16,7 @@ use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, Peer, RunId};
 use bruit_base::message::{Body, DATA_TOPIC, Delivery, Listener, Manner, ToAll, ValidationResult, Verdict};
 use bruit_base::outbox::{Destination, Outbox, Via};
-use bruit_base::time::{Instant, Now};
+use bruit_base::time::{Earliest, Instant, Now};
 use bruit_base::view::{Event, EventKind};
 use bruit_base::wire::certificate::Role;
 use bruit_base::wire::frame::{Frame, Record};
@@ -599,8 +599,7 @@ impl Broadcasts {
 
     #[inline]
     pub(super) fn deadline(&self, config: &Config) -> Option<Instant> {
-        let (overlay, tree) = (self.overlay.deadline(), self.tree.deadline(config.broadcast_keep));
-        overlay.into_iter().chain(tree).min()
+        Earliest::NONE.or(self.overlay.deadline()).or(self.tree.deadline(config.broadcast_keep)).get()
     }
 
     /// Adds what the overlay and the trees count.

@@ -118,7 +118,7 @@ impl Engine {
         &mut self,
         now: Now,
         packet: Inbound<'_>,
-        (first, next, rest): (&[Frame<'_>], &[Frame<'_>], Frames<'_>),
+        (first, next, mut rest): (&[Frame<'_>], &[Frame<'_>], Frames<'_>),
         out: &mut Outbox,
     ) {
         let Unknown { frames, fields } = rest.unknown();
@@ -129,24 +129,23 @@ impl Engine {
         let mut pinged = false;
         let mut allowance =
             Allowance { bytes: out.bytes() + self.config.sync_packets * self.config.max_datagram, scans: SCANS_MAX };
-        let mut act = |frame: &Frame<'_>| {
+        let (mut kept, mut decoded) = (first.iter().chain(next), None);
+        while let Some(frame) = kept.next().or_else(|| rest.next().map(|frame| &*decoded.insert(frame))) {
             if packet.stranger != matches!(frame, Frame::Hello { .. }) {
                 self.counters.unexpected += 1;
-                return;
+                continue;
             }
             if matches!(frame, Frame::Ping { .. } | Frame::Heartbeats { .. }) {
                 // A stranger gets an answer to one ping. The answers to many short ones would be larger than the
                 // packet.
                 if pinged && sender.route.is_none() {
                     self.counters.unexpected += 1;
-                    return;
+                    continue;
                 }
                 pinged = true;
             }
             self.frame(now, &sender, packet.via, frame, &mut allowance, out);
-        };
-        first.iter().chain(next).for_each(&mut act);
-        rest.for_each(|frame| act(&frame));
+        }
         if pinged {
             if packet.via == Via::Datagram {
                 self.on_called(now, &sender, out);

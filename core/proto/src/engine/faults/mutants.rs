@@ -55,6 +55,7 @@ impl Engine {
         self.rules.lack(mutant)
     }
 
+    #[inline]
     pub(in crate::engine) fn rule(
         &self,
         known: (MemberState, Incarnation),

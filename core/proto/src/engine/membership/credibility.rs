@@ -26,6 +26,7 @@ use bruit_gossip::membership::rumor::Aspect;
 
 impl Engine {
     /// Checks ALIVE, SUSPECT, DEAD and LEFT before they are applied.
+    #[inline]
     pub(in crate::engine) fn check_status(
         &mut self,
         now: Now,
@@ -108,6 +109,7 @@ impl Engine {
     }
 
     /// The record with the epoch, incarnation and version that are possible.
+    #[inline]
     pub(in crate::engine) fn credible<'a>(&self, record: Record<'a>) -> Record<'a> {
         if record.epoch.is_credible() && record.incarnation.is_credible() && record.version.is_credible() {
             return record;

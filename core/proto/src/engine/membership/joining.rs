@@ -3,7 +3,7 @@
 use alloc::string::String;
 
 use bruit_base::config::Config;
-use bruit_base::time::Instant;
+use bruit_base::time::{Instant, nanos};
 use bruit_base::wire::envelope::CookieJar;
 use bruit_gossip::membership::admission::Admission;
 use bruit_gossip::membership::join::Contacts;
@@ -41,8 +41,9 @@ impl Joining {
     }
 
     /// When the initial member list counts as complete, unless another member appears first.
+    #[inline]
     pub(in crate::engine) fn settles_at(&self, config: &Config) -> Option<Instant> {
         let waits = !self.settled && self.contacts.is_first_round_over();
-        waits.then(|| self.newcomer + config.gossip_interval * 3)
+        waits.then(|| self.newcomer.plus(nanos(config.gossip_interval) * 3))
     }
 }

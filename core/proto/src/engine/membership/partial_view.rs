@@ -35,7 +35,7 @@ use bruit_base::config::{Config, Membership};
 use bruit_base::cx::Cx;
 use bruit_base::id::{Epoch, Peer, RunId};
 use bruit_base::outbox::{Destination, Outbox, Via};
-use bruit_base::time::{Instant, Now};
+use bruit_base::time::{Earliest, Instant, Now};
 use bruit_base::view::{EventKind, MemberState};
 use bruit_base::wire::frame::{Contact, Frame, Record};
 use bruit_gossip::membership::component_root::ComponentRoot;
@@ -538,7 +538,7 @@ impl Engine {
     pub(in crate::engine) fn membership_deadline(&self) -> Option<Instant> {
         let acquaintance = self.broadcasts.neighbourhood.acquaintances.front().map(|&(until, _)| until);
         let keepalive = self.broadcasts.neighbourhood.keepalive.deadline().filter(|_| !self.is_paused());
-        keepalive.into_iter().chain(acquaintance).min()
+        Earliest::NONE.or(keepalive).or(acquaintance).get()
     }
 
     /// Called after the overlay's own deadlines.

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use super::membership::ping_and_sync::Check;
 use bruit_base::id::RunId;
 use bruit_base::sorted::SortedSet;
-use bruit_base::time::{Instant, earliest};
+use bruit_base::time::{Earliest, Instant};
 use bruit_gossip::messaging::flow_control::Unread;
 use bruit_gossip::messaging::lanes::{ArrivedMessage, Lanes};
 use bruit_gossip::messaging::query::Queries;
@@ -37,6 +37,7 @@ pub(super) struct Messaging {
 impl Messaging {
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
-        earliest([self.lanes.deadline(), self.requests.deadline(), self.queries.deadline(), self.streams.deadline()])
+        let first = Earliest::NONE.or(self.lanes.deadline()).or(self.requests.deadline());
+        first.or(self.queries.deadline()).or(self.streams.deadline()).get()
     }
 }
