@@ -1,18 +1,15 @@
-//! Anti-entropy for logs: members compare version vectors, and one that lacks events fetches them.
+//! Paging for the [anti-entropy](bruit_data::replication::anti_entropy) of logs.
 //!
-//! Broadcasts bring nearly everything. What they do not bring is found here: soon after an event, and every `compare_every`, a
-//! member sends the fingerprint of its version vector to another one (COMPARE). If the vectors differ, both learn the other's.
-//! Whoever lacks events waits a moment for broadcasts that are still on their way, and then asks for the rest (FETCH), page by
-//! page. It requests the next page only while its write queue is short, so a slow disk exerts backpressure.
+//! A member that is behind sends its version vector (FETCH), and receives the missing events page by page. It requests
+//! further pages only while its write queue is short, so a slow disk exerts backpressure.
 //!
-//! Members may keep events for different times. One that no longer has what is asked for says so, and the next one is asked. If
-//! nobody has it, the member that keeps most sends the rest, and readers are told of the gap.
+//! Retention may differ between members. If a source no longer has the requested events, the next member is asked. If
+//! none has them, the member that retains the most sends the rest, and readers see a gap.
 
 mod history;
 mod sources;
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::messages::{self, Fetch, Message, Page};
@@ -25,15 +22,16 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::pace::Pace;
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Instant, Now};
-use bruit_data::crdt::messages::{self as common, Compare, Outline, RECENT_MAX, Wants};
+use bruit_data::crdt::messages::Compare;
 use bruit_data::crdt::replica::Outgoing;
 use bruit_data::replication::acks::Heard;
+use bruit_data::replication::anti_entropy::Step;
 use bruit_data::replication::catch_up;
-use bruit_data::replication::newcomers::{Newcomers, Next};
+use bruit_data::replication::newcomers::Next;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// How often a page is asked for before another member is.
-const TRIES_MAX: u32 = 3;
+/// The fingerprint of the entries in a log's COMPARE. Logs compare only their vectors.
+const NO_ENTRIES: u64 = 0;
 
 /// Stands for a member that does not even know of an event which is sought. It is the last one to decide that there is a gap.
 const UNKNOWN: u64 = u64::MAX;
@@ -47,23 +45,14 @@ const AHEAD_MAX: usize = 2 << 20;
 /// A member asks for at least this many pages at once. While it takes them in, the others are on their way.
 const PAGES_MIN: u64 = 4;
 
+/// The anti-entropy state that only logs have.
 #[derive(Debug, Default)]
-pub struct Repair {
-    compare_at: Option<Instant>,
-    stage: Stage,
-    /// What another member had when it last had more than this one.
-    ahead: VersionVector,
-    /// The events of a complete member or of all others have come once, or there was no other member.
-    is_complete: bool,
-    newcomers: Newcomers,
-    /// What this member had when it became so. Some of it may still wait for the store.
+pub struct Fetches {
+    current: Fetching,
+    /// The number of the last page requested.
+    number: u64,
+    /// What this member had when its first catch-up ended. Some of it may still be in the write queue.
     fetched: VersionVector,
-    /// If no other member is heard of until then, nobody has more than this one.
-    alone_until: Option<Instant>,
-    /// The writers that wrote last, the newest at the end.
-    recent: VecDeque<Writer>,
-    /// The number of the last page that was requested.
-    fetches: u64,
     pace: Pace,
     /// A member that has left repeated requests unanswered, if neither it nor a complete replica has sent an event since.
     silent: Option<NodeName>,
@@ -95,86 +84,33 @@ enum Taken {
     Upto(Dot),
 }
 
+/// The paging state of the current transfer.
 #[derive(Debug, Default)]
-enum Stage {
-    #[default]
-    Idle,
-    /// That member has events which are missing here.
-    Behind {
-        from: RunId,
-        theirs: VersionVector,
-        until: Instant,
-    },
-    Fetching(Fetching),
-}
-
-#[derive(Debug)]
 struct Fetching {
-    from: RunId,
-    /// The page that comes next, and the last one that may come.
+    /// The next expected page, and the last one requested.
     number: u64,
     last: u64,
-    /// The last page that came because of a request, if what follows it was asked for.
+    /// The last page of a request, once [`Log::ask_ahead`] has requested its successors.
     end: u64,
+    /// The cursor in the source's store.
     place: u64,
     takes_gap: bool,
-    /// Members that do not keep all that is missing, each with how many events it lacks.
+    /// The sources that no longer retain all missing events, each with the number that it lacks.
     short: Vec<(RunId, u64)>,
-    /// The disk has to catch up first.
-    is_paused: bool,
-    until: Instant,
-    tries: u32,
-    /// The next page was asked for before the last one was taken in.
+    /// The next page was requested before the previous one was applied.
     was_ahead: bool,
-    /// Since when, and how many new events have come.
-    began: Instant,
-    received: u64,
 }
 
-impl Repair {
-    pub fn new(writer: Writer) -> Repair {
-        Repair { fetches: writer.request_base(), ..Repair::default() }
-    }
-
-    pub fn is_fetching(&self) -> bool {
-        matches!(self.stage, Stage::Fetching(_))
-    }
-
-    /// The events that a fetch has brought are dropped.
-    pub fn start_over(&mut self, at: Instant) {
-        self.stage = Stage::Idle;
-        self.expect_news(at);
-    }
-
-    pub fn note_recent(&mut self, writer: Writer) {
-        if self.recent.back() == Some(&writer) {
-            return;
-        }
-        self.recent.retain(|&other| other != writer);
-        if self.recent.len() == RECENT_MAX {
-            self.recent.pop_front();
-        }
-        self.recent.push_back(writer);
-    }
-
-    /// Something has changed, or is missing: members compare at that time, if not before.
-    pub fn expect_news(&mut self, at: Instant) {
-        self.compare_at = Some(self.compare_at.map_or(at, |planned| planned.min(at)));
-    }
-
-    pub fn deadline(&self) -> Option<Instant> {
-        let stage = match &self.stage {
-            Stage::Idle => None,
-            Stage::Behind { until, .. } | Stage::Fetching(Fetching { until, .. }) => Some(*until),
-        };
-        stage.into_iter().chain(self.compare_at).chain(self.alone_until).min()
+impl Fetches {
+    pub fn new(writer: Writer) -> Fetches {
+        Fetches { number: writer.request_base(), ..Fetches::default() }
     }
 }
 
 impl Log {
     /// Whether this member has had all events that others keep, once.
     pub fn is_complete(&self) -> bool {
-        self.repair.is_complete && self.stored.covers_all(&self.repair.fetched)
+        self.repair.is_complete() && self.stored.covers_all(&self.fetches.fetched)
     }
 
     /// The same, without the grace period of a node that is alone by intent.
@@ -186,98 +122,55 @@ impl Log {
         self.is_complete() && knows_peers || is_alone && self.peers.are_all(&[])
     }
 
-    /// Nobody else was known to have the log open until now, or nobody has it open any more.
+    /// The first peer has appeared, or the last one has disappeared.
     pub(super) fn meet_others(&mut self, now: Now, out: &mut Outcome) {
-        match self.peers.draw(&mut self.rng, &[]) {
-            None if self.repair.is_complete => {}
-            // News of another one may be on its way.
-            None => _ = self.repair.alone_until.get_or_insert(now.mono + self.settings.patience * 2),
-            Some(from) if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) => {
-                self.start_fetch(now, from, Vec::new(), false, out);
-            }
-            Some(_) => self.repair.expect_news(now.mono),
+        if let Some(from) = self.repair.meet_others(now, &mut self.peers, &mut self.rng, !self.repair.is_complete()) {
+            self.fetch_from(now, from, out);
         }
     }
 
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
-        if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
-            let is_due = !self.repair.is_complete && self.peers.is_surely_alone();
-            self.repair.is_complete |= is_due && self.peers.may_complete(&self.taken);
-            self.repair.alone_until = (is_due && !self.repair.is_complete).then_some(now.mono + self.settings.patience);
+        if self.repair.tick_grace_period(now, &mut self.peers, &self.taken) {
             self.review_holders(now, out);
         }
-        match &mut self.repair.stage {
-            Stage::Behind { until, .. } if *until <= now.mono => {
-                let stage = core::mem::replace(&mut self.repair.stage, Stage::Idle);
-                if let Stage::Behind { from, theirs, .. } = stage
-                    && !self.taken.covers_all(&theirs)
-                {
-                    self.start_fetch(now, from, Vec::new(), false, out);
-                }
-            }
-            Stage::Fetching(Fetching { from, until, is_paused: false, .. })
-                if *until <= now.mono
-                    && self.peers.is_live(*from)
-                    && !self.repair.pace.is_overdue(now.mono, self.settings.patience * 4) =>
-            {
-                *until = now.mono + self.settings.patience;
-            }
-            Stage::Fetching(fetching) if fetching.until <= now.mono => {
-                fetching.tries += 1;
-                if fetching.tries > 1 && !fetching.is_paused {
-                    let source = self.peers.live().find(|peer| peer.run == fetching.from);
-                    self.repair.silent = source.map(|peer| peer.name.clone()).or(self.repair.silent.take());
-                }
-                if fetching.is_paused || fetching.tries < TRIES_MAX && self.peers.is_live(fetching.from) {
-                    self.fetch(now, out);
-                } else {
-                    let &mut Fetching { from, began, received, .. } = fetching;
-                    self.peers.is_silent(now, from, (began, received), &mut out.exchanged);
-                    self.repair.stage = Stage::Idle;
-                    self.repair.expect_news(now.mono);
-                }
-            }
-            _ => {}
+        self.review_timeout(now);
+        match self.repair.tick(now, &mut self.peers, &self.taken, &mut out.exchanged) {
+            Some(Step::Start(from, _)) => self.fetch_from(now, from, out),
+            Some(Step::Retry) => self.fetch(now, out),
+            Some(Step::Discard) | None => {}
         }
-        if self.repair.compare_at.is_none_or(|at| at > now.mono) {
+        if !self.repair.begin_round(now) {
             return;
         }
-        self.repair.compare_at = None;
         self.review_holders(now, out);
-        let (every, is_blocked) = (self.settings.compare_every, self.is_blocked());
-        let Some((to, pause)) = self.peers.plan_comparison(&mut self.rng, every, is_blocked) else { return };
-        self.repair.expect_news(now.mono + pause);
-        if !self.repair.is_complete && matches!(self.repair.stage, Stage::Idle) {
-            let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
-            return self.start_fetch(now, from, Vec::new(), false, out);
-        }
-        if let (Stage::Idle, Some(from)) = (&self.repair.stage, self.peers.unasked_source()) {
+        let (needs_fetch, is_blocked) = (!self.repair.is_complete(), self.is_blocked());
+        let round = self.repair.plan_round(now, &mut self.peers, &mut self.rng, needs_fetch, is_blocked);
+        if let Some(from) = round.source {
             self.fetch_from(now, from, out);
         }
-        let known = Outline::short(&self.stored);
-        self.send_compare(to, known, Wants::Recent, out);
+        out.outgoing.extend(round.partner.map(|to| self.repair.probe(to, (&self.stored, NO_ENTRIES))));
     }
 
-    /// Acts on what the acknowledgements have concluded. `from`: the member whose message they took, if any.
+    /// Extends an expired timeout while the source keeps its usual pace, and notes a source that times out repeatedly.
+    fn review_timeout(&mut self, now: Now) {
+        let expired = self.repair.transfer_mut().filter(|transfer| transfer.until <= now.mono && !transfer.is_paused);
+        let Some(transfer) = expired else { return };
+        let Some(source) = self.peers.live().find(|peer| peer.run == transfer.from) else { return };
+        if !self.fetches.pace.is_overdue(now.mono, self.settings.patience * 4) {
+            transfer.until = now.mono + self.settings.patience;
+        } else if transfer.tries > 0 {
+            self.fetches.silent = Some(source.name.clone());
+        }
+    }
+
+    /// Acts on the result of the acknowledgement protocol. `from`: the sender of the message that it handled, if any.
     pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
         out.confirmed.extend(heard.confirmed);
-        let current = match &self.repair.stage {
-            Stage::Fetching(fetching) => Some((fetching.from, fetching.tries > 0 && !fetching.is_paused)),
-            _ => None,
-        };
-        if let Some(from) = from.filter(|&from| heard.should_fetch && self.peers.accept_urgent(from, current)) {
-            self.start_fetch(now, from, Vec::new(), false, out);
+        if let Some(from) = from.filter(|&from| heard.should_fetch && self.repair.accept_urgent(from, &self.peers)) {
+            self.fetch_from(now, from, out);
         }
-        for to in heard.to_compare {
-            self.send_compare(to, Outline::whole(&self.stored), Wants::Nothing, out);
-        }
-    }
-
-    fn send_compare(&mut self, to: RunId, known: Outline, wants: Wants, out: &mut Outcome) {
-        self.counts.compared += 1;
-        let may_be_lost = known.dots.is_empty();
-        let bytes = common::compare(self.settings.id, &Compare { known, entries: 0, wants });
-        out.outgoing.push(Outgoing { to, bytes, may_be_lost });
+        let ours = (&self.stored, NO_ENTRIES);
+        out.outgoing.extend(heard.to_compare.into_iter().map(|to| self.repair.announce(to, ours)));
     }
 
     pub(super) fn on_compare(&mut self, now: Now, from: RunId, compare: &Compare, out: &mut Outcome) {
@@ -285,43 +178,30 @@ impl Log {
         if let Some(theirs) = &theirs {
             self.commit_parts_within(theirs);
             if *theirs == self.stored {
-                self.repair.ahead = VersionVector::default();
-                return;
+                return self.repair.on_equal();
             }
-            if !self.taken.covers_all(theirs) && matches!(self.repair.stage, Stage::Idle) {
-                let (theirs, until) = (theirs.clone(), now.mono + self.settings.patience);
-                self.repair.ahead = theirs.clone();
-                self.repair.stage = Stage::Behind { from, theirs, until };
+            if !self.taken.covers_all(theirs) {
+                self.repair.on_behind(now, from, theirs, false);
             }
         }
-        let known = match compare.wants {
-            Wants::Nothing => return,
-            Wants::Recent => Outline::recent(&self.stored, self.repair.recent.iter().rev().copied()),
-            Wants::Whole => Outline::whole(&self.stored),
-        };
-        let wants = match theirs {
-            Some(_) => Wants::Nothing,
-            None if compare.known.dots.is_empty() => Wants::Recent,
-            None => Wants::Whole,
-        };
-        self.send_compare(from, known, wants, out);
+        out.outgoing.extend(self.repair.answer(from, compare, theirs.is_some(), (&self.stored, NO_ENTRIES)));
     }
 
     /// How many events other members are known to have, and this one does not have yet.
     pub fn behind(&self) -> u64 {
-        if self.peers.are_all(&[]) { 0 } else { self.taken.lacks(&self.repair.ahead) }
+        self.repair.ahead(&self.peers).map_or(0, |ahead| self.taken.lacks(ahead))
     }
 
     // --- fetching ---
 
     /// Whether the first catch-up is bringing or storing events.
     pub(super) fn is_catching_up(&self) -> bool {
-        !self.is_complete() && (self.repair.is_fetching() || self.repair.is_complete && self.queued_bytes > 0)
+        !self.is_complete() && (self.repair.is_fetching() || self.repair.is_complete() && self.queued_bytes > 0)
     }
 
     /// The live member at which the first catch-up is stuck. A damaged replica sends nothing past a hole until it is repaired.
     pub fn silent_source(&self) -> Option<&NodeName> {
-        let silent = self.repair.silent.as_ref().filter(|_| !self.repair.is_complete)?;
+        let silent = self.fetches.silent.as_ref().filter(|_| !self.repair.is_complete())?;
         self.peers.live().map(|peer| &peer.name).find(|&name| name == silent)
     }
 
@@ -331,7 +211,7 @@ impl Log {
 
     /// Whether the store has all that a replica had at that time.
     pub(super) fn has_fetched_since(&self, from: RunId, since: Instant) -> bool {
-        let synced = self.repair.synced.get(&from).filter(|(began, _)| since <= *began);
+        let synced = self.fetches.synced.get(&from).filter(|(began, _)| since <= *began);
         synced.is_some_and(|(_, queued)| queued.iter().all(|&dot| self.stored.covers(dot)))
     }
 
@@ -344,102 +224,88 @@ impl Log {
     }
 
     fn start_fetch(&mut self, now: Now, from: RunId, short: Vec<(RunId, u64)>, takes_gap: bool, out: &mut Outcome) {
-        let (place, until, began) = (0, now.mono, now.mono);
-        self.repair.doubted = VersionVector::default();
+        self.fetches.doubted = VersionVector::default();
         if short.is_empty() {
-            self.repair.cut_off = VersionVector::default();
+            self.fetches.cut_off = VersionVector::default();
         }
-        self.repair.stage = Stage::Fetching(Fetching {
-            from,
-            number: 0,
-            last: 0,
-            end: 0,
-            place,
-            takes_gap,
-            short,
-            is_paused: false,
-            until,
-            tries: 0,
-            was_ahead: false,
-            began,
-            received: 0,
-        });
+        self.repair.start(now, from);
+        self.fetches.current = Fetching { takes_gap, short, ..Fetching::default() };
         self.fetch(now, out);
     }
 
+    /// Requests the pages after the cursor, or pauses the transfer if the write queue is long.
     fn fetch(&mut self, now: Now, out: &mut Outcome) {
-        let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
-        fetching.until = now.mono + self.settings.patience * 4 * (1 << fetching.tries.min(4));
-        if fetching.tries == 0 || fetching.is_paused {
-            self.repair.pace.start(now.mono);
+        let Some(transfer) = self.repair.restart_timeout(now) else { return };
+        if transfer.tries == 0 || transfer.is_paused {
+            self.fetches.pace.start(now.mono);
         }
-        fetching.is_paused = self.queued_bytes > AHEAD_MAX;
-        if fetching.is_paused {
+        transfer.is_paused = self.queued_bytes > AHEAD_MAX;
+        if transfer.is_paused {
             return;
         }
-        (fetching.number, fetching.was_ahead) = (self.repair.fetches + 1, false);
-        let place = fetching.place;
-        self.send_fetch(place, out);
+        let (from, fetching) = (transfer.from, &mut self.fetches.current);
+        (fetching.number, fetching.was_ahead) = (self.fetches.number + 1, false);
+        self.send_fetch(from, self.fetches.current.place, out);
     }
 
-    /// Asks for the pages from there on.
-    fn send_fetch(&mut self, place: u64, out: &mut Outcome) {
-        let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
+    fn send_fetch(&mut self, to: RunId, place: u64, out: &mut Outcome) {
+        let fetching = &mut self.fetches.current;
         // With rules, what follows depends on each page.
         let pages = if self.access.is_none() { self.settings.pages.max(PAGES_MIN) } else { 1 };
-        let (number, takes_gap) = (self.repair.fetches + 1, fetching.takes_gap);
-        self.repair.fetches += pages;
-        fetching.last = self.repair.fetches;
+        let (number, takes_gap) = (self.fetches.number + 1, fetching.takes_gap);
+        self.fetches.number += pages;
+        fetching.last = self.fetches.number;
         let fetch = Fetch { number, known: self.taken.clone(), place, takes_gap, pages };
         let bytes = messages::fetch(self.settings.id, &fetch);
-        out.outgoing.push(Outgoing { to: fetching.from, bytes, may_be_lost: false });
+        out.outgoing.push(Outgoing { to, bytes, may_be_lost: false });
     }
 
     /// To be called with all messages that have arrived, before [`Log::receive`] takes them in. If one of them is the last page of a
     /// request, this asks for further ones, which are then on their way meanwhile. Without this a member catches up half as fast.
     pub fn ask_ahead(&mut self, from: RunId, message: &[u8], out: &mut Outcome) {
-        let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
+        if !self.repair.is_fetching_from(from) {
+            return;
+        }
         let Ok(Some(Message::Page(page))) = Message::read(message) else { return };
-        let is_awaited = fetching.from == from && (fetching.number..=fetching.last).contains(&page.number);
+        let fetching = &mut self.fetches.current;
+        let is_awaited = (fetching.number..=fetching.last).contains(&page.number);
         let is_end = is_awaited && page.number > fetching.end && !page.goes_on;
         // With rules, and if the other member has cut off events, what follows depends on this page.
         let is_plain = self.access.is_none() && lacking(&self.taken, &page.floor).next().is_none();
         if is_end && is_plain && page.place != 0 && self.queued_bytes <= AHEAD_MAX {
             // The next request goes on with the numbers.
-            (fetching.end, self.repair.fetches) = (page.number, page.number);
-            self.send_fetch(page.place, out);
+            (fetching.end, self.fetches.number) = (page.number, page.number);
+            self.send_fetch(from, page.place, out);
         }
     }
 
     /// A member has sent events without a valid signature. The retry picks a replica again.
     pub(super) fn abandon_fetch(&mut self, now: Now, forger: RunId, out: &mut Outcome) {
-        if let Stage::Fetching(Fetching { from, began, received, .. }) = self.repair.stage
-            && from == forger
-        {
-            self.peers.is_silent(now, from, (began, received), &mut out.exchanged);
-            self.repair.start_over(now.mono + self.settings.patience);
+        if self.repair.is_fetching_from(forger) {
+            self.repair.abandon(now, now.mono + self.settings.patience, &mut self.peers, &mut out.exchanged);
         }
     }
 
     /// A batch is on disk, so a paused fetch may resume.
     pub(super) fn after_batch(&mut self, now: Now, out: &mut Outcome) {
-        if matches!(&self.repair.stage, Stage::Fetching(fetching) if fetching.is_paused) {
+        if self.repair.transfer().is_some_and(|transfer| transfer.is_paused) {
             self.fetch(now, out);
         }
     }
 
     pub(super) fn on_page(&mut self, now: Now, (from, name): (RunId, &NodeName), page: &Page<'_>, out: &mut Outcome) {
-        let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
-        // The pages of an earlier request are ahead of the awaited one on the link.
-        if fetching.from == from {
-            self.repair.pace.advance(now.mono);
+        if !self.repair.is_fetching_from(from) {
+            return;
         }
-        // A request that came twice is answered twice, and a page may end elsewhere the second time.
-        if fetching.from != from || (fetching.number, fetching.place) != (page.number, page.start) {
+        // Even a stale page is progress: it precedes the awaited one on the link.
+        self.fetches.pace.advance(now.mono);
+        let fetching = &self.fetches.current;
+        // A retried request is answered twice, and the page boundaries may differ.
+        if (fetching.number, fetching.place) != (page.number, page.start) {
             return;
         }
         self.counts.pages += 1;
-        if !self.repair.is_complete {
+        if !self.repair.is_complete() {
             let offered = (page.start == 0).then_some(&page.known);
             let page = catch_up::Page { from: name, offered, has_more: page.place != 0, backlog: page.backlog };
             self.peers.catch_up.on_page(page, &self.taken);
@@ -454,19 +320,14 @@ impl Log {
         let lost = missing.iter().fold(0u64, |sum, (first, last)| sum.saturating_add(last - first.seq + 1));
         let cost = lost.saturating_add(sources::GAP_WEIGHT);
         let omissions = || (lost > 0).then(|| (cost, page.floor.clone())).or_else(|| self.omissions(name, page));
-        if !takes_gap
-            && let Some((count, omitted)) = omissions()
-            && let Stage::Fetching(fetching) = &mut self.repair.stage
-        {
-            let mut short = core::mem::take(&mut fetching.short);
-            short.push((from, count));
-            self.repair.cut_off.join(&omitted);
-            return self.ask_next(now, short, out);
+        if !takes_gap && let Some((count, omitted)) = omissions() {
+            self.fetches.cut_off.join(&omitted);
+            return self.ask_next(now, (from, count), out);
         }
         if !missing.is_empty() {
             let is_empty = self.taken.iter().all(|dot| dot.writer == self.settings.writer);
             // A copy that has lost all its records still has readers with positions.
-            let is_new = !self.repair.is_complete && is_empty && !self.positions.has_lost_tail();
+            let is_new = !self.repair.is_complete() && is_empty && !self.positions.has_lost_tail();
             // This member would have kept the events, and so may one that is down.
             let may_exist = self.settings.keep == Keep::ALL && !self.peers.acks.replicas.missing().is_empty();
             if !is_new || self.peers.acks.replicas.is_resumed() {
@@ -479,38 +340,36 @@ impl Log {
                 self.take_gap(missing);
             }
         }
-        self.repair.is_sparse |= !page.is_dense;
+        self.fetches.is_sparse |= !page.is_dense;
         self.order.on_page(page.order, Some(&page.known).filter(|known| page.place == 0 && !known.is_empty()));
         out.has_news |= self.order.on_stored(&self.stored);
         if !self.rules.lack(Mutant::IgnoresDoubt) {
-            self.repair.doubted.join(&page.doubted);
+            self.fetches.doubted.join(&page.doubted);
         }
         let before = self.counts.events_in;
         let taken = self.take_records(page, name, takes_gap, is_strange);
         let count = self.counts.events_in - before;
-        self.peers.has_received(now, from, count);
-        let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
-        fetching.received += count;
+        self.repair.on_page(now, count, &mut self.peers);
         // Another partial copy may have a few more events, but cannot end the wait.
-        self.repair.silent.take_if(|silent| count > 0 && (silent == name || !page.is_of_newcomer));
+        self.fetches.silent.take_if(|silent| count > 0 && (silent == name || !page.is_of_newcomer));
         if let Taken::Upto(dot) = taken {
             return self.seek_event(now, (from, 1), dot, out);
         }
         if taken == Taken::Some {
             // What follows might depend on it.
-            self.repair.stage = Stage::Idle;
-            return self.repair.expect_news(now.mono + self.settings.patience);
+            return self.repair.start_over(now.mono + self.settings.patience);
         }
         if page.place != 0 {
-            (fetching.place, fetching.tries) = (page.place, 0);
+            let fetching = &mut self.fetches.current;
+            fetching.place = page.place;
             if !page.goes_on && fetching.end != page.number {
                 return self.fetch(now, out);
             }
             (fetching.number, fetching.was_ahead) = (fetching.number + 1, true);
-            fetching.until = now.mono + self.settings.patience * 4;
+            self.repair.restart_timeout(now);
             return;
         }
-        let fetched = (fetching.began, fetching.received);
+        let Some(transfer) = self.repair.transfer() else { return };
         let doubted: Vec<_> = page.known.iter().filter_map(|last| self.doubted_upto(last)).collect();
         match doubted.first() {
             Some(&(first, _)) if !takes_gap => return self.seek_event(now, (from, 1), first, out),
@@ -530,59 +389,43 @@ impl Log {
         if self.settings.is_ordered
             && (!catch_up::shows_loss(page.backlog) || self.rules.lack(Mutant::ResumesWithoutTail))
         {
-            self.repair.synced.retain(|&run, _| self.peers.is_live(run));
-            self.repair
-                .synced
-                .insert(from, (fetched.0, page.known.iter().filter(|&dot| !self.stored.covers(dot)).collect()));
+            self.fetches.synced.retain(|&run, _| self.peers.is_live(run));
+            let queued = page.known.iter().filter(|&dot| !self.stored.covers(dot)).collect();
+            self.fetches.synced.insert(from, (transfer.began, queued));
         }
-        if let Some(dot) = self.repair.sought.filter(|&dot| !self.taken.covers(dot)) {
+        if let Some(dot) = self.fetches.sought.filter(|&dot| !self.taken.covers(dot)) {
             // This member does not know of the event, so there are others to ask.
             return self.seek_event(now, (from, UNKNOWN), dot, out);
         }
-        if !self.taken.covers_all(&self.repair.cut_off)
-            && let Stage::Fetching(fetching) = &mut self.repair.stage
-        {
-            // This member has never had what another one has cut off. Unless that becomes a gap, no later event of its writer fits.
-            let mut short = core::mem::take(&mut fetching.short);
-            short.push((from, UNKNOWN));
-            return self.ask_next(now, short, out);
+        if !self.taken.covers_all(&self.fetches.cut_off) {
+            // This source never had what an earlier one has removed. No later event of that writer fits without a gap.
+            return self.ask_next(now, (from, UNKNOWN), out);
         }
-        (self.repair.stage, self.repair.sought, self.repair.rounds) = (Stage::Idle, None, 0);
-        self.repair.gaps.awaited.clear();
-        let asks_all = page.is_of_newcomer || self.peers.catch_up.seeks_lost(&self.taken);
-        let mut next = match asks_all && !self.repair.is_complete {
-            true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
-            false => Next::Complete,
-        };
-        if !self.repair.is_complete {
-            self.peers.catch_up.on_last_page(name, !page.is_of_newcomer, page.backlog, &self.taken);
-            next = next.or_ask(self.peers.unasked_source());
-            if next == Next::Complete && !self.peers.may_complete(&self.taken) {
-                next = Next::Pause;
-            }
-        } else if fetched.1 > 0 {
-            self.peers.follow_ups.on_repaired(from);
-        }
-        if next == Next::Complete && !core::mem::replace(&mut self.repair.is_complete, true) {
-            (self.repair.fetched, self.repair.newcomers) = (self.taken_whole(), Newcomers::default());
+        (self.fetches.sought, self.fetches.rounds) = (None, 0);
+        self.fetches.gaps.awaited.clear();
+        let (was_complete, known) = (self.repair.is_complete(), &self.taken);
+        let asks_all = !was_complete && (page.is_of_newcomer || self.peers.catch_up.seeks_lost(known));
+        self.repair.finish(name, page.is_of_newcomer, page.backlog, &mut self.peers, known);
+        let partial = asks_all.then_some(from);
+        let next = self.repair.next_source(now, partial, &self.settings.name, &mut self.peers, &mut self.rng, known);
+        if next == Next::Complete && !was_complete {
+            self.fetches.fetched = self.taken_whole();
         }
         self.take_all_waiting(now);
         self.note_history(from, page);
         // Pages are served from the store, so the earlier events count only once they are there.
-        if self.repair.is_complete && !page.is_of_newcomer && (page.lacks_history || !self.lacks_history()) {
+        if self.repair.is_complete() && !page.is_of_newcomer && (page.lacks_history || !self.lacks_history()) {
             self.peers.catch_up.on_later_fetch(name, page.backlog);
         }
         if !page.is_of_newcomer || self.peers.live().count() == 1 {
             self.replace_holders(now);
         }
-        self.repair.expect_news(now.mono + self.settings.compare_soon);
-        if self.peers.has_fetched(now, from, fetched, &page.known, &mut out.exchanged) {
-            self.send_compare(from, Outline::whole(&self.stored), Wants::Nothing, out);
+        self.repair.compare_by(now.mono + self.settings.compare_soon);
+        if self.peers.has_fetched(now, transfer, &page.known, &mut out.exchanged) {
+            out.outgoing.push(self.repair.announce(from, (&self.stored, NO_ENTRIES)));
         }
-        match next {
-            Next::Complete => {}
-            Next::Ask(next) => self.start_fetch(now, next, Vec::new(), false, out),
-            Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
+        if let Next::Ask(next) = next {
+            self.fetch_from(now, next, out);
         }
     }
 
@@ -597,10 +440,10 @@ impl Log {
             if let Ok((_, Record::Withheld(event))) = &read
                 && page.is_dense
             {
-                self.repair.doubted.raise(before(event.dot));
+                self.fetches.doubted.raise(before(event.dot));
             }
             let doubted: Vec<_> = match &read {
-                _ if self.repair.doubted.is_empty() => Vec::new(),
+                _ if self.fetches.doubted.is_empty() => Vec::new(),
                 Ok((_, Record::Event(event) | Record::Withheld(event))) => {
                     // An opening without a checkpoint takes all that a stored event has seen for compacted.
                     let seen =
@@ -644,7 +487,7 @@ impl Log {
                     let mut gap = self.unknown_part(gap);
                     // One note may name the events of several damaged records. The intact ones between them are still to come.
                     if !is_strange {
-                        gap.iter().for_each(|&(first, last)| self.repair.doubted.raise(Dot { seq: last, ..first }));
+                        gap.iter().for_each(|&(first, last)| self.fetches.doubted.raise(Dot { seq: last, ..first }));
                     }
                     gap.retain(|(first, _)| first.seq == self.taken.get(first.writer) + 1);
                     if let Some(&(first, last)) = gap.first() {
@@ -682,28 +525,26 @@ impl Log {
     /// A member does not have an event, because it may not read it: asks the next one. If none has it that can be reached, readers are told
     /// of a gap, but only after a while, and not while a replica that may have it is down.
     fn seek_event(&mut self, now: Now, from: (RunId, u64), dot: Dot, out: &mut Outcome) {
-        let Stage::Fetching(fetching) = &mut self.repair.stage else { return };
-        let mut short = core::mem::take(&mut fetching.short);
-        let last = self.repair.sought.replace(dot);
-        if last != Some(dot) && (fetching.received > 0 || last.is_none_or(|last| self.taken.covers(last))) {
-            // Those that did not have the last one may have this one. Without progress, they would stop where they did before.
+        let has_progressed = self.repair.transfer().is_some_and(|transfer| transfer.received > 0);
+        let (last, short) = (self.fetches.sought.replace(dot), &mut self.fetches.current.short);
+        if last != Some(dot) && (has_progressed || last.is_none_or(|last| self.taken.covers(last))) {
+            // Sources that lacked the previous event may have this one. Without progress they would stop there again.
             short.clear();
         }
-        short.push(from);
-        let is_last = self.peers.live().all(|peer| short.iter().any(|(run, _)| *run == peer.run));
+        let mut asked = short.iter().chain(core::iter::once(&from));
+        let is_last = self.peers.live().all(|peer| asked.clone().any(|(run, _)| *run == peer.run));
         // Under access rules the writer itself may be the only replica with the data, and it would count this one as a copy.
         let awaits_replica = self.access.is_some() && !self.peers.acks.replicas.missing().is_empty();
-        if is_last && (self.repair.rounds < ROUNDS || awaits_replica) {
-            self.repair.rounds += u32::from(!awaits_replica);
-            self.repair.stage = Stage::Idle;
-            return self.repair.expect_news(now.mono + self.settings.compare_soon);
+        if is_last && (self.fetches.rounds < ROUNDS || awaits_replica) {
+            self.fetches.rounds += u32::from(!awaits_replica);
+            return self.repair.start_over(now.mono + self.settings.compare_soon);
         }
-        if is_last && short.iter().all(|&(_, lost)| lost == UNKNOWN) {
+        if is_last && asked.all(|&(_, lost)| lost == UNKNOWN) {
             // Those that knew of it are gone.
-            (self.repair.stage, self.repair.sought) = (Stage::Idle, None);
-            return self.repair.expect_news(now.mono + self.settings.compare_soon);
+            self.fetches.sought = None;
+            return self.repair.start_over(now.mono + self.settings.compare_soon);
         }
-        self.ask_next(now, short, out);
+        self.ask_next(now, from, out);
     }
 
     // --- exchanges with a result ---
@@ -717,13 +558,8 @@ impl Log {
     }
 
     pub(super) fn exchange_tick(&mut self, now: Now, out: &mut Outcome) {
-        while let Some(with) = self.peers.next_exchange(now, &mut self.rng, &mut out.exchanged) {
-            // One fetch at a time. Repair that nobody waits for begins anew afterwards. So does a fetch that is older than its exchange.
-            let peers = &self.peers;
-            let is_busy = matches!(&self.repair.stage, Stage::Fetching(f) if peers.is_exchanging_with(f.from, f.began));
-            if !is_busy {
-                self.start_fetch(now, with, Vec::new(), false, out);
-            }
+        while let Some(from) = self.repair.next_exchange(now, &mut self.peers, &mut self.rng, &mut out.exchanged) {
+            self.fetch_from(now, from, out);
         }
     }
 
@@ -737,7 +573,7 @@ impl Log {
 
     /// The missing events of a writer up to `last` that the member being asked may have lost.
     fn doubted_upto(&self, last: Dot) -> Option<(Dot, u64)> {
-        let (known, seq) = (self.taken.get(last.writer), last.seq.min(self.repair.doubted.get(last.writer)));
+        let (known, seq) = (self.taken.get(last.writer), last.seq.min(self.fetches.doubted.get(last.writer)));
         (known < seq).then(|| (Dot { seq: known + 1, ..last }, seq))
     }
 

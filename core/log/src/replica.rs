@@ -27,7 +27,7 @@ use core::ops::Range;
 use super::access::{Access, Recipient};
 use super::batch::{Arrival, Batch, Unfinished, WRITE_BYTES, What};
 use super::compaction::LastOnes;
-use super::fetch::Repair;
+use super::fetch::Fetches;
 use super::groups::Groups;
 use super::index::Index;
 use super::messages::{self, Message};
@@ -48,6 +48,7 @@ use bruit_base::wire::cursor::Writer as Bytes;
 use bruit_data::crdt::exchange::Ended;
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::crdt::replica::{Outgoing, ReplicaPeer};
+use bruit_data::replication::anti_entropy::AntiEntropy;
 use bruit_data::replication::holdings::Retention;
 use bruit_data::replication::peers::Peers;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
@@ -163,7 +164,8 @@ pub struct Log {
     /// Events by the one that they wait for, with the member that they came from.
     waiting: SortedMap<(Dot, u64), (NodeName, Vec<u8>)>,
     waiting_bytes: usize,
-    pub(super) repair: Repair,
+    pub(super) repair: AntiEntropy,
+    pub(super) fetches: Fetches,
     pub(super) scrub: Scrub,
     pub(super) counts: Counts,
     failure: Option<String>,
@@ -223,7 +225,7 @@ impl Log {
     }
 
     pub fn counts(&self) -> Counts {
-        self.counts
+        Counts { compared: self.repair.compared, ..self.counts }
     }
 
     /// How many records are kept, and their bytes.
@@ -320,7 +322,7 @@ impl Log {
         let mut batch = self.queue.pop_front()?;
         self.sign_own_events(&mut batch);
         // Counted here, because an unfinished batch can be dropped and fetched again until it is written.
-        let is_sparse = self.repair.is_sparse && !self.rules.lack(Mutant::ForgetsSkipped);
+        let is_sparse = self.fetches.is_sparse && !self.rules.lack(Mutant::ForgetsSkipped);
         let skipped = if is_sparse { batch.skipped(&self.stored) } else { 0 };
         if skipped > 0 {
             let records = core::mem::take(&mut batch);
@@ -399,7 +401,7 @@ impl Log {
         self.order.on_stored(&self.stored);
         self.positions.recount(&self.stored);
         out.jobs.extend(self.index.untold().map(Job::KeepIndex));
-        self.repair.expect_news(now.mono + self.settings.compare_soon);
+        self.repair.compare_by(now.mono + self.settings.compare_soon);
         self.after_batch(now, out);
         match self.is_observed {
             true => out.written = Some(batch),
@@ -578,7 +580,7 @@ impl Log {
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
         } else if self.peers.unasked_source().is_some() {
-            self.repair.expect_news(now.mono);
+            self.repair.compare_by(now.mono);
         }
         self.review_holders(now, out);
     }

@@ -1,320 +1,215 @@
-//! Anti-entropy for collections: replicas compare fingerprints, and one that lacks writes pulls the entries that differ.
+//! Paging for the [anti-entropy](crate::replication::anti_entropy) of collections.
 //!
-//! Broadcasts bring nearly everything. What they do not bring is found here: soon after a change, and every `compare_every`, a
-//! replica sends fingerprints to another one (COMPARE). If they are equal, nothing follows. Otherwise both learn the other's
-//! version vector, and whoever lacks writes waits a moment for broadcasts that are still on their way. Then it asks for the
-//! entries in the order of their keys (PULL), with fingerprints of ranges that it has, and gets those that differ (PAGE).
-//! It asks for the next page when it has applied one, so a slow replica sets the pace.
+//! A replica that is behind requests entries in key order (PULL), with fingerprints of the ranges that it has, and
+//! receives the ranges that differ (PAGE). It requests the next page only after it has applied the previous one, so a
+//! slow replica sets the pace.
 //!
-//! ```text
-//! idle ──lacks writes──▶ behind ──after `patience`──▶ pulling ──last page──▶ idle
-//!                           └──broadcasts brought them──▶ idle
-//! ```
-//!
-//! A page replaces what its range had: an entry that is missing there and that its sender knows was deleted. The keys up to
-//! the end of the page then keep its sender's vector (`knowledge`).
+//! A page replaces the contents of its range: an entry that the sender's vector covers and the page omits was deleted.
+//! The keys up to the end of the page then adopt the sender's vector (`knowledge`).
 
 mod fragments;
 mod serving;
 
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 pub use self::fragments::Fragment;
 use self::fragments::{Assembly, Inbound, Outbound};
 use super::entries::{Range, Sibling};
-use super::messages::{self, Compare, Message, Outline, Page, Pull, RECENT_MAX, Stored, Wants};
+use super::messages::{self, Compare, Message, Page, Pull, Stored};
 use super::replica::{Kind, Outcome, Outgoing, Replica, Settings, sibling, stored};
 use super::tenure::{self, Tenure};
 use crate::replication::acks::Heard;
+use crate::replication::anti_entropy::{Step, Transfer};
 use crate::replication::catch_up;
-use crate::replication::newcomers::{Newcomers, Next};
-use crate::replication::partners::Choice;
-use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::replication::newcomers::Next;
+use crate::replication::version_vector::{Dot, VersionVector};
 use bruit_base::blob::Blob;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::sort_by_key;
 use bruit_base::time::{Duration, Instant, Now};
 
-/// How many ranges a PULL describes at most.
+/// The maximum number of ranges in a PULL.
 const RANGES_MAX: usize = 256;
 
-/// A collection is described by at most about this many ranges in all: large ones have larger ranges.
+/// The approximate limit on the ranges of a whole collection. Larger collections use larger ranges.
 const RANGES_IN_ALL: usize = 4096;
 
-/// How often a page is asked for before another replica is.
-const TRIES_MAX: u32 = 3;
-
-/// A page is fragmented beyond this many times its usual size. By default that leaves room for one value of the largest size.
+/// A page is fragmented beyond this many times its usual size. By default that fits one value of the maximum size.
 const PAGES_PER_FRAGMENT: usize = 8;
 
-/// Pages grow to this many extra ones, which still fit the default `lane_window`, if they take between [`NEAR`] and half their timeout.
+/// While the round trip is between [`NEAR`] and half the timeout, a page grows by up to this many times its usual size.
+/// That still fits the default `lane_window`.
 const EXTRA_PAGES_MAX: u8 = 4;
 
 /// Below this round trip, larger pages would only hold up the network thread. Chosen.
 const NEAR: Duration = Duration::from_millis(2);
 
-/// The size of a fragmented page, unless `collection_bytes` is larger. Chosen.
+/// The maximum size of a reassembled page, unless `collection_bytes` is larger. Chosen.
 const ASSEMBLED_MAX: usize = 1 << 30;
 
+/// The anti-entropy state that only collections have.
 #[derive(Debug)]
-pub struct Repair {
-    compare_at: Option<Instant>,
-    stage: Stage,
-    /// What another member had when it last had more than this one.
-    ahead: VersionVector,
-    /// The entries of a complete replica or of all others have come once, or there was no other replica.
-    is_complete: bool,
+pub struct Pulls {
+    current: Pulling,
+    /// The number of the last PULL.
+    number: u64,
     has_synced: bool,
-    /// A pull has made it complete, or would have.
+    /// A pull has completed the replica, or would have if it had not been complete already.
     has_fetched: bool,
-    /// The first pull follows the claim of a writer id.
+    /// The first pull waits for the claim of a writer id.
     follows_claim: bool,
-    newcomers: Newcomers,
-    /// The replicas that did not answer while deletions were waiting for the first sync.
+    /// The replicas that timed out while deletions were waiting for the first sync.
     skipped: Vec<RunId>,
-    /// Requests that wait until the own writes have left.
+    /// Requests that wait until the local writes have been sent.
     deferred: Vec<(RunId, Vec<u8>)>,
     outbound: Outbound,
-    /// If no other replica is heard of until then, nobody has more than this one.
-    alone_until: Option<Instant>,
-    /// The writers that wrote last, the newest at the end.
-    recent: VecDeque<Writer>,
-    /// The number of the last PULL.
-    pulls: u64,
 }
 
-#[derive(Debug)]
-enum Stage {
-    Idle,
-    /// That replica knows writes which are missing here, or `is_equal`: it knows the same, and has other entries.
-    Behind {
-        from: RunId,
-        theirs: VersionVector,
-        is_equal: bool,
-        until: Instant,
-    },
-    Pulling(Pulling),
-}
-
-#[derive(Debug)]
+/// The paging state of the current [`Transfer`].
+#[derive(Debug, Default)]
 struct Pulling {
-    from: RunId,
-    number: u64,
-    /// All up to this key is done.
+    /// The cursor: all keys up to this one are done.
     after: Option<Blob>,
-    /// What the last PULL described.
+    /// The ranges that the last PULL described.
     ranges: Vec<Range>,
-    /// The other replica's vector with its last page.
+    /// The source's vector as of its last page.
     theirs: Option<VersionVector>,
     wants_whole: bool,
-    /// The other replica was not complete when it sent one of the pages.
+    /// The source was incomplete when it sent one of the pages.
     is_from_newcomer: bool,
-    until: Instant,
-    tries: u32,
     /// When the current page was first requested.
     asked: Instant,
     extra_pages: u8,
-    /// Since when, and how many new entries have come.
-    began: Instant,
-    received: u64,
     inbound: Inbound,
 }
 
-impl Repair {
-    pub fn new(settings: &Settings) -> Repair {
-        Repair {
-            compare_at: None,
-            stage: Stage::Idle,
-            ahead: VersionVector::default(),
-            is_complete: false,
+impl Pulls {
+    pub fn new(settings: &Settings) -> Pulls {
+        Pulls {
+            current: Pulling::default(),
+            number: settings.writer.request_base(),
             has_synced: false,
             has_fetched: false,
             follows_claim: false,
-            newcomers: Newcomers::default(),
             skipped: Vec::new(),
             deferred: Vec::new(),
             outbound: Outbound::new(settings.id, settings.page * PAGES_PER_FRAGMENT),
-            alone_until: None,
-            recent: VecDeque::new(),
-            pulls: settings.writer.request_base(),
         }
     }
 
-    pub fn has_deferred_pulls(&self) -> bool {
+    pub fn has_deferred(&self) -> bool {
         !self.deferred.is_empty()
     }
 
-    pub fn note_recent(&mut self, writer: Writer) {
-        if self.recent.back() == Some(&writer) {
-            return;
-        }
-        self.recent.retain(|&other| other != writer);
-        if self.recent.len() == RECENT_MAX {
-            self.recent.pop_front();
-        }
-        self.recent.push_back(writer);
-    }
-
-    /// Something has changed, or is missing: replicas compare at that time, if not before.
-    pub fn expect_news(&mut self, at: Instant) {
-        self.compare_at = Some(self.compare_at.map_or(at, |planned| planned.min(at)));
-    }
-
     pub fn deadline(&self) -> Option<Instant> {
-        let stage = match &self.stage {
-            Stage::Idle => None,
-            Stage::Behind { until, .. } | Stage::Pulling(Pulling { until, .. }) => Some(*until),
-        };
-        stage.into_iter().chain(self.compare_at).chain(self.alone_until).chain(self.outbound.deadline()).min()
+        self.outbound.deadline()
     }
 }
 
 impl Replica {
-    /// Whether the collection had what other replicas have once. Before, a key may be missing here that others show.
+    /// Whether the first catch-up has ended. Until then, this replica may lack keys that others have.
     pub fn is_complete(&self) -> bool {
-        self.repair.is_complete
+        self.repair.is_complete()
     }
 
-    /// Whether the application may consider it complete. If it has opened alone, an empty member does not end its wait for news:
-    /// that one has just opened the collection too, and may be about to write.
+    /// Whether the application may consider it complete. An empty peer does not end the grace period of a replica that
+    /// opened alone: that peer has just opened the collection too, and may be about to write.
     pub fn is_ready(&self) -> bool {
-        self.repair.is_complete && (self.repair.alone_until.is_none() || !self.known.common().is_empty())
+        self.repair.is_complete() && (!self.repair.is_in_grace_period() || !self.known.common().is_empty())
     }
 
     /// Whether it is complete, and not merely because the other replicas were out of reach.
     pub fn has_synced(&self) -> bool {
-        self.repair.has_synced
+        self.pulls.has_synced
     }
 
     /// A replica that became complete by being alone still owes its early writes a pull.
     pub(super) fn lacks_first_pull(&self) -> bool {
-        !self.repair.is_complete || self.early.is_active() && !self.repair.has_fetched && !self.has_synced()
+        !self.repair.is_complete() || self.early.is_active() && !self.pulls.has_fetched && !self.has_synced()
     }
 
     pub(super) fn pull_after_claim(&mut self, now: Now, out: &mut Outcome) {
-        if self.repair.follows_claim {
+        if self.pulls.follows_claim {
             self.meet_others(now, out);
         }
     }
 
-    /// Nobody else was known to have the collection open until now, or nobody has it open any more.
+    /// The first peer has appeared, or the last one has disappeared.
     pub(super) fn meet_others(&mut self, now: Now, out: &mut Outcome) {
         // A text that is complete must be ready for its first edit.
-        self.repair.follows_claim = self.settings.kind == Kind::Text && self.claim_id(now, out);
-        if self.repair.follows_claim {
+        self.pulls.follows_claim = self.settings.kind == Kind::Text && self.claim_id(now, out);
+        if self.pulls.follows_claim {
             return;
         }
-        match self.draw() {
-            None if self.repair.is_complete => {}
-            // News of another one may be on its way.
-            None => _ = self.repair.alone_until.get_or_insert(now.mono + self.settings.patience * 2),
-            Some(from) if self.lacks_first_pull() && matches!(self.repair.stage, Stage::Idle) => {
-                self.start_pull(now, from, None, out);
-            }
-            Some(_) => self.repair.expect_news(now.mono),
+        let needs_fetch = self.lacks_first_pull();
+        if let Some(from) = self.repair.meet_others(now, &mut self.peers, &mut self.rng, needs_fetch) {
+            self.start_pull(now, from, None, out);
         }
-    }
-
-    /// A replica that can be asked.
-    fn draw(&mut self) -> Option<RunId> {
-        self.peers.draw(&mut self.rng, &[])
     }
 
     pub(super) fn repair_tick(&mut self, now: Now, out: &mut Outcome) {
-        if self.repair.alone_until.is_some_and(|at| at <= now.mono) {
-            let is_due = !self.repair.is_complete && self.peers.is_surely_alone();
-            self.repair.is_complete |= is_due && self.peers.may_complete(self.known.common());
-            self.repair.alone_until = (is_due && !self.repair.is_complete).then_some(now.mono + self.settings.patience);
-            self.repair.has_synced |=
-                self.repair.is_complete && self.peers.is_surely_alone() && self.peers.acks.replicas.is_all_in_reach();
+        if self.repair.tick_grace_period(now, &mut self.peers, self.known.common()) && self.peers.is_surely_alone() {
+            self.note_synced();
         }
-        self.repair.outbound.tick(now.mono);
+        self.pulls.outbound.tick(now.mono);
         if !self.has_unsent() {
             self.serve_deferred_pulls(now, out);
         }
         self.skip_silent_source(now, out);
-        match &mut self.repair.stage {
-            Stage::Behind { until, .. } if *until <= now.mono => {
-                let stage = core::mem::replace(&mut self.repair.stage, Stage::Idle);
-                if let Stage::Behind { from, theirs, is_equal, .. } = stage
-                    && (is_equal || !self.known.common().covers_all(&theirs))
-                {
-                    self.start_pull(now, from, Some(theirs), out);
-                }
+        match self.repair.tick(now, &mut self.peers, self.known.common(), &mut out.exchanged) {
+            Some(Step::Start(from, theirs)) => self.start_pull(now, from, Some(theirs), out),
+            Some(Step::Retry) => {
+                self.pulls.current.extra_pages = 0;
+                self.pull(now, out);
             }
-            Stage::Pulling(pulling) if pulling.until <= now.mono => {
-                (pulling.tries, pulling.extra_pages) = (pulling.tries + 1, 0);
-                if pulling.tries < TRIES_MAX && self.peers.is_live(pulling.from) {
-                    self.pull(now, out);
-                } else {
-                    let &mut Pulling { from, began, received, .. } = pulling;
-                    self.peers.is_silent(now, from, (began, received), &mut out.exchanged);
-                    self.repair.stage = Stage::Idle;
-                    self.repair.expect_news(now.mono);
-                }
-            }
-            _ => {}
+            Some(Step::Discard) => self.pulls.current = Pulling::default(),
+            None => {}
         }
-        if self.repair.compare_at.is_none_or(|at| at > now.mono) {
+        if !self.repair.begin_round(now) {
             return;
         }
         self.known.settle();
         self.tidy_orphans();
-        self.repair.compare_at = None;
-        let (every, is_blocked) = (self.settings.compare_every, !self.waiting.is_empty());
-        let Some((to, pause)) = self.peers.plan_comparison(&mut self.rng, every, is_blocked) else { return };
-        self.repair.expect_news(now.mono + pause);
-        if self.lacks_first_pull() && matches!(self.repair.stage, Stage::Idle) {
-            let from = self.repair.newcomers.after_pause(&self.peers, &mut self.rng).unwrap_or(to);
-            return self.start_pull(now, from, None, out);
-        }
-        if let (Stage::Idle, Some(from)) = (&self.repair.stage, self.peers.unasked_source()) {
+        let (needs_fetch, is_blocked) = (self.lacks_first_pull(), !self.waiting.is_empty());
+        let round = self.repair.plan_round(now, &mut self.peers, &mut self.rng, needs_fetch, is_blocked);
+        if let Some(from) = round.source {
             self.start_pull(now, from, None, out);
         }
-        if self.has_unsent() {
-            return;
+        if let Some(to) = round.partner.filter(|_| !self.has_unsent()) {
+            out.outgoing.push(self.repair.probe(to, (self.known.common(), self.entries.fingerprint())));
         }
-        let known = Outline::short(self.known.common());
-        self.send_compare(to, known, Wants::Recent, out);
     }
 
-    /// Acknowledgements wait for the first sync, so it tries each replica once before it insists on any.
+    /// No reachable replica has more than this one.
+    fn note_synced(&mut self) {
+        self.pulls.has_synced |= self.is_complete() && self.peers.acks.replicas.is_all_in_reach();
+    }
+
+    /// Acknowledgements wait for the first sync, so it tries every replica once before it retries any.
     fn skip_silent_source(&mut self, now: Now, out: &mut Outcome) {
-        if let Stage::Pulling(Pulling { from, after: None, until, .. }) = self.repair.stage
+        if let Some(Transfer { from, until, .. }) = self.repair.transfer()
             && until <= now.mono
+            && self.pulls.current.after.is_none()
             && self.peers.acks.is_suspended()
-            && !self.repair.skipped.contains(&from)
+            && !self.pulls.skipped.contains(&from)
         {
-            self.repair.skipped.push(from);
-            if let Some(next) = self.peers.draw(&mut self.rng, &self.repair.skipped) {
+            self.pulls.skipped.push(from);
+            if let Some(next) = self.peers.draw(&mut self.rng, &self.pulls.skipped) {
                 self.start_pull(now, next, None, out);
             }
         }
     }
 
-    /// Acts on what the acknowledgements have concluded. `from`: the replica whose message they took, if any.
+    /// Acts on the result of the acknowledgement protocol. `from`: the sender of the message that it handled, if any.
     pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
         out.confirmed.extend(heard.confirmed);
-        let current = match &self.repair.stage {
-            Stage::Pulling(pulling) => Some((pulling.from, pulling.tries > 0)),
-            _ => None,
-        };
-        if let Some(from) = from.filter(|&from| heard.should_fetch && self.peers.accept_urgent(from, current)) {
+        if let Some(from) = from.filter(|&from| heard.should_fetch && self.repair.accept_urgent(from, &self.peers)) {
             self.start_pull(now, from, None, out);
         }
         if !self.has_unsent() {
-            for to in heard.to_compare {
-                self.send_compare(to, Outline::whole(self.known.common()), Wants::Nothing, out);
-            }
+            let ours = (self.known.common(), self.entries.fingerprint());
+            out.outgoing.extend(heard.to_compare.into_iter().map(|to| self.repair.announce(to, ours)));
         }
-    }
-
-    fn send_compare(&mut self, to: RunId, known: Outline, wants: Wants, out: &mut Outcome) {
-        self.counts.compared += 1;
-        let may_be_lost = known.dots.is_empty();
-        let bytes = messages::compare(self.settings.id, &Compare { known, entries: self.entries.fingerprint(), wants });
-        out.outgoing.push(Outgoing { to, bytes, may_be_lost });
     }
 
     pub(super) fn on_compare(&mut self, now: Now, from: RunId, compare: &Compare, out: &mut Outcome) {
@@ -322,40 +217,27 @@ impl Replica {
             return;
         }
         let theirs = compare.known.restore(self.known.common());
-        let is_same = compare.entries == self.entries.fingerprint();
+        let has_same_entries = compare.entries == self.entries.fingerprint();
         if let Some(theirs) = &theirs {
-            let is_behind = !self.known.common().covers_all(theirs);
-            if !is_behind && is_same && theirs == self.known.common() {
-                self.repair.ahead = VersionVector::default();
-                self.repair.has_synced |= self.repair.is_complete && self.peers.acks.replicas.is_all_in_reach();
-                return;
+            let (is_equal, is_behind) = (theirs == self.known.common(), !self.known.common().covers_all(theirs));
+            if is_equal && has_same_entries {
+                self.repair.on_equal();
+                return self.note_synced();
             }
-            if is_behind && is_same {
-                // The writes that are missing left nothing, or their entries have come already.
+            if is_behind && has_same_entries {
+                // The missing writes left no entries, or their entries have already arrived.
                 self.know_as_much(now, theirs, out);
-            } else if (is_behind || theirs == self.known.common()) && matches!(self.repair.stage, Stage::Idle) {
-                // The same writes leave the same entries. But one of the two may know more about some of the keys, because a
-                // replica has ended in the middle of its pages, and with it the only other copy of its last writes.
-                let (theirs, until) = (theirs.clone(), now.mono + self.settings.patience);
-                self.repair.ahead = theirs.clone();
-                self.repair.stage = Stage::Behind { from, theirs, is_equal: !is_behind, until };
-                self.counts.diverged += u64::from(!is_behind);
+            } else if (is_behind || is_equal) && self.repair.on_behind(now, from, theirs, is_equal) {
+                // Equal vectors normally imply equal entries. The exception is a source that failed in the middle of a
+                // transfer: only the keys that it had sent reflect its last writes.
+                self.counts.diverged += u64::from(is_equal);
             }
         }
-        let known = match compare.wants {
-            Wants::Nothing => return,
-            Wants::Recent => Outline::recent(self.known.common(), self.repair.recent.iter().rev().copied()),
-            Wants::Whole => Outline::whole(self.known.common()),
-        };
-        let wants = match theirs {
-            Some(_) => Wants::Nothing,
-            None if compare.known.dots.is_empty() => Wants::Recent,
-            None => Wants::Whole,
-        };
-        self.send_compare(from, known, wants, out);
+        let ours = (self.known.common(), self.entries.fingerprint());
+        out.outgoing.extend(self.repair.answer(from, compare, theirs.is_some(), ours));
     }
 
-    /// All entries are as at a replica that knows this.
+    /// Adopts the vector of a replica that has the same entries.
     fn know_as_much(&mut self, now: Now, theirs: &VersionVector, out: &mut Outcome) {
         self.learn_range(None, None, theirs);
         self.known.settle();
@@ -376,67 +258,44 @@ impl Replica {
         self.peers.acks.answer_all(|writer| known.get(writer), &mut out.outgoing);
     }
 
-    /// How many writes other replicas are known to have, and this one does not have yet.
+    /// Replication lag: the number of writes that other replicas are known to have and this one lacks.
     pub fn behind(&self) -> u64 {
-        if self.peers.are_all(&[]) { 0 } else { tenure::lag(self.known.common(), &self.repair.ahead) }
+        self.repair.ahead(&self.peers).map_or(0, |ahead| tenure::lag(self.known.common(), ahead))
     }
 
     // --- pulling ---
 
     fn start_pull(&mut self, now: Now, from: RunId, theirs: Option<VersionVector>, out: &mut Outcome) {
-        self.repair.pulls += 1;
-        let (number, wants_whole) = (self.repair.pulls, theirs.is_none());
-        let (after, ranges, until) = (None, Vec::new(), now.mono);
-        let (began, received) = (now.mono, 0);
-        let pulling = Pulling {
-            from,
-            number,
-            after,
-            ranges,
-            theirs,
-            wants_whole,
-            is_from_newcomer: false,
-            until,
-            tries: 0,
-            asked: now.mono,
-            extra_pages: 0,
-            began,
-            received,
-            inbound: Inbound::default(),
-        };
-        self.repair.stage = Stage::Pulling(pulling);
+        self.repair.start(now, from);
+        self.pulls.number += 1;
+        self.pulls.current = Pulling { wants_whole: theirs.is_none(), theirs, asked: now.mono, ..Pulling::default() };
         self.describe(true);
         self.pull(now, out);
     }
 
-    /// Prepares the next PULL: what is here after the last key that is done.
+    /// Computes the ranges after the cursor for the next PULL.
     fn describe(&mut self, with_ranges: bool) {
-        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
+        let pulling = &mut self.pulls.current;
         let least = self.settings.range.max(self.entries.len() / RANGES_IN_ALL);
         pulling.ranges = match with_ranges && !self.entries.is_empty() {
             true => self.entries.ranges(pulling.after.as_deref(), least, RANGES_MAX),
             false => Vec::new(),
         };
-        pulling.tries = 0;
     }
 
     fn pull(&mut self, now: Now, out: &mut Outcome) {
-        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
-        pulling.until = now.mono + self.settings.patience * 4 * (1 << pulling.tries);
-        let ranges = pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect();
-        let Pulling { number, wants_whole, extra_pages, .. } = *pulling;
-        let is_awaited = self.peers.is_exchanging_with(pulling.from, now.mono);
+        let Some(&mut Transfer { from, .. }) = self.repair.restart_timeout(now) else { return };
+        let pulling = &self.pulls.current;
         let pull = Pull {
-            number,
+            number: self.pulls.number,
             after: pulling.after.as_deref(),
-            wants_whole,
+            wants_whole: pulling.wants_whole,
             takes_fragments: true,
-            is_awaited,
-            extra_pages,
-            ranges,
+            is_awaited: self.peers.exchanges.is_with(from, now.mono),
+            extra_pages: pulling.extra_pages,
+            ranges: pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect(),
         };
-        let bytes = messages::pull(self.settings.id, &pull);
-        out.outgoing.push(Outgoing { to: pulling.from, bytes, may_be_lost: false });
+        out.outgoing.push(Outgoing { to: from, bytes: messages::pull(self.settings.id, &pull), may_be_lost: false });
     }
 
     pub(super) fn on_fragment(
@@ -446,11 +305,13 @@ impl Replica {
         fragment: Fragment,
         out: &mut Outcome,
     ) {
-        let pulling = match &mut self.repair.stage {
-            _ if fragment.is_request() => return self.serve_fragment(now, from, fragment, out),
-            Stage::Pulling(pulling) if (pulling.from, pulling.number) == (from, fragment.number) => pulling,
-            _ => return self.counts.pages_late += 1,
-        };
+        if fragment.is_request() {
+            return self.serve_fragment(now, from, fragment, out);
+        }
+        if !self.repair.is_fetching_from(from) || fragment.number != self.pulls.number {
+            return self.counts.pages_late += 1;
+        }
+        let pulling = &mut self.pulls.current;
         match pulling.inbound.add(fragment) {
             Assembly::Ignored => self.counts.pages_late += 1,
             Assembly::Next(_) if pulling.inbound.len() > self.settings.bytes_max.max(ASSEMBLED_MAX) => {
@@ -458,7 +319,7 @@ impl Replica {
                 self.counts.malformed += 1;
             }
             Assembly::Next(request) => {
-                pulling.until = now.mono + self.settings.patience * 4 * (1 << pulling.tries);
+                self.repair.restart_timeout(now);
                 let bytes = messages::fragment(self.settings.id, &request);
                 out.outgoing.push(Outgoing { to: from, bytes, may_be_lost: false });
             }
@@ -470,38 +331,31 @@ impl Replica {
     }
 
     pub(super) fn on_page(&mut self, now: Now, (from, name): (RunId, &NodeName), page: &Page<'_>, out: &mut Outcome) {
-        let Stage::Pulling(pulling) = &mut self.repair.stage else {
-            self.counts.pages_late += 1;
-            return;
-        };
-        let after = pulling.after.take();
-        let is_next = page.upto.is_none_or(|upto| after.as_deref().is_none_or(|after| upto > after));
-        if pulling.from != from || pulling.number != page.number || !is_next {
-            pulling.after = after;
-            self.counts.pages_late += 1;
-            return;
+        let after = self.pulls.current.after.as_deref();
+        let is_next = page.upto.is_none_or(|upto| after.is_none_or(|after| upto > after));
+        if !self.repair.is_fetching_from(from) || page.number != self.pulls.number || !is_next {
+            return self.counts.pages_late += 1;
         }
+        let pulling = &mut self.pulls.current;
         let near = pulling.theirs.as_ref().unwrap_or(self.known.common());
         let theirs = page.known.restore(near);
         let is_fit = page.values.iter().all(|(.., stored)| self.settings.kind.takes(stored));
         let (Some(theirs), true) = (theirs, is_fit) else {
-            pulling.after = after;
             if pulling.wants_whole || !is_fit {
                 self.counts.malformed += 1;
                 return;
             }
-            // Too many members write at the same time to name only those that wrote last.
+            // There are too many concurrent writers for an abbreviated vector.
             pulling.wants_whole = true;
             return self.pull(now, out);
         };
-        let (ranges, pulled) = (core::mem::take(&mut pulling.ranges), (pulling.began, pulling.received));
+        let (after, ranges) = (pulling.after.take(), core::mem::take(&mut pulling.ranges));
         if !self.accepts_page(from, page) {
-            self.peers.is_silent(now, from, pulled, &mut out.exchanged);
-            self.repair.stage = Stage::Idle;
-            return self.repair.expect_news(now.mono + self.settings.patience);
+            self.pulls.current = Pulling::default();
+            return self.repair.abandon(now, now.mono + self.settings.patience, &mut self.peers, &mut out.exchanged);
         }
         self.counts.pages += 1;
-        if !self.repair.is_complete {
+        if !self.repair.is_complete() {
             // A collection's pages always have its vector, so an empty one offers nothing.
             let offered = Some(&theirs).filter(|theirs| after.is_none() && !theirs.is_empty());
             let page = catch_up::Page { from: name, offered, has_more: page.upto.is_some(), backlog: page.backlog };
@@ -510,60 +364,47 @@ impl Replica {
         let before = self.counts.taken_over;
         let (after, end) = self.take_page(now, after, &ranges, page, &theirs, out);
         self.keep_proofs(page);
-        let count = self.counts.taken_over - before;
-        self.peers.has_received(now, from, count);
-        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
-        pulling.received += count;
+        self.repair.on_page(now, self.counts.taken_over - before, &mut self.peers);
+        let pulling = &mut self.pulls.current;
         pulling.is_from_newcomer |= page.is_of_newcomer;
-        let (pulled, is_from_newcomer) = ((pulling.began, pulling.received), pulling.is_from_newcomer);
         if end == End::Reached {
-            self.repair.stage = Stage::Idle;
-            self.known.settle();
-            if !self.repair.is_complete {
-                self.peers.catch_up.on_last_page(name, !is_from_newcomer, page.backlog, self.known.common());
-            } else {
-                if !is_from_newcomer {
-                    self.peers.catch_up.on_later_fetch(name, page.backlog);
-                }
-                if pulled.1 > 0 {
-                    self.peers.follow_ups.on_repaired(from);
-                }
-            }
-            self.after_repair(now, out);
-            self.repair.expect_news(now.mono + self.settings.compare_soon);
-            if self.peers.has_fetched(now, from, pulled, &theirs, &mut out.exchanged) {
-                self.send_compare(from, Outline::whole(self.known.common()), Wants::Nothing, out);
-            }
-            return self.end_pull(now, from, is_from_newcomer, out);
+            return self.end_pull(now, name, page.backlog, &theirs, out);
         }
-        self.repair.pulls += 1;
-        let Stage::Pulling(pulling) = &mut self.repair.stage else { return };
-        (pulling.number, pulling.after, pulling.theirs) = (self.repair.pulls, after, Some(theirs));
+        self.pulls.number += 1;
+        (pulling.after, pulling.theirs) = (after, Some(theirs));
         let round_trip = now.mono.since(core::mem::replace(&mut pulling.asked, now.mono));
         pulling.extra_pages = match (NEAR..self.settings.patience * 2).contains(&round_trip) {
             true => EXTRA_PAGES_MAX.min(pulling.extra_pages + 1),
             false => pulling.extra_pages / 2,
         };
-        // A range that has changed here is asked for whole, or it might change each time.
+        // A range that has changed locally is requested in full, or it might change on every attempt.
         self.describe(end != End::Changed);
         self.pull(now, out);
     }
 
-    /// All entries of that replica have come.
-    fn end_pull(&mut self, now: Now, from: RunId, is_newcomer: bool, out: &mut Outcome) {
-        let next = match is_newcomer && self.lacks_first_pull() {
-            true => self.repair.newcomers.after(from, &self.peers, &self.settings.name, &mut self.rng),
-            false => Next::Complete,
-        };
-        let next = if self.repair.is_complete { next } else { next.or_ask(self.peers.unasked_source()) };
-        match next {
-            Next::Complete if self.repair.is_complete || self.peers.may_complete(self.known.common()) => {
-                (self.repair.is_complete, self.repair.newcomers) = (true, Newcomers::default());
-                self.repair.has_fetched = true;
-                self.repair.has_synced |= !is_newcomer || self.peers.acks.replicas.is_all_in_reach();
+    /// The last page has been applied. `name`, `backlog` and `theirs` describe its sender.
+    fn end_pull(&mut self, now: Now, name: &NodeName, backlog: &[u8], theirs: &VersionVector, out: &mut Outcome) {
+        let is_newcomer = core::mem::take(&mut self.pulls.current).is_from_newcomer;
+        self.known.settle();
+        let transfer = self.repair.finish(name, is_newcomer, backlog, &mut self.peers, self.known.common());
+        let Some(transfer) = transfer else { return };
+        if self.is_complete() && !is_newcomer {
+            self.peers.catch_up.on_later_fetch(name, backlog);
+        }
+        self.after_repair(now, out);
+        self.repair.compare_by(now.mono + self.settings.compare_soon);
+        let known = self.known.common();
+        if self.peers.has_fetched(now, transfer, theirs, &mut out.exchanged) {
+            out.outgoing.push(self.repair.announce(transfer.from, (known, self.entries.fingerprint())));
+        }
+        let partial = (is_newcomer && self.lacks_first_pull()).then_some(transfer.from);
+        match self.repair.next_source(now, partial, &self.settings.name, &mut self.peers, &mut self.rng, known) {
+            Next::Complete => {
+                self.pulls.has_fetched = true;
+                self.pulls.has_synced |= !is_newcomer || self.peers.acks.replicas.is_all_in_reach();
             }
             Next::Ask(next) => self.start_pull(now, next, None, out),
-            Next::Complete | Next::Pause => self.repair.expect_news(now.mono + self.settings.patience),
+            Next::Pause => {}
         }
     }
 
@@ -571,7 +412,7 @@ impl Replica {
         names.iter().for_each(|&(tenure, name)| self.names.learn(tenure, name));
     }
 
-    /// Returns up to which key everything is done, and why the page ended there.
+    /// Applies a page. Returns the new cursor, and why it stopped there.
     fn take_page(
         &mut self,
         now: Now,
@@ -609,7 +450,7 @@ impl Replica {
         (after, End::OfPage)
     }
 
-    /// Makes the entries between two keys what they are when both replicas' writes are known.
+    /// Merges another replica's entries between two keys into this one's.
     pub(super) fn take_range(
         &mut self,
         now: Now,
@@ -651,7 +492,7 @@ impl Replica {
         }
     }
 
-    /// Takes everything from another opening on this node, which ends.
+    /// Merges the whole state of another opening on this node, which is ending.
     pub fn absorb(&mut self, now: Now, other: &mut Replica) {
         self.succeed(other);
         self.peers.catch_up.inherit(&other.peers.backlog(other.known.common()));
@@ -681,10 +522,10 @@ impl Replica {
         self.end_step(now, None, &mut out);
     }
 
-    // --- exchanges with a result ---
+    // --- exchanges ---
 
-    /// Compares with one replica now; `None`: with one that is chosen. Returns the number of the exchange, which is in
-    /// [`Outcome::exchanged`] when it is over; `None`: there are too many already. Send what is unsent before.
+    /// Syncs with the named replica, or with the next partner. Returns the id under which [`Outcome::exchanged`]
+    /// reports the result, or `None` if too many exchanges are running. Send the unsent writes first.
     pub fn exchange(&mut self, now: Now, with: Option<NodeName>, out: &mut Outcome) -> Option<u64> {
         // The exchange covers writes that are held back, or that another thread is sending.
         self.seal(Some(now.mono));
@@ -693,33 +534,23 @@ impl Replica {
         Some(id)
     }
 
-    /// How this replica chooses the ones that it compares with. `me`: this member's name.
-    pub fn choose_by(&mut self, choice: Choice, me: NodeName) {
-        self.peers.choose_by(choice, me);
-    }
-
     pub fn stop_exchange(&mut self, id: u64) {
         self.peers.stop_exchange(id);
     }
 
     pub(super) fn exchange_tick(&mut self, now: Now, out: &mut Outcome) {
-        while let Some(with) = self.peers.next_exchange(now, &mut self.rng, &mut out.exchanged) {
-            // One pull at a time. Repair that nobody waits for begins anew afterwards. So does a pull that is older than its exchange.
-            let peers = &self.peers;
-            let is_busy = matches!(&self.repair.stage, Stage::Pulling(p) if peers.is_exchanging_with(p.from, p.began));
-            if !is_busy {
-                self.start_pull(now, with, None, out);
-            }
+        while let Some(from) = self.repair.next_exchange(now, &mut self.peers, &mut self.rng, &mut out.exchanged) {
+            self.start_pull(now, from, None, out);
         }
     }
 }
 
-/// Why a page was not followed further.
+/// Why applying a page has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     OfPage,
     /// All keys are done.
     Reached,
-    /// A range that was the same has changed here since.
+    /// A range that matched has since changed locally.
     Changed,
 }

@@ -31,7 +31,7 @@ impl Replica {
         if let Some(needed) = self.apply(now, from, delta, out) {
             self.keep_waiting(needed, Waiting { from: from.clone(), delta: bytes.to_vec() });
             self.peers.follow_ups.on_blocked(from);
-            self.repair.expect_news(now.mono + self.settings.patience);
+            self.repair.compare_by(now.mono + self.settings.patience);
         } else {
             self.apply_waiting(now, delta.writer, out);
         }
@@ -147,7 +147,7 @@ impl Replica {
         self.names.learn(tenure, from);
         self.learn(Dot { writer, seq: delta.last });
         self.peers.acks.answer(Dot { writer, seq: delta.last }, &mut out.outgoing);
-        self.repair.expect_news(now.mono + self.settings.compare_soon);
+        self.repair.compare_by(now.mono + self.settings.compare_soon);
         None
     }
 

@@ -34,10 +34,12 @@ use super::proofs::{PackedProof, Packer};
 use super::tenure::Tenure;
 use super::writer_ids::Notice;
 use crate::replication::ack_messages;
-use crate::replication::messages::{ASK, AckMessage, HAVE, LIST, LISTED};
-pub use crate::replication::messages::{CollectionId, ask, have, list_replicas, listed};
-pub use crate::replication::messages::{start, write_dot, write_writer};
-use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use crate::replication::messages::{ASK, AckMessage, COMPARE, HAVE, LIST, LISTED, fixed};
+pub use crate::replication::messages::{
+    CollectionId, Compare, Outline, Wants, ask, compare, have, list_replicas, listed,
+};
+pub use crate::replication::messages::{list, read_dot, read_writer, start, write_dot, write_writer};
+use crate::replication::version_vector::{Dot, Writer};
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::Duration;
 use bruit_base::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
@@ -48,11 +50,7 @@ pub const KEY_MAX: usize = 4 << 10;
 /// The longest value, in bytes. All replicas have the same limit, or they would never agree.
 pub const VALUE_MAX: usize = 256 << 10;
 
-/// How many writers a COMPARE or a PAGE names that wrote last. Most often the receiver then knows the whole vector.
-pub const RECENT_MAX: usize = 64;
-
 const DELTA: u8 = 1;
-const COMPARE: u8 = 2;
 pub const PULL: u8 = 3;
 const PAGE: u8 = 4;
 const SUCCESSION: u8 = 34;
@@ -112,30 +110,6 @@ pub enum Raw<'a> {
     Number(i64),
 }
 
-/// A version vector, or enough of it for a receiver that knows nearly the same.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outline {
-    pub fingerprint: u64,
-    pub is_whole: bool,
-    /// Of all writers, or of those that wrote last.
-    pub dots: Vec<Dot>,
-}
-
-/// How much of its vector the sender of a COMPARE wants to be told.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Wants {
-    Nothing,
-    Recent,
-    Whole,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Compare {
-    pub known: Outline,
-    pub entries: u64,
-    pub wants: Wants,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pull<'a> {
     pub number: u64,
@@ -172,50 +146,6 @@ pub struct Page<'a> {
     pub backlog: &'a [u8],
 }
 
-impl Outline {
-    /// Only the fingerprint.
-    pub fn short(vector: &VersionVector) -> Outline {
-        Outline { fingerprint: vector.fingerprint(), is_whole: vector.is_empty(), dots: Vec::new() }
-    }
-
-    pub fn recent(vector: &VersionVector, recent: impl Iterator<Item = Writer>) -> Outline {
-        if vector.len() <= RECENT_MAX {
-            return Outline::whole(vector);
-        }
-        let dots = recent.take(RECENT_MAX).map(|writer| Dot { writer, seq: vector.get(writer) }).collect();
-        Outline { fingerprint: vector.fingerprint(), is_whole: false, dots }
-    }
-
-    pub fn whole(vector: &VersionVector) -> Outline {
-        Outline { fingerprint: vector.fingerprint(), is_whole: true, dots: vector.iter().collect() }
-    }
-
-    /// For a receiver that knows exactly `before`.
-    pub fn between(before: &VersionVector, now: &VersionVector) -> Outline {
-        let dots = now.iter().filter(|dot| before.get(dot.writer) != dot.seq).collect();
-        Outline { fingerprint: now.fingerprint(), is_whole: false, dots }
-    }
-
-    /// The vector, for a receiver that knows one which differs only in the writers that are named.
-    pub fn restore(&self, near: &VersionVector) -> Option<VersionVector> {
-        let mut vector = if self.is_whole { VersionVector::default() } else { near.clone() };
-        self.dots.iter().for_each(|&dot| vector.set(dot));
-        (vector.fingerprint() == self.fingerprint).then_some(vector)
-    }
-
-    pub(crate) fn write(&self, w: &mut Bytes<'_>) {
-        w.0.extend_from_slice(&self.fingerprint.to_le_bytes());
-        w.byte(self.is_whole.into());
-        w.varint(self.dots.len() as u64);
-        self.dots.iter().for_each(|&dot| write_dot(w, dot));
-    }
-
-    pub(crate) fn read(r: &mut Reader<'_>) -> Read<Outline> {
-        let (fingerprint, is_whole) = (fixed(r)?, r.byte()? & 1 != 0);
-        Ok(Outline { fingerprint, is_whole, dots: list(r, read_dot)? })
-    }
-}
-
 /// Small numbers of either sign have short varints.
 fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
@@ -223,27 +153,6 @@ fn zigzag(number: i64) -> u64 {
 
 fn unzigzag(number: u64) -> i64 {
     (number >> 1) as i64 ^ -((number & 1) as i64)
-}
-
-fn fixed(r: &mut Reader<'_>) -> Read<u64> {
-    Ok(u64::from_le_bytes(r.take(8)?.try_into().map_err(|_| Malformed)?))
-}
-
-pub fn read_writer(r: &mut Reader<'_>) -> Read<Writer> {
-    Writer::new(fixed(r)?).ok_or(Malformed)
-}
-
-pub fn read_dot(r: &mut Reader<'_>) -> Read<Dot> {
-    Ok(Dot { writer: read_writer(r)?, seq: r.counter()? })
-}
-
-/// A count, and that many of them. The count alone takes no memory.
-pub fn list<'a, T>(r: &mut Reader<'a>, read: impl Fn(&mut Reader<'a>) -> Read<T>) -> Read<Vec<T>> {
-    let count = r.varint()?;
-    if count > r.len() as u64 {
-        return Err(Malformed);
-    }
-    (0..count).map(|_| read(r)).collect()
 }
 
 fn key<'a>(r: &mut Reader<'a>) -> Read<&'a [u8]> {
@@ -452,15 +361,6 @@ impl PageWriter {
     }
 }
 
-pub fn compare(id: CollectionId, compare: &Compare) -> Vec<u8> {
-    let mut bytes = start(id, COMPARE);
-    let mut w = Bytes(&mut bytes);
-    compare.known.write(&mut w);
-    w.0.extend_from_slice(&compare.entries.to_le_bytes());
-    w.byte(compare.wants as u8);
-    bytes
-}
-
 pub fn pull(id: CollectionId, pull: &Pull<'_>) -> Vec<u8> {
     let mut bytes = start(id, PULL);
     let mut w = Bytes(&mut bytes);
@@ -635,6 +535,7 @@ fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replication::version_vector::VersionVector;
 
     const ID: CollectionId = CollectionId(7);
 

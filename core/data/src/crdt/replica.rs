@@ -19,7 +19,7 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-use super::anti_entropy::Repair;
+use super::anti_entropy::Pulls;
 use super::apply::Waiting;
 use super::clock::{HybridClock, Stamp};
 use super::early::Early;
@@ -38,6 +38,7 @@ use super::window::ends_at;
 use super::write::{Superseded, Unsent};
 use super::writer_ids::Succession;
 use crate::replication::acks::Acks;
+use crate::replication::anti_entropy::AntiEntropy;
 use crate::replication::peers::{Copies, Peers};
 pub use crate::replication::peers::{Outgoing, ReplicaPeer};
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
@@ -165,7 +166,8 @@ pub struct Replica {
     pub(super) stall: Duration,
     pub(super) names: Names,
     pub peers: Peers,
-    pub(super) repair: Repair,
+    pub(super) repair: AntiEntropy,
+    pub(super) pulls: Pulls,
     pub(super) counts: Counts,
     pub(super) attachment: Vec<u8>,
     pub journal_rules: journal::Rules,
@@ -204,7 +206,8 @@ impl Replica {
             stall: Duration::ZERO,
             names,
             peers,
-            repair: Repair::new(&settings),
+            repair: AntiEntropy::new(settings.id, settings.patience, settings.compare_every),
+            pulls: Pulls::new(&settings),
             counts: Counts::default(),
             attachment: Vec::new(),
             journal_rules: Default::default(),
@@ -292,7 +295,7 @@ impl Replica {
     }
 
     pub fn counts(&self) -> Counts {
-        self.counts
+        Counts { compared: self.repair.compared, ..self.counts }
     }
 
     /// An opaque record that is saved and loaded with the entries, and never replicated. Empty if there is none.
@@ -363,7 +366,7 @@ impl Replica {
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);
         } else if self.peers.unasked_source().is_some() {
-            self.repair.expect_news(now.mono);
+            self.repair.compare_by(now.mono);
         }
         self.end_step(now, None, out);
     }
@@ -381,12 +384,12 @@ impl Replica {
     pub fn deadline(&self) -> Option<Instant> {
         let expires = self.lifetimes.first_key_value().map(|(&(at, _), _)| at).filter(|&at| is_timed(at));
         let own = earliest([self.succession.deadline(), self.ephemerals.deadline(), self.intents_deadline()]);
-        earliest([expires, own, self.repair.deadline(), self.peers.deadline()])
+        earliest([expires, own, self.repair.deadline(), self.pulls.deadline(), self.peers.deadline()])
     }
 
     /// Whether the driver must send the unsent writes and call [`Replica::tick`] now.
     pub fn is_due(&self) -> bool {
-        self.is_send_due || self.must_begin_hold() || self.repair.has_deferred_pulls() && !self.has_unsent()
+        self.is_send_due || self.must_begin_hold() || self.pulls.has_deferred() && !self.has_unsent()
     }
 
     pub fn tick(&mut self, now: Now, out: &mut Outcome) {

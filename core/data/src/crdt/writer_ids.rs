@@ -202,7 +202,7 @@ impl Replica {
         // Early writes then leave together with the deletion of what they replace, and parts leave folded.
         let has_consequences =
             self.early.is_active() || self.settings.kind == Kind::Counter && self.fitting_id().is_some();
-        let expects_values = has_consequences && !self.is_complete() && !self.repair.has_deferred_pulls();
+        let expects_values = has_consequences && !self.is_complete() && !self.pulls.has_deferred();
         expects_id && self.may_inherit() && self.fitting_id().is_none() || expects_values
     }
 

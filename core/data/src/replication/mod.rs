@@ -1,7 +1,8 @@
-//! What collections and logs have in common: their peers, their replica set, and acknowledgements.
+//! What collections and logs have in common: their peers, their replica set, anti-entropy and acknowledgements.
 //!
 //! | module | |
 //! |---|---|
+//! | [`anti_entropy`] | comparing with peers, and deciding when to fetch and from whom |
 //! | [`exchange`] | syncing with one peer on request |
 //! | [`version_vector`] | dots and version vectors |
 //! | [`peers`] | the other members that have the data open |
@@ -20,6 +21,7 @@
 
 pub mod ack_messages;
 pub mod acks;
+pub mod anti_entropy;
 pub mod audience;
 pub mod awaited;
 pub mod baseline;

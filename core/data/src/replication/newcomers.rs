@@ -31,13 +31,6 @@ pub enum Next {
     Pause,
 }
 
-impl Next {
-    /// Asks that replica instead of completing.
-    pub fn or_ask(self, source: Option<RunId>) -> Next {
-        source.filter(|_| self == Next::Complete).map_or(self, Next::Ask)
-    }
-}
-
 impl Newcomers {
     /// This member has all that the newcomer `from` had. `me`: this member's name.
     pub fn after(&mut self, from: RunId, peers: &Peers, me: &NodeName, rng: &mut Rng) -> Next {

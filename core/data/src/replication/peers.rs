@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::acks::Acks;
+use super::anti_entropy::Transfer;
 use super::catch_up::CatchUp;
 use super::enrollment::Mutant;
 use super::follow_ups::FollowUps;
@@ -11,7 +12,7 @@ use super::messages::CollectionId;
 use super::notary::Notary;
 use super::partners::{Choice, Partners};
 use super::version_vector::{VersionVector, Writer};
-use crate::replication::exchange::{Broken, Ended, Exchanges};
+use crate::replication::exchange::{Ended, Exchanges};
 use bruit_base::id::{NodeName, RunId};
 pub use bruit_base::outbox::Outgoing;
 use bruit_base::rng::Rng;
@@ -56,10 +57,8 @@ pub struct Peers {
     pub notary: Option<Box<Notary>>,
     /// When a question is repeated.
     patience: Duration,
-    partners: Partners,
-    exchanges: Exchanges,
-    /// The last source that has asked to be fetched from.
-    urgent_source: Option<RunId>,
+    pub(super) partners: Partners,
+    pub(crate) exchanges: Exchanges,
     /// The replica to fetch from first. A parked copy starts with the one that has asked, because the others may have crashed.
     pub first_source: Option<RunId>,
     pub catch_up: CatchUp,
@@ -75,7 +74,6 @@ impl Peers {
             patience,
             partners: Partners::default(),
             exchanges: Exchanges::default(),
-            urgent_source: None,
             first_source: None,
             catch_up: CatchUp::default(),
             follow_ups: FollowUps::default(),
@@ -111,11 +109,6 @@ impl Peers {
         // A node that leaves passes on its member table before its seeds have had time to answer.
         let is_early = self.acks.is_leaving() && replicas.census().is_some_and(|census| census.seeds.is_calling);
         self.live().next().is_none() && (replicas.is_resumed() || !replicas.is_cut_off() && !is_early)
-    }
-
-    /// See [`CatchUp::may_complete`].
-    pub fn may_complete(&mut self, known: &VersionVector) -> bool {
-        self.catch_up.may_complete(&self.acks.replicas, known)
     }
 
     pub fn end_catch_up(&mut self) {
@@ -154,33 +147,6 @@ impl Peers {
         first.or_else(|| self.partners.choose(rng, free))
     }
 
-    /// Whether to start fetching from a replica that cannot wait. `current`: the source of the running fetch, and whether its page
-    /// is overdue. Two such replicas do not displace each other, or on a slow link neither would finish.
-    pub fn accept_urgent(&mut self, asker: RunId, current: Option<(RunId, bool)>) -> bool {
-        let replicas = &self.acks.replicas;
-        let starts = current.is_none_or(|(source, is_overdue)| {
-            let is_stalled = !self.is_live(source) || is_overdue && self.urgent_source != Some(source);
-            source != asker && is_stalled && !replicas.rules.lack(Mutant::AwaitsStalledSource)
-        });
-        if starts || current.is_some_and(|(source, _)| source == asker) {
-            self.urgent_source = Some(asker);
-        }
-        starts
-    }
-
-    /// The partner of a comparison that is due, and the pause before the next. `is_blocked`: writes wait for their dependencies.
-    pub fn plan_comparison(&mut self, rng: &mut Rng, every: Duration, is_blocked: bool) -> Option<(RunId, Duration)> {
-        self.catch_up.review_unreached(&self.acks.replicas);
-        let live = self.acks.replicas.live();
-        let draw =
-            |others: &[RunId]| self.partners.choose(rng, live.clone().filter(|peer| !others.contains(&peer.run)));
-        let partner = self.follow_ups.next(is_blocked, live.clone(), draw)?;
-        // Not all replicas at the same time.
-        let pause = every * 3 / 4 + Duration::from_nanos(rng.below(bruit_base::time::nanos(every) / 2));
-        let is_urgent = self.follow_ups.are_due() && !self.acks.replicas.rules.lack(Mutant::NeverFollowsUp);
-        Some((partner, if is_urgent { pause.min(self.patience * 4) } else { pause }))
-    }
-
     /// The members in the order of their names. The first call says that they are known. Returns the waits that are over.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
         self.partners.retain(&peers);
@@ -201,31 +167,6 @@ impl Peers {
         self.exchanges.stop(id);
     }
 
-    /// Whether a caller waits for an exchange with that member which had begun by then.
-    pub fn is_exchanging_with(&self, run: RunId, by: Instant) -> bool {
-        self.exchanges.is_with(run, by)
-    }
-
-    /// What a member had before the exchange with it; `None`: there is none.
-    pub fn known_by(&self, run: RunId) -> Option<&VersionVector> {
-        self.exchanges.known_by(run)
-    }
-
-    /// The next member that has to be asked for what it has.
-    pub fn next_exchange(&mut self, now: Now, rng: &mut Rng, ended: &mut Vec<Ended>) -> Option<RunId> {
-        let Peers { acks, partners, exchanges, .. } = self;
-        let peers = acks.replicas.peers();
-        exchanges.find(now.mono, peers, || partners.choose(rng, peers.iter().filter(|peer| peer.is_live)));
-        exchanges.end_broken(now.mono, peers, ended);
-        exchanges.next(now.mono, self.patience * 4)
-    }
-
-    /// So many events or entries have come from a member and were new.
-    pub fn has_received(&mut self, now: Now, from: RunId, count: u64) {
-        self.partners.has_answered(from);
-        self.exchanges.received(now.mono, from, count, self.patience * 4);
-    }
-
     /// A page with so many events or entries went to a member.
     pub fn has_served(&mut self, now: Now, to: RunId, count: u64, is_last: bool, ended: &mut Vec<Ended>) {
         if let Some(peer) = self.acks.replicas.peers().iter().find(|peer| peer.run == to) {
@@ -233,28 +174,18 @@ impl Peers {
         }
     }
 
-    /// This member has everything that another one has, and got `count` events or entries since `began`. `theirs`: what the other one
-    /// knows. Returns whether it lacks something that an exchange is to bring it.
+    /// Reports a finished transfer. `theirs`: its source's vector. Returns whether the source lacks writes that an
+    /// exchange must deliver.
     pub fn has_fetched(
         &mut self,
         now: Now,
-        from: RunId,
-        (began, count): (Instant, u64),
+        transfer: Transfer,
         theirs: &VersionVector,
         ended: &mut Vec<Ended>,
     ) -> bool {
+        let Transfer { from, began, received, .. } = transfer;
         let peer = self.acks.replicas.peers().iter().find(|peer| peer.run == from);
-        ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, count), None)));
+        ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, received), None)));
         self.exchanges.compared(now.mono, (from, began), theirs, ended)
-    }
-
-    /// A member does not answer.
-    pub fn is_silent(&mut self, now: Now, from: RunId, (began, count): (Instant, u64), ended: &mut Vec<Ended>) {
-        self.partners.was_silent(from);
-        let peer = self.acks.replicas.peers().iter().find(|peer| peer.run == from);
-        peer.iter().for_each(|peer| self.catch_up.on_silence(&peer.name));
-        let broken = Some(if self.is_live(from) { Broken::Silent } else { Broken::Gone });
-        ended.extend(peer.and_then(|peer| self.exchanges.fetched(now.mono, peer, (began, count), broken)));
-        self.exchanges.give_up(now.mono, from, broken, ended);
     }
 }

@@ -3,7 +3,6 @@
 
 use alloc::vec::Vec;
 
-use super::Stage;
 use crate::messages::Page;
 use crate::mutants::Mutant;
 use crate::replica::{Log, Outcome};
@@ -40,14 +39,14 @@ impl Log {
 
     /// This replica has all events of that member, so it need not wait for its return.
     pub(crate) fn note_copied(&mut self, name: &NodeName) {
-        let copied = &mut self.repair.copied;
-        if !matches!(self.repair.history, History::Fetched(_)) && copied.len() < COPIED_MAX && !copied.contains(name) {
+        let copied = &mut self.fetches.copied;
+        if !matches!(self.fetches.history, History::Fetched(_)) && copied.len() < COPIED_MAX && !copied.contains(name) {
             copied.push(name.clone());
         }
     }
 
     fn uncopied_stores(&self) -> impl Iterator<Item = &NodeName> {
-        self.peers.acks.replicas.absent_stores().filter(|name| !self.repair.copied.contains(name))
+        self.peers.acks.replicas.absent_stores().filter(|name| !self.fetches.copied.contains(name))
     }
 
     /// Starts from what [`Log::take_unsaved_holes`] returned in an earlier opening.
@@ -57,7 +56,7 @@ impl Log {
         self.peers.acks.settle_purged(&self.groups.purged);
         if self.peers.acks.holes.lacks_history {
             self.peers.acks.replicas.is_partial = true;
-            self.repair.history = History::Missing(SortedSet::default());
+            self.fetches.history = History::Missing(SortedSet::default());
         }
     }
 
@@ -67,7 +66,7 @@ impl Log {
             self.peers.acks.note_opening();
         }
         let before = self.peers.acks.holes.lacks_history;
-        let now = match self.repair.history {
+        let now = match self.fetches.history {
             History::Fetched(_) => before && self.lacks_history(),
             _ => before || self.lacks_history(),
         };
@@ -78,7 +77,7 @@ impl Log {
 
     pub(super) fn lacks_history(&self) -> bool {
         let replicas = &self.peers.acks.replicas;
-        match &self.repair.history {
+        match &self.fetches.history {
             _ if replicas.has_own_copy() || self.rules.lack(Mutant::AssumesNoHistory) => false,
             History::Unknown => self.uncopied_stores().next().is_some(),
             History::Missing(_) => {
@@ -93,11 +92,11 @@ impl Log {
 
     /// Call it with the last page of a fetch.
     pub(super) fn note_history(&mut self, from: RunId, page: &Page<'_>) {
-        match &mut self.repair.history {
+        match &mut self.fetches.history {
             History::Fetched(_) => {}
             _ if page.is_of_newcomer => {}
-            _ if !page.lacks_history => self.repair.history = History::Fetched(self.taken_whole()),
-            History::Unknown => self.repair.history = History::Missing([from].into_iter().collect()),
+            _ if !page.lacks_history => self.fetches.history = History::Fetched(self.taken_whole()),
+            History::Unknown => self.fetches.history = History::Missing([from].into_iter().collect()),
             History::Missing(asked) => {
                 asked.retain(|&run| self.peers.is_live(run));
                 asked.insert(from);
@@ -109,25 +108,23 @@ impl Log {
     /// Fetches from a store that has appeared. It may have returned under another name.
     pub(super) fn review_history(&mut self, now: Now, out: &mut Outcome) {
         self.settle_history();
-        if let Some(store) =
-            self.unasked_store().filter(|_| self.repair.is_complete && matches!(self.repair.stage, Stage::Idle))
-        {
+        if let Some(store) = self.unasked_store().filter(|_| self.repair.is_complete() && self.repair.is_idle()) {
             self.fetch_from(now, store, out);
         }
     }
 
     fn settle_history(&mut self) {
-        match self.repair.history {
+        match self.fetches.history {
             History::Fetched(_) => {}
-            _ if !self.repair.is_complete => {}
-            _ if !self.lacks_history() => self.repair.history = History::Fetched(VersionVector::default()),
-            History::Unknown => self.repair.history = History::Missing(SortedSet::default()),
+            _ if !self.repair.is_complete() => {}
+            _ if !self.lacks_history() => self.fetches.history = History::Fetched(VersionVector::default()),
+            History::Unknown => self.fetches.history = History::Missing(SortedSet::default()),
             History::Missing(_) => {}
         }
     }
 
     fn unasked_store(&self) -> Option<RunId> {
-        let History::Missing(asked) = &self.repair.history else { return None };
+        let History::Missing(asked) = &self.fetches.history else { return None };
         let stores = self.peers.live().filter(|peer| self.peers.acks.replicas.is_store(&peer.name));
         stores.map(|peer| peer.run).find(|run| !asked.contains(run))
     }

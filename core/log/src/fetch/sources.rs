@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Stage, lacking};
+use super::lacking;
 use crate::messages::{self, Page};
 use crate::mutants::Mutant;
 use crate::record::Record;
@@ -30,11 +30,11 @@ pub(super) struct Gaps {
 
 impl Log {
     pub fn awaited_for_gap(&self) -> &[NodeName] {
-        &self.repair.gaps.awaited
+        &self.fetches.gaps.awaited
     }
 
     pub fn take_gap_warning(&mut self, now: Instant) -> Option<String> {
-        let gaps = Some(&mut self.repair.gaps).filter(|gaps| gaps.unreported > 0 && gaps.warn_at <= now)?;
+        let gaps = Some(&mut self.fetches.gaps).filter(|gaps| gaps.unreported > 0 && gaps.warn_at <= now)?;
         gaps.warn_at = now + WARN_EVERY;
         let count = core::mem::take(&mut gaps.unreported);
         Some(format!(
@@ -48,8 +48,8 @@ impl Log {
             let unpurged = |&(first, last): &(Dot, u64)| {
                 last.saturating_sub(self.groups.purged.get(first.writer).max(first.seq - 1))
             };
-            self.repair.gaps.unreported =
-                missing.iter().map(unpurged).fold(self.repair.gaps.unreported, u64::saturating_add);
+            self.fetches.gaps.unreported =
+                missing.iter().map(unpurged).fold(self.fetches.gaps.unreported, u64::saturating_add);
         }
     }
 
@@ -88,35 +88,38 @@ impl Log {
         (count > 0).then_some((count.min(GAP_WEIGHT - 1), omitted))
     }
 
-    /// A member does not keep all that is missing: asks the next one, or at last the one that keeps most.
-    pub(super) fn ask_next(&mut self, now: Now, short: Vec<(RunId, u64)>, out: &mut Outcome) {
+    /// The current source lacks this many of the missing events. Asks the next member, and finally accepts a gap from
+    /// the one that retains the most.
+    pub(super) fn ask_next(&mut self, now: Now, current: (RunId, u64), out: &mut Outcome) {
+        let mut short = core::mem::take(&mut self.fetches.current.short);
+        short.push(current);
         let asked: Vec<RunId> = short.iter().map(|&(run, _)| run).collect();
         if let Some(next) = self.peers.draw(&mut self.rng, &asked) {
             return self.start_fetch(now, next, short, false, out);
         }
-        self.repair.stage = Stage::Idle;
+        self.repair.stop();
         let live =
             short.iter().filter_map(|&(run, lost)| Some((self.peers.live().find(|peer| peer.run == run)?, lost)));
         let Some((best, _)) = live.min_by_key(|&(_, lost)| lost) else { return };
         let (replicas, source) = (&self.peers.acks.replicas, best.run);
         let is_unpurged = |(first, seq)| !self.groups.purged.covers(Dot { seq, ..first });
         let is_wanted = replicas.outlasts(&best.name)
-            && lacking(&self.taken, &self.repair.cut_off).any(is_unpurged)
+            && lacking(&self.taken, &self.fetches.cut_off).any(is_unpurged)
             && !self.rules.lack(Mutant::AwaitsNoStore);
-        self.repair.gaps.awaited = replicas.absent_beyond(&best.name).filter(|_| is_wanted).cloned().collect();
+        self.fetches.gaps.awaited = replicas.absent_beyond(&best.name).filter(|_| is_wanted).cloned().collect();
         if is_wanted && !replicas.knows_absent() {
-            self.repair.expect_news(now.mono + self.settings.patience);
-        } else if self.repair.gaps.awaited.is_empty() {
+            self.repair.compare_by(now.mono + self.settings.patience);
+        } else if self.fetches.gaps.awaited.is_empty() {
             self.start_fetch(now, source, Vec::new(), true, out);
         } else {
-            self.repair.expect_news(now.mono + self.settings.compare_soon);
+            self.repair.compare_by(now.mono + self.settings.compare_soon);
         }
     }
 
     /// Before this replica takes the place of a holder, a fetch must show that it lacks nothing.
     pub(crate) fn review_holders(&mut self, now: Now, out: &mut Outcome) {
         self.review_history(now, out);
-        if self.may_replace_holders() && matches!(self.repair.stage, Stage::Idle) {
+        if self.may_replace_holders() && self.repair.is_idle() {
             match self.peers.draw(&mut self.rng, &[]) {
                 Some(from) => self.fetch_from(now, from, out),
                 None => self.replace_holders(now),
@@ -136,7 +139,7 @@ impl Log {
             && self.is_complete()
             && !self.lacks_history()
             && acks.unmet.is_covered_by(&self.stored)
-            && self.repair.gaps.awaited.is_empty()
+            && self.fetches.gaps.awaited.is_empty()
             && !(acks.is_leaving() || acks.is_read_only || self.is_repairing() || self.failure().is_some())
     }
 }

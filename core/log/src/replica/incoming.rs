@@ -71,7 +71,7 @@ impl Log {
                 Ok(Record::Withheld(event)) if !self.is_for_me(&event) => event,
                 // A member without the same rules has withheld it. Another one may have it.
                 Ok(Record::Withheld(_)) => {
-                    self.repair.expect_news(now.mono + self.settings.patience);
+                    self.repair.compare_by(now.mono + self.settings.patience);
                     break;
                 }
                 Ok(Record::Unknown) => continue,
@@ -83,11 +83,11 @@ impl Log {
             if let Some(needed) = self.needed(&event) {
                 self.keep_waiting(needed, from, records);
                 self.peers.follow_ups.on_blocked(from);
-                self.repair.expect_news(now.mono + self.settings.patience);
+                self.repair.compare_by(now.mono + self.settings.patience);
                 break;
             }
             if !self.take(&event, record, from, false) {
-                self.repair.expect_news(now.mono + self.settings.patience);
+                self.repair.compare_by(now.mono + self.settings.patience);
                 break;
             }
             new = Some(event.dot.writer);

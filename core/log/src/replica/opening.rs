@@ -8,7 +8,7 @@ use super::{Counts, Log, Own, Refused, Settings};
 use crate::REPLICA_SET;
 use crate::batch::Unfinished;
 use crate::compaction::LastOnes;
-use crate::fetch::Repair;
+use crate::fetch::Fetches;
 use crate::groups::Groups;
 use crate::index::Index;
 use crate::loss_detection::{self, Census, Clocks, Uncounted};
@@ -23,6 +23,7 @@ use bruit_base::rng::Rng;
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::Wall;
 use bruit_base::wire::cursor::Writer;
+use bruit_data::replication::anti_entropy::AntiEntropy;
 use bruit_data::replication::peers::Peers;
 
 impl Log {
@@ -144,7 +145,8 @@ impl Log {
             outgoing_bytes: 0,
             waiting: SortedMap::new(),
             waiting_bytes: 0,
-            repair: Repair::new(settings.writer),
+            repair: AntiEntropy::new(settings.id, settings.patience, settings.compare_every),
+            fetches: Fetches::new(settings.writer),
             scrub: Scrub::new(settings.writer, store),
             counts: Counts { rolled_back: rollback.records(), lost_at_end, gaps: has_lost.into(), ..Counts::default() },
             failure,

@@ -21,21 +21,21 @@ const TOMBSTONES_MAX: usize = 128;
 
 impl Replica {
     pub(in crate::crdt) fn on_pull(&mut self, now: Now, from: RunId, bytes: &[u8], pull: &Pull<'_>, out: &mut Outcome) {
-        self.repair.deferred.retain(|(run, _)| *run != from);
+        self.pulls.deferred.retain(|(run, _)| *run != from);
         if pull.is_awaited {
             self.choose_id();
         }
         if !self.has_unsent() {
             self.serve(now, from, pull, out);
-        } else if self.repair.deferred.len() < DEFERRED_MAX {
+        } else if self.pulls.deferred.len() < DEFERRED_MAX {
             // A page would show values that may be replaced before their delta leaves.
-            self.repair.deferred.push((from, bytes.to_vec()));
+            self.pulls.deferred.push((from, bytes.to_vec()));
         }
     }
 
     /// Requires that all own writes are sent, or that they are held back and have replaced nothing.
     pub(in crate::crdt) fn serve_deferred_pulls(&mut self, now: Now, out: &mut Outcome) {
-        for (from, bytes) in core::mem::take(&mut self.repair.deferred) {
+        for (from, bytes) in core::mem::take(&mut self.pulls.deferred) {
             if let Ok(Some(Message::Pull(pull))) = Message::read(&bytes) {
                 self.serve(now, from, &pull, out);
             }
@@ -43,11 +43,7 @@ impl Replica {
     }
 
     pub(super) fn serve_fragment(&mut self, now: Now, to: RunId, request: Fragment, out: &mut Outcome) {
-        out.outgoing.extend(self.repair.outbound.answer(
-            to,
-            request,
-            now.mono + self.settings.patience * FRAGMENT_WAIT,
-        ));
+        out.outgoing.extend(self.pulls.outbound.answer(to, request, now.mono + self.settings.patience * FRAGMENT_WAIT));
     }
 
     fn serve(&mut self, now: Now, from: RunId, pull: &Pull<'_>, out: &mut Outcome) {
@@ -57,7 +53,7 @@ impl Replica {
         let all = [(None, 0)];
         let ranges = if pull.ranges.is_empty() { &all[..] } else { &pull.ranges[..] };
         let (mut page, mut after, mut end) = (PageWriter::default(), pull.after, bound.map(|bound| &**bound));
-        let (mut count, theirs) = (0, self.peers.known_by(from));
+        let (mut count, theirs) = (0, self.peers.exchanges.known_by(from));
         'ranges: for (number, &(upto, fingerprint)) in ranges.iter().enumerate() {
             let is_whole = bound.is_none_or(|bound| upto.is_some_and(|upto| *upto <= **bound));
             // A newcomer's last range is empty, and spans all the rest. Summing that for each page would take quadratic time.
@@ -92,10 +88,10 @@ impl Replica {
         let is_common = known == self.known.common();
         let known = match pull.wants_whole || !is_common {
             true => Outline::whole(known),
-            false => Outline::recent(known, self.repair.recent.iter().rev().copied()),
+            false => self.repair.outline(known),
         };
         let name = |tenure| self.names.get(tenure).map_or("", |name| &**name);
-        page.is_of_newcomer = !self.repair.is_complete;
+        page.is_of_newcomer = !self.is_complete();
         if pull.after.is_none() || end.is_none() {
             page.backlog = self.peers.backlog(self.known.common());
         }
@@ -106,7 +102,7 @@ impl Replica {
         let is_last = end.is_none();
         out.outgoing.extend(match pull.takes_fragments {
             true => {
-                self.repair.outbound.send(from, pull.number, bytes, now.mono + self.settings.patience * FRAGMENT_WAIT)
+                self.pulls.outbound.send(from, pull.number, bytes, now.mono + self.settings.patience * FRAGMENT_WAIT)
             }
             false => Some(Outgoing { to: from, bytes, may_be_lost: false }),
         });

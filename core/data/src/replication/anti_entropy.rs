@@ -1,0 +1,433 @@
+//! Anti-entropy for collections and logs: replicas compare version vectors, and one that lacks writes fetches them.
+//!
+//! Broadcasts deliver nearly all writes, and anti-entropy repairs the rest. Soon after a change, and every
+//! `compare_every`, a replica sends the fingerprint of its version vector to a partner (COMPARE). If the fingerprints
+//! differ, the two exchange their vectors. A replica that is behind waits for broadcasts that may still be in flight,
+//! and then fetches the remaining writes page by page. A replica that has just opened fetches without comparing.
+//!
+//! ```text
+//! Idle ──lacks writes──▶ Behind ──after `patience`──▶ Fetching ──last page, or too many timeouts──▶ Idle
+//!                           └──broadcasts deliver them──▶ Idle
+//! ```
+//!
+//! [`AntiEntropy`] decides when to fetch and from whom. Its owner, a collection or a log, requests and applies the
+//! pages. A method that returns a source expects the owner to [start](AntiEntropy::start) a transfer from it.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::enrollment::Mutant;
+use super::exchange::{Broken, Ended};
+use super::messages::{self, CollectionId, Compare, Outline, RECENT_MAX, Wants};
+use super::newcomers::{Newcomers, Next};
+use super::peers::{Outgoing, Peers};
+use super::version_vector::{VersionVector, Writer};
+use bruit_base::id::{NodeName, RunId};
+use bruit_base::rng::Rng;
+use bruit_base::time::{Duration, Instant, Now, earliest, nanos};
+
+/// How many times a page is requested before its source is abandoned.
+const TRIES_MAX: u32 = 3;
+
+#[derive(Debug)]
+pub struct AntiEntropy {
+    id: CollectionId,
+    patience: Duration,
+    compare_every: Duration,
+    compare_at: Option<Instant>,
+    stage: Stage,
+    /// The vector of the last partner that was ahead of this replica.
+    ahead: VersionVector,
+    /// The first catch-up has ended: the replica has fetched from a complete replica or from all others, or was alone.
+    is_complete: bool,
+    newcomers: Newcomers,
+    /// The end of the grace period, after which a replica without peers becomes complete.
+    alone_until: Option<Instant>,
+    /// The source of the last urgent fetch.
+    urgent_source: Option<RunId>,
+    /// The most recent writers, newest last.
+    recent: VecDeque<Writer>,
+    /// The number of COMPARE messages sent.
+    pub compared: u64,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Idle,
+    Behind { from: RunId, theirs: VersionVector, has_diverged: bool, until: Instant },
+    Fetching(Transfer),
+}
+
+/// A fetch in progress.
+#[derive(Clone, Copy, Debug)]
+pub struct Transfer {
+    pub from: RunId,
+    /// When the current request times out, and how many times it has.
+    pub until: Instant,
+    pub tries: u32,
+    /// Backpressure: the owner is holding back its next request, so a timeout is not the source's fault.
+    pub is_paused: bool,
+    pub began: Instant,
+    /// The number of new events or entries so far.
+    pub received: u64,
+}
+
+/// What the owner must do after a timeout.
+#[derive(Debug)]
+pub enum Step {
+    /// Start a transfer from a replica that had this vector.
+    Start(RunId, VersionVector),
+    /// Request the current page again.
+    Retry,
+    /// Discard the paging state: the transfer was abandoned.
+    Discard,
+}
+
+/// The work of one periodic round, in this order.
+#[derive(Debug, Default)]
+pub struct Round {
+    /// Start a transfer from this replica.
+    pub source: Option<RunId>,
+    /// Send a [probe](AntiEntropy::probe) to this one.
+    pub partner: Option<RunId>,
+}
+
+/// What a replica advertises in a COMPARE: its version vector, and the fingerprint of its entries.
+pub type Summary<'a> = (&'a VersionVector, u64);
+
+impl AntiEntropy {
+    pub fn new(id: CollectionId, patience: Duration, compare_every: Duration) -> AntiEntropy {
+        AntiEntropy {
+            id,
+            patience,
+            compare_every,
+            compare_at: None,
+            stage: Stage::Idle,
+            ahead: VersionVector::default(),
+            is_complete: false,
+            newcomers: Newcomers::default(),
+            alone_until: None,
+            urgent_source: None,
+            recent: VecDeque::new(),
+            compared: 0,
+        }
+    }
+
+    #[inline]
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    #[inline]
+    pub fn is_in_grace_period(&self) -> bool {
+        self.alone_until.is_some()
+    }
+
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        matches!(self.stage, Stage::Idle)
+    }
+
+    #[inline]
+    pub fn is_fetching(&self) -> bool {
+        self.transfer().is_some()
+    }
+
+    #[inline]
+    pub fn is_fetching_from(&self, source: RunId) -> bool {
+        self.transfer().is_some_and(|transfer| transfer.from == source)
+    }
+
+    /// The vector against which replication lag is measured. `None` if there is no other replica.
+    pub fn ahead(&self, peers: &Peers) -> Option<&VersionVector> {
+        (!peers.are_all(&[])).then_some(&self.ahead)
+    }
+
+    // --- scheduling ---
+
+    /// Schedules a round no later than `at`, because something has changed or is missing.
+    #[inline]
+    pub fn compare_by(&mut self, at: Instant) {
+        self.compare_at = Some(self.compare_at.map_or(at, |planned| planned.min(at)));
+    }
+
+    #[inline]
+    pub fn deadline(&self) -> Option<Instant> {
+        let stage = match &self.stage {
+            Stage::Idle => None,
+            Stage::Behind { until, .. } | Stage::Fetching(Transfer { until, .. }) => Some(*until),
+        };
+        earliest([stage, self.compare_at, self.alone_until])
+    }
+
+    /// Call it when the first peer appears or the last one disappears. Returns the source to fetch from.
+    pub fn meet_others(&mut self, now: Now, peers: &mut Peers, rng: &mut Rng, needs_fetch: bool) -> Option<RunId> {
+        match peers.draw(rng, &[]) {
+            None if self.is_complete => {}
+            // Another replica's metadata may still be in flight.
+            None => _ = self.alone_until.get_or_insert(now.mono + self.patience * 2),
+            Some(from) if needs_fetch && self.is_idle() => return Some(from),
+            Some(_) => self.compare_by(now.mono),
+        }
+        None
+    }
+
+    /// Completes a replica that is still alone after its grace period. Returns whether that timer has fired.
+    pub fn tick_grace_period(&mut self, now: Now, peers: &mut Peers, known: &VersionVector) -> bool {
+        let has_fired = self.alone_until.is_some_and(|at| at <= now.mono);
+        if has_fired {
+            let is_alone = !self.is_complete && peers.is_surely_alone();
+            self.is_complete |= is_alone && peers.catch_up.may_complete(&peers.acks.replicas, known);
+            self.alone_until = (is_alone && !self.is_complete).then_some(now.mono + self.patience);
+        }
+        has_fired
+    }
+
+    /// Handles the timeout of the current stage.
+    pub fn tick(&mut self, now: Now, peers: &mut Peers, known: &VersionVector, ended: &mut Vec<Ended>) -> Option<Step> {
+        match &mut self.stage {
+            Stage::Behind { from, theirs, has_diverged, until } if *until <= now.mono => {
+                let is_needed = *has_diverged || !known.covers_all(theirs);
+                let step = is_needed.then(|| Step::Start(*from, core::mem::take(theirs)));
+                self.stop();
+                step
+            }
+            Stage::Fetching(transfer) if transfer.until <= now.mono => {
+                transfer.tries += 1;
+                if transfer.is_paused || transfer.tries < TRIES_MAX && peers.is_live(transfer.from) {
+                    return Some(Step::Retry);
+                }
+                self.abandon(now, now.mono, peers, ended);
+                Some(Step::Discard)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether a round is due. If so, [`AntiEntropy::plan_round`] must follow.
+    pub fn begin_round(&mut self, now: Now) -> bool {
+        self.compare_at.take_if(|at| *at <= now.mono).is_some()
+    }
+
+    /// Also schedules the next round. `needs_fetch`: the first fetch is outstanding, and replaces the comparison.
+    /// `is_blocked`: writes are waiting for their causal dependencies.
+    pub fn plan_round(
+        &mut self,
+        now: Now,
+        peers: &mut Peers,
+        rng: &mut Rng,
+        needs_fetch: bool,
+        is_blocked: bool,
+    ) -> Round {
+        let Peers { acks, catch_up, follow_ups, partners, .. } = peers;
+        catch_up.review_unreached(&acks.replicas);
+        let draw =
+            |others: &[RunId]| partners.choose(rng, acks.replicas.live().filter(|peer| !others.contains(&peer.run)));
+        let Some(partner) = follow_ups.next(is_blocked, acks.replicas.live(), draw) else { return Round::default() };
+        // Jitter keeps the replicas from comparing in lockstep.
+        let pause = self.compare_every * 3 / 4 + Duration::from_nanos(rng.below(nanos(self.compare_every) / 2));
+        let is_urgent = follow_ups.are_due() && !acks.replicas.rules.lack(Mutant::NeverFollowsUp);
+        self.compare_by(now.mono + if is_urgent { pause.min(self.patience * 4) } else { pause });
+        if needs_fetch && self.is_idle() {
+            return Round { source: self.newcomers.after_pause(peers, rng).or(Some(partner)), partner: None };
+        }
+        Round { source: peers.unasked_source().filter(|_| self.is_idle()), partner: Some(partner) }
+    }
+
+    /// Whether to fetch from a replica that cannot wait. Two such replicas do not preempt each other, or on a slow link
+    /// neither transfer would finish.
+    pub fn accept_urgent(&mut self, asker: RunId, peers: &Peers) -> bool {
+        let starts = self.transfer().is_none_or(|Transfer { from, tries, is_paused, .. }| {
+            let is_stalled = !peers.is_live(from) || tries > 0 && !is_paused && self.urgent_source != Some(from);
+            from != asker && is_stalled && !peers.acks.replicas.rules.lack(Mutant::AwaitsStalledSource)
+        });
+        if starts || self.is_fetching_from(asker) {
+            self.urgent_source = Some(asker);
+        }
+        starts
+    }
+
+    /// The source to fetch from for an [exchange](super::exchange) that is due.
+    pub fn next_exchange(&self, now: Now, peers: &mut Peers, rng: &mut Rng, ended: &mut Vec<Ended>) -> Option<RunId> {
+        let (Peers { acks, partners, exchanges, .. }, now) = (peers, now.mono);
+        loop {
+            exchanges.find(now, acks.replicas.peers(), || partners.choose(rng, acks.replicas.live()));
+            exchanges.end_broken(now, acks.replicas.peers(), ended);
+            let with = exchanges.next(now, self.patience * 4)?;
+            // An exchange preempts a background transfer, and one that is older than its own exchange.
+            if !self.transfer().is_some_and(|transfer| exchanges.is_with(transfer.from, transfer.began)) {
+                return Some(with);
+            }
+        }
+    }
+
+    // --- comparing ---
+
+    #[inline]
+    pub fn note_recent(&mut self, writer: Writer) {
+        if self.recent.back() == Some(&writer) {
+            return;
+        }
+        self.recent.retain(|&other| other != writer);
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(writer);
+    }
+
+    /// Abbreviates a vector to its most recent writers.
+    pub fn outline(&self, known: &VersionVector) -> Outline {
+        Outline::recent(known, self.recent.iter().rev().copied())
+    }
+
+    /// Opens a comparison with fingerprints only.
+    pub fn probe(&mut self, to: RunId, (known, entries): Summary<'_>) -> Outgoing {
+        self.send(to, &Compare { known: Outline::short(known), entries, wants: Wants::Recent })
+    }
+
+    /// Sends the whole vector, so that the receiver fetches what it lacks.
+    pub fn announce(&mut self, to: RunId, (known, entries): Summary<'_>) -> Outgoing {
+        self.send(to, &Compare { known: Outline::whole(known), entries, wants: Wants::Nothing })
+    }
+
+    /// Answers a COMPARE that shows a difference. Unless its vector `is_restored`, the answer asks for more of it.
+    pub fn answer(&mut self, to: RunId, compare: &Compare, is_restored: bool, ours: Summary<'_>) -> Option<Outgoing> {
+        let (known, entries) = ours;
+        let known = match compare.wants {
+            Wants::Nothing => return None,
+            Wants::Recent => self.outline(known),
+            Wants::Whole => Outline::whole(known),
+        };
+        let wants = match is_restored {
+            true => Wants::Nothing,
+            false if compare.known.dots.is_empty() => Wants::Recent,
+            false => Wants::Whole,
+        };
+        Some(self.send(to, &Compare { known, entries, wants }))
+    }
+
+    fn send(&mut self, to: RunId, compare: &Compare) -> Outgoing {
+        self.compared += 1;
+        Outgoing { to, bytes: messages::compare(self.id, compare), may_be_lost: compare.known.dots.is_empty() }
+    }
+
+    /// A comparison has found no difference.
+    pub fn on_equal(&mut self) {
+        self.ahead = VersionVector::default();
+    }
+
+    /// Schedules a fetch from a partner that is ahead. Returns false if one is already scheduled or running.
+    /// `has_diverged`: the vectors are equal but the data is not, so no broadcast can make the fetch unnecessary.
+    pub fn on_behind(&mut self, now: Now, from: RunId, theirs: &VersionVector, has_diverged: bool) -> bool {
+        let is_idle = self.is_idle();
+        if is_idle {
+            self.ahead = theirs.clone();
+            self.stage = Stage::Behind { from, theirs: theirs.clone(), has_diverged, until: now.mono + self.patience };
+        }
+        is_idle
+    }
+
+    // --- fetching ---
+
+    /// Replaces any transfer in progress. The owner then requests the first page.
+    pub fn start(&mut self, now: Now, from: RunId) {
+        let (began, until) = (now.mono, now.mono);
+        self.stage = Stage::Fetching(Transfer { from, until, tries: 0, is_paused: false, began, received: 0 });
+    }
+
+    #[inline]
+    pub fn transfer(&self) -> Option<Transfer> {
+        if let Stage::Fetching(transfer) = self.stage { Some(transfer) } else { None }
+    }
+
+    #[inline]
+    pub fn transfer_mut(&mut self) -> Option<&mut Transfer> {
+        if let Stage::Fetching(transfer) = &mut self.stage { Some(transfer) } else { None }
+    }
+
+    /// Restarts the request timeout, with exponential backoff. Returns the transfer, if there is one.
+    pub fn restart_timeout(&mut self, now: Now) -> Option<&mut Transfer> {
+        let Stage::Fetching(transfer) = &mut self.stage else { return None };
+        transfer.until = now.mono + self.patience * 4 * (1 << transfer.tries.min(4));
+        Some(transfer)
+    }
+
+    /// The owner has applied a page with `count` new events or entries.
+    pub fn on_page(&mut self, now: Now, count: u64, peers: &mut Peers) {
+        let Stage::Fetching(transfer) = &mut self.stage else { return };
+        (transfer.received, transfer.tries) = (transfer.received + count, 0);
+        peers.partners.has_answered(transfer.from);
+        peers.exchanges.received(now.mono, transfer.from, count, self.patience * 4);
+    }
+
+    /// Ends the transfer after its last page, and returns it. `name`, `is_newcomer` and `backlog` describe its source.
+    /// [`AntiEntropy::next_source`] must follow.
+    pub fn finish(
+        &mut self,
+        name: &NodeName,
+        is_newcomer: bool,
+        backlog: &[u8],
+        peers: &mut Peers,
+        known: &VersionVector,
+    ) -> Option<Transfer> {
+        let transfer = self.transfer()?;
+        self.stop();
+        if !self.is_complete {
+            peers.catch_up.on_last_page(name, !is_newcomer, backlog, known);
+        } else if transfer.received > 0 {
+            peers.follow_ups.on_repaired(transfer.from);
+        }
+        Some(transfer)
+    }
+
+    /// Decides whether a finished transfer completes the replica. `partial_source`: its source, if one source was not
+    /// enough and every replica must be asked. `me`: this member's name.
+    pub fn next_source(
+        &mut self,
+        now: Now,
+        partial_source: Option<RunId>,
+        me: &NodeName,
+        peers: &mut Peers,
+        rng: &mut Rng,
+        known: &VersionVector,
+    ) -> Next {
+        let mut next = partial_source.map_or(Next::Complete, |from| self.newcomers.after(from, peers, me, rng));
+        if next == Next::Complete && !self.is_complete {
+            next = match peers.unasked_source() {
+                Some(source) => Next::Ask(source),
+                None if peers.catch_up.may_complete(&peers.acks.replicas, known) => Next::Complete,
+                None => Next::Pause,
+            };
+        }
+        match next {
+            Next::Complete => (self.is_complete, self.newcomers) = (true, Newcomers::default()),
+            Next::Pause => self.compare_by(now.mono + self.patience),
+            Next::Ask(_) => {}
+        }
+        next
+    }
+
+    /// Ends the transfer because its source is silent or faulty. The round at `retry_at` picks a source again.
+    pub fn abandon(&mut self, now: Now, retry_at: Instant, peers: &mut Peers, ended: &mut Vec<Ended>) {
+        let Some(Transfer { from, began, received, .. }) = self.transfer() else { return };
+        let broken = Some(if peers.is_live(from) { Broken::Silent } else { Broken::Gone });
+        peers.partners.was_silent(from);
+        if let Some(peer) = peers.acks.replicas.peers().iter().find(|peer| peer.run == from) {
+            peers.catch_up.on_silence(&peer.name);
+            ended.extend(peers.exchanges.fetched(now.mono, peer, (began, received), broken));
+        }
+        peers.exchanges.give_up(now.mono, from, broken, ended);
+        self.start_over(retry_at);
+    }
+
+    /// Cancels any fetch, and compares again no later than `at`.
+    pub fn start_over(&mut self, at: Instant) {
+        self.stop();
+        self.compare_by(at);
+    }
+
+    /// Cancels any fetch.
+    pub fn stop(&mut self) {
+        self.stage = Stage::Idle;
+    }
+}
