@@ -33,16 +33,16 @@ use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 /// The fingerprint of the entries in a log's COMPARE. Logs compare only their vectors.
 const NO_ENTRIES: u64 = 0;
 
-/// Stands for a member that does not even know of an event which is sought. It is the last one to decide that there is a gap.
+/// The cost of a source that does not even know of the sought event. It is the last choice for declaring a gap.
 const UNKNOWN: u64 = u64::MAX;
 
-/// How often all members are asked for an event that some of them may not read.
+/// How many times all members are asked for an event that some of them may not read.
 const ROUNDS: u32 = 3;
 
-/// Further pages are asked for as long as no more than this waits for the disk.
+/// A transfer pauses while the write queue holds more than this many bytes.
 const AHEAD_MAX: usize = 2 << 20;
 
-/// A member asks for at least this many pages at once. While it takes them in, the others are on their way.
+/// The minimum number of pages per request, so that the next ones are in flight while one is applied.
 const PAGES_MIN: u64 = 4;
 
 /// The anti-entropy state that only logs have.
@@ -54,33 +54,33 @@ pub struct Fetches {
     /// What this member had when its first catch-up ended. Some of it may still be in the write queue.
     fetched: VersionVector,
     pace: Pace,
-    /// A member that has left repeated requests unanswered, if neither it nor a complete replica has sent an event since.
+    /// A source that has timed out repeatedly. A new event from it, or from a complete replica, clears this.
     silent: Option<NodeName>,
     /// The members that have handed their whole copy over before this replica had the history.
     copied: Vec<NodeName>,
-    /// An event that this member may read, and that others do not have because they may not.
+    /// An event that this member may read, and that the sources so far lack because they may not.
     sought: Option<Dot>,
-    /// How often all members were asked for such events, since this one last had everything.
+    /// The number of rounds spent on such events since the last complete fetch.
     rounds: u32,
-    /// Missing events that the members asked so far have cut off.
+    /// Missing events that the sources so far have removed.
     cut_off: VersionVector,
     gaps: sources::Gaps,
     history: history::History,
-    /// Events up to these that the current fetch leaves out may be lost rather than compacted.
+    /// If the current fetch omits events up to these, they may be lost rather than compacted.
     doubted: VersionVector,
-    /// A page has come that may have left out compacted events.
+    /// A page may have omitted compacted events.
     pub(super) is_sparse: bool,
-    /// For an ordered log: when the last complete fetch from each live replica began, and what it has brought.
+    /// For an ordered log: when the last complete fetch from each live replica began, and what it queued.
     synced: SortedMap<RunId, (Instant, Vec<Dot>)>,
 }
 
-/// How much of a page was taken in.
+/// How much of a page was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Taken {
     All,
     /// The write queue is full, or a record is malformed.
     Some,
-    /// All before this event, which the sender does not have, and another member may have.
+    /// Everything before this event, which the sender lacks and another member may have.
     Upto(Dot),
 }
 
@@ -108,7 +108,7 @@ impl Fetches {
 }
 
 impl Log {
-    /// Whether this member has had all events that others keep, once.
+    /// Whether the first catch-up has ended, and its events are stored.
     pub fn is_complete(&self) -> bool {
         self.repair.is_complete() && self.stored.covers_all(&self.fetches.fetched)
     }
@@ -187,19 +187,19 @@ impl Log {
         out.outgoing.extend(self.repair.answer(from, compare, theirs.is_some(), (&self.stored, NO_ENTRIES)));
     }
 
-    /// How many events other members are known to have, and this one does not have yet.
+    /// Replication lag: the number of events that other members are known to have and this one lacks.
     pub fn behind(&self) -> u64 {
         self.repair.ahead(&self.peers).map_or(0, |ahead| self.taken.lacks(ahead))
     }
 
     // --- fetching ---
 
-    /// Whether the first catch-up is bringing or storing events.
+    /// Whether the first catch-up is fetching or storing events.
     pub(super) fn is_catching_up(&self) -> bool {
         !self.is_complete() && (self.repair.is_fetching() || self.repair.is_complete() && self.queued_bytes > 0)
     }
 
-    /// The live member at which the first catch-up is stuck. A damaged replica sends nothing past a hole until it is repaired.
+    /// The live source that stalls the first catch-up. A damaged replica serves nothing past an unrepaired hole.
     pub fn silent_source(&self) -> Option<&NodeName> {
         let silent = self.fetches.silent.as_ref().filter(|_| !self.repair.is_complete())?;
         self.peers.live().map(|peer| &peer.name).find(|&name| name == silent)
@@ -209,13 +209,13 @@ impl Log {
         self.start_fetch(now, from, Vec::new(), false, out);
     }
 
-    /// Whether the store has all that a replica had at that time.
+    /// Whether the store has everything that a replica had at `since`.
     pub(super) fn has_fetched_since(&self, from: RunId, since: Instant) -> bool {
         let synced = self.fetches.synced.get(&from).filter(|(began, _)| since <= *began);
         synced.is_some_and(|(_, queued)| queued.iter().all(|&dot| self.stored.covers(dot)))
     }
 
-    /// No replica has the missing ones of these events.
+    /// Records a gap for those of `events` that are missing, because no replica has them.
     pub(super) fn give_up_on(&mut self, events: &VersionVector) {
         let lost: Vec<_> = lacking(&self.taken, events).filter(|(first, _)| first.writer != self.writer()).collect();
         if !lost.is_empty() {
@@ -250,7 +250,7 @@ impl Log {
 
     fn send_fetch(&mut self, to: RunId, place: u64, out: &mut Outcome) {
         let fetching = &mut self.fetches.current;
-        // With rules, what follows depends on each page.
+        // With access rules, the next request depends on each page.
         let pages = if self.access.is_none() { self.settings.pages.max(PAGES_MIN) } else { 1 };
         let (number, takes_gap) = (self.fetches.number + 1, fetching.takes_gap);
         self.fetches.number += pages;
@@ -260,8 +260,8 @@ impl Log {
         out.outgoing.push(Outgoing { to, bytes, may_be_lost: false });
     }
 
-    /// To be called with all messages that have arrived, before [`Log::receive`] takes them in. If one of them is the last page of a
-    /// request, this asks for further ones, which are then on their way meanwhile. Without this a member catches up half as fast.
+    /// Call it for every queued message before [`Log::receive`]. The last page of a request triggers the next request
+    /// at once. This pipelining doubles the speed of a catch-up.
     pub fn ask_ahead(&mut self, from: RunId, message: &[u8], out: &mut Outcome) {
         if !self.repair.is_fetching_from(from) {
             return;
@@ -270,10 +270,10 @@ impl Log {
         let fetching = &mut self.fetches.current;
         let is_awaited = (fetching.number..=fetching.last).contains(&page.number);
         let is_end = is_awaited && page.number > fetching.end && !page.goes_on;
-        // With rules, and if the other member has cut off events, what follows depends on this page.
+        // With access rules, or if the source has removed events, the next request depends on this page.
         let is_plain = self.access.is_none() && lacking(&self.taken, &page.floor).next().is_none();
         if is_end && is_plain && page.place != 0 && self.queued_bytes <= AHEAD_MAX {
-            // The next request goes on with the numbers.
+            // The next request continues the page numbers.
             (fetching.end, self.fetches.number) = (page.number, page.number);
             self.send_fetch(from, page.place, out);
         }
@@ -311,7 +311,7 @@ impl Log {
             self.peers.catch_up.on_page(page, &self.taken);
         }
         if fetching.was_ahead && page.place == 0 && page.known.is_empty() {
-            // The other member has cut off events since, and could not know that the last page had brought them.
+            // The source has since removed events, unaware that the previous page had delivered them.
             return self.fetch(now, out);
         }
         let missing: Vec<(Dot, u64)> = lacking(&self.taken, &page.floor).collect();
@@ -356,7 +356,7 @@ impl Log {
             return self.seek_event(now, (from, 1), dot, out);
         }
         if taken == Taken::Some {
-            // What follows might depend on it.
+            // Later records may depend on the dropped one.
             return self.repair.start_over(now.mono + self.settings.patience);
         }
         if page.place != 0 {
@@ -394,7 +394,7 @@ impl Log {
             self.fetches.synced.insert(from, (transfer.began, queued));
         }
         if let Some(dot) = self.fetches.sought.filter(|&dot| !self.taken.covers(dot)) {
-            // This member does not know of the event, so there are others to ask.
+            // This source does not know of the event, so ask the others.
             return self.seek_event(now, (from, UNKNOWN), dot, out);
         }
         if !self.taken.covers_all(&self.fetches.cut_off) {
@@ -429,8 +429,8 @@ impl Log {
         }
     }
 
-    /// Takes in the records of a page. `is_strange`: its sender has other rules than this member or does not compact, so what it left
-    /// out may exist elsewhere.
+    /// Applies the records of a page. `is_strange`: the sender has different access rules or does not compact, so
+    /// events that it omits may exist elsewhere.
     fn take_records(&mut self, page: &Page<'_>, from: &NodeName, mut takes_gap: bool, is_strange: bool) -> Taken {
         // A compacted log has too many holes to ask all members about each.
         let takes_doubted = takes_gap;
@@ -476,7 +476,7 @@ impl Log {
                     self.take(&event, record, from, true)
                 }
                 Ok((_, Record::Withheld(event))) => {
-                    // After one gap, because another member may have the next event.
+                    // Accept only one gap, because another member may have the next event.
                     if !core::mem::take(&mut takes_gap) {
                         return Taken::Upto(event.dot);
                     }
@@ -485,13 +485,13 @@ impl Log {
                 }
                 Ok((_, Record::Gap(gap))) => {
                     let mut gap = self.unknown_part(gap);
-                    // One note may name the events of several damaged records. The intact ones between them are still to come.
+                    // One note may cover several damaged records. The intact ones between them follow later.
                     if !is_strange {
                         gap.iter().for_each(|&(first, last)| self.fetches.doubted.raise(Dot { seq: last, ..first }));
                     }
                     gap.retain(|(first, _)| first.seq == self.taken.get(first.writer) + 1);
                     if let Some(&(first, last)) = gap.first() {
-                        // Where not all may read everything, the sender may have asked only members without the right.
+                        // With access rules, the sender may have asked only members that may not read the events.
                         if self.access.is_some() && !core::mem::take(&mut takes_gap) {
                             return Taken::Upto(Dot { seq: last, ..first });
                         }
@@ -522,8 +522,8 @@ impl Log {
         Taken::All
     }
 
-    /// A member does not have an event, because it may not read it: asks the next one. If none has it that can be reached, readers are told
-    /// of a gap, but only after a while, and not while a replica that may have it is down.
+    /// The source lacks an event that it may not read, so ask the next member. If no reachable member has it, readers
+    /// see a gap, but only after [`ROUNDS`] rounds, and not while a replica that may have it is down.
     fn seek_event(&mut self, now: Now, from: (RunId, u64), dot: Dot, out: &mut Outcome) {
         let has_progressed = self.repair.transfer().is_some_and(|transfer| transfer.received > 0);
         let (last, short) = (self.fetches.sought.replace(dot), &mut self.fetches.current.short);
@@ -533,24 +533,24 @@ impl Log {
         }
         let mut asked = short.iter().chain(core::iter::once(&from));
         let is_last = self.peers.live().all(|peer| asked.clone().any(|(run, _)| *run == peer.run));
-        // Under access rules the writer itself may be the only replica with the data, and it would count this one as a copy.
+        // With access rules, the writer may hold the only copy of the data, and would count this replica as another.
         let awaits_replica = self.access.is_some() && !self.peers.acks.replicas.missing().is_empty();
         if is_last && (self.fetches.rounds < ROUNDS || awaits_replica) {
             self.fetches.rounds += u32::from(!awaits_replica);
             return self.repair.start_over(now.mono + self.settings.compare_soon);
         }
         if is_last && asked.all(|&(_, lost)| lost == UNKNOWN) {
-            // Those that knew of it are gone.
+            // The members that knew of the event are gone.
             self.fetches.sought = None;
             return self.repair.start_over(now.mono + self.settings.compare_soon);
         }
         self.ask_next(now, from, out);
     }
 
-    // --- exchanges with a result ---
+    // --- exchanges ---
 
-    /// Compares with one member now; `None`: with one that is chosen. Returns the number of the exchange, which is in
-    /// [`Outcome::exchanged`] when it is over; `None`: there are too many already.
+    /// Syncs with the named member, or with the next partner. Returns the id under which [`Outcome::exchanged`] reports
+    /// the result, or `None` if too many exchanges are running.
     pub fn exchange(&mut self, now: Now, with: Option<NodeName>, out: &mut Outcome) -> Option<u64> {
         let id = self.peers.begin_exchange(now, with, &self.stored)?;
         self.exchange_tick(now, out);
@@ -571,13 +571,13 @@ impl Log {
         events.into_iter().filter_map(unknown).collect()
     }
 
-    /// The missing events of a writer up to `last` that the member being asked may have lost.
+    /// The missing events of a writer, up to `last`, that the source may have lost.
     fn doubted_upto(&self, last: Dot) -> Option<(Dot, u64)> {
         let (known, seq) = (self.taken.get(last.writer), last.seq.min(self.fetches.doubted.get(last.writer)));
         (known < seq).then(|| (Dot { seq: known + 1, ..last }, seq))
     }
 
-    /// The sender's floor may also cover this member's own events. They are still stored here, so they stay above this floor.
+    /// Starts the log after these events. This member's own events stay, even if the sender's floor covers them.
     fn start_after(&mut self, missing: &[(Dot, u64)], out: &mut Outcome) {
         let floor = &mut VersionVector::default();
         missing.iter().for_each(|&(first, seq)| floor.raise(Dot { seq, ..first }));
@@ -648,7 +648,7 @@ impl Log {
     }
 }
 
-/// What `floor` covers and `known` does not: of each writer, the first and the last.
+/// The first and last event of each writer that `floor` covers and `known` does not.
 fn lacking(known: &VersionVector, floor: &VersionVector) -> impl Iterator<Item = (Dot, u64)> {
     let lacking = floor.iter().filter(|&dot| !known.covers(dot));
     lacking.map(|dot| (Dot { seq: known.get(dot.writer) + 1, ..dot }, dot.seq))

@@ -1,7 +1,7 @@
 //! One member's part in a log: it adds events, takes in those of others, and sends its own.
 //!
-//! All members have the events in causal order: an event comes after everything that its writer had when it wrote. The order of
-//! events that did not know of each other may differ between members.
+//! Every member stores events in causal order: an event follows everything that its writer had when it wrote. The order
+//! of concurrent events may differ between members.
 //!
 //! ```text
 //! append ─┐
@@ -9,8 +9,8 @@
 //! others ─┘
 //! ```
 //!
-//! So whatever is read or sent is on this member's disk. The queue belongs to the lock around this struct; the store is called
-//! without it. Nothing here sends, waits, reads a clock or touches a disk.
+//! So every event that is read or sent is on this member's disk. The lock around this struct guards the queue; the
+//! store is called without it. Nothing here sends, waits, reads a clock or touches a disk.
 
 mod appending;
 mod checkpoint;
@@ -62,15 +62,15 @@ const REFUSALS_MAX: u32 = 3;
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub id: CollectionId,
-    /// This opening of the log. A restart is a new writer, so no event's number comes twice, whatever the store has lost.
+    /// Identifies this opening. Each restart is a new writer, so no event id is reused, even after data loss.
     pub writer: Writer,
     pub name: NodeName,
-    /// How long broadcasts may be on their way before this member asks for what it misses.
+    /// How long to wait for broadcasts in flight before fetching missing events.
     pub patience: Duration,
-    /// How soon after an event members compare, and how often without one.
+    /// The delay of the anti-entropy round after an event, and the interval between rounds otherwise.
     pub compare_soon: Duration,
     pub compare_every: Duration,
-    /// How many bytes of events a message has, about.
+    /// Target message size in bytes.
     pub page: usize,
     /// How many pages this member asks for and serves at once. They wait for acknowledgements in `send_queue`.
     pub pages: u64,
@@ -151,7 +151,7 @@ pub struct Log {
     pub wall: Wall,
     /// The first record of this opening that was not fetched.
     pub(super) first_live: u64,
-    /// The compacted records whose removal the store has not confirmed, in ascending order. Each checkpoint tries again.
+    /// Compacted records whose removal the store has not confirmed, in ascending order. Each checkpoint retries.
     pub(super) unremoved: Vec<u64>,
     /// The end when [`Log::has_too_many`] last looked.
     looked_at: u64,
@@ -233,7 +233,7 @@ impl Log {
         self.index.size()
     }
 
-    /// How many events are within the limits. With `keep_bytes` and `keep_time` it includes the rest of their first span.
+    /// The number of retained events. With `keep_bytes` or `keep_time`, it includes the rest of their first span.
     pub fn events(&self) -> u64 {
         self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
     }
@@ -314,7 +314,8 @@ impl Log {
 
     // --- the store ---
 
-    /// The next records that the store has to write. One batch at a time: [`Batch::write`], then [`Log::batch_stored`] or [`Log::fail`].
+    /// The next batch for the store. Call [`Batch::write`], then [`Log::batch_stored`] or [`Log::fail`], before the
+    /// next.
     pub fn next_batch(&mut self) -> Option<Batch> {
         if self.failure.is_some() {
             return None;
@@ -418,14 +419,14 @@ impl Log {
         }
     }
 
-    /// The store did not write a batch. What is on disk stays readable, and goes on to be sent; nothing is added any more.
+    /// The store has failed to write a batch. Stored events are still read and sent, but no more are added.
     pub fn fail(&mut self, error: &StoreError) {
         self.failure = Some(error.0.clone());
         self.is_stuck |= self.drop_queue();
     }
 
-    /// The same for a store that [is intact](Store::is_intact), and now ends at `end`. Only the queued appends fail, and their numbers
-    /// are used again.
+    /// The same for a store that [is intact](Store::is_intact), and now ends at `end`. Only the queued appends fail,
+    /// and their numbers are reused.
     pub fn refuse(&mut self, now: Now, end: u64, error: &StoreError) {
         if end > self.next {
             self.refused.leftover = self.next..end;
@@ -498,8 +499,8 @@ impl Log {
         self.outgoing.pop_front()
     }
 
-    /// Events that not all members may read are not broadcast. Returns a message for each member, with the events that it may read. `None`: the
-    /// message is for all.
+    /// Restricted events are not broadcast. Returns one message per member, with the events that it may read, or `None`
+    /// if the message is unrestricted.
     pub fn addressed(&self, message: &[u8]) -> Option<Vec<Outgoing>> {
         let access = self.access.as_ref()?;
         let records: Vec<&[u8]> = match Message::read(message) {
@@ -606,7 +607,7 @@ impl Log {
         self.peers.resume(stored, !self.stored.is_empty(), &self.settings.name)
     }
 
-    /// See [`Acks::forget`](bruit_data::replication::acks::Acks::forget). Returns whether the member was in the replica set.
+    /// See [`Acks::forget`](bruit_data::replication::acks::Acks::forget). False: it was not in the replica set.
     pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
         let confirmed = self.peers.acks.forget(now, name, &mut out.outgoing);
         self.seek_again(now);

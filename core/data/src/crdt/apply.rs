@@ -1,4 +1,4 @@
-//! Applies the deltas of other members. A delta waits until all writes that it names are known, and is then applied whole.
+//! Applies the deltas of other members. A delta waits for its causal dependencies, and is then applied atomically.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use bruit_base::blob::Blob;
 use bruit_base::id::NodeName;
 use bruit_base::time::Now;
 
-/// Deltas that wait for others may take this much memory. Further ones are dropped, and a comparison brings their writes later.
+/// The memory limit for deltas that wait for dependencies. Further ones are dropped, and anti-entropy recovers them.
 const WAITING_MAX: usize = 4 << 20;
 
 /// How many writers a replica remembers. Beyond that, new writers are ignored.

@@ -1,8 +1,8 @@
 //! One member's copy of a collection: it writes, applies what others write, and reads.
 //!
-//! Delta state replicated data types: Almeida, Shoker, Baquero (Journal of Parallel and Distributed Computing 111, 2018), with the
-//! observed removal of Shapiro et al. (2011). One rule serves all kinds. A write gets a dot, and names the dots of the values
-//! that it replaces. So what a replica has depends only on which writes it knows, in whatever order they came.
+//! Delta-state CRDTs (Almeida, Shoker and Baquero, Journal of Parallel and Distributed Computing 111, 2018), with the
+//! observed-remove semantics of Shapiro et al. (2011). In every kind, a write gets a dot and lists the dots of the
+//! values that it replaces. So the state depends only on the set of applied writes, not on their order.
 //!
 //! | kind | a write replaces | shown |
 //! |---|---|---|
@@ -11,8 +11,8 @@
 //! | counter | its writer's own part | the sum of all parts (with a window: `window`) |
 //! | text | all values of a few characters that its writer sees | what was typed and not deleted (`text`) |
 //!
-//! The writes of one writer travel as deltas, without holes. A delta waits until everything that it names is known. What was
-//! lost on the way is found by comparing replicas (`anti_entropy`).
+//! Each writer's writes travel as contiguous deltas. A delta waits for its causal dependencies, and `anti_entropy`
+//! recovers lost ones.
 //!
 //! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
 
@@ -76,14 +76,14 @@ pub struct Settings {
     pub bytes_max: usize,
     /// The same for the values of this opening; 0: only `bytes_max` counts.
     pub own_bytes_max: usize,
-    /// How long broadcasts may be on their way before this replica asks for what it misses.
+    /// How long to wait for broadcasts in flight before fetching missing writes.
     pub patience: Duration,
-    /// How soon after a change replicas compare, and how often without one.
+    /// The delay of the anti-entropy round after a change, and the interval between rounds otherwise.
     pub compare_soon: Duration,
     pub compare_every: Duration,
-    /// How many bytes of entries a page has, about.
+    /// Target page size in bytes.
     pub page: usize,
-    /// How many entries replicas compare at once, at least.
+    /// The minimum number of entries per fingerprinted range.
     pub range: usize,
 }
 
@@ -310,8 +310,8 @@ impl Replica {
 
     // --- incoming messages ---
 
-    /// A message from another replica, by broadcast or directly. Send what is unsent before: others learn of a write by its delta
-    /// first, so a replica with unsent writes answers no comparison.
+    /// Handles a broadcast or a direct message from another replica. Send the unsent writes first: others must learn of
+    /// a write from its delta, so a replica with unsent writes answers no comparison.
     pub fn receive(&mut self, now: Now, from: (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
         let (run, name) = from;
         self.write_text();
@@ -357,8 +357,8 @@ impl Replica {
 
     // --- time and members ---
 
-    /// The other members that have the collection open, in the order of their names. The first call says that the members are
-    /// known: only then can this replica tell whether it is alone.
+    /// Sets the other members that have the collection open, sorted by name. Until the first call, this replica cannot
+    /// tell whether it is alone.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
         out.confirmed.extend(self.peers.set_peers(now, peers));
@@ -371,8 +371,8 @@ impl Replica {
         self.end_step(now, None, out);
     }
 
-    /// Waits until that many others have the own writes up to `seq`. Its number is in [`Outcome::confirmed`] then. `None`: they
-    /// have them already.
+    /// Waits until `copies` others have the local writes up to `seq`. Returns the id that [`Outcome::confirmed`] will
+    /// report, or `None` if they already have them.
     pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, out: &mut Outcome) -> Option<u64> {
         self.peers.acks.wait(now, seq, copies, &mut out.outgoing)
     }

@@ -1,10 +1,10 @@
-//! Whom a member asks that has just opened a collection or a log, if others have just opened it too.
+//! Source selection for the first catch-up, when several members open a collection or a log at the same time.
 //!
-//! A *newcomer* is complete when it has fetched everything from a complete member. Another newcomer may have nothing yet, and says so
-//! in its pages. Then the next member is asked. If all are newcomers, one of them becomes complete by asking all.
+//! A *newcomer* is complete once it has fetched from a complete member. Another newcomer may still be empty and marks
+//! its pages, so the next member is asked. If all are newcomers, one of them completes by asking all others.
 //!
-//! A thousand newcomers must not ask each other all at once. So each asks a few, and only the one with the lowest name goes on
-//! without a pause. After each pause the others ask that one and a further member by turns.
+//! To avoid quadratic traffic, each newcomer asks only a few, and only the one with the lowest name continues without a
+//! pause. After each pause, the others alternate between that one and a member that they have not asked yet.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::rng::Rng;
 use bruit_base::sorted::SortedSet;
 
-/// How many newcomers each one asks without a pause. Chosen: the workers of a web server start together, and are rarely more.
+/// How many newcomers each one asks without a pause. Chosen to cover the workers of a typical web server.
 const AT_ONCE: usize = 16;
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub enum Next {
 }
 
 impl Newcomers {
-    /// This member has all that the newcomer `from` had. `me`: this member's name.
+    /// Call it after a complete fetch from the newcomer `from`. `me`: this member's name.
     pub fn after(&mut self, from: RunId, peers: &Peers, me: &NodeName, rng: &mut Rng) -> Next {
         self.asked.insert(from);
         let is_lowest = peers.live().next().is_none_or(|lowest| *me < lowest.name);
@@ -43,7 +43,7 @@ impl Newcomers {
         }
     }
 
-    /// Whom to ask after a pause or a silence. `None`: any member.
+    /// The source to ask after a pause or a timeout. `None`: any member.
     pub fn after_pause(&mut self, peers: &Peers, rng: &mut Rng) -> Option<RunId> {
         if self.asked.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! The other members that have a collection or a log open: which of them to compare with, and what they have acknowledged.
+//! The other members that have a collection or a log open, and the state that a replica keeps about them.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -55,11 +55,11 @@ impl From<Copies> for Demand {
 pub struct Peers {
     pub acks: Acks,
     pub notary: Option<Box<Notary>>,
-    /// When a question is repeated.
+    /// The base unit of timeouts.
     patience: Duration,
     pub(super) partners: Partners,
     pub(crate) exchanges: Exchanges,
-    /// The replica to fetch from first. A parked copy starts with the one that has asked, because the others may have crashed.
+    /// The first source to fetch from. A parked copy starts with its requester, because the others may have crashed.
     pub first_source: Option<RunId>,
     pub catch_up: CatchUp,
     pub follow_ups: FollowUps,
@@ -80,7 +80,7 @@ impl Peers {
         }
     }
 
-    /// How this member chooses the one that it compares with. `me`: its own name.
+    /// Sets the strategy for choosing anti-entropy partners. `me`: this member's name.
     pub fn choose_by(&mut self, choice: Choice, me: NodeName) {
         self.partners = Partners::new(choice, me);
     }
@@ -140,14 +140,14 @@ impl Peers {
         Some(self.catch_up.store(record))
     }
 
-    /// One that can be asked, and that is none of `others`.
+    /// Chooses a live replica that is not among `others`.
     pub fn draw(&mut self, rng: &mut Rng, others: &[RunId]) -> Option<RunId> {
         let free = self.acks.replicas.live().filter(|peer| !others.contains(&peer.run));
         let first = self.first_source.take_if(|run| free.clone().any(|peer| peer.run == *run));
         first.or_else(|| self.partners.choose(rng, free))
     }
 
-    /// The members in the order of their names. The first call says that they are known. Returns the waits that are over.
+    /// Sets the peers, sorted by name. They are unknown until the first call. Returns the waits that have ended.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
         self.partners.retain(&peers);
         let confirmed = self.acks.set_peers(now, peers);
@@ -157,8 +157,8 @@ impl Peers {
 
     // --- exchanges ---
 
-    /// Begins to compare with a member; `None`: with one that is chosen. `known`: what this member has. Returns the number of the
-    /// exchange, which is in its [`Ended`]; `None`: there are too many already.
+    /// Starts an exchange with the named member, or with the next partner. `known`: this replica's vector. Returns the
+    /// id that its [`Ended`] will carry, or `None` if too many exchanges are running.
     pub fn begin_exchange(&mut self, now: Now, with: Option<NodeName>, known: &VersionVector) -> Option<u64> {
         self.exchanges.begin(now.mono, with, known.clone(), self.patience)
     }
@@ -167,7 +167,7 @@ impl Peers {
         self.exchanges.stop(id);
     }
 
-    /// A page with so many events or entries went to a member.
+    /// Reports a page of `count` events or entries that was sent to a member.
     pub fn has_served(&mut self, now: Now, to: RunId, count: u64, is_last: bool, ended: &mut Vec<Ended>) {
         if let Some(peer) = self.acks.replicas.peers().iter().find(|peer| peer.run == to) {
             self.exchanges.served(now.mono, peer, (count, is_last), self.patience, ended);

@@ -1,5 +1,5 @@
-//! A replica that opens while the only store is away is complete for readers and plain appends, but lacks the earlier events.
-//! Idempotent appends and purges depend on those, so they wait. So do those of members that copy such a replica.
+//! A replica that opens while the only store is down is complete for readers and plain appends, but lacks the earlier
+//! events. Idempotent appends and purges depend on those, so they wait, also at members that copy it.
 
 use alloc::vec::Vec;
 

@@ -1,5 +1,5 @@
-//! Chooses a source among members that keep different events. A replica accepts a gap only when no member that may have the events
-//! is left to ask, or when its own retention or a purge would have removed them too.
+//! Chooses a source among members with different retention. A replica accepts a gap only after it has asked every
+//! member that may have the events, or if its own retention or a purge would have removed them too.
 
 use alloc::format;
 use alloc::string::String;

@@ -10,7 +10,7 @@ use bruit_base::id::RunId;
 use bruit_base::sorted::sort_by_key;
 use bruit_base::time::Now;
 
-/// How many requests wait for own writes to leave. Further ones are dropped, and repeated. Chosen.
+/// How many requests may wait for local writes to be sent. Further ones are dropped, and retried. Chosen.
 const DEFERRED_MAX: usize = 64;
 
 /// How long a large page is kept for the request of its next fragment, in units of `patience`.
@@ -48,7 +48,7 @@ impl Replica {
 
     fn serve(&mut self, now: Now, from: RunId, pull: &Pull<'_>, out: &mut Outcome) {
         let is_public = |value: &&Sibling| !self.is_holding() || !self.tenure.has(value.dot);
-        // A page says one vector for all of its keys.
+        // One version vector applies to all keys of a page.
         let (known, bound) = self.known.after(pull.after);
         let all = [(None, 0)];
         let ranges = if pull.ranges.is_empty() { &all[..] } else { &pull.ranges[..] };
@@ -56,7 +56,7 @@ impl Replica {
         let (mut count, theirs) = (0, self.peers.exchanges.known_by(from));
         'ranges: for (number, &(upto, fingerprint)) in ranges.iter().enumerate() {
             let is_whole = bound.is_none_or(|bound| upto.is_some_and(|upto| *upto <= **bound));
-            // A newcomer's last range is empty, and spans all the rest. Summing that for each page would take quadratic time.
+            // A newcomer's last range is empty and open-ended. Fingerprinting it for every page would be quadratic.
             if is_whole && fingerprint != 0 && self.entries.fingerprint_of(after, upto) == fingerprint {
                 page.same.push(number as u64);
             } else {
@@ -70,7 +70,7 @@ impl Replica {
                         self.entries.proofs.get(sibling.dot).into_iter().for_each(|proof| page.proofs.push(proof));
                         page.write(&entry.key, sibling.dot, &stored(sibling, now.mono));
                     }
-                    // The page with the last entry says that it is the last. Otherwise a whole copy could pass for a partial one.
+                    // The page with the last entry must be marked as last, or a whole copy could look partial.
                     if page.bytes() >= self.settings.page * usize::from(1 + pull.extra_pages)
                         && self.entries.after(Some(&entry.key)).next().is_some()
                     {
