@@ -136,6 +136,7 @@ impl Machine {
     }
 
     pub fn apply(&mut self, command: &Command, effects: &mut Effects) {
+        let before = self.last;
         match command {
             Command::Open { session, name } => self.open(*session, name, effects),
             Command::Act { session, number, settled, act } => {
@@ -169,6 +170,10 @@ impl Machine {
             }
             Command::Raise { above } if *above > self.last => {
                 let raised = ((above >> 32).min(u64::from(NUMBER_MAX) - 1) + 1) << 32;
+                // In the highest generation, the capped number can be below the last token.
+                if raised <= self.last {
+                    return;
+                }
                 if self.settings.is_some() {
                     self.history.on_jump(self.last, raised);
                 }
@@ -178,6 +183,7 @@ impl Machine {
             Command::Raise { .. } | Command::Tick { .. } => {}
             Command::Configure(settings) => self.configure(*settings),
         }
+        debug_assert!(before <= self.last, "a fencing token or a version would be issued twice");
     }
 
     fn client(&mut self, session: Session) -> Option<&mut Client> {

@@ -119,6 +119,9 @@ pub struct Raft {
     has_lost_log: bool,
     commit: Index,
     applied: Index,
+    /// The generation, the term and the last committed entry at the previous [`Raft::assert_invariants`].
+    #[cfg(debug_assertions)]
+    checked: (Generation, Term, Position),
     role: Role,
     /// The next election timeout. A leader has none.
     due: Instant,
@@ -188,6 +191,8 @@ impl Raft {
             has_lost_log: false,
             commit: Index(0),
             applied: Index(0),
+            #[cfg(debug_assertions)]
+            checked: Default::default(),
             role: Role::Follower { leader: None },
             due: cx.now,
             incoming: None,
@@ -404,7 +409,7 @@ impl Raft {
     }
 
     /// Fails the node rather than let a bug reach the store or the other voters. No message can break these.
-    pub fn assert_invariants(&self) {
+    pub fn assert_invariants(&mut self) {
         assert!(self.log.base().index <= self.applied, "an unapplied entry was compacted");
         assert!(self.applied <= self.commit, "an uncommitted entry was applied");
         assert!(self.commit <= self.log.last().index, "a committed entry was truncated");
@@ -412,6 +417,20 @@ impl Raft {
         assert!(self.log.configuration().0 <= self.log.last().index, "a truncated configuration is in force");
         assert!(!self.leads() || self.voted_for == Some(self.me.run), "the leader has voted for another server");
         assert!(!self.leads() || self.log.last().term == self.term, "the leader has no entry of its term");
+        #[cfg(debug_assertions)]
+        self.assert_progress();
+    }
+
+    /// Within a generation, the term and the commit index only grow, and a committed entry stays until it is compacted.
+    #[cfg(debug_assertions)]
+    fn assert_progress(&mut self) {
+        let committed = self.log.position(self.commit).expect("the commit index is within the log");
+        let (group, term, before) = core::mem::replace(&mut self.checked, (self.group, self.term, committed));
+        if group == self.group {
+            assert!(term <= self.term, "the term has decreased");
+            assert!(before.index <= self.commit, "the commit index has decreased");
+            assert!(self.log.position(before.index).is_none_or(|at| at == before), "a committed entry was replaced");
+        }
     }
 
     /// Raft §5.1: becomes a follower in that term, of `leader` if it is known.

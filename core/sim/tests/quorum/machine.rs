@@ -386,3 +386,13 @@ fn a_snapshot_has_timers_lock_delays_and_the_history() {
     let foreign = Lookup::Changes { prefix: bytes(""), after: 9 << 32 };
     assert!(matches!(group.machine.look_up(&foreign, &mut 1), Some(Found::Gap(_))));
 }
+
+#[test]
+fn a_raise_in_the_highest_generation_does_not_lower_the_tokens() {
+    let (mut machine, raise) = (Machine::default(), Command::Raise { above: u64::MAX >> 2 });
+    machine.apply(&raise, &mut Effects::default());
+    let session = Session { run: RunId::new(1).unwrap(), ticket: machine.last() };
+    machine.apply(&Command::Open { session, name: NodeName::new("a").unwrap() }, &mut Effects::default());
+    machine.apply(&raise, &mut Effects::default());
+    assert_eq!(machine.last(), session.ticket + 1);
+}
