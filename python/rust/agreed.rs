@@ -1,12 +1,14 @@
-//! Consensus-backed keys and claims on them. `bruit._agreement`, `bruit._locks` and `bruit._elections` wrap them in the public
-//! classes, and convert keys and values to bytes.
+//! Consensus-backed keys and claims on them. `bruit._agreement`, `bruit._locks` and `bruit._elections` wrap them in the
+//! public classes, and convert keys and values to bytes.
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use bruit_core::consensus::calls::claims::OnExpiry;
+use bruit_core::consensus::calls::errors::released;
 use bruit_core::engine;
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::{self, AgreedEntry, AgreedHistory, AgreedKeys, Claimed, HistoryEvent, Wait};
@@ -64,7 +66,7 @@ impl Agreed {
         let keys = self.keys()?;
         let claimed = py.detach(|| keys.claim(key, engine::Claim { permits, priority, waits })).or_raise()?;
         let claimed = Arc::new(Mutex::new(Some(Arc::new(claimed))));
-        Ok(Claim { claimed, lost: OnceLock::new(), owner: self.owner.clone() })
+        Ok(Claim { claimed, owner: self.owner.clone() })
     }
 
     /// Joins the election for a key.
@@ -126,8 +128,6 @@ impl Agreed {
 pub struct Claim {
     /// None after release. A thread that waits for the claim holds its own reference.
     claimed: Arc<Mutex<Option<Arc<Claimed>>>>,
-    /// Why the claim was lost. The loss is permanent, because the application may already have stopped its work.
-    lost: OnceLock<Error>,
     owner: Arc<Owner>,
 }
 
@@ -141,7 +141,7 @@ impl Drop for Claim {
 
 fn of(claimed: &Mutex<Option<Arc<Claimed>>>) -> Result<Arc<Claimed>> {
     let claimed = claimed.lock().expect("no thread panics under this lock").clone();
-    claimed.ok_or_else(|| Error::new(Code::State, "the claim has been released"))
+    claimed.ok_or_else(released)
 }
 
 /// Waits for one time slice. Returns None if the claim is not granted yet and time remains.
@@ -170,14 +170,7 @@ impl Claim {
     /// Returns the fencing token. Raises `LostError` if the claim is lost, or `BusyError` if it is not granted yet.
     fn check(&self) -> PyResult<u64> {
         self.owner.check()?;
-        if let Some(lost) = self.lost.get() {
-            return Err(lost.clone()).or_raise();
-        }
-        let checked = of(&self.claimed).and_then(|claimed| claimed.check());
-        if let Err(error @ Error { code: Code::Lost, .. }) = &checked {
-            let _ = self.lost.set(error.clone());
-        }
-        checked.or_raise()
+        of(&self.claimed).and_then(|claimed| claimed.check_with(OnExpiry::Remember)).or_raise()
     }
 
     /// Waits for the grant and returns the fencing token.
@@ -207,8 +200,8 @@ impl Claim {
         Ok(of(&self.claimed).or_raise()?.is_premature())
     }
 
-    /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `waker` once when
-    /// that may have changed.
+    /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `waker` once
+    /// when that may have changed.
     fn poll(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<Option<u64>> {
         self.poll_with(&waker.get().for_token(token))
     }
@@ -237,7 +230,8 @@ pub struct Candidacy(runtime::Candidacy);
 
 #[pymethods]
 impl Candidacy {
-    /// Returns the fencing token. Raises `BusyError` before the first grant, and `LostError` between a loss and the next grant.
+    /// Returns the fencing token. Raises `BusyError` before the first grant, and `LostError` between a loss and the
+    /// next grant.
     fn check(&self, py: Python<'_>) -> PyResult<u64> {
         // Only a failing check can need the engine's lock.
         self.0.claim().and_then(|claim| claim.check()).or_else(|_| py.detach(|| self.0.check())).or_raise()

@@ -25,7 +25,7 @@ use pyo3::exceptions::PyIndexError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
-pub use self::agreed::SimAgreed;
+pub use self::agreed::{SimAgreed, SimCandidacy};
 pub use self::node::SimNode;
 use self::process::Process;
 pub use self::replica::{SimReader, SimReplica};

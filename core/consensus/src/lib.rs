@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! split_brain ── which group to follow             every member
+//! calls ── the application's claims, elections     every member
 //! client ── requests, renewals, held claims        every member
 //!    │
 //! group ── forwards requests, applies commands     every voter
@@ -36,6 +37,7 @@
 
 extern crate alloc;
 
+pub mod calls;
 pub mod client;
 mod cx;
 pub mod durability;

@@ -4,8 +4,6 @@
 //! own randomness, so that a simulation is reproducible from its seed.
 
 #[doc(hidden)]
-pub mod claims;
-#[doc(hidden)]
 pub mod opened;
 
 use alloc::string::String;

@@ -39,7 +39,6 @@ use self::events::Unread;
 pub use self::events::{EndpointEvent, IncomingMessage};
 pub use self::links::LinkId;
 use self::links::Links;
-use crate::application::claims::Claims;
 use crate::engine::{Counters, Engine, Identity, Inbound, Input};
 use bruit_base::config::{Config, Transport};
 use bruit_base::error::{Code, Error, Result};
@@ -49,6 +48,7 @@ use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_base::wire::envelope::{
     Envelope, HEADER, Keyring, Limits, Opened, Reject, Replies, Sessions, TAG, datagram_max,
 };
+use bruit_consensus::calls::claims::Claims;
 
 /// How many datagrams may wait for [`Endpoint::poll_transmit`]. Further ones are dropped and counted, and the protocols
 /// repeat them. Chosen: far more than one call produces.

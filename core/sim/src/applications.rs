@@ -12,8 +12,10 @@ use alloc::vec::Vec;
 
 use self::data::Data;
 use crate::world::{NodeIndex, World};
-use bruit_proto::application::{App, AppNode, Letter, Notice, claims};
+use bruit_proto::application::{App, AppNode, Letter, Notice};
 use bruit_proto::config::Config;
+use bruit_proto::consensus::calls::claims::OnExpiry;
+use bruit_proto::consensus::calls::prefix;
 use bruit_proto::crdt::batch::Write;
 use bruit_proto::crdt::entry_view::DataEntry;
 use bruit_proto::crdt::replica::Kind;
@@ -156,7 +158,7 @@ impl<A: App> Apps<A> {
         while self.world.is_running(i) && i < self.places.len() {
             let (events, messages) = (self.world.take_events(i), self.world.take_messages(i));
             let completions = self.world.take_completions(i);
-            let notices = self.notices(i, &completions);
+            let notices = self.notices(i);
             if events.is_empty()
                 && messages.is_empty()
                 && completions.is_empty()
@@ -184,19 +186,13 @@ impl<A: App> Apps<A> {
         }
     }
 
-    fn notices(&mut self, i: NodeIndex, completions: &[Completion]) -> Vec<Notice> {
+    fn notices(&mut self, i: NodeIndex) -> Vec<Notice> {
         let Place { data, run, .. } = &mut self.places[i];
         if *run != self.world.run_id(i) {
             // A scheduled action has just restarted the node.
             *data = Data::default();
         }
-        let mut notices = data.poll(&mut self.world, i);
-        for completion in completions {
-            if let Completion::Agreed(agreed) = completion {
-                notices.extend(data.claims.on_agreed(agreed).map(|(lock, fence)| Notice::Locked(lock, fence)));
-            }
-        }
-        notices
+        data.poll(&mut self.world, i)
     }
 
     fn give(&mut self, i: NodeIndex, message: &Delivery) {
@@ -297,19 +293,16 @@ impl<A: App> AppNode for SimulatedNode<'_, A> {
     }
 
     fn lock(&mut self, name: &str, how: Claim) -> Result<u64> {
-        let key = claims::prefix(name)?;
-        let lock = self.world.call(self.i, |engine, now, out| engine.claim(now, &key, how, out))?;
-        self.place.data.claims.add(lock);
-        Ok(lock)
+        let claim = self.world.claim(self.i, prefix(name)?, how, 0)?;
+        self.place.data.pending_locks.push(claim.id);
+        Ok(claim.id)
     }
 
     fn check_lock(&mut self, lock: u64) -> Result<u64> {
-        self.place.data.claims.check(self.world.engine(self.i), self.now(), lock)
+        self.world.claims(self.i)?.check(self.now().mono, lock, OnExpiry::Recover)
     }
 
     fn unlock(&mut self, lock: u64) -> Result<()> {
-        self.place.data.claims.remove(lock)?;
-        self.world.call(self.i, |engine, now, out| engine.release(now, lock, out));
-        Ok(())
+        self.world.release(self.i, lock)
     }
 }

@@ -9,9 +9,10 @@
 //! as long.
 //!
 //! This file covers the network and time. Submodules cover machines (`machine`), engine turns (`turn`), packets in
-//! flight (`packets`), broadcasts (`broadcasts`), and inspection and counters (`seen`).
+//! flight (`packets`), broadcasts (`broadcasts`), locks (`claims`), and inspection and counters (`seen`).
 
 mod broadcasts;
+mod claims;
 pub mod identities;
 mod machine;
 mod packets;

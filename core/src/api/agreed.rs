@@ -17,12 +17,14 @@ pub(crate) mod watch;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use self::operation::await_read;
+use self::operation::await_decision;
 pub use self::transaction::AgreedWrite;
 use crate::delivery::oneshot;
 use crate::node::{Live, Node, Shared};
 use crate::types::Wait;
-use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::consensus::calls::errors::read_timed_out;
+use bruit_proto::consensus::calls::prefix;
+use bruit_proto::error::Result;
 use bruit_proto::id::NodeName;
 use bruit_proto::wire::agreement::{Bytes, Entry};
 
@@ -81,11 +83,8 @@ impl Node {
         let shared = self.shared();
         shared.check()?;
         shared.optional.require("locks, elections or agreed keys")?;
-        let invalid =
-            |_| Error::new(Code::Invalid, format!("name {name:?}: expected 1 to 255 bytes without control characters"));
-        let (node, name) = (shared.clone(), NodeName::new(name).map_err(invalid)?);
-        let prefix: Vec<u8> = [&[name.len() as u8], name.as_bytes()].concat();
-        Ok(AgreedKeys(Arc::new(Keys { node, prefix: prefix.into(), is_copied: OnceLock::new() }), LockDelay::default()))
+        let keys = Keys { node: shared.clone(), prefix: prefix(name)?, is_copied: OnceLock::new() };
+        Ok(AgreedKeys(Arc::new(keys), LockDelay::default()))
     }
 }
 
@@ -138,7 +137,7 @@ impl AgreedKeys {
         self.copy()?;
         let (tx, rx) = oneshot::channel();
         node.call(|live, out, now| live.pending.agreements.refresh(&mut live.engine, now, prefix, tx, out))?;
-        await_read(node, rx, wait.deadline()).await
+        await_decision(node, rx, wait.deadline(), read_timed_out).await
     }
 
     fn key(&self, key: &[u8]) -> Bytes {
@@ -189,9 +188,4 @@ fn entry(entry: &Entry, skip: usize) -> AgreedEntry {
 /// Rounds up, so that nothing expires early.
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
-}
-
-/// Splits a key into its namespace and the rest.
-fn split_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    key.split_first().and_then(|(&len, rest)| rest.split_at_checked(len.into()))
 }

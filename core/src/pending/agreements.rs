@@ -1,26 +1,23 @@
 //! The claims, operations, read barriers and watches that wait for decisions of the Raft voters.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use std::sync::{Arc, OnceLock};
 
 use super::Wake;
 use crate::delivery::notifier::Notifier;
 use crate::delivery::oneshot::Sender;
 use crate::delivery::watch::{Note, WatchQueue};
-use bruit_os::lock::Mutex;
-pub(crate) use bruit_proto::application::claims::refused;
 use bruit_proto::blob::Blob;
+use bruit_proto::consensus::calls::claims::{Claims, Update};
 use bruit_proto::engine::Engine;
-use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::id::NodeName;
+use bruit_proto::error::Result;
 use bruit_proto::outbox::{Agreed, Outbox};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Instant, Now};
-use bruit_proto::wire::agreement::{Answer, Bytes, Found, Refusal};
+use bruit_proto::wire::agreement::{Answer, Bytes, Found};
 
 #[derive(Default)]
 pub(crate) struct Agreements {
-    claims: SortedMap<u64, Claimant>,
+    pub claims: Claims<Claimant>,
     /// Writes, releases and hand-overs that await their result.
     acts: SortedMap<u64, Sender<Option<Answer>>>,
     lookups: SortedMap<u64, Reader>,
@@ -30,8 +27,6 @@ pub(crate) struct Agreements {
     voter_waiters: Vec<Sender<()>>,
     /// `stop` calls that wait for the application's work under a claim.
     stoppers: Vec<crossbeam_channel::Sender<()>>,
-    /// The lease's expiry, in nanoseconds of the monotonic clock. Handles read it without a lock.
-    valid_until: Arc<AtomicU64>,
 }
 
 /// The recipient of a linearizable read.
@@ -40,24 +35,6 @@ pub(crate) struct Reader {
     pub result: Sender<Option<Found>>,
     /// The queue of a watch from a revision.
     pub queue: Option<Arc<WatchQueue>>,
-}
-
-/// The state of one claim, which its handle reads without a lock.
-#[derive(Default)]
-pub(crate) struct ClaimState {
-    /// The fencing token, or 0 before the grant.
-    pub fence: AtomicU64,
-    /// The member that held the key at the last report. Only error messages read it.
-    pub blocker: Mutex<Option<NodeName>>,
-    /// The claim is being handed over, and the voters have not answered yet.
-    pub is_moving: AtomicBool,
-    /// Why the claim has ended.
-    pub end: OnceLock<Error>,
-    /// The voters refused the claim because they grant nothing yet, not because the key is held.
-    pub is_premature: AtomicBool,
-    /// The node has left or stopped, so no grant will come.
-    pub is_withdrawn: AtomicBool,
-    pub notifier: Arc<Notifier>,
 }
 
 #[derive(Default)]
@@ -72,30 +49,12 @@ struct LocalCopy {
 
 /// The recipients of a claim's changes.
 pub(crate) struct Claimant {
-    state: Arc<ClaimState>,
+    pub notifier: Arc<Notifier>,
     /// The queue of a candidate in an election.
-    queue: Option<Arc<WatchQueue>>,
-}
-
-impl Claimant {
-    fn wake(&self, wakes: &mut Vec<Wake>) {
-        wakes.push(Wake::Claim(self.state.notifier.clone()));
-        let called = self.queue.iter().filter(|queue| queue.push(0, Note::Key(Blob::new(queue.prefix()))));
-        wakes.extend(called.map(|queue| Wake::Watch(queue.clone())));
-    }
+    pub queue: Option<Arc<WatchQueue>>,
 }
 
 impl Agreements {
-    /// Returns the lease's expiry, for the claim's handle.
-    pub fn add_claim(&mut self, claim: u64, state: Arc<ClaimState>, queue: Option<Arc<WatchQueue>>) -> Arc<AtomicU64> {
-        self.claims.insert(claim, Claimant { state, queue });
-        self.valid_until.clone()
-    }
-
-    pub fn remove_claim(&mut self, claim: u64) -> Option<Claimant> {
-        self.claims.remove(&claim)
-    }
-
     /// `waiter` gets the result of the operation `number`, or `None` if its outcome is unknown.
     pub fn add_operation(&mut self, number: u64, waiter: Sender<Option<Answer>>) {
         self.acts.insert(number, waiter);
@@ -195,53 +154,24 @@ impl Agreements {
 
     /// Publishes the lease's expiry to the handles. Runs in each turn.
     pub fn note_lease(&self, until: Option<Instant>) {
-        self.valid_until.store(until.map_or(0, Instant::as_nanos), Release);
+        self.claims.note_lease(until);
     }
 
     /// Applies a decision of the voters.
     pub fn on_agreed(&mut self, agreed: Agreed, wakes: &mut Vec<Wake>) {
         match agreed {
-            Agreed::Granted { claim, fence } => {
-                if let Some(claimant) = self.claims.get(&claim) {
-                    claimant.state.fence.store(fence, Release);
-                    claimant.wake(wakes);
-                }
-            }
-            Agreed::Blocked { claim, holder } => {
-                if let Some(claimant) = self.claims.get(&claim) {
-                    *claimant.state.blocker.lock() = Some(holder);
-                }
-            }
-            Agreed::Kept { claim } => {
-                if let Some(claimant) = self.claims.get(&claim) {
-                    claimant.state.is_moving.store(false, Release);
-                    claimant.wake(wakes);
-                }
-            }
-            Agreed::Refused { claim, answer } => {
-                if let (Some(claimant), Answer::Refused(Refusal::Resting)) = (self.claims.get(&claim), &answer) {
-                    claimant.state.is_premature.store(true, Release);
-                }
-                self.end(claim, refused(answer), wakes);
-            }
-            Agreed::Lost { claim } => {
-                let text = "the claim has ended: it was handed over, this node was cut off from the voters for longer than a \
-                            lease, or another quorum group has taken over";
-                self.end(claim, Error::new(Code::Lost, text), wakes);
-            }
-            Agreed::Withdrawn { claim } => {
-                let is_granted = |claimant: &Claimant| claimant.state.fence.load(Acquire) > 0;
-                if self.claims.get(&claim).is_some_and(is_granted) {
-                    self.end(
-                        claim,
-                        Error::new(Code::Lost, "the claim has ended: this node has left or stopped"),
-                        wakes,
-                    );
-                }
-                if let Some(Claimant { state, .. }) = self.claims.remove(&claim) {
-                    state.is_withdrawn.store(true, Release);
-                    wakes.push(Wake::Claim(state.notifier.clone()));
-                }
+            Agreed::Granted { .. }
+            | Agreed::Blocked { .. }
+            | Agreed::Kept { .. }
+            | Agreed::Refused { .. }
+            | Agreed::Lost { .. }
+            | Agreed::Withdrawn { .. } => {
+                let Some(Update { state, waiter, .. }) = self.claims.on_agreed(&agreed) else { return };
+                wakes.push(Wake::Claim(waiter.notifier.clone()));
+                // The withdrawal of a pending claim does not change the leader.
+                let queue = waiter.queue.iter().filter(|_| !state.is_withdrawn());
+                let called = queue.filter(|queue| queue.push(0, Note::Key(Blob::new(queue.prefix()))));
+                wakes.extend(called.map(|queue| Wake::Watch(queue.clone())));
             }
             Agreed::Found { number, found } => {
                 let Some(Reader { result, queue }) = self.lookups.remove(&number) else { return };
@@ -255,7 +185,9 @@ impl Agreements {
             Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),
             Agreed::Voters => wakes.extend(self.voter_waiters.drain(..).map(Wake::Agreed)),
             Agreed::Done { number, answer } => {
-                self.acts.remove(&number).into_iter().for_each(|waiter| waiter.send(answer));
+                if let Some(waiter) = self.acts.remove(&number) {
+                    waiter.send(answer);
+                }
             }
             Agreed::Current { prefix, since } => {
                 let Some(copy) = self.copies.get_mut(&prefix) else { return };
@@ -278,25 +210,11 @@ impl Agreements {
             }
         }
     }
-
-    fn end(&mut self, claim: u64, mut why: Error, wakes: &mut Vec<Wake>) {
-        if let Some(claimant) = self.claims.remove(&claim) {
-            if let Some(holder) = claimant.state.blocker.lock().as_ref().filter(|_| why.code == Code::Busy) {
-                why.text = format!("{} ({holder})", why.text);
-            }
-            let _ = claimant.state.end.set(why);
-            claimant.wake(wakes);
-        }
-    }
 }
 
 impl Drop for Agreements {
     fn drop(&mut self) {
-        self.valid_until.store(0, Release);
-        for Claimant { state, .. } in self.claims.values() {
-            state.is_withdrawn.store(true, Release);
-            state.notifier.notify();
-        }
+        self.claims.close(|claimant| claimant.notifier.notify());
         self.copies.values().flat_map(|copy| &copy.watches).for_each(|queue| queue.close());
         self.lookups.values().flat_map(|reader| &reader.queue).for_each(|queue| queue.close());
     }

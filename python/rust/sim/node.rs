@@ -10,7 +10,7 @@ use bruit_core::outbox::Completion;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
-use super::agreed::SimAgreed;
+use super::agreed::{SimAgreed, on_agreed};
 use super::process::Process;
 use super::replica::SimReplica;
 use crate::bytes::payload;
@@ -28,7 +28,7 @@ pub struct SimNode {
 #[pymethods]
 impl SimNode {
     /// Returns what has happened since the last call, as tuples that begin with their kind.
-    fn take(&mut self, py: Python<'_>, agreed: &mut SimAgreed) -> PyResult<Vec<Py<PyAny>>> {
+    fn take(&mut self, py: Python<'_>) -> PyResult<Vec<Py<PyAny>>> {
         let (changes, told, events, messages, completions) = self.process.read(|world, i| {
             let events = world.events(i)[self.events..].to_vec();
             Ok((world.take_changes(i), world.take_told(i), events, world.take_messages(i), world.take_completions(i)))
@@ -48,14 +48,14 @@ impl SimNode {
                 Some(("result", ("reply", id), exception(&e)).into_py_any(py))
             }
             Completion::LeaveDone { told } => Some(("left", told).into_py_any(py)),
-            Completion::Agreed(report) => agreed.on_agreed(py, report),
+            Completion::Agreed(report) => on_agreed(py, report),
             _ => None,
         }));
         all.into_iter().collect()
     }
 
     fn agreed(&self) -> SimAgreed {
-        SimAgreed::new(self.process.clone())
+        SimAgreed { process: self.process.clone() }
     }
 
     fn collection(&self, kind: u32, name: &str) -> PyResult<SimReplica> {

@@ -11,6 +11,7 @@ use bruit_base::outbox::{Completion, Streamed};
 use bruit_base::time::Now;
 use bruit_base::view::{Event, EventKind};
 use bruit_base::wire::envelope::{KEYS_TOPIC, Keyring};
+use bruit_consensus::calls::claims::Update;
 
 /// An event from [`Endpoint::poll_event`].
 #[derive(Clone, Debug)]
@@ -137,11 +138,12 @@ impl Endpoint {
             if let Completion::Replied { id, answer } = completion {
                 self.unread.add(EndpointEvent::Reply { request: id, reply: answer });
             } else if let Completion::Agreed(agreed) = completion
-                && let Some((lock, fence)) = self.claims.on_agreed(&agreed)
+                && let Some(Update { state, decision: Some(fence), .. }) = self.claims.on_agreed(&agreed)
             {
-                self.unread.add(EndpointEvent::Locked { lock, fence });
+                self.unread.add(EndpointEvent::Locked { lock: state.id, fence });
             }
         }
+        self.claims.note_lease(self.engine.claims_valid_until());
     }
 
     /// Answers the queries that rotate the cluster keys. The application does not see them.

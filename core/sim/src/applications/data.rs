@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use crate::world::{NodeIndex, World};
 use bruit_proto::application::Notice;
-use bruit_proto::application::claims::Claims;
 use bruit_proto::application::opened::Opened;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
@@ -17,7 +16,8 @@ use bruit_proto::time::{Duration, Instant};
 #[derive(Default)]
 pub(super) struct Data {
     pub opened: Opened<CollectionId, (CollectionId, Option<Reader>)>,
-    pub claims: Claims,
+    /// The locks whose grant or refusal is not reported yet.
+    pub pending_locks: Vec<u64>,
     /// The collections whose initial sync is not reported yet.
     syncing: Vec<CollectionId>,
     waits: Vec<Wait>,
@@ -89,6 +89,12 @@ impl Data {
                 }
             }
         }
+        self.pending_locks.retain(|&lock| {
+            let Ok(claim) = world.claims(i).and_then(|claims| claims.get(lock)) else { return false };
+            let Some(fence) = claim.outcome(world.now_at(i).mono) else { return true };
+            self.notices.push(Notice::Locked(lock, fence));
+            false
+        });
         core::mem::take(&mut self.notices)
     }
 

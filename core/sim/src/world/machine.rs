@@ -14,6 +14,7 @@ use super::{BIRTH, NodeIndex, World, address, identities};
 use crate::disk::Disk;
 use crate::faulty_network::chance;
 use bruit_proto::config::Config;
+use bruit_proto::consensus::calls::claims::Claims;
 use bruit_proto::engine::{Engine, Identity};
 use bruit_proto::id::{Epoch, NodeName, RunId};
 use bruit_proto::message::Delivery;
@@ -90,6 +91,7 @@ pub(super) struct Node {
     pub unread: SortedMap<String, VecDeque<Delivery>>,
     pub replicas: Replicas,
     pub voter: Option<Box<VoterWriter>>,
+    pub claims: Option<Box<Claims>>,
     pub completions: Vec<Completion>,
     pub streams: Vec<Streamed>,
     pub config: Arc<Config>,
@@ -306,6 +308,7 @@ impl World {
             unread: SortedMap::new(),
             replicas: Replicas::default(),
             voter: None,
+            claims: None,
             completions: Vec::new(),
             streams: Vec::new(),
             config,

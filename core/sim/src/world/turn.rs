@@ -71,6 +71,9 @@ impl World {
         if out.has_more_than_packets() || !out.hang_up.is_empty() || self.nodes[i].replicas.is_any_open() {
             self.hand_over(i, now, &mut out);
         }
+        if let Node { claims: Some(claims), engine, .. } = &self.nodes[i] {
+            claims.note_lease(engine.claims_valid_until());
+        }
         for p in 0..out.len() {
             let to = out.destination(p);
             let via = if self.nodes[i].config.transport == Transport::Tcp { Via::Stream } else { to.via };
@@ -142,6 +145,11 @@ impl World {
         }
         if out.completions.extract_if(.., |done| matches!(done, Completion::Agreed(Agreed::Flush))).count() > 0 {
             self.wake_voter_writer(i);
+        }
+        for completion in &out.completions {
+            if let (Completion::Agreed(agreed), Some(claims)) = (completion, &mut self.nodes[i].claims) {
+                claims.on_agreed(agreed);
+            }
         }
         self.nodes[i].completions.append(&mut out.completions);
         self.nodes[i].streams.append(&mut out.streams);

@@ -189,11 +189,14 @@ impl Cluster {
 
     pub fn claim(&mut self, i: NodeIndex, key: &[u8], permits: u32) -> Option<u64> {
         let how = Claim { permits, ..Claim::default() };
-        self.world.call(i, |engine, now, out| engine.claim(now, &key.into(), how, out)).ok()
+        self.world.claim(i, key.into(), how, 0).ok().map(|claim| claim.id)
     }
 
     pub fn release(&mut self, i: NodeIndex, claim: u64) {
-        self.world.call(i, |engine, now, out| engine.release(now, claim, out));
+        // Some tests claim directly from the engine.
+        if self.world.release(i, claim).is_err() {
+            self.world.call(i, |engine, now, out| engine.release(now, claim, out));
+        }
     }
 
     /// Returns the claim and its fencing token.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use bruit_proto::consensus::calls::claims::OnExpiry;
 use bruit_proto::consensus::mutants::Mutant;
 use bruit_proto::engine::Input;
 use bruit_proto::outbox::{Agreed, Completion, Via};
@@ -41,10 +42,14 @@ struct Swarm {
 }
 
 fn one_user(world: &World, claims: &BTreeMap<NodeIndex, [u64; 2]>, workers: &[Worker]) -> Check {
-    let valid =
-        claims.iter().filter(|&(&i, _)| world.is_running(i)).filter_map(|(&i, c)| Some((i, world.fence(i, c[0])?)));
+    let mut valid = Vec::new();
+    for (&i, &[claim, _]) in claims.iter().filter(|&(&i, _)| world.is_running(i)) {
+        let fence = world.claims(i).and_then(|claims| claims.check(world.now_at(i).mono, claim, OnExpiry::Recover));
+        assert_eq!(fence.as_ref().ok().copied(), world.fence(i, claim), "the application and the engine agree");
+        valid.extend(fence.map(|fence| (i, fence)));
+    }
     let working = workers.iter().filter(|worker| world.now().mono < worker.until).map(|w| (w.node, w.fence));
-    let users: Vec<(NodeIndex, u64)> = valid.chain(working).collect();
+    let users: Vec<(NodeIndex, u64)> = valid.into_iter().chain(working).collect();
     match users.iter().all(|&(_, fence)| fence == users[0].1) {
         true => Ok(()),
         false => Err(format!("two grants are in use: {users:?}")),

@@ -1,31 +1,26 @@
-//! A candidate that is polled instead of calling a handler, as Python's is. A background task replaces each claim that ends.
+//! A candidate that the application polls, as Python does. A background task replaces each claim that ends.
 //!
 //! It needs neither the dispatcher nor a copy of the keys, so it costs only its claim.
 
 use std::sync::Arc;
 
 use super::AgreedKeys;
-use super::election::RETRY_INTERVAL;
 use super::locks::Claimed;
 use crate::delivery::task::sleep;
 use crate::types::NodeState;
+use bruit_os::clock;
 use bruit_os::lock::Mutex;
+use bruit_proto::consensus::calls::candidacy::{self, Step};
 use bruit_proto::engine::Claim;
-use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::error::Result;
 
 /// Dropping it withdraws the candidate.
 pub struct Candidacy {
     keys: AgreedKeys,
-    /// `None` after the withdrawal.
-    current: Arc<Mutex<Option<Attempt>>>,
+    state: Arc<Mutex<State>>,
 }
 
-#[derive(Clone)]
-struct Attempt {
-    claim: Arc<Claimed>,
-    /// Why the previous claim ended.
-    previous_end: Option<Error>,
-}
+pub(super) type State = candidacy::Candidacy<Arc<Claimed>>;
 
 impl AgreedKeys {
     /// Joins the leader election for `key`. Fails like [`AgreedKeys::claim`].
@@ -35,37 +30,35 @@ impl AgreedKeys {
         let claim = Arc::new(self.claim(key, how)?);
         let tasks = &self.node().delivery.tasks;
         tasks.start()?;
-        let current = Arc::new(Mutex::new(Some(Attempt { claim, previous_end: None })));
-        tasks.spawn(Box::pin(keep_standing(self.clone(), key.into(), how, current.clone())));
-        Ok(Candidacy { keys: self.clone(), current })
+        let state = Arc::new(Mutex::new(State::new(Some(claim))));
+        tasks.spawn(Box::pin(keep_standing(self.clone(), key.into(), how, state.clone())));
+        Ok(Candidacy { keys: self.clone(), state })
     }
 }
 
 impl Candidacy {
     /// Returns the current claim.
     pub fn claim(&self) -> Result<Arc<Claimed>> {
-        self.attempt().map(|attempt| attempt.claim)
+        self.keys.node().check()?;
+        self.state.lock().claim().cloned()
     }
 
     /// Like [`Claimed::check`]. After a loss it returns `E_LOST` until this node leads again.
     pub fn check(&self) -> Result<u64> {
-        let Attempt { claim, previous_end } = self.attempt()?;
-        let loss = previous_end.filter(|end| end.code == Code::Lost && !claim.was_granted());
-        claim.check_or_forfeit().map_err(|error| loss.filter(|_| error.code == Code::Busy).unwrap_or(error))
+        self.keys.node().check()?;
+        // A forfeit takes the engine's lock, so it must not run under this one.
+        let state = self.state.lock().clone();
+        state.check(|claim| claim.check_or_forfeit())
     }
 
     /// Leaves the election, and steps down if this node leads.
     pub fn withdraw(&self) {
-        if !self.keys.node().is_forked() {
-            let attempt = self.current.lock().take();
-            // An error means that the node has stopped.
-            attempt.into_iter().for_each(|attempt| _ = attempt.claim.cancel());
+        if self.keys.node().is_forked() {
+            return;
         }
-    }
-
-    fn attempt(&self) -> Result<Attempt> {
-        self.keys.node().check()?;
-        self.current.lock().clone().ok_or_else(|| Error::new(Code::State, "the candidate has withdrawn"))
+        let Some(claim) = self.state.lock().withdraw() else { return };
+        // An error means that the node has stopped.
+        let _ = claim.cancel();
     }
 }
 
@@ -75,24 +68,23 @@ impl Drop for Candidacy {
     }
 }
 
-async fn keep_standing(keys: AgreedKeys, key: Vec<u8>, how: Claim, current: Arc<Mutex<Option<Attempt>>>) {
-    let stands = || current.lock().is_some() && keys.node().state() == NodeState::Running;
+/// Claims are created and dropped outside the lock of `state`, because both take the engine's lock.
+async fn keep_standing(keys: AgreedKeys, key: Vec<u8>, how: Claim, state: Arc<Mutex<State>>) {
     loop {
-        let Some(Attempt { claim: old, .. }) = current.lock().clone() else { return };
-        let end = old.ended().await;
-        if end.code != Code::Lost && stands() {
-            sleep(RETRY_INTERVAL).await;
+        let Ok(old) = state.lock().claim().cloned() else { return };
+        old.ended().await;
+        let step = match &mut *state.lock() {
+            state if state.claim().is_ok() && keys.node().state() == NodeState::Running => state.poll(clock::mono()),
+            _ => return,
+        };
+        if let Step::Sleep(time) = step {
+            sleep(time).await;
+            continue;
         }
-        if !stands() {
-            return;
-        }
-        match keys.claim(&key, how) {
-            Ok(claim) => {
-                if let Some(attempt) = &mut *current.lock() {
-                    *attempt = Attempt { claim: Arc::new(claim), previous_end: Some(end) };
-                }
-            }
-            Err(_) => sleep(RETRY_INTERVAL).await,
+        let claim = keys.claim(&key, how).map(Arc::new);
+        let mut state = state.lock();
+        if state.claim().is_ok() {
+            state.on_claim(clock::mono(), claim);
         }
     }
 }

@@ -34,7 +34,7 @@ impl Delegation {
     /// Returns when the lease ends. The lock is not released earlier, except by [`Delegation::end`]. Returns `E_LOST`
     /// if the lock has been lost.
     pub fn extend(&self) -> Result<Instant> {
-        let claims = [self.lock.claim, self.notice.claim];
+        let claims = [self.lock.state.id, self.notice.state.id];
         let until = self.lock.node.call(|live, _, now| live.engine.delegate(now, &claims))?;
         self.lock.check()?;
         self.notice.check()?;
@@ -43,7 +43,7 @@ impl Delegation {
 
     /// The other process has finished its work.
     pub fn end(self, wait: Wait) -> Result<()> {
-        self.lock.node.peek(|live| live.engine.end_delegation(&[self.lock.claim, self.notice.claim]));
+        self.lock.node.peek(|live| live.engine.end_delegation(&[self.lock.state.id, self.notice.state.id]));
         self.lock.release(wait)
     }
 }

@@ -1,17 +1,15 @@
 //! Leader election, and change handlers for agreed keys.
 //!
-//! ```text
-//! the claim waits ──granted──▶ this node leads ──lost, or handed over──▶ a new claim waits
-//! ```
-//! The voters report other leaders. Only its own claim tells this node that it leads: the claim expires with its lease, even during a
-//! partition.
+//! The voters report other leaders, but only this node's own claim proves that it leads: the claim expires with its
+//! lease, even during a partition.
 //!
-//! A candidate can have a condition on this member, which is checked again when the member's metadata changes. Without a claim the
-//! node still learns which member leads.
+//! A candidate can have an eligibility condition, which is evaluated whenever this member's metadata changes. An
+//! ineligible node has no claim, and still learns who leads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::candidacy::State;
 use super::locks::Claimed;
 use super::watch::KeyChanges;
 use super::{AgreedEntry, AgreedKeys};
@@ -23,14 +21,13 @@ use crate::delivery::task::sleep;
 use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
 use crate::types::NodeState;
+use bruit_os::clock;
 use bruit_proto::blob::Blob;
+use bruit_proto::consensus::calls::candidacy::Step;
 use bruit_proto::engine::Claim;
-use bruit_proto::error::{Code, Result};
+use bruit_proto::error::Result;
 use bruit_proto::id::NodeName;
 use bruit_proto::view::{Member, Meta};
-
-/// How long a candidate waits after its claim was refused, for example because the store is full. Not derived.
-pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A notification for an [`AgreedKeys::on_change`] handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,9 +135,9 @@ impl AgreedKeys {
             let watch = self.watch_with(queue.clone(), false)?;
             // Another member may lead already, and then nothing changes.
             queue.push(0, Note::Key(Blob::new(key)));
-            let (keys, queue) = (self.clone(), queue.clone());
+            let (keys, queue, state) = (self.clone(), queue.clone(), State::new(claim));
             let mut candidate =
-                Candidate { keys, how, condition, watch, queue, claim, retry: None, last: (None, 0), f };
+                Candidate { keys, how, condition, watch, queue, state, retry: None, last: (None, 0), f };
             Ok(Box::new(move || candidate.next()))
         })
     }
@@ -164,9 +161,9 @@ struct Candidate {
     condition: Option<Condition>,
     watch: KeyChanges,
     queue: Arc<WatchQueue>,
-    /// `None` if this node is ineligible, or the claim was refused. The next note claims again.
-    claim: Option<Arc<Claimed>>,
-    /// The timer that queues such a note after a refusal.
+    /// Has no claim while this node is ineligible.
+    state: State,
+    /// The timer that queues a note after a refusal.
     retry: Option<CancelGuard>,
     /// The last leader that was reported.
     last: (Option<NodeName>, u64),
@@ -176,7 +173,7 @@ struct Candidate {
 /// Decides whether this node is a candidate.
 struct Condition {
     may_lead: MayLead,
-    /// The metadata for which `may_lead` was asked last.
+    /// The metadata that `may_lead` last evaluated.
     meta: Option<Arc<Meta>>,
     holds: bool,
     notes: ViewWatch,
@@ -188,7 +185,7 @@ impl Condition {
         let Some(me) = node.peek(|live| live.engine.local()) else { return false };
         if self.meta.as_ref() != Some(&me.meta) {
             self.meta = Some(me.meta.clone());
-            // If the program's function panics, the node does not stand, and the next call gives the lead back.
+            // If the predicate panics, the node is ineligible, and steps down in the next call.
             self.holds = false;
             self.notes.renotify();
             self.holds = (self.may_lead)(&me);
@@ -198,38 +195,37 @@ impl Condition {
 }
 
 impl Candidate {
-    /// Called when something has changed.
+    /// Handles one note: a change of the key, the claim or the metadata, or the retry timer.
     fn next(&mut self) {
         if self.watch.pop().is_none() {
             return;
         }
         let me = self.keys.node().name();
         if self.condition.as_mut().is_some_and(|condition| !condition.holds(self.keys.node())) {
-            let claim = self.claim.take();
+            let claim = self.state.withdraw();
             self.report(self.other(&me));
-            // The program has stopped its work as a leader, so another member may begin. An error means that the node is stopping.
-            claim.iter().for_each(|claim| _ = claim.cancel());
+            // The application has stopped leading, so another member may begin.
+            if let Some(claim) = claim {
+                // An error means that the node is stopping.
+                let _ = claim.cancel();
+            }
             return;
         }
-        let leader = match self.claim.as_ref().map(|claim| (claim, claim.check())) {
-            Some((claim, Ok(fence))) => Leader::Me(claim.clone(), fence),
-            Some((_, Err(e))) if e.code == Code::Busy => self.other(&me),
-            Some((_, Err(e))) if e.code != Code::Lost => {
-                self.claim = None;
-                self.other(&me)
-            }
-            _ => {
-                let again = self.keys.claim_for(self.queue.prefix(), self.how, Some(self.queue.clone()));
-                self.claim = again.ok().map(Arc::new);
-                self.other(&me)
-            }
-        };
-        self.retry = if self.claim.is_none() { self.schedule_retry() } else { None };
-        self.report(leader);
+        self.state.retry_now();
+        let mut step = self.state.poll(clock::mono());
+        if step == Step::Claim {
+            let claim = self.keys.claim_for(self.queue.prefix(), self.how, Some(self.queue.clone()));
+            step = self.state.on_claim(clock::mono(), claim.map(Arc::new));
+        }
+        self.retry = if let Step::Sleep(time) = step { self.schedule_retry(time) } else { None };
+        self.report(match (step, self.state.claim()) {
+            (Step::Lead(fence), Ok(claim)) => Leader::Me(claim.clone(), fence),
+            _ => self.other(&me),
+        });
     }
 
     /// The cause of a refusal can go away without any change to the key.
-    fn schedule_retry(&self) -> Option<CancelGuard> {
+    fn schedule_retry(&self, time: Duration) -> Option<CancelGuard> {
         let (node, queue) = (self.keys.node(), self.queue.clone());
         if node.state() != NodeState::Running {
             return None;
@@ -239,7 +235,7 @@ impl Candidate {
             .start()
             .inspect_err(|e| node.warn(format!("a candidate cannot retry its claim: {e}")))
             .ok()?;
-        let (guard, timer) = cancelable(sleep(RETRY_INTERVAL));
+        let (guard, timer) = cancelable(sleep(time));
         node.delivery.tasks.spawn(Box::pin(async move {
             if timer.await.is_some() && queue.note_news() {
                 queue.announce();

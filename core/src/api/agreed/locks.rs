@@ -1,21 +1,24 @@
 //! Claims on agreed keys: locks, semaphore permits and leaderships.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::*};
 use std::time::Duration;
 
-use super::operation::{submit, timeout_error};
-use super::{AgreedKeys, LockDelay, millis, split_key};
+use super::operation::submit;
+use super::{AgreedKeys, LockDelay, millis};
+use crate::delivery::notifier::Notifier;
 use crate::delivery::task::timeout;
 use crate::delivery::watch::WatchQueue;
 use crate::node::work::Work;
 use crate::node::{Live, Node, Shared};
-use crate::pending::agreements::{ClaimState, refused};
+use crate::pending::agreements::Claimant;
 use crate::types::Wait;
 use bruit_os::clock;
+use bruit_proto::consensus::calls::claims::{ClaimState, OnExpiry};
+use bruit_proto::consensus::calls::errors::refused;
 use bruit_proto::engine::Claim;
-use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::outbox::{Agreed, Completion, Outbox};
+use bruit_proto::error::Result;
+use bruit_proto::outbox::{Agreed, Completion};
 use bruit_proto::wire::agreement::{Answer, Bytes};
 
 /// How long a try-lock waits for the voters to respond.
@@ -24,10 +27,8 @@ const TRY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// A held or pending lock, semaphore permit or leadership, backed by a lease. Dropping it releases it.
 pub struct Claimed {
     pub(super) node: Arc<Shared>,
-    pub(super) claim: u64,
-    pub(super) key: Bytes,
-    state: Arc<ClaimState>,
-    valid_until: Arc<AtomicU64>,
+    pub(super) state: Arc<ClaimState>,
+    notifier: Arc<Notifier>,
 }
 
 impl Node {
@@ -41,8 +42,9 @@ impl Node {
 }
 
 impl AgreedKeys {
-    /// Returns a handle whose locks, semaphores and elections have a lock delay. If this node exits or loses its lease while it holds
-    /// one, nobody gets it for that long, so that requests in flight to a resource without fencing can drain. A release has no delay.
+    /// Returns a handle whose locks, semaphores and elections have a lock delay. If this node exits or loses its lease
+    /// while it holds one, nobody gets it for that long, so that requests in flight to a resource without fencing can
+    /// drain. A release has no delay.
     pub fn with_lock_delay(&self, delay: Duration) -> AgreedKeys {
         AgreedKeys(self.0.clone(), LockDelay { ms: millis(delay) })
     }
@@ -77,8 +79,8 @@ impl AgreedKeys {
         Ok(claimed)
     }
 
-    /// Async form of [`AgreedKeys::lock`], for any executor. The claim is submitted immediately, and errors surface when
-    /// you await the future.
+    /// Async form of [`AgreedKeys::lock`], for any executor. The claim is submitted immediately, and errors surface
+    /// when you await the future.
     ///
     /// The future waits indefinitely, also without a quorum, so use your executor's timeout. Dropping it withdraws the
     /// claim, or releases the lock if it has just been granted.
@@ -108,16 +110,16 @@ impl Claimed {
         queue: Option<Arc<WatchQueue>>,
     ) -> Result<Claimed> {
         node.check()?;
-        let state = Arc::new(ClaimState { notifier: Arc::new(node.notifier()), ..ClaimState::default() });
-        let (claim, valid_until, is_marked) = node.call(|live, out, now| {
-            let claim = live.engine.claim_with_delay(now, &key, how, delay_ms, out)?;
-            let valid_until = live.pending.agreements.add_claim(claim, state.clone(), queue);
-            Ok((claim, valid_until, live.sockets.marker.get().is_some()))
+        let notifier = Arc::new(node.notifier());
+        let (state, is_marked) = node.call(|live, out, now| {
+            let id = live.engine.claim_with_delay(now, &key, how, delay_ms, out)?;
+            let state = live.pending.agreements.claims.add(id, key, Claimant { notifier: notifier.clone(), queue });
+            Ok((state, live.sockets.marker.get().is_some()))
         })??;
         if !is_marked {
             node.mark_process();
         }
-        Ok(Claimed { node: node.clone(), claim, key, state, valid_until })
+        Ok(Claimed { node: node.clone(), state, notifier })
     }
 
     /// Returns the fencing token if the claim is not known to be lost and its lease is valid by this node's clock. The
@@ -131,54 +133,36 @@ impl Claimed {
     /// - `E_LOST`: the claim has ended.
     /// - `E_BUSY`: the claim is still pending, or a handover is undecided.
     pub fn check(&self) -> Result<u64> {
-        if let Some(end) = self.state.end.get() {
-            return Err(end.clone());
-        }
-        match self.state.fence.load(Acquire) {
-            0 => Err(Error::new(Code::Busy, "the claim is pending: it has not been granted yet")),
-            _ if self.valid_until.load(Acquire) <= clock::mono().as_nanos() => Err(Error::new(
-                Code::Lost,
-                "the lease has expired: this node was cut off from the voters, or paused, for longer than a lease",
-            )),
-            _ if self.state.is_moving.load(Acquire) => {
-                Err(Error::new(Code::Busy, "the claim is being handed over, and the voters have not answered yet"))
-            }
-            fence => Ok(fence),
-        }
+        self.check_with(OnExpiry::Recover)
     }
 
-    /// Like [`Claimed::check`], but `E_LOST` is final. A late renewal could otherwise revive an expired lease, and the key
-    /// would stay with a program that has stopped its work.
+    #[doc(hidden)]
+    pub fn check_with(&self, on_expiry: OnExpiry<'_>) -> Result<u64> {
+        self.state.check(clock::mono(), on_expiry)
+    }
+
+    /// Like [`Claimed::check`], but releases the claim if its lease has expired.
     #[doc(hidden)]
     pub fn check_or_forfeit(&self) -> Result<u64> {
         self.node.check()?;
-        self.check().inspect_err(|error| {
-            if error.code == Code::Lost && self.state.end.set(error.clone()).is_ok() {
-                // An error means that the node has stopped.
-                let _ = self.node.call(|live, out, now| {
-                    live.engine.release(now, self.claim, out);
-                    out.completions.push(Completion::Agreed(Agreed::Lost { claim: self.claim }));
-                });
-            }
-        })
+        self.check_with(OnExpiry::Forfeit(&|| {
+            // An error means that the node has stopped.
+            let _ = self.node.call(|live, out, now| {
+                live.engine.release(now, self.state.id, out);
+                out.completions.push(Completion::Agreed(Agreed::Lost { claim: self.state.id }));
+            });
+        }))
     }
 
     /// Returns whether a try-lock failed because the voters grant nothing yet. The key may well be free.
     #[doc(hidden)]
     pub fn is_premature(&self) -> bool {
-        self.state.is_premature.load(Acquire)
+        self.state.is_premature()
     }
 
-    pub(super) fn was_granted(&self) -> bool {
-        self.state.fence.load(Acquire) > 0
-    }
-
-    /// Awaits the end of the claim, and returns its cause.
-    pub(super) async fn ended(&self) -> Error {
-        let withdrawn = || self.state.is_withdrawn.load(Acquire).then(|| self.node.interrupted());
-        let (Ok(end) | Err(end)) =
-            self.state.notifier.future(|| Ok(self.state.end.get().cloned().or_else(withdrawn))).await;
-        end
+    /// Awaits the end of the claim.
+    pub(super) async fn ended(&self) {
+        let _ = self.notifier.future(|| Ok(self.state.cause_of_end())).await;
     }
 
     /// Waits for the grant and returns its fencing token.
@@ -190,27 +174,17 @@ impl Claimed {
     /// - `E_BUSY`: the key is held, and this claim does not queue.
     /// - `E_LOST`: the claim has ended.
     pub fn wait(&self, wait: Wait) -> Result<u64> {
-        self.state.notifier.block(wait, || self.grant())?.ok_or_else(|| self.timed_out())
-    }
-
-    fn timed_out(&self) -> Error {
-        let (code, blocker) = (timeout_error(&self.node).code, self.state.blocker.lock().clone());
-        let cause = match blocker {
-            _ if code == Code::NoQuorum => {
-                "was not granted: no majority of the voters (quorum) has answered".to_owned()
-            }
-            Some(holder) => format!("is held by {holder}; wait longer or try again"),
-            None => {
-                "was not granted in time: the voters are slow or less than a lease old, others hold it, or a lock delay runs".to_owned()
-            }
+        let timed_out = |live: &mut Live| {
+            live.pending.agreements.claims.timed_out(&self.state, !live.engine.lacks_quorum(clock::mono()))
         };
-        Error::new(code, format!("{} {cause}", describe(&self.key)))
+        let granted = self.notifier.block(wait, || self.grant())?;
+        granted.ok_or_else(|| self.node.peek(timed_out).unwrap_or_else(|| self.node.interrupted()))
     }
 
-    /// Async form of [`Claimed::wait`], for any executor. It has no timeout. Dropping the future leaves the claim pending;
-    /// drop the `Claimed` to withdraw it.
+    /// Async form of [`Claimed::wait`], for any executor. It has no timeout. Dropping the future leaves the claim
+    /// pending; drop the `Claimed` to withdraw it.
     pub fn wait_async(&self) -> impl Future<Output = Result<u64>> + Send {
-        self.state.notifier.future(|| self.grant())
+        self.notifier.future(|| self.grant())
     }
 
     #[doc(hidden)]
@@ -220,28 +194,30 @@ impl Claimed {
 
     /// Returns the fencing token, or `None` while the voters may still grant the claim.
     fn grant(&self) -> Result<Option<u64>> {
-        match self.check() {
-            Err(e) if e.code == Code::Busy => {}
-            checked => return checked.map(Some),
-        }
-        let is_interrupted = self.state.is_withdrawn.load(Acquire) || self.node.is_forked();
-        match self.state.end.get() {
-            Some(end) => Err(end.clone()),
-            None if is_interrupted => Err(self.node.interrupted()),
-            None => Ok(None),
+        match self.state.outcome(clock::mono()) {
+            None if self.node.is_forked() => Err(self.node.interrupted()),
+            Some(Err(_)) if self.state.is_withdrawn() => Err(self.node.interrupted()),
+            outcome => outcome.transpose(),
         }
     }
 
     /// Cancels the claim. A blocked [`Claimed::wait`] returns `E_CANCELED`.
     pub fn cancel(&self) -> Result<()> {
         self.node.check()?;
-        let _ = self.state.end.set(Error::new(Code::Canceled, "the claim was canceled by another thread"));
-        let end = |live: &mut Live, out: &mut Outbox, now| {
-            live.engine.release(now, self.claim, out);
-            live.pending.agreements.remove_claim(self.claim)
-        };
-        let ended = self.node.call(end).map(drop);
-        self.state.notifier.notify();
+        self.state.cancel();
+        self.end()
+    }
+
+    /// Releases or withdraws the claim without waiting for the voters.
+    fn end(&self) -> Result<()> {
+        let ended = self.node.call(|live, out, now| {
+            // An error means that the claim was canceled before.
+            let _ = live.pending.agreements.claims.remove(self.state.id);
+            live.engine.release(now, self.state.id, out);
+        });
+        // A waker outlives its future, and Python's event loop relies on it to learn that another task released the
+        // claim.
+        self.notifier.notify();
         ended
     }
 
@@ -252,7 +228,7 @@ impl Claimed {
 
     #[doc(hidden)]
     pub async fn release_task(self, wait: Wait) -> Result<()> {
-        let answer = submit(&self.node, wait, |engine, now, out| Ok(engine.release(now, self.claim, out))).await?;
+        let answer = submit(&self.node, wait, |engine, now, out| Ok(engine.release(now, self.state.id, out))).await?;
         match answer {
             None | Some(Answer::Ended) => Ok(()),
             Some(answer) => Err(refused(answer)),
@@ -276,8 +252,8 @@ impl Claimed {
     #[doc(hidden)]
     pub async fn hand_over_task(&self, to: &str, wait: Wait) -> Result<()> {
         let answer = submit(&self.node, wait, |engine, now, out| {
-            let number = engine.hand_over(now, self.claim, to, out)?;
-            self.state.is_moving.store(true, Release);
+            let number = engine.hand_over(now, self.state.id, to, out)?;
+            self.state.on_hand_over();
             Ok(Some(number))
         })
         .await?;
@@ -288,22 +264,17 @@ impl Claimed {
     }
 }
 
-impl Drop for Claimed {
-    fn drop(&mut self) {
-        if !self.node.is_forked() {
-            let _ = self.node.call(|live, out, now| {
-                live.pending.agreements.remove_claim(self.claim);
-                live.engine.release(now, self.claim, out);
-            });
-            // A waker outlives its future, and Python's event loop relies on it to learn that another task released the claim.
-            self.state.notifier.notify();
-        }
+#[doc(hidden)]
+impl Borrow<ClaimState> for Claimed {
+    fn borrow(&self) -> &ClaimState {
+        &self.state
     }
 }
 
-/// Names a lock in an error.
-pub(super) fn describe(key: &[u8]) -> String {
-    let (name, key) = split_key(key).unwrap_or_default();
-    let path = if key.is_empty() { name.to_vec() } else { [name, b"/", key].concat() };
-    format!("lock {:?}", String::from_utf8_lossy(&path))
+impl Drop for Claimed {
+    fn drop(&mut self) {
+        if !self.node.is_forked() {
+            let _ = self.end();
+        }
+    }
 }

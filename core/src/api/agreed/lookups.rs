@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Instant as Clock;
 
-use super::operation::await_read;
-use super::{AgreedEntry, AgreedKeys, entry, split_key};
+use super::operation::await_decision;
+use super::{AgreedEntry, AgreedKeys, entry};
 use crate::delivery::oneshot;
 use crate::delivery::task::Finally;
 use crate::node::{Node, Shared};
-use crate::pending::agreements::{Reader, refused};
+use crate::pending::agreements::Reader;
 use crate::types::Wait;
+use bruit_proto::consensus::calls::errors::{read_timed_out, refused};
+use bruit_proto::consensus::calls::split_key;
 use bruit_proto::error::{Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::wire::agreement::{Answer, Bytes, Contention, Found, Lookup, Refusal};
@@ -33,8 +35,9 @@ pub struct ClaimedKey {
 }
 
 impl AgreedKeys {
-    /// A linearizable read: the entry includes every write that was acknowledged before the call. It takes one round trip to a
-    /// majority of the voters, and replicates nothing to this node. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
+    /// A linearizable read: the entry includes every write that was acknowledged before the call. It takes one round
+    /// trip to a majority of the voters, and replicates nothing to this node. Can fail with `E_NO_QUORUM` or
+    /// `E_TIMEOUT`.
     pub fn get_consistent(&self, key: &[u8], wait: Wait) -> Result<Option<AgreedEntry>> {
         self.node().block_on(self.get_consistent_task(key, wait))
     }
@@ -48,8 +51,8 @@ impl AgreedKeys {
         }
     }
 
-    /// Returns the store's current revision, which no key's version exceeds. The read is linearizable. Can fail with `E_NO_QUORUM`,
-    /// `E_TIMEOUT` or `E_UNSUPPORTED`.
+    /// Returns the store's current revision, which no key's version exceeds. The read is linearizable. Can fail with
+    /// `E_NO_QUORUM`, `E_TIMEOUT` or `E_UNSUPPORTED`.
     pub fn revision(&self, wait: Wait) -> Result<u64> {
         self.node().block_on(self.revision_task(wait))
     }
@@ -64,8 +67,8 @@ impl AgreedKeys {
 }
 
 impl Node {
-    /// Lists the cluster's locks, semaphores and elections. A long list is read in pages, so it is not one snapshot. Can fail with
-    /// `E_NO_QUORUM`, `E_TIMEOUT` or `E_UNSUPPORTED`.
+    /// Lists the cluster's locks, semaphores and elections. A long list is read in pages, so it is not one snapshot.
+    /// Can fail with `E_NO_QUORUM`, `E_TIMEOUT` or `E_UNSUPPORTED`.
     pub fn claimed_keys(&self, wait: Wait) -> Result<Vec<ClaimedKey>> {
         self.shared().block_on(self.claimed_keys_task(wait))
     }
@@ -97,7 +100,7 @@ async fn look_up(node: &Arc<Shared>, lookup: Lookup, until: Option<Clock>) -> Re
     let (result, rx) = oneshot::channel();
     let number = begin(node, lookup, Reader { result, queue: None })?;
     let _forget = Finally(|| forget(node, number));
-    await_read(node, rx, until).await
+    await_decision(node, rx, until, read_timed_out).await
 }
 
 pub(super) fn begin(node: &Arc<Shared>, lookup: Lookup, reader: Reader) -> Result<u64> {

@@ -10,8 +10,9 @@ use crate::delivery::task::Finally;
 use crate::node::Shared;
 use crate::types::Wait;
 use bruit_os::clock;
+use bruit_proto::consensus::calls::errors::{operation_timed_out, outcome_unknown};
 use bruit_proto::engine::Engine;
-use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::error::{Error, Result};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::Now;
 use bruit_proto::wire::agreement::Answer;
@@ -39,33 +40,20 @@ pub(super) async fn submit(
     let _forget = Finally(|| {
         node.peek(|live| live.pending.agreements.forget_operation(&mut live.engine, number));
     });
-    let answer = await_decision(node, rx, wait.deadline()).await;
-    let unknown =
-        || Error::new(Code::Timeout, "this node was cut off from the voters during the call; the outcome is unknown");
-    answer?.ok_or_else(unknown).map(Some)
+    await_decision(node, rx, wait.deadline(), operation_timed_out).await?.ok_or_else(outcome_unknown).map(Some)
 }
 
-pub(super) async fn await_decision<T>(node: &Arc<Shared>, rx: Receiver<T>, until: Option<Clock>) -> Result<T> {
-    match rx.receive(until).await {
-        Ok(answer) => Ok(answer),
-        Err(RecvTimeoutError::Disconnected) => Err(node.interrupted()),
-        Err(RecvTimeoutError::Timeout) => Err(timeout_error(node)),
-    }
-}
-
-/// The same for a read, which has no effect that could follow a timeout.
-pub(super) async fn await_read<T>(node: &Arc<Shared>, rx: Receiver<T>, until: Option<Clock>) -> Result<T> {
-    await_decision(node, rx, until).await.map_err(|error| match error.code {
-        Code::NoQuorum => Error::new(error.code, "no majority of the voters (quorum) has answered the read; try again"),
-        Code::Timeout => Error::new(error.code, "the voters did not answer the read in time; try again"),
-        _ => error,
+/// `timed_out` builds the error for a timeout, given whether this node reaches a quorum.
+pub(super) async fn await_decision<T>(
+    node: &Arc<Shared>,
+    rx: Receiver<T>,
+    until: Option<Clock>,
+    timed_out: fn(bool) -> Error,
+) -> Result<T> {
+    rx.receive(until).await.map_err(|error| match error {
+        RecvTimeoutError::Disconnected => node.interrupted(),
+        RecvTimeoutError::Timeout => {
+            timed_out(node.peek(|live| live.engine.lacks_quorum(clock::mono())) == Some(false))
+        }
     })
-}
-
-/// Builds the error for an operation that timed out.
-pub(super) fn timeout_error(node: &Arc<Shared>) -> Error {
-    if node.peek(|live| live.engine.lacks_quorum(clock::mono())) == Some(false) {
-        return Error::new(Code::Timeout, "the voters did not commit the operation in time; it may still commit");
-    }
-    Error::new(Code::NoQuorum, "no majority of the voters (quorum) has answered; the operation may still commit")
 }

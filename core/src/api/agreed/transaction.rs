@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::locks::Claimed;
 use super::operation::submit;
 use super::{AgreedKeys, millis};
-use crate::pending::agreements::refused;
 use crate::types::Wait;
+use bruit_proto::consensus::calls::errors::{describe_lock, refused};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::wire::agreement::{Answer, Bytes, Compare, Condition, Expiry, Test, Write};
 
@@ -92,7 +92,7 @@ impl Transaction {
 
     /// Requires that the lock's present grant is still valid when the voters apply the transaction.
     pub fn while_holding(mut self, lock: &Claimed) -> Transaction {
-        self.guards.push(Condition { key: lock.key.clone(), test: Test::Granted(lock.check().unwrap_or(0)) });
+        self.guards.push(Condition { key: lock.state.key.clone(), test: Test::Granted(lock.check().unwrap_or(0)) });
         self
     }
 
@@ -151,7 +151,7 @@ impl Transaction {
             return Error::new(Code::Changed, text);
         }
         if answer == Answer::Lost {
-            let locks: Vec<String> = self.guards.iter().map(|guard| super::locks::describe(&guard.key)).collect();
+            let locks: Vec<String> = self.guards.iter().map(|guard| describe_lock(&guard.key)).collect();
             return Error::new(
                 Code::Lost,
                 format!("{} is not held under this grant; nothing was written", locks.join(" or ")),

@@ -6,9 +6,9 @@ use super::operation::{await_decision, submit};
 use crate::delivery::oneshot;
 use crate::delivery::task::block_on;
 use crate::node::{Live, Node};
-use crate::pending::agreements::refused;
 use crate::types::{NodeState, Wait};
 use bruit_os::clock;
+use bruit_proto::consensus::calls::errors::{operation_timed_out, refused};
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
@@ -171,7 +171,7 @@ impl Node {
             if let Some(done) = shared.peek(look).ok_or_else(|| shared.state_error())? {
                 return done;
             }
-            let changed = await_decision(shared, rx, until).await;
+            let changed = await_decision(shared, rx, until, operation_timed_out).await;
             shared.peek(|live| live.pending.agreements.prune_voter_waiters());
             changed?;
         }

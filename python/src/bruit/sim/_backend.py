@@ -40,7 +40,7 @@ class Backend(Process, StandIn):
     def deliver_news(self) -> None:
         if self.is_frozen or self.has_ended:
             return
-        for kind, *item in self.native.take(self._client.native):
+        for kind, *item in self.native.take():
             if kind == "message":
                 self._route(Message(self, *item))
             elif kind == "event":
@@ -55,7 +55,7 @@ class Backend(Process, StandIn):
                 self.state = LEFT
                 self._left = None if item[0] else TimeoutError("the node has left, but not enough peers acknowledged it")
         for candidacy in self._client.candidacies:
-            candidacy.review()
+            self.clean_up(candidacy.review)
         self.notify()
 
     def _route(self, message: Message) -> None:

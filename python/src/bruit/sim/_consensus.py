@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import math
 import sys
-from typing import Any, Optional
+from typing import Optional
 
 from bruit import _native
-from bruit.errors import BruitError, BusyError, LostError, NoQuorumError, StateError, TimeoutError
+from bruit.errors import BruitError, LostError
 from bruit.sim._process import NOT_YET, KeyWatch, Pending, Process, StandIn, canceled
-
-# Seconds before a refused candidate stands again. Chosen.
-_RETRY = 1.0
 
 
 class Client:
@@ -36,14 +32,9 @@ class Client:
         def late() -> BruitError:
             del self.process.results[kind, number]
             self.process.clean_up(self.native.forget, kind, number)
-            return self.timeout_error("the operation may still commit" if kind == "act" else "try again")
+            return self.native.timed_out(kind, number)
 
         return Pending(self.process, lambda: outcomes[-1], timeout, late)
-
-    def timeout_error(self, remedy: str = "try again") -> BruitError:
-        if self.native.voters()[2]:
-            return TimeoutError(f"the voters did not answer in time; {remedy}")
-        return NoQuorumError(f"no majority of the voters (quorum) has answered; {remedy}")
 
 
 class Agreed(StandIn):
@@ -59,11 +50,10 @@ class Agreed(StandIn):
         return Agreed(self.client, self._name, math.ceil(delay * 1000))
 
     def claim(self, key: bytes, permits: int, priority: int, waits: bool) -> Claim:
-        number = self.client.native.claim(self.prefix + key, permits, priority, waits, self._delay_ms)
-        return Claim(self.client, f"{self._name}/{key.decode(errors='replace')}" if key else self._name, number)
+        return Claim(self.client, self.client.native.claim(self.prefix + key, permits, priority, waits, self._delay_ms))
 
     def stand(self, key: bytes, priority: int) -> Candidacy:
-        return Candidacy(self, key, priority)
+        return Candidacy(self.client, self.client.native.stand(self.prefix + key, priority, self._delay_ms))
 
     def commit(self, transaction: _native.Transaction, timeout: Optional[float]) -> Pending:
         return self.client.decision("act", self.client.native.transact(self.prefix, transaction), timeout)
@@ -77,7 +67,8 @@ class Agreed(StandIn):
     def refresh(self, timeout: Optional[float]) -> Pending:
         self._replicate()
         client, began = self.client, self.client.native.refresh()
-        return Pending(client.process, lambda: client.current[self.prefix] >= began or NOT_YET, timeout, client.timeout_error)
+        late = functools.partial(client.native.timed_out, "read", 0)
+        return Pending(client.process, lambda: client.current[self.prefix] >= began or NOT_YET, timeout, late)
 
     def entry(self, key: bytes) -> Optional[_native._RawAgreed]:
         return next((entry for entry in self.entries(key, 1) if entry[0] == key), None)
@@ -105,99 +96,66 @@ class Agreed(StandIn):
 class Claim:
     """Stands in for `_native.Claim`."""
 
-    def __init__(self, client: Client, name: str, number: int) -> None:
-        self._client, self._name, self._number = client, name, number
-        self._is_released = False
-        # A loss is permanent, even if the lease is renewed after all.
-        self._loss: Optional[str] = None
+    def __init__(self, client: Client, number: int) -> None:
+        self._client, self._number = client, number
 
     def check(self) -> int:
-        if self._loss is None and self._client.process.has_ended:
-            self._loss = "the claim has ended: this node has left or stopped"
-        if self._loss is not None:
-            raise LostError(self._loss)
-        if self._is_released:
-            raise StateError("the claim has been released")
-        try:
-            return self._client.native.check(self._number)
-        except LostError as error:
-            self._loss = str(error)
-            raise
+        return self._client.native.check(self._number)
 
     def is_premature(self) -> bool:
         return self._client.native.is_premature(self._number)
 
-    def is_undecided(self) -> bool:
-        return self._client.native.is_undecided(self._number)
-
     def poll(self, _waker: object, token: int) -> Optional[int]:
         if self._client.process.has_ended:
             raise canceled()
-        if not self.is_undecided():
-            return self.check()
-        self._client.process.wake_at_news(token)
-        return None
+        fence = self._client.native.poll(self._number)
+        if fence is None:
+            self._client.process.wake_at_news(token)
+        return fence
 
     def wait(self, _timeout: Optional[float]) -> int:
         """Raise the error of a wait that has timed out."""
-        error, holder = self._client.timeout_error(), self._client.native.holder(self._number)
-        if holder is not None and isinstance(error, TimeoutError):
-            raise TimeoutError(f'lock "{self._name}" is held by {holder}; wait longer or try again')
-        raise type(error)(f'lock "{self._name}" was not granted: {error}')
+        raise self._client.native.timed_out("claim", self._number)
 
     def hand_over(self, to: str, timeout: Optional[float]) -> Pending:
         return self._client.decision("act", self._client.native.hand_over(self._number, to), timeout)
 
     def release(self) -> None:
-        self._is_released = True
         self._client.process.clean_up(self._client.native.release, self._number)
         self._client.process.notify()
 
 
 class Candidacy:
-    """Stands in for `_native.Candidacy`: it replaces each claim that ends."""
+    """Stands in for `_native.Candidacy`."""
 
-    def __init__(self, keys: Agreed, key: bytes, priority: int) -> None:
-        self._client = keys.client
-        self._stand = functools.partial(keys.claim, key, 1, priority, True)
-        self._claim = self._stand()
-        self._loss: Optional[str] = None
-        self._retry: Any = None
-        self._client.candidacies.append(self)
+    def __init__(self, client: Client, native: _native.SimCandidacy) -> None:
+        self._client, self._native = client, native
+        self._is_sleeping = False
+        client.candidacies.append(self)
 
     def check(self) -> int:
         try:
-            fence, self._loss = self._claim.check(), None
-            return fence
+            return self._native.check()
         except LostError:
-            self.review()
+            # The engine reports no loss if a late renewal revives the lease.
+            self._client.process.clean_up(self.review)
             raise
-        except BusyError:
-            if self._loss is None:
-                raise
-            raise LostError(self._loss) from None
 
     def hand_over(self, to: str, timeout: Optional[float]) -> Pending:
-        return self._claim.hand_over(to, timeout)
+        return Claim(self._client, self._native.claim).hand_over(to, timeout)
 
     def withdraw(self) -> None:
         if self in self._client.candidacies:
             self._client.candidacies.remove(self)
-            self._claim.release()
+            Claim(self._client, self._native.claim).release()
 
     def review(self) -> None:
         """Stand again if the claim has ended."""
         process = self._client.process
-        if self._retry is None and not self._claim.is_undecided() and not process.has_ended:
-            try:
-                self._claim.check()
-            except BruitError as error:
-                self._loss = str(error) if isinstance(error, LostError) else None
-                self._retry = process.loop.call_later(0 if self._loss else _RETRY, self._replace, context=process.context())
+        if not self._is_sleeping and self in self._client.candidacies and (delay := self._native.review()) is not None:
+            self._is_sleeping = True
+            process.loop.call_later(delay, self._wake, context=process.context())
 
-    def _replace(self) -> None:
-        if self in self._client.candidacies:
-            # A node that is leaving cannot stand.
-            with contextlib.suppress(StateError):
-                self._claim.release()
-                self._claim, self._retry = self._stand(), None
+    def _wake(self) -> None:
+        self._is_sleeping = False
+        self._client.process.clean_up(self.review)

@@ -1,7 +1,7 @@
 //! Locks from three voters: uncontended, one that all members want, and one for each member.
 
-use bruit_proto::application::claims;
 use bruit_proto::config::Config;
+use bruit_proto::consensus::calls;
 use bruit_proto::engine::Claim;
 use bruit_sim::{Duration, NodeIndex, Topology, World};
 
@@ -100,7 +100,7 @@ fn holders(world: &World, claims: &[u64]) -> Vec<(NodeIndex, u64)> {
 }
 
 fn request(world: &mut World, i: NodeIndex, name: &str) -> u64 {
-    let key = claims::prefix(name).expect("the name is valid");
+    let key = calls::prefix(name).expect("the name is valid");
     world.call(i, |engine, now, out| engine.claim(now, &key, Claim::default(), out)).expect("there are voters")
 }
 
