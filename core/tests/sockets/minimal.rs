@@ -80,7 +80,7 @@ fn full_members_use_every_feature_with_a_minimal_member_as_their_only_seed() {
     assert_eq!(a.request("small", "echo", b"ping", SOON).unwrap().data(), b"ping");
 
     let maps = [a, b].map(|node| node.collection(Kind::Map, "m").unwrap());
-    let write = maps[0].put(b"k", b"v").unwrap();
+    let write = maps[0].put(b"k", b"v", None).unwrap();
     maps[0].wait(write, Copies::Majority, SOON).unwrap();
     eventually("b has the key", || maps[1].get(b"k").unwrap().is_some(), String::new);
 
@@ -105,7 +105,7 @@ fn the_last_copy_is_parked_on_a_full_member_although_minimal_ones_are_younger() 
     all_list(&nodes, 6);
     let (keeper, owner) = (&nodes[4].node, &nodes[5].node);
     let (map, cache) = (owner.collection(Kind::Map, "m").unwrap(), owner.cache("c").unwrap());
-    map.put(b"k", b"v").unwrap();
+    map.put(b"k", b"v", None).unwrap();
     cache.set(b"k", b"v", Some(Duration::from_secs(3600)), SOON).unwrap();
     owner.leave(SOON).unwrap();
 

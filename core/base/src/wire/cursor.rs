@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A counter that peers increment, such as an epoch, an incarnation or a version. Values above 2^62 are rejected.
-    #[inline]
+    #[inline(always)]
     pub fn counter(&mut self) -> Read<u64> {
         let value = self.varint()?;
         if value <= COUNTER_MAX { Ok(value) } else { Err(Malformed) }

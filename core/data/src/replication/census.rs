@@ -26,7 +26,7 @@ pub struct Census {
     /// The members that have left or died with the only stored copy of something.
     pub departed: Vec<Departed>,
     pub seeds: Seeds,
-    /// When the last [redial](crate::engine::Engine::seek_replicas) began. `None` until its calls have ended.
+    /// When the last redial (`Engine::seek_replicas`) began. `None` until its calls have ended.
     pub redialed_at: Option<Instant>,
     /// The live members that a newcomer asks which replicas they list.
     pub witnesses: Vec<Witness>,

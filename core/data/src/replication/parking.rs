@@ -1,6 +1,6 @@
 //! A last replica's search for a member that keeps its collection.
 //!
-//! The member opens the collection ([`executor::parking`](crate::executor::parking)), and the ordinary hand-over follows.
+//! The member opens the collection (`executor::parking`), and the ordinary hand-over follows.
 
 use alloc::vec::Vec;
 

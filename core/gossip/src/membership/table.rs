@@ -209,6 +209,7 @@ impl Members {
     }
 
     /// Whether the run accepts datagrams, according to its record.
+    #[inline]
     pub fn takes_datagrams(&self, run: RunId) -> bool {
         // In most clusters this avoids the lookup.
         !self.has_stream_only || self.find(run).and_then(|peer| self.get(peer)).is_none_or(Entry::takes_datagrams)

@@ -129,8 +129,17 @@ impl Engine {
         let mut pinged = false;
         let mut allowance =
             Allowance { bytes: out.bytes() + self.config.sync_packets * self.config.max_datagram, scans: SCANS_MAX };
-        let (mut kept, mut decoded) = (first.iter().chain(next), None);
-        while let Some(frame) = kept.next().or_else(|| rest.next().map(|frame| &*decoded.insert(frame))) {
+        let mut kept = first.iter().chain(next);
+        loop {
+            let decoded;
+            let frame = kept.next();
+            let frame = if frame.is_some() {
+                frame
+            } else {
+                decoded = rest.next();
+                decoded.as_ref()
+            };
+            let Some(frame) = frame else { break };
             if packet.stranger != matches!(frame, Frame::Hello { .. }) {
                 self.counters.unexpected += 1;
                 continue;

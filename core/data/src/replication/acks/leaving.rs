@@ -109,7 +109,7 @@ impl Acks {
         self.replicas.resume_saving();
     }
 
-    /// `Some` while a hand-over waits for a [redial](crate::engine::Engine::seek_replicas) that began at that time or later.
+    /// `Some` while a hand-over waits for a redial (`Engine::seek_replicas`) that began at that time or later.
     pub fn wanted_redial(&self) -> Option<Instant> {
         let hand_over = self.hand_over.as_ref().filter(|hand_over| hand_over.verdict.is_none())?;
         let since = hand_over.heirless_since?;

@@ -62,7 +62,12 @@ impl Entry {
 
     /// Whether the member has this address, ignoring scope id and flow label.
     pub fn is_at(&self, addr: SocketAddr) -> bool {
-        self.addr == Packed::from(addr)
+        let Packed { ip, port, is_v4 } = &self.addr;
+        *port == addr.port().to_ne_bytes()
+            && match addr {
+                SocketAddr::V4(addr) => *is_v4 && ip[12..] == addr.ip().octets(),
+                SocketAddr::V6(addr) => !is_v4 && *ip == addr.ip().octets(),
+            }
     }
 
     pub fn move_to(&mut self, addr: SocketAddr) {
