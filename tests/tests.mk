@@ -231,4 +231,4 @@ sanitizers: tools
 # Miri runs no C and no assembly, so the files that use ring are left out.
 miri: tools
 	MIRIFLAGS=-Zmiri-disable-isolation PROPTEST_CASES=4 PROPTEST_DISABLE_FAILURE_PERSISTENCE=true \
-	  $(CARGO) +nightly miri test --package bruit-base --lib -- wire:: --skip wire::envelope
+	  $(CARGO) +nightly miri test --package bruit-base --lib -- wire:: --skip wire::encryption

@@ -24,7 +24,7 @@ use bruit_core::runtime::tools::Request;
 use bruit_core::sorted::SortedMap;
 use bruit_core::time::Instant;
 use bruit_core::wire::cursor::Writer;
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Keyring, Limits, Opened, Sessions, run_key};
+use bruit_core::wire::encryption::{Envelope, HEADER, Handshake, Keyring, Limits, Opened, Sessions, run_key};
 use bruit_core::wire::frame::{Frame, Frames};
 use bruit_core::wire::stream::{StreamReader, write_record};
 use bruit_core::wire::tools::{ASK_MAX, Item, Tool};

@@ -5,7 +5,7 @@ use std::io::{IsTerminal, stderr, stdin};
 use bruit_core::Config;
 use bruit_core::runtime::tools::{KeyChange, Request, base64};
 use bruit_core::sorted::SortedMap;
-use bruit_core::wire::envelope::{Envelope, Limits, run_key};
+use bruit_core::wire::encryption::{Envelope, Limits, run_key};
 use serde_json::{Value, json};
 
 use crate::args::Args;

@@ -19,7 +19,7 @@ use bruit_core::outbox::{Outbox, Via};
 use bruit_core::rng::mix;
 use bruit_core::time::{Instant, Now, Wall};
 use bruit_core::view::Ring;
-use bruit_core::wire::envelope;
+use bruit_core::wire::encryption;
 use bruit_core::wire::frame::{Entries, Frame, Record, Traits};
 use report::{Machine, Row};
 
@@ -293,7 +293,7 @@ impl Bench {
             let mut packet = Vec::new();
             for i in (p * 31..).step_by(7919) {
                 let update = update(self, i % self.runs.len());
-                if packet.len() + update.len() > DATAGRAM - envelope::OVERHEAD {
+                if packet.len() + update.len() > DATAGRAM - encryption::OVERHEAD {
                     break;
                 }
                 packet.extend(update);

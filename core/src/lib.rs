@@ -63,7 +63,7 @@
 //!
 //! ```text
 //! net/driver                   reads a batch of datagrams, or a record from a link
-//! wire/envelope                authenticates and decrypts it, and rejects replays                  outside the lock
+//! wire/encryption              authenticates and decrypts it, and rejects replays                  outside the lock
 //! engine                       handle(now, Packet, &mut outbox)                                    ── lock ──
 //!   wire/frame                 validates the whole packet before any frame takes effect
 //!   engine/frames              dispatches each frame to its protocol
@@ -72,7 +72,7 @@
 //!   engine/membership/gossip   sends due rumors, and piggybacks them on other packets
 //!   node/output                queues events and messages, and completes pending operations
 //!                                                                                                  ── unlock ──
-//! wire/envelope                seals each packet in place
+//! wire/encryption              seals each packet in place
 //! net/sockets                  sends the batch
 //! node/deliver                 wakes the readers and the dispatcher
 //! ```

@@ -69,7 +69,7 @@ pub use bruit_proto::crdt::text::order::Edit;
 pub use bruit_proto::crdt::text::span::Anchor;
 pub use bruit_proto::engine::Claim;
 pub use bruit_proto::log::access::Access as LogAccess;
-pub use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, JobId, JobVerdict};
+pub use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, Job, JobId, JobVerdict};
 pub use bruit_proto::log::selection::Selection;
 pub use bruit_proto::log::stats::{LogStats, ReaderStats};
 pub use bruit_proto::replication::partners::Choice;

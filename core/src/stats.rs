@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bruit_proto::engine::Counters;
-use bruit_proto::wire::envelope::Reject;
+use bruit_proto::wire::encryption::Reject;
 
 macro_rules! runtime_counters {
     ($($name:ident: $text:literal,)*) => {

@@ -9,7 +9,7 @@ use bruit_core::id::{Epoch, Incarnation, NodeName, RunId};
 use bruit_core::outbox::{Outbox, Via};
 use bruit_core::time::{Instant, Now, Wall};
 use bruit_core::view::{EventKind, Member, MemberState, Ring, View};
-use bruit_core::wire::envelope::{Envelope, HEADER, Limits, Sessions};
+use bruit_core::wire::encryption::{Envelope, HEADER, Limits, Sessions};
 use bruit_core::wire::frame::{Beats, Frame, Frames};
 
 use crate::allocator::{CALLS, HELD};

@@ -11,7 +11,7 @@ use bruit_core::engine::{AnswerContent, Sending};
 use bruit_core::id::{Epoch, Incarnation, RunId, Version};
 use bruit_core::message::ToAll;
 use bruit_core::time::{Duration, Instant, Now, Wall};
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, Sessions, sender_of};
+use bruit_core::wire::encryption::{Envelope, HEADER, Handshake, Limits, Sessions, sender_of};
 use bruit_core::wire::frame::{
     Contact, Contacts, Entries, Frame, Frames, Gossip, Graft, Hold, Ihave, Item, ItemKind, Lane, Marks, Record, Runs,
     Spans, Traits, Way,

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use bruit_core::id::RunId;
 use bruit_core::time::{Duration, Instant};
 use bruit_core::wire::certificate::Role;
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, Sessions, run_key};
+use bruit_core::wire::encryption::{Envelope, HEADER, Handshake, Limits, Sessions, run_key};
 use bruit_core::wire::stream::{StreamReader, write_record};
 
 use crate::script::Script;

@@ -13,7 +13,7 @@ use std::{env, fs};
 use bruit_core::Config;
 use bruit_core::rng::Rng;
 use bruit_core::wire::certificate::{Certificate, Credential, Role};
-use bruit_core::wire::envelope::run_key;
+use bruit_core::wire::encryption::run_key;
 use bruit_core::wire::frame::{Frame, Record, SIGNS_KEY, Traits};
 use bruit_core::wire::identity::Identity;
 use bruit_fuzz::decoders::{AUTHORITY, DECODERS};

@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::id::RunId;
 use crate::outbox::{Destination, Packet, Via};
 use crate::time::{Duration, Instant};
-use crate::wire::envelope::{Envelope, HEADER, Handshake};
+use crate::wire::encryption::{Envelope, HEADER, Handshake};
 use crate::wire::stream::{PREFIX, RECORD_MAX_STRANGER, StreamReader};
 
 /// The maximum number of accepted connections without a valid record. Beyond it the oldest is closed. A member sends a
@@ -278,7 +278,7 @@ impl LinkEnd {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::envelope::Limits;
+    use crate::wire::encryption::Limits;
     use crate::wire::stream::write_record;
 
     /// Found by fuzzing: a broadcast of more than 128 KiB was the first record of a new link, and the peer closed the

@@ -16,7 +16,7 @@ use crate::view::member_stats::GossipEvent;
 use crate::view::{Event, Member};
 use crate::wire::announcement::Process;
 use crate::wire::frame::Frame;
-use crate::wire::{agreement, envelope, stream};
+use crate::wire::{agreement, encryption, stream};
 
 /// The maximum number of packets per call. Further ones are dropped and counted, which is safe because every protocol
 /// retransmits.
@@ -32,7 +32,7 @@ const LARGE_MAX: usize = 8;
 /// The capacity that any buffer may retain, unless datagrams are larger.
 const SMALL_MAX: usize = 4096;
 
-const _: () = assert!(TOGETHER_MAX + envelope::OVERHEAD <= stream::RECORD_MAX_STRANGER);
+const _: () = assert!(TOGETHER_MAX + encryption::OVERHEAD <= stream::RECORD_MAX_STRANGER);
 
 /// A packet's destination. Without a run id, the packet is sealed for a node that is not yet a member, and may contain
 /// only HELLO, COOKIE and REFUSED.
@@ -62,7 +62,7 @@ pub struct Packet {
 impl Packet {
     #[inline]
     pub fn frames(&self) -> &[u8] {
-        &self.buf[envelope::HEADER..]
+        &self.buf[encryption::HEADER..]
     }
 
     /// Whether the packet is sent as a datagram. The buffer of a packet that a link has taken may be empty.
@@ -312,15 +312,18 @@ impl Outbox {
             let buf = &mut self.packets[i].buf;
             let len = buf.len();
             frame.write(buf);
-            if self.packets[i].buf.len() + envelope::TAG <= self.limit(to.via) {
+            if self.packets[i].buf.len() + encryption::TAG <= self.limit(to.via) {
                 return;
             }
             self.packets[i].buf.truncate(len);
         }
         let Some(i) = self.add(to) else { return };
         frame.write(&mut self.packets[i].buf);
-        if self.packets[i].buf.len() + envelope::TAG > self.limit(to.via) {
-            debug_assert!(self.packets[i].buf.len() + envelope::TAG <= envelope::ENVELOPE_MAX, "frames are bounded");
+        if self.packets[i].buf.len() + encryption::TAG > self.limit(to.via) {
+            debug_assert!(
+                self.packets[i].buf.len() + encryption::TAG <= encryption::ENVELOPE_MAX,
+                "frames are bounded"
+            );
             self.packets[i].to.via = Via::Stream;
         }
     }
@@ -337,7 +340,7 @@ impl Outbox {
         let packet = &mut self.packets[self.used];
         packet.to = to;
         packet.buf.clear();
-        packet.buf.resize(envelope::HEADER, 0);
+        packet.buf.resize(encryption::HEADER, 0);
         // Release the memory left by a burst of large replies.
         packet.buf.shrink_to(if self.used < LARGE_MAX { TOGETHER_MAX } else { self.datagram_max.max(SMALL_MAX) });
         self.used += 1;
@@ -350,7 +353,7 @@ impl Outbox {
         let buf = &mut self.packets[i].buf;
         let len = buf.len();
         frame.write(buf);
-        let fits = buf.len() + envelope::TAG <= limit;
+        let fits = buf.len() + encryption::TAG <= limit;
         if !fits {
             buf.truncate(len);
         }

@@ -24,6 +24,10 @@ pub mod meta_value;
 pub mod overview;
 pub mod ring;
 
+/// The former path of this module.
+#[doc(hidden)]
+pub use self::member_stats as about;
+
 pub use filter::Filter;
 pub use group::{Group, GroupChange};
 pub use json::Listed;

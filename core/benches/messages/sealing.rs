@@ -6,7 +6,7 @@ use std::time::Instant as Clock;
 
 use bruit_core::id::RunId;
 use bruit_core::time::Instant;
-use bruit_core::wire::envelope::{Envelope, HEADER, Limits, OVERHEAD, run_key};
+use bruit_core::wire::encryption::{Envelope, HEADER, Limits, OVERHEAD, run_key};
 use bruit_core::wire::identity::{Claim, Identity};
 use ring::signature::{ED25519, UnparsedPublicKey};
 

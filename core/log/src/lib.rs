@@ -7,7 +7,7 @@
 //! | [`recovery`] | rolling back what a crash left uncommitted |
 //! | [`reader`] | delivers events and gaps to the application |
 //! | [`selection`] | which events a reader wants, and where it starts |
-//! | [`groups`] | consumer groups, and purges |
+//! | [`consumer_groups`] | consumer groups, and purges |
 //! | [`idempotency`] | deduplication of repeated appends |
 //! | [`stats`] | what a log holds, and how far its readers lag |
 //! | [`positions`] | which positions a copy has used, to count what a reader missed |
@@ -41,9 +41,9 @@ pub mod access;
 pub mod batch;
 pub mod causality;
 pub mod compaction;
+pub mod consumer_groups;
 mod dot_set;
 pub mod fetch;
-pub mod groups;
 pub mod idempotency;
 pub mod index;
 pub mod loss_detection;
@@ -66,6 +66,10 @@ pub mod signing;
 pub mod stats;
 pub mod store;
 pub mod total_order;
+
+/// The former paths of renamed modules.
+#[doc(hidden)]
+pub use self::{consumer_groups as groups, loss_detection as census};
 
 /// Re-exported at its 0.1 path for compatibility.
 #[doc(hidden)]

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::access::Recipient;
-use super::groups::{GroupKey, Scan, Scanned};
+use super::consumer_groups::{GroupKey, Scan, Scanned};
 use super::index::keep;
 use super::messages::{self, Fetch, Page};
 use super::positions::Positions;

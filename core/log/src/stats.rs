@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::groups::{DotSet, GroupKey};
+use super::consumer_groups::{DotSet, GroupKey};
 use super::positions::Positions;
 use super::reader::{LogEvent, NUMBER_MAX};
 use super::record::{Event, Record};

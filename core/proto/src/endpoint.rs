@@ -1,6 +1,6 @@
 //! The sans-io API: a member that uses your sockets, clock and threads.
 //!
-//! An [`Endpoint`] combines the [engine](crate::engine), the [envelope](bruit_base::wire::envelope) and the links. You pass
+//! An [`Endpoint`] combines the [engine](crate::engine), the [envelope](bruit_base::wire::encryption) and the links. You pass
 //! in received bytes and the current time. The endpoint returns the bytes to send, its next deadline and its events. It
 //! is deterministic: the same calls, times and seed give the same results. `docs/guides/sans-io.md` lists what your
 //! program must do.
@@ -45,7 +45,7 @@ use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{Epoch, NodeName, RunId};
 use bruit_base::outbox::{Outbox, Packet, Via};
 use bruit_base::time::{Duration, Instant, Now, earliest};
-use bruit_base::wire::envelope::{
+use bruit_base::wire::encryption::{
     Envelope, HEADER, Keyring, Limits, Opened, Reject, Replies, Sessions, TAG, datagram_max,
 };
 use bruit_consensus::calls::claims::Claims;

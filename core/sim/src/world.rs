@@ -52,7 +52,7 @@ use bruit_proto::rng::{Rng, mix};
 use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::{Duration, Instant, Now};
 use bruit_proto::view::{Event, Member};
-use bruit_proto::wire::envelope::Reject;
+use bruit_proto::wire::encryption::Reject;
 use bruit_proto::wire::frame::{Entries, Record, Traits};
 
 /// The wall clock when the world begins, in milliseconds. Any value would do.

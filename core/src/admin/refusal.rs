@@ -9,7 +9,7 @@ use crate::node::services::Admin;
 use bruit_proto::error::{Code, Error};
 use bruit_proto::outbox::{Destination, Packet, ToolNews};
 use bruit_proto::wire::cursor::Writer;
-use bruit_proto::wire::envelope::HEADER;
+use bruit_proto::wire::encryption::HEADER;
 use bruit_proto::wire::frame::Frame;
 use bruit_proto::wire::tools::{Item, Tool};
 

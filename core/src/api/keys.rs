@@ -1,5 +1,5 @@
 //! Key rotation at runtime, on this node or across the cluster.
-//! [`Envelope::adopt_keys`](bruit_proto::wire::envelope::Envelope::adopt_keys) resolves conflicting changes.
+//! [`Envelope::adopt_keys`](bruit_proto::wire::encryption::Envelope::adopt_keys) resolves conflicting changes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::MemberState;
 use bruit_proto::wire::certificate::Role;
-use bruit_proto::wire::envelope::{KEYS_MAX, KEYS_TOPIC, Keyring};
+use bruit_proto::wire::encryption::{KEYS_MAX, KEYS_TOPIC, Keyring};
 
 /// The nodes whose keyring a call reads or changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::types::NodeState;
 use bruit_os::descriptors::{self, OwnedDescriptor};
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::wire::envelope::ENVELOPE_MAX;
+use bruit_proto::wire::encryption::ENVELOPE_MAX;
 
 impl Node {
     /// Sets a custom dialer for connections to other members. `None` restores TCP.

@@ -26,7 +26,7 @@ use bruit_proto::config::{Config, Plaintext};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::hex::hex;
 use bruit_proto::key_memory::KeyVec;
-use bruit_proto::wire::envelope::Keyring;
+use bruit_proto::wire::encryption::Keyring;
 
 /// Followed by the digest of the configured keys, [`Keyring::changed`], [`Keyring::is_private`], and the digests of superseded keys.
 const HEADER: &str = "# bruit keyring 1 ";

@@ -20,7 +20,7 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Packet;
 use bruit_proto::sorted::SortedSet;
-use bruit_proto::wire::envelope::{ENVELOPE_MAX, HEADER};
+use bruit_proto::wire::encryption::{ENVELOPE_MAX, HEADER};
 use bruit_proto::wire::frame::{Frame, Frames};
 
 /// What a node packs, and for whom.

@@ -20,7 +20,7 @@ use bruit_proto::engine::{Engine, Inbound};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Instant, Now};
-use bruit_proto::wire::envelope::{Keyring, Reject, Replies};
+use bruit_proto::wire::encryption::{Keyring, Reject, Replies};
 
 pub(crate) trait Driven: Context {
     fn io(&self) -> &IoState;

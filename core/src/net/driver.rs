@@ -40,7 +40,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::sorted::SortedSet;
 use bruit_proto::time::{Duration, Instant, Now};
-use bruit_proto::wire::envelope::{Replies, Sessions};
+use bruit_proto::wire::encryption::{Replies, Sessions};
 
 /// A round with more datagrams than this is a flood. It is more than the engine gets under one lock.
 const FLOOD: usize = datagrams::AT_ONCE;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use crate::context::Context;
 use crate::delivery::logging::level;
 use bruit_proto::time::Instant;
-use bruit_proto::wire::envelope::Reject;
+use bruit_proto::wire::encryption::Reject;
 
 /// Packets before the first line. A joiner repeats its HELLO; a single packet may be a damaged one, or a port scan.
 const PACKETS_MIN: u64 = 3;

@@ -13,7 +13,7 @@ use bruit_proto::key_memory::KeyVec;
 use bruit_proto::message::{Manner, Read};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::Now;
-use bruit_proto::wire::envelope::{KEYS_TOPIC, Keyring};
+use bruit_proto::wire::encryption::{KEYS_TOPIC, Keyring};
 
 /// Applies a cluster-wide change. The latest change wins.
 pub(crate) fn adopt(node: &Arc<impl Context>, sockets: &Sockets, ring: Keyring) {

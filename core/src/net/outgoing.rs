@@ -74,7 +74,7 @@ impl Outgoing {
 mod tests {
     use super::*;
     use bruit_proto::outbox::Via;
-    use bruit_proto::wire::envelope::HEADER;
+    use bruit_proto::wire::encryption::HEADER;
 
     fn packet(to: u64, frames: &[u8]) -> Packet {
         let addr = "127.0.0.1:1".parse().unwrap();

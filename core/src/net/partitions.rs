@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 use bruit_os::lock::Mutex;
 use bruit_proto::id::RunId;
 use bruit_proto::sorted::SortedMap;
-use bruit_proto::wire::envelope::sender_of;
+use bruit_proto::wire::encryption::sender_of;
 
 /// How often all cuts of the process were healed. It needs no lock, which a forked child could inherit locked.
 static HEALED: AtomicU64 = AtomicU64::new(0);

@@ -23,7 +23,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::link::LinkLimits;
 use bruit_proto::outbox::{Destination, Outbox, Packet, Via};
 use bruit_proto::time::{Duration, Now};
-use bruit_proto::wire::envelope::{Envelope, HEADER, Replies, Sessions, TAG};
+use bruit_proto::wire::encryption::{Envelope, HEADER, Replies, Sessions, TAG};
 
 /// The sockets that a node gives to its driver. Other threads send through them, too.
 pub(crate) struct Sockets {

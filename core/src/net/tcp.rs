@@ -28,7 +28,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::link::{LinkEnd, Stage};
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Instant;
-use bruit_proto::wire::envelope::Envelope;
+use bruit_proto::wire::encryption::Envelope;
 use bruit_proto::wire::stream::{PREFIX, prefix_of};
 
 /// How many records one write has at most.
@@ -443,7 +443,7 @@ mod tests {
     use bruit_proto::link::LinkLimits;
     use bruit_proto::outbox::{Destination, Packet, Via};
     use bruit_proto::time::Duration;
-    use bruit_proto::wire::envelope::{HEADER, Limits};
+    use bruit_proto::wire::encryption::{HEADER, Limits};
     use bruit_proto::wire::stream::StreamReader;
 
     fn packet(to: SocketAddr, len: usize) -> Packet {

@@ -11,7 +11,7 @@ use bruit_os::clock;
 use bruit_proto::config::{Config, SEED_FUNCTION};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::key_memory::KeyVec;
-use bruit_proto::wire::envelope::Replies;
+use bruit_proto::wire::encryption::Replies;
 
 impl Shared {
     /// Changes one live option.

@@ -83,7 +83,7 @@ use bruit_proto::id::NodeName;
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::View;
-use bruit_proto::wire::envelope::datagram_max;
+use bruit_proto::wire::encryption::datagram_max;
 
 pub use self::handle::Node;
 pub use self::runtime::Runtime;

@@ -31,7 +31,7 @@ use bruit_proto::id::{Epoch, NodeName};
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::link::LinkLimits;
 use bruit_proto::wire::certificate::{Certificate, Role};
-use bruit_proto::wire::envelope::{Envelope, Limits, datagram_max, run_key};
+use bruit_proto::wire::encryption::{Envelope, Limits, datagram_max, run_key};
 use bruit_proto::wire::identity::Verifier;
 
 pub(super) struct Opened {

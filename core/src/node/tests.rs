@@ -17,7 +17,7 @@ use bruit_proto::error::Code;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Duration, Instant};
 use bruit_proto::view::EventKind;
-use bruit_proto::wire::envelope::Replies;
+use bruit_proto::wire::encryption::Replies;
 
 fn settings(name: &str) -> Config {
     let mut config = Config::new();

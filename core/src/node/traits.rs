@@ -26,7 +26,7 @@ use bruit_proto::id::{NodeName, RunId};
 use bruit_proto::message::{Account, Delivery, Manner, StreamId, ValidationResult, Weight};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Instant, Now};
-use bruit_proto::wire::envelope::{Keyring, Reject, Replies};
+use bruit_proto::wire::encryption::{Keyring, Reject, Replies};
 
 impl Context for Shared {
     fn config(&self) -> Arc<Config> {

@@ -24,7 +24,7 @@ use bruit_proto::engine::Input;
 use bruit_proto::error::Result;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Instant, Now};
-use bruit_proto::wire::envelope::Replies;
+use bruit_proto::wire::encryption::Replies;
 
 /// The result of a call on the engine, and the work that remains after the lock.
 pub(super) struct Concluded<T> {

@@ -15,7 +15,7 @@ use bruit_core::id::{Epoch, Incarnation, RunId, Version};
 use bruit_core::runtime::{NodeState, Wait};
 use bruit_core::time::Instant;
 use bruit_core::view::{EventKind, MemberState};
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits, Sessions};
+use bruit_core::wire::encryption::{Envelope, HEADER, Handshake, Limits, Sessions};
 use bruit_core::wire::frame::{Entries, Frame, Frames, Record, Traits};
 use bruit_core::wire::stream::{StreamReader, write_record};
 use bruit_proto::wire::cursor::Writer;

@@ -12,7 +12,7 @@ use bruit_core::engine::Sending;
 use bruit_core::id::RunId;
 use bruit_core::runtime::{Node, Wait, certify, identity};
 use bruit_core::view::EventKind;
-use bruit_core::wire::envelope::{Envelope, HEADER, Limits};
+use bruit_core::wire::encryption::{Envelope, HEADER, Limits};
 use bruit_core::wire::frame::Frame;
 
 /// A folder for the identities of one test.

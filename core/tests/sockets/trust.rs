@@ -12,7 +12,7 @@ use bruit_core::engine::Sending;
 use bruit_core::id::RunId;
 use bruit_core::runtime::Wait;
 use bruit_core::time::Instant;
-use bruit_core::wire::envelope::{Envelope, HEADER, Handshake, Limits};
+use bruit_core::wire::encryption::{Envelope, HEADER, Handshake, Limits};
 use bruit_core::wire::stream::write_record;
 
 const FOR: Wait = Wait::For(LIMIT);

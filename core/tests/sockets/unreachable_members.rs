@@ -11,7 +11,7 @@ use bruit_core::engine::Sending;
 use bruit_core::message::ToAll;
 use bruit_core::runtime::{CollectionKind, Leader, LogNews, Node, Wait};
 use bruit_core::view::EventKind;
-use bruit_core::wire::envelope::{Envelope, HEADER, Limits};
+use bruit_core::wire::encryption::{Envelope, HEADER, Limits};
 use bruit_core::wire::frame::Frame;
 
 const LONG: Wait = Wait::For(LIMIT);

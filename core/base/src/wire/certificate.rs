@@ -201,7 +201,7 @@ impl<'a> Credential<'a> {
         let (&public, rest) = r.rest().split_first_chunk()?;
         let (&run_key, rest) = rest.split_first_chunk()?;
         let (signature, rest) = rest.split_first_chunk::<64>()?;
-        let is_valid = super::envelope::run_of(&run_key) == from
+        let is_valid = super::encryption::run_of(&run_key) == from
             && is_signed(&public, &presented(label, name, &run_key, to), signature);
         is_valid.then(|| Credential { name, public, run_key, certificate: Certificate::read(rest) })
     }
@@ -219,7 +219,7 @@ fn presented(label: &str, name: &str, run_key: &[u8; 32], peer: RunId) -> Vec<u8
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::envelope::run_key;
+    use crate::wire::encryption::run_key;
 
     #[test]
     fn a_certificate_keeps_its_role_with_any_expiry() {

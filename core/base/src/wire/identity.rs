@@ -23,7 +23,7 @@
 //! The record ends with the *proof*, which the first release with protocol 2 does not forward:
 //!
 //! ```text
-//!   32  public key of the run: see `envelope::pairs`
+//!   32  public key of the run: see `encryption::pairs`
 //!   72  the `certificate`, or nothing
 //! ```
 //!
@@ -45,7 +45,7 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use super::authorship::ProofVerifier;
 use super::certificate::Certificate;
 use super::cursor::Writer;
-use super::envelope::run_of;
+use super::encryption::run_of;
 use super::extensions;
 use super::frame::{Frame, Frames, Record, SIGNS_KEY, Traits};
 use super::history::broadcasts_in;
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn a_record_needs_its_run_key_and_a_true_binding() {
-        let (identity, (run, key)) = (Identity::new(&[1; 32], None), crate::wire::envelope::run_key(&[2; 32]));
+        let (identity, (run, key)) = (Identity::new(&[1; 32], None), crate::wire::encryption::run_key(&[2; 32]));
         let (addr, traits) = ("127.0.0.1:1".parse().unwrap(), Traits { flags: SIGNS_KEY, ..Traits::default() });
         let (epoch, incarnation, version, state) = (Epoch(1), Incarnation(0), Version(0), Entries(&[]));
         let record = Record {

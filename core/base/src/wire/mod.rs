@@ -11,7 +11,7 @@ pub mod authorship;
 pub mod cache;
 pub mod certificate;
 pub mod cursor;
-pub mod envelope;
+pub mod encryption;
 pub mod extensions;
 pub mod fragments;
 pub mod frame;
@@ -23,6 +23,10 @@ pub mod stream;
 pub mod tools;
 pub mod voter_trailer;
 pub mod whole;
+
+/// The former path of this module.
+#[doc(hidden)]
+pub use self::encryption as envelope;
 
 /// Versions of the protocol that this build speaks. HELLO offers the range, and two members use the highest version
 /// that both speak.

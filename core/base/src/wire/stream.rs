@@ -9,7 +9,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::envelope::{ENVELOPE_MAX, OVERHEAD};
+use super::encryption::{ENVELOPE_MAX, OVERHEAD};
 
 /// Longest record before the first valid one.
 pub const RECORD_MAX_STRANGER: usize = 128 << 10;

@@ -44,4 +44,8 @@ pub mod window;
 pub mod write;
 pub mod writer_ids;
 
+/// The former path of this module.
+#[doc(hidden)]
+pub use self::writer_ids as succession;
+
 pub use crate::replication::exchange;

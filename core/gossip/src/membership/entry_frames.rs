@@ -7,7 +7,7 @@ use bruit_base::config::Config;
 use bruit_base::id::{NAME_MAX, RunId, Version};
 use bruit_base::time::{Duration, Instant};
 use bruit_base::view::MemberState;
-use bruit_base::wire::envelope::OVERHEAD;
+use bruit_base::wire::encryption::OVERHEAD;
 use bruit_base::wire::frame::{EXTENSION_MAX, Entries, Frame, Record, Runs};
 
 /// The maximum size of a record's fields other than name and metadata: run, epoch, incarnation, address, versions,

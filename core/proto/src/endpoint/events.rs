@@ -10,7 +10,7 @@ use bruit_base::message::{Body, Delivery, Manner, Read};
 use bruit_base::outbox::{Completion, Streamed};
 use bruit_base::time::Now;
 use bruit_base::view::{Event, EventKind};
-use bruit_base::wire::envelope::{KEYS_TOPIC, Keyring};
+use bruit_base::wire::encryption::{KEYS_TOPIC, Keyring};
 use bruit_consensus::calls::claims::Update;
 
 /// An event from [`Endpoint::poll_event`].

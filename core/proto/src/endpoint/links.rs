@@ -13,7 +13,7 @@ use bruit_base::link::{ANSWERS, LinkEnd, LinkLimits, STRANGERS_MAX, STRANGERS_OF
 use bruit_base::outbox::{Destination, Packet, Via};
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Instant, Now};
-use bruit_base::wire::envelope::{Handshake, Opened, Reject, network};
+use bruit_base::wire::encryption::{Handshake, Opened, Reject, network};
 use bruit_base::wire::stream::write_record;
 
 /// Written bytes are removed from the output of a link when there are so many. They are then removed at once, and not

@@ -21,7 +21,7 @@ use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages;
 use bruit_log::REPLICA_SET;
 use bruit_log::batch::Batch;
-use bruit_log::groups::{GROUPS, GroupKey};
+use bruit_log::consumer_groups::{GROUPS, GroupKey};
 use bruit_log::idempotency;
 use bruit_log::pages::Job;
 use bruit_log::reader::Reader;

@@ -15,7 +15,7 @@ use bruit_proto::id::Incarnation;
 use bruit_proto::message::{Body, Chunk, Delivery, Manner, Read};
 use bruit_proto::outbox::{Completion, Outbox, Streamed, Via};
 use bruit_proto::time::{Instant, Now};
-use bruit_proto::wire::envelope::{Envelope, HEADER, Limits, OVERHEAD, TAG};
+use bruit_proto::wire::encryption::{Envelope, HEADER, Limits, OVERHEAD, TAG};
 use bruit_proto::wire::frame::{Frame, Frames, Gossip, Way};
 use bruit_sim::World;
 use stage::{Stage, addr, ms, name, record, run};

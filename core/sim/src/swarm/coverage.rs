@@ -12,7 +12,7 @@ use bruit_proto::engine::Counters;
 use bruit_proto::id::RunId;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::{Event, EventKind, MemberState, changed};
-use bruit_proto::wire::envelope::Reject;
+use bruit_proto::wire::encryption::Reject;
 use bruit_proto::wire::frame::{Frame, Frames, ItemKind, kind_name};
 
 /// Something that can happen in a run.

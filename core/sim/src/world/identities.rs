@@ -10,7 +10,7 @@ use bruit_proto::engine::Engine;
 use bruit_proto::hex::hex;
 use bruit_proto::id::RunId;
 use bruit_proto::wire::certificate::{Certificate, Revocation, Role};
-use bruit_proto::wire::envelope::run_of;
+use bruit_proto::wire::encryption::run_of;
 use bruit_proto::wire::identity::{Identity, Verifier};
 
 /// A forger replaces the first by the second, wherever it occurs in its packets.

@@ -23,7 +23,7 @@ use bruit_proto::rng::mix;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::{Duration, Instant, Now, Wall, nanos};
 use bruit_proto::view::Event;
-use bruit_proto::wire::envelope::{Envelope, Limits, Replies, Sessions};
+use bruit_proto::wire::encryption::{Envelope, Limits, Replies, Sessions};
 use bruit_proto::wire::identity::Verifier;
 
 /// How one machine's clocks differ from the world's.

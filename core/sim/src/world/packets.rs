@@ -13,7 +13,7 @@ use bruit_proto::outbox::{Destination, Via};
 use bruit_proto::rng::mix;
 use bruit_proto::sorted::sort_by_key;
 use bruit_proto::time::{Duration, Instant};
-use bruit_proto::wire::envelope::{self, Opened};
+use bruit_proto::wire::encryption::{self, Opened};
 use bruit_proto::wire::frame::Frames;
 use bruit_proto::wire::frame::next_version::in_later_words;
 
@@ -95,20 +95,20 @@ impl World {
 
     pub(super) fn send(&mut self, i: NodeIndex, to: Destination, buf: &[u8]) {
         if self.nodes[i].later {
-            let mut later = buf[..envelope::HEADER].to_vec();
-            in_later_words(self.nodes[i].run, &buf[envelope::HEADER..], &mut later);
+            let mut later = buf[..encryption::HEADER].to_vec();
+            in_later_words(self.nodes[i].run, &buf[encryption::HEADER..], &mut later);
             return self.send_as_it_is(i, to, &later);
         }
         self.send_as_it_is(i, to, buf);
     }
 
     fn send_as_it_is(&mut self, i: NodeIndex, to: Destination, buf: &[u8]) {
-        let frames = &buf[envelope::HEADER..];
+        let frames = &buf[encryption::HEADER..];
         self.trace = hash(mix(self.trace ^ i as u64), frames);
         if self.transcript.is_some() {
             self.write_down(i, to, frames);
         }
-        let len = buf.len() + envelope::TAG + UDP_IP;
+        let len = buf.len() + encryption::TAG + UDP_IP;
         let kind = usize::from(frames.first().copied().unwrap_or(0)).min(KINDS - 1);
         self.traffic.packets[kind] += 1;
         self.traffic.bytes[kind] += len as u64;
@@ -352,7 +352,7 @@ impl World {
         } else if node.envelope.is_some() {
             self.open_and_take_in(i, from, via, &mut bytes.clone());
         } else if mine && node.label == self.nodes[by].label {
-            let frames = &bytes[envelope::HEADER..];
+            let frames = &bytes[encryption::HEADER..];
             let packet = Inbound { from, run: sender, stranger: run.is_none(), via, frames };
             self.give_to_engine(i, packet);
         } else {
@@ -395,7 +395,7 @@ impl World {
         let alone: Vec<_> = self.nodes[i].replies[via as usize].rest().collect();
         for (run, addr, handshake) in alone {
             self.nodes[i].replies[via as usize].note(run, addr, handshake, true);
-            self.send(i, Destination { addr, run: Some(run), via }, &[0; envelope::HEADER]);
+            self.send(i, Destination { addr, run: Some(run), via }, &[0; encryption::HEADER]);
         }
     }
 

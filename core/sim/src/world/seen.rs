@@ -16,7 +16,7 @@ use bruit_proto::outbox::{Completion, Streamed};
 use bruit_proto::rng::mix;
 use bruit_proto::time::{Instant, Now};
 use bruit_proto::view::{Event, EventKind, MemberState, View};
-use bruit_proto::wire::envelope::Reject;
+use bruit_proto::wire::encryption::Reject;
 
 /// Packets and bytes sent, by the kind of each packet's first frame. Includes headers and envelopes.
 #[derive(Clone, Debug, PartialEq, Eq)]

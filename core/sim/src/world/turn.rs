@@ -13,7 +13,7 @@ use bruit_proto::message::{Delivery, Manner, Verdict};
 use bruit_proto::outbox::{Agreed, Completion, Destination, Outbox, Via};
 use bruit_proto::rng::mix;
 use bruit_proto::time::{Duration, Instant, Now};
-use bruit_proto::wire::envelope;
+use bruit_proto::wire::encryption;
 use bruit_proto::wire::frame::{Frame, Frames};
 
 impl World {
@@ -44,7 +44,7 @@ impl World {
         if matches!(self.nodes[i].state, Machine::Hung { stuck: false }) {
             let probes = |u: &Unsent| {
                 let frames =
-                    Frames::parse(&self.parcels[u.parcel as usize].bytes[envelope::HEADER..]).expect("we wrote it");
+                    Frames::parse(&self.parcels[u.parcel as usize].bytes[encryption::HEADER..]).expect("we wrote it");
                 frames.into_iter().any(|f| matches!(f, Frame::Ping { .. } | Frame::PingReq { .. }))
             };
             if self.nodes[i].unsent[held..].iter().any(probes) {

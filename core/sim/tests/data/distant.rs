@@ -6,7 +6,7 @@ use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::Kind;
 use bruit_proto::id::NodeName;
-use bruit_proto::log::groups::{ConsumerOptions, JobVerdict};
+use bruit_proto::log::consumer_groups::{ConsumerOptions, JobVerdict};
 use bruit_sim::{Delay, Network, NodeIndex, World};
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use bruit_proto::outbox::Via;
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Instant;
 use bruit_proto::view::EventKind;
-use bruit_proto::wire::envelope::{Envelope, HEADER, Limits};
+use bruit_proto::wire::encryption::{Envelope, HEADER, Limits};
 use bruit_proto::wire::frame::{Beats, Entries, Frame, Frames, Record, Runs};
 
 const MEMBERS_MAX: usize = 64;
@@ -223,7 +223,7 @@ fn one_packet_never_causes_more_answers_than_the_outbox_holds() {
     let packet = [want.repeat(3), pull.repeat(300)].concat();
     let sent = Inbound { from: addr(1), run: run(1), stranger: false, via: Via::Stream, frames: &packet };
     stage.call(|engine, now, out| engine.handle(now, Input::Packet(sent), out));
-    let most = bruit_proto::outbox::PACKETS_MAX * bruit_proto::wire::envelope::ENVELOPE_MAX;
+    let most = bruit_proto::outbox::PACKETS_MAX * bruit_proto::wire::encryption::ENVELOPE_MAX;
     assert!(stage.bytes_to(addr(1)) < most);
 }
 

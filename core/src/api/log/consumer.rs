@@ -12,7 +12,7 @@ use crate::types::Wait;
 use bruit_os::clock;
 use bruit_proto::error::Result;
 use bruit_proto::executor::logs::LogLock;
-use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, JobId, JobVerdict};
+use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, Job, JobId, JobVerdict};
 
 /// One consumer of a group. Created by [`EventLog::consume`]. Closing or dropping it releases its unsettled jobs.
 pub struct Consumer(Subscription<Jobs>, EventLog);

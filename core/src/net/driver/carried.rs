@@ -9,7 +9,7 @@ use super::{Driven, Driver};
 use crate::net::tcp::Link;
 use bruit_os::clock;
 use bruit_proto::link::Stage;
-use bruit_proto::wire::envelope::Reject;
+use bruit_proto::wire::encryption::Reject;
 
 impl<N: Driven> Driver<N> {
     /// The application has delivered a packet that the node at `from` has sent.

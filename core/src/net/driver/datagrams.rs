@@ -13,7 +13,7 @@ use bruit_os::udp::{Called, Datagram, Failures, Reports};
 use bruit_proto::engine::{Inbound, Input};
 use bruit_proto::outbox::{Outbox, Via};
 use bruit_proto::time::{Duration, Now};
-use bruit_proto::wire::envelope::{Opened, Replies};
+use bruit_proto::wire::encryption::{Opened, Replies};
 
 /// How many datagrams the engine gets under one lock. They are few, because their answers share one outbox.
 pub(super) const AT_ONCE: usize = 8;

@@ -18,7 +18,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::link::{ANSWERS, STRANGERS_MAX, STRANGERS_OF_ONE, Stage};
 use bruit_proto::outbox::{Destination, Outbox, Packet, Via};
 use bruit_proto::time::{Duration, Instant, Now};
-use bruit_proto::wire::envelope::{Handshake, Opened, Reject, Replies, network};
+use bruit_proto::wire::encryption::{Handshake, Opened, Reject, Replies, network};
 
 /// This many bytes from a link count as one datagram in the budget.
 const DATAGRAM: usize = 1400;

@@ -11,7 +11,7 @@ use bruit_proto::link::{Stage, stand_in};
 use bruit_proto::outbox::{Destination, Outbox, Packet, Via};
 use bruit_proto::sorted::sort_by_key;
 use bruit_proto::time::Now;
-use bruit_proto::wire::envelope::{HEADER, Opened, sender_of};
+use bruit_proto::wire::encryption::{HEADER, Opened, sender_of};
 use bruit_proto::wire::frame::Frame;
 
 /// How deep packets may lie in each other. Between two members that accept no connections it is two, one for the relay of

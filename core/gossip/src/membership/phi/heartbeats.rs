@@ -27,7 +27,7 @@ use bruit_base::cx::Cx;
 use bruit_base::id::{Peer, RunId};
 use bruit_base::rng::mix;
 use bruit_base::time::{Duration, Instant, nanos};
-use bruit_base::wire::envelope::OVERHEAD;
+use bruit_base::wire::encryption::OVERHEAD;
 use bruit_base::wire::frame::{Beats, Frame};
 
 /// Other members stop sending heartbeats after this many periods without a member that uses φ. This exceeds the time

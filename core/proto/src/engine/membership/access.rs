@@ -14,7 +14,7 @@ use bruit_base::message::{Body, DATA_TOPIC, Delivery};
 use bruit_base::wire::agreement::{Act, Request};
 use bruit_base::wire::certificate::{Credential, Role};
 use bruit_base::wire::cursor::Reader;
-use bruit_base::wire::envelope::KEYS_TOPIC;
+use bruit_base::wire::encryption::KEYS_TOPIC;
 use bruit_base::wire::extensions::{self, KEYRING_SIGNATURE};
 use bruit_base::wire::frame::{Frame, ItemKind, SIGNS_KEY};
 use bruit_base::wire::identity::{Claim, Identity, PublicKey, Statement, certificate};

@@ -13,7 +13,7 @@ use bruit_base::id::RunId;
 use bruit_base::outbox::Outbox;
 use bruit_base::time::Now;
 use bruit_base::view::member_stats::GossipEvent;
-use bruit_base::wire::envelope::TAG;
+use bruit_base::wire::encryption::TAG;
 use bruit_base::wire::frame::{Frame, Frames};
 
 /// After how many `probe_interval` an exchange without an answer has failed.

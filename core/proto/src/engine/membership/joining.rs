@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use bruit_base::config::Config;
 use bruit_base::time::{Instant, nanos};
-use bruit_base::wire::envelope::CookieJar;
+use bruit_base::wire::encryption::CookieJar;
 use bruit_gossip::membership::admission::Admission;
 use bruit_gossip::membership::join::Contacts;
 use bruit_gossip::membership::join::advertised_address::AdvertisedAddress;

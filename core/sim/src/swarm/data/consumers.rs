@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::{LOG, Retention, Trial};
 use crate::NodeIndex;
-use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, DotSet, JobId, JobVerdict};
+use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, DotSet, JobId, JobVerdict};
 use bruit_proto::replication::version_vector::Writer;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;

@@ -10,7 +10,7 @@ use crate::world::address;
 use crate::{NodeIndex, World};
 use bruit_proto::config::Config;
 use bruit_proto::executor::opening::log_id;
-use bruit_proto::log::groups::{ConsumerOptions, JobVerdict};
+use bruit_proto::log::consumer_groups::{ConsumerOptions, JobVerdict};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;
 

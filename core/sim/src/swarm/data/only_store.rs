@@ -12,7 +12,7 @@ use crate::{NodeIndex, World};
 use bruit_proto::config::Config;
 use bruit_proto::error::Error;
 use bruit_proto::executor::opening::log_id;
-use bruit_proto::log::groups::{ConsumerId, DotSet, JobVerdict};
+use bruit_proto::log::consumer_groups::{ConsumerId, DotSet, JobVerdict};
 use bruit_proto::log::record::Record;
 use bruit_proto::log::store::Found;
 use bruit_proto::replication::peers::Copies;

@@ -15,7 +15,7 @@ use crate::{Network, NodeIndex, World};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::executor::opening::log_id;
-use bruit_proto::log::groups::{ConsumerId, ConsumerOptions, Job, JobVerdict};
+use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, Job, JobVerdict};
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::{Duration, Instant};

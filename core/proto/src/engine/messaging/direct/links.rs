@@ -9,7 +9,7 @@ use bruit_base::cx::Cx;
 use bruit_base::id::RunId;
 use bruit_base::outbox::{Destination, Outbox, Packet, Via};
 use bruit_base::time::Now;
-use bruit_base::wire::envelope::HEADER;
+use bruit_base::wire::encryption::HEADER;
 use bruit_base::wire::frame::Frame;
 use bruit_gossip::membership::probe::dead_link::{Pings, Verdict};
 

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use super::{CONVERGENCE, Checked, FIRST, ITEMS, OUTAGE, Plan, Run, SOURCE};
 use crate::NodeIndex;
 use bruit_proto::config::Config;
-use bruit_proto::log::groups::JobVerdict;
+use bruit_proto::log::consumer_groups::JobVerdict;
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::rng::Rng;
 use bruit_proto::time::Duration;

@@ -114,7 +114,7 @@ fn hex(text: &str) -> Vec<u8> {
 }
 
 /// The bytes were computed independently of this code, with Python's `cryptography` (ChaCha20Poly1305, HKDFExpand),
-/// `hmac` and `zlib.crc32`, from the table at the top of `envelope.rs`.
+/// `hmac` and `zlib.crc32`, from the table at the top of `encryption.rs`.
 #[test]
 fn the_bytes_are_those_of_the_table() {
     let key: [u8; 32] = core::array::from_fn(|i| i as u8);
@@ -749,7 +749,7 @@ fn is_aes(packet: &[u8]) -> bool {
     Header::read(Lane::Datagram, packet).unwrap().more & AES != 0
 }
 
-/// The tags were computed from the table at the top of `envelope.rs`, with Python's `cryptography` and `hmac`.
+/// The tags were computed from the table at the top of `encryption.rs`, with Python's `cryptography` and `hmac`.
 #[test]
 fn the_key_of_aes_changes_within_a_run_and_every_node_opens_it() {
     let (a, mut b) = (offered(1), Node::new(2));
