@@ -620,6 +620,18 @@ typedef struct bruit_kv {
 int bruit_node_new(const bruit_config *config, bruit_node **out);
 
 /**
+ * Like bruit_node_new(), but creates a minimal member, which has membership, metadata and messaging, and shares a
+ * cluster with full members. A program that creates only such nodes, and links libbruit.a with --gc-sections, omits
+ * the code of all other features. See docs/guides/embedding.md.
+ *
+ * Collections, logs, caches, locks, agreed keys and requests from the CLI fail with BRUIT_E_UNSUPPORTED.
+ *
+ * \return as for bruit_node_new(), or BRUIT_E_UNSUPPORTED: "data_dir", "open", "quorum", "websocket" or "http" is set,
+ *         or a seed is a URL or needs SRV records or mDNS.
+ */
+int bruit_node_new_minimal(const bruit_config *config, bruit_node **out);
+
+/**
  * Binds the sockets, starts the threads and begins joining the seeds, which the node retries indefinitely. On
  * error, the node stays BRUIT_NODE_NEW and you can try again.
  *
