@@ -494,13 +494,13 @@ fn example_minimal() {
     let mut full = Process::start(c::example("hello.c"), &["full", "127.0.0.1:0"]);
     let seed = full.line_after("full is at ");
     let [mut a, mut b] = ["a", "b"].map(|name| Process::start(&minimal, &[name, "127.0.0.1:0", &seed]));
-    a.line_after("b is alive");
-    b.line_after("a is alive");
+    a.line_after("b is ALIVE");
+    b.line_after("a is ALIVE");
     a.send("hello\n");
     b.line_after("a sent 5 bytes");
     a.end_input();
     a.passed();
-    b.line_after("a is left");
+    b.line_after("a is LEFT");
     for mut process in [b, full] {
         process.end_input();
         process.passed();

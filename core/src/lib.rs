@@ -53,11 +53,15 @@
 //! | `node` | the handle, its lifecycle, the engine's lock, and the turn, which dispatches to the services |
 //! | `api` | the public methods and handles, by subject |
 //! | `admin` | metrics, the HTTP server, and the command server for the CLI |
-//! | `assembly` | creates a node from these layers |
+//! | `assembly` | creates a full or a minimal node from these layers |
 //! | [`runtime`] | the public surface |
 //!
 //! A service, such as the dialer or the seed search, owns its state and its locks, and sees the node only through a narrow trait.
 //! Only `node` has methods on the state that a node's threads share.
+//!
+//! Consensus, caches, collections, logs, the admin servers, WebSockets and DNS discovery are *optional*. The engine and the node call
+//! them only through the traits in `engine/services.rs` and `node/services.rs`, and only `assembly` attaches them. A direct call from
+//! the membership code would link them into every minimal member; `make test-size` notices that.
 //!
 //! # The path of a packet
 //!

@@ -1,5 +1,7 @@
 //! Identifiers of members and their runs. Each has its own type, so that they cannot be confused.
 
+mod replica;
+
 use core::fmt;
 use core::num::NonZeroU64;
 use core::ops::Deref;
@@ -7,6 +9,7 @@ use core::ops::Deref;
 use ecow::EcoString;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+pub use self::replica::{CollectionId, Writer};
 use crate::error::{Code, Error};
 
 /// The largest counter accepted from a peer. No real counter gets this far, and incrementing it cannot overflow.
@@ -218,37 +221,4 @@ impl fmt::Debug for RunId {
 pub struct Peer {
     pub slot: u32,
     pub generation: u16,
-}
-
-/// Identifies a collection or log in messages: a hash of its kind and name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CollectionId(pub u64);
-
-/// The random ID of one opening of a collection by one member. A later opening reuses it only by inheriting it, so no
-/// dot is ever used twice.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Writer(NonZeroU64);
-
-impl Writer {
-    pub const MIN: Writer = Writer(NonZeroU64::MIN);
-
-    pub fn new(id: u64) -> Option<Writer> {
-        NonZeroU64::new(id).map(Writer)
-    }
-
-    pub fn get(self) -> u64 {
-        self.0.get()
-    }
-
-    /// The first request number of this opening. Replies are addressed to a run, so a late reply to the previous
-    /// opening must not match a request of this one. Below 2^20, to keep the varints short.
-    pub fn request_base(self) -> u64 {
-        self.get() % (1 << 20)
-    }
-}
-
-impl fmt::Debug for Writer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "w{:04x}", self.0.get() >> 48)
-    }
 }

@@ -82,7 +82,7 @@ impl Node {
     pub fn agreed(&self, name: &str) -> Result<AgreedKeys> {
         let shared = self.shared();
         shared.check()?;
-        shared.optional.require("locks, elections or agreed keys")?;
+        shared.optional.require(bruit_proto::engine::CONSENSUS)?;
         let keys = Keys { node: shared.clone(), prefix: prefix(name)?, is_copied: OnceLock::new() };
         Ok(AgreedKeys(Arc::new(keys), LockDelay::default()))
     }

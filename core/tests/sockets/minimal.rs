@@ -54,7 +54,7 @@ fn a_missing_feature_is_unsupported_and_the_error_has_the_remedy() {
 #[test]
 fn options_and_seeds_that_need_a_missing_feature_are_rejected_at_creation_and_at_a_reload() {
     let running = minimal("small", None);
-    let address = "127.0.0.1:0";
+    let address = "127.0.0.1:1";
     let keys = [("data_dir", "d"), ("open", "map:m"), ("quorum", "a"), ("websocket", address), ("http", address)];
     let seeds = ["srv+_shop._tcp.invalid", "mdns+shop", "ws://127.0.0.1:1/"];
     let with_key = keys.map(|(key, value)| (key, Box::new(move |it: &mut Config| it.set(key, value)) as Change));

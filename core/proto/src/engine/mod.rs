@@ -52,7 +52,7 @@ use messaging::Messaging;
 pub use messaging::direct::Sending;
 pub use messaging::query::{AnswerContent, Question};
 pub use messaging::stream::FIRST_ROOM;
-pub use services::unsupported;
+pub use services::{CONSENSUS, unsupported};
 pub use stats::counters::Counters;
 pub use stats::loads::Load;
 

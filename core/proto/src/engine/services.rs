@@ -18,6 +18,9 @@ use bruit_base::wire::cache::Packet;
 use bruit_base::wire::frame::{Frame, MINIMAL};
 use bruit_gossip::membership::table::Entry;
 
+/// The feature's name for [`unsupported`].
+pub const CONSENSUS: &str = "locks, elections, agreed keys or voters";
+
 /// What reaches the services from the network.
 pub(super) enum Incoming<'a> {
     Consensus { by: &'a Sender, frame: Frame<'a> },

@@ -30,7 +30,7 @@ impl Node {
     pub fn voters(&self) -> Result<Vec<NodeName>> {
         let shared = self.shared();
         shared.check()?;
-        shared.optional.require("listing the voters")?;
+        shared.optional.require(bruit_proto::engine::CONSENSUS)?;
         shared.peek(|live| live.engine.roster().seats.clone()).ok_or_else(|| shared.state_error())
     }
 

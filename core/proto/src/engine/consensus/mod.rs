@@ -39,7 +39,7 @@ use self::store::Abstention;
 use self::voters::Reset;
 use super::application::view::Warning;
 use super::frames::Sender;
-use super::services::{Incoming, Service};
+use super::services::{CONSENSUS, Incoming, Service};
 use super::{Engine, Identity};
 use bruit_base::config::{Config, Membership};
 use bruit_base::error::{Code, Error, Result};
@@ -366,7 +366,7 @@ impl Engine {
     }
 
     pub(super) fn must_be_able_to_agree(&self) -> Result<()> {
-        self.must_be_full("locks, elections or agreed keys")?;
+        self.must_be_full(CONSENSUS)?;
         if self.agreement.is_retired { self.must_stay() } else { self.must_be_member() }?;
         if self.config.membership == Membership::Partial {
             let text = "agreement needs a list of all members: set membership = full; nothing changed";

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::{Agreement, timing};
 use crate::engine::Engine;
-use crate::engine::services::is_minimal;
+use crate::engine::services::{CONSENSUS, is_minimal};
 use bruit_base::config::SEATS_MAX;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, RunId};
@@ -172,7 +172,7 @@ impl Engine {
     }
 
     fn seats(&self, names: &[&str]) -> Result<Vec<NodeName>> {
-        self.must_be_full("changing the voters")?;
+        self.must_be_full(CONSENSUS)?;
         self.require(Role::MANAGER, "change the voters")?;
         let mut seats: Vec<NodeName> = Vec::new();
         for name in names {
