@@ -18,7 +18,7 @@ DOCDIR     ?= $(SHARE)/doc/bruit
 # If it is set, bruit.pc derives the prefix from its own location.
 RELOCATABLE ?=
 
-# PROFILE=plain builds an unoptimised library in a fraction of the time, and PROFILE=small a smaller and slower one.
+# PROFILE=plain builds an unoptimised library in a fraction of the time.
 PROFILE  ?= release
 RELEASED := build/$(CARGO_BUILD_TARGET:%=cross/%/)$(PROFILE)/$(notdir $(LIBRARY))
 COMPILED := $(or $(CARGO_TARGET_DIR),target)/$(CARGO_BUILD_TARGET:%=%/)$(PROFILE:dev=debug)
