@@ -1,7 +1,7 @@
-//! One member's part in a log: it adds events, takes in those of others, and sends its own.
+//! One member's replica of a log: appends local events, receives remote ones, and broadcasts its own.
 //!
-//! Every member stores events in causal order: an event follows everything that its writer had when it wrote. The order
-//! of concurrent events may differ between members.
+//! Every member stores events in causal order: an event follows every event that its writer had seen. The order of
+//! concurrent events may differ between members.
 //!
 //! ```text
 //! append ─┐
@@ -9,8 +9,8 @@
 //! others ─┘
 //! ```
 //!
-//! So every event that is read or sent is on this member's disk. The lock around this struct guards the queue; the
-//! store is called without it. Nothing here sends, waits, reads a clock or touches a disk.
+//! An event is therefore on this member's disk before it is read or sent. The lock around this struct guards the queue,
+//! and is not held during store calls. This module does no I/O, never blocks and reads no clock.
 
 mod appending;
 mod checkpoint;
@@ -56,7 +56,7 @@ use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 /// The largest payload, in bytes. All members have the same limit.
 pub const EVENT_MAX: usize = 256 << 10;
 
-/// Readers fail once the store has refused the events of other members this often in a row.
+/// Readers fail once the store has rejected remote events this many times in a row.
 const REFUSALS_MAX: u32 = 3;
 
 #[derive(Clone, Debug)]
@@ -72,9 +72,9 @@ pub struct Settings {
     pub compare_every: Duration,
     /// Target message size in bytes.
     pub page: usize,
-    /// How many pages this member asks for and serves at once. They wait for acknowledgements in `send_queue`.
+    /// The number of pages that this member requests and serves at once. They await acknowledgement in `send_queue`.
     pub pages: u64,
-    /// How many records the index describes at once. Old ones are cut off in such spans.
+    /// The number of records per index span. Retention removes whole spans.
     pub span: u64,
     pub keep: Keep,
     pub is_ordered: bool,
@@ -84,15 +84,15 @@ pub struct Settings {
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub outgoing: Vec<Outgoing>,
-    /// Waits that are over: enough members have the event.
+    /// Completed waits: enough members have acknowledged the event.
     pub confirmed: Vec<u64>,
-    /// To be done with the store, without the log's lock.
+    /// Store operations to run outside the log's lock.
     pub jobs: Vec<Job>,
     /// Readers that stopped before a damaged record may be able to resume.
     pub has_news: bool,
-    /// What members have fetched from each other.
+    /// Completed fetches between members.
     pub exchanged: Vec<Ended>,
-    /// What is in the store now, for those who observe the log.
+    /// The batch that was just stored, for the log's observers.
     pub written: Option<Batch>,
 }
 
@@ -109,9 +109,9 @@ pub struct Counts {
     pub gaps: u64,
     /// Damaged records that were repaired.
     pub mended: u64,
-    /// Uncommitted records that the opening discarded.
+    /// Uncommitted records discarded on open.
     pub rolled_back: u64,
-    /// Committed events that this opening was the first to miss at the end of the store.
+    /// Committed events newly found missing from the store's tail on open.
     pub lost_at_end: u64,
 }
 
@@ -120,48 +120,49 @@ pub struct Log {
     pub(super) settings: Settings,
     pub(super) rng: Rng,
     pub peers: Peers,
-    /// What came in: it is on disk, in the queue, being written, or part of an unfinished batch.
+    /// Accepted events: on disk, queued, being written, or part of an unfinished batch.
     pub(super) taken: VersionVector,
-    /// What is on disk.
+    /// The events on disk.
     pub(super) stored: VersionVector,
     queue: VecDeque<Batch>,
-    /// The last batch that was written, without its records: the next one takes its memory.
+    /// The last written batch, emptied, so that the next one can reuse its allocation.
     spare: Option<Batch>,
     pub(super) queued_bytes: usize,
     unfinished: Unfinished,
     pub(super) positions: Positions,
-    /// Records before this mark are lost, and their holes look like those of compaction ([`loss_detection`]).
+    /// Records before this mark are lost, and their holes look like those of compaction
+    /// ([`loss_detection`](super::loss_detection)).
     pub(super) loss: Option<Mark>,
     /// The position of the next record.
     next: u64,
-    /// The end when the log last got records before it was complete.
+    /// The log's end after the last batch that was stored during catch-up.
     pub(super) caught_up_at: u64,
     is_caught_up: bool,
-    /// `caught_up_at` of the opening that found the store empty. `None`: that is this one.
+    /// `caught_up_at` of the opening that found the store empty, or `None` if this one did.
     joined_at: Option<u64>,
     /// The end at the last checkpoint.
     pub(super) checkpoint: u64,
-    /// The store has not confirmed the last list of positions, or the last summary of the order.
+    /// The store has not confirmed the latest positions, or the latest summary of the total order.
     are_positions_unsaved: bool,
     is_order_unsaved: bool,
     pub(super) order: Progress,
     pub order_stall: Option<String>,
     pub groups: Groups,
-    /// The time of the last input, by which a new reader judges `keep_time`.
+    /// The time of the last input, against which a new reader evaluates `keep_time`.
     pub wall: Wall,
     /// The first record of this opening that was not fetched.
     pub(super) first_live: u64,
     /// Compacted records whose removal the store has not confirmed, in ascending order. Each checkpoint retries.
     pub(super) unremoved: Vec<u64>,
-    /// The end when [`Log::has_too_many`] last looked.
+    /// The log's end at the last call of [`Log::has_too_many`].
     looked_at: u64,
     pub(super) index: Index,
     pub(super) last_ones: LastOnes,
     own: Own,
-    /// Messages with own events that did not leave yet.
+    /// Unsent messages that carry own events.
     outgoing: VecDeque<Vec<u8>>,
     outgoing_bytes: usize,
-    /// Events by the one that they wait for, with the member that they came from.
+    /// Events that await a causal predecessor, keyed by that predecessor, with their sender.
     waiting: SortedMap<(Dot, u64), (NodeName, Vec<u8>)>,
     waiting_bytes: usize,
     pub(super) repair: AntiEntropy,
@@ -170,13 +171,13 @@ pub struct Log {
     pub(super) counts: Counts,
     failure: Option<String>,
     refused: Refused,
-    /// Since the failure, events of other members could not be stored.
+    /// Remote events have been dropped since the store failed.
     is_stuck: bool,
-    /// [`Outcome::written`] is wanted.
+    /// Whether to fill in [`Outcome::written`].
     pub is_observed: bool,
     /// `None`: all members may read and write everything.
     pub(super) access: Option<Arc<Access>>,
-    /// The last message that waits to leave has events that not all members may read.
+    /// The last queued outgoing message contains access-restricted events.
     is_limited: bool,
     pub rules: Rules,
 }
@@ -185,25 +186,25 @@ pub struct Log {
 #[derive(Debug, Default)]
 struct Refused {
     total: u64,
-    /// How many in a row had events of other members, and the last error.
+    /// The number of consecutive refused batches that held remote events, and the last error.
     streak: Option<(u32, String)>,
     leftover: Range<u64>,
 }
 
-/// What the next own event has to say.
+/// Causal metadata for the next own event.
 #[derive(Debug, Default)]
 struct Own {
     last: u64,
-    /// The last own event that says everything its writer had.
+    /// The sequence number of the last base event.
     whole: u64,
-    /// What came from others since.
+    /// The remote events stored since that base event.
     seen: SortedMap<Writer, u64>,
-    /// Its least stamp.
+    /// The lower bound for the next event's stamp.
     stamp: u64,
 }
 
 impl Log {
-    /// Sets the rules, which have to be the same at all members. Call this before anything else.
+    /// Sets the access rules, which must be the same on all members. Call this first.
     pub fn limit_access(&mut self, access: Access) {
         self.access = Some(Arc::new(access)).filter(|access| !access.is_empty());
     }
@@ -228,7 +229,7 @@ impl Log {
         Counts { compared: self.repair.compared, ..self.counts }
     }
 
-    /// How many records are kept, and their bytes.
+    /// The number of retained records, and their size in bytes.
     pub fn size(&self) -> (u64, u64) {
         self.index.size()
     }
@@ -238,7 +239,7 @@ impl Log {
         self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
     }
 
-    /// The least retention that keeps all of this copy. `None` if it is empty.
+    /// The smallest retention that keeps this whole replica, or `None` if it is empty.
     fn needed_retention(&self, now: Now) -> Option<Retention> {
         let (keep, events) = (self.settings.keep, Some(self.events()).filter(|&events| events > 0)?);
         let age = now.wall.0.saturating_sub(self.cutoff(&keep, u64::MAX).times.oldest).min(keep.millis());
@@ -251,12 +252,12 @@ impl Log {
     }
 
     pub(super) fn superseded(&self) -> u64 {
-        // An opening also finds records that retention has cut off, which the index does not count.
+        // Opening also finds records that retention has removed, which the index does not count.
         let first = self.index.first().unwrap_or(0);
         self.last_ones.superseded().filter(|&position| position >= first).count() as u64
     }
 
-    /// What retention does not keep of the records before `until`.
+    /// The records before `until` that retention expires.
     pub(super) fn cutoff(&self, keep: &Keep, until: u64) -> Cutoff {
         let mut cutoff = self.index.cutoff(keep, self.last_ones.superseded().collect(), self.wall, until);
         cutoff.superseded.extend(&self.unremoved);
@@ -279,28 +280,28 @@ impl Log {
         self.order.announced().until
     }
 
-    /// What readers can see: the last event of each writer.
+    /// The version vector of the events that readers can see.
     pub fn known(&self) -> &VersionVector {
         &self.stored
     }
 
-    /// Up to these, events are not kept any more.
+    /// The retention floor: events up to this version vector have been removed.
     pub fn floor(&self) -> &VersionVector {
         self.index.floor()
     }
 
-    /// The position of the first record that is kept, and the one after the last that is committed.
+    /// The positions from the first retained record to the end of the committed ones.
     pub fn range(&self) -> Range<u64> {
         let end = self.positions.end();
         self.index.first().unwrap_or(end)..end
     }
 
-    /// The notes before this position stand for events that were gone before this member first had the log.
+    /// Notes before this position refer to events that were removed before this member joined the log.
     pub(super) fn joined_at(&self) -> u64 {
         self.joined_at.unwrap_or(self.caught_up_at)
     }
 
-    /// Takes the batch that the next records join out of the queue.
+    /// Pops the last queued batch if it has room for more records, or else starts a new one.
     fn open_batch(&mut self) -> Batch {
         let fits = self.queue.back().is_some_and(|batch| batch.size() < WRITE_BYTES);
         if fits { self.queue.pop_back() } else { self.spare.take() }.unwrap_or_default()
@@ -314,8 +315,8 @@ impl Log {
 
     // --- the store ---
 
-    /// The next batch for the store. Call [`Batch::write`], then [`Log::batch_stored`] or [`Log::fail`], before the
-    /// next.
+    /// Returns the next batch to store. Call [`Batch::write`], then [`Log::batch_stored`] or [`Log::fail`], before you
+    /// take another.
     pub fn next_batch(&mut self) -> Option<Batch> {
         if self.failure.is_some() {
             return None;
@@ -334,7 +335,7 @@ impl Log {
         Some(batch)
     }
 
-    /// A batch is on disk: readers can see it, and own events can leave.
+    /// Handles a stored batch: readers can now see it, and the local events in it can be sent.
     pub fn batch_stored(&mut self, now: Now, batch: Batch, out: &mut Outcome) {
         (self.next, self.wall, self.refused.leftover, self.refused.streak) = (batch.end(), now.wall, 0..0, None);
         self.queued_bytes -= batch.size();
@@ -390,7 +391,7 @@ impl Log {
                     if dot.writer == me {
                         self.send_later(record);
                     }
-                    // Events of one writer often come together, and only the last one counts.
+                    // A writer's events often arrive consecutively, and only the last one matters.
                     if let Some(before) = last.replace(dot).filter(|before| before.writer != dot.writer) {
                         self.is_stored(before, out);
                     }
@@ -419,14 +420,14 @@ impl Log {
         }
     }
 
-    /// The store has failed to write a batch. Stored events are still read and sent, but no more are added.
+    /// Handles a failed write. Stored events can still be read and sent, but no more are appended.
     pub fn fail(&mut self, error: &StoreError) {
         self.failure = Some(error.0.clone());
         self.is_stuck |= self.drop_queue();
     }
 
-    /// The same for a store that [is intact](Store::is_intact), and now ends at `end`. Only the queued appends fail,
-    /// and their numbers are reused.
+    /// Handles a failed write to a store that [is intact](super::store::Store::is_intact) and now ends at `end`. Only
+    /// the queued appends fail, and their sequence numbers are reused.
     pub fn refuse(&mut self, now: Now, end: u64, error: &StoreError) {
         if end > self.next {
             self.refused.leftover = self.next..end;
@@ -445,7 +446,7 @@ impl Log {
         self.refused.total
     }
 
-    /// Returns whether it had events of other members.
+    /// Drops all unstored events. Returns whether any of them were remote.
     fn drop_queue(&mut self) -> bool {
         let has_others = self.taken.iter().any(|dot| dot.writer != self.settings.writer && !self.stored.covers(dot));
         (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
@@ -454,7 +455,7 @@ impl Log {
         has_others
     }
 
-    /// Whether so much waits for the store that it should be written before more is taken in.
+    /// Whether the queue is large enough that it should be written before more events are accepted.
     pub fn has_much(&self) -> bool {
         self.queued_bytes >= WRITE_BYTES
     }
@@ -463,7 +464,7 @@ impl Log {
         self.failure.as_deref()
     }
 
-    /// The failure of the store, once it keeps events of other members from this member's readers.
+    /// The store's error, once it prevents this member's readers from seeing remote events.
     pub(super) fn obstacle(&self) -> Option<String> {
         let failed = self.failure.as_ref().filter(|_| self.is_stuck).map(|error| (error, "the log is opened again"));
         let streak = self.refused.streak.as_ref().filter(|(count, _)| *count >= REFUSALS_MAX);
@@ -471,7 +472,7 @@ impl Log {
         Some(format!("{error}; later events of other members cannot be stored or read until {end}"))
     }
 
-    /// Between which positions an event is.
+    /// The range of positions that contains an event.
     pub fn place_of(&self, dot: Dot) -> Option<Range<u64>> {
         self.index.find(dot)
     }
@@ -494,7 +495,7 @@ impl Log {
         self.outgoing_bytes += message.len() - before;
     }
 
-    /// The next events to broadcast. After it has left: [`Log::sent`]; otherwise [`Log::not_sent`].
+    /// Returns the next message to broadcast. Report the result with [`Log::sent`] or [`Log::not_sent`].
     pub fn next_message(&mut self) -> Option<Vec<u8>> {
         self.outgoing.pop_front()
     }
@@ -529,7 +530,7 @@ impl Log {
         self.outgoing.push_front(message);
     }
 
-    /// How many bytes of own events did not leave yet.
+    /// The size of the unsent own events, in bytes.
     pub fn outgoing_bytes(&self) -> usize {
         self.outgoing_bytes
     }
@@ -538,7 +539,7 @@ impl Log {
         !self.outgoing.is_empty()
     }
 
-    /// Takes the result of a job.
+    /// Handles the result of a job.
     pub fn done(&mut self, now: Now, done: Done, out: &mut Outcome) {
         out.outgoing.extend(done.reply);
         if done.is_checkpointed {
@@ -569,12 +570,12 @@ impl Log {
 
     // --- time and members ---
 
-    /// The other members that have the log open, in the order of their names. The first call says that they are known.
+    /// Sets the other members that have the log open, sorted by name. The first call marks the peer set as known.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
         self.retry_lost(&peers);
         out.confirmed.extend(self.peers.set_peers(now, peers));
-        // A question that has overtaken its sender's metadata is still pending.
+        // An acknowledgement request that overtook its sender's metadata is still pending.
         self.peers.acks.answer_all(|writer| self.stored.get(writer), &mut out.outgoing);
         self.seek_again(now);
         self.groups.wake_all();
@@ -601,13 +602,14 @@ impl Log {
         self.follow_acks(now, None, heard, out);
     }
 
-    /// Call it after opening, to restore the stored replica set. False: that record is unreadable.
+    /// Restores the stored replica set. Call it after opening. Returns `false` if the record is unreadable.
     pub fn resume_replica_set(&mut self, stored: &[u8]) -> bool {
         self.peers.acks.inherit(&self.stored);
         self.peers.resume(stored, !self.stored.is_empty(), &self.settings.name)
     }
 
-    /// See [`Acks::forget`](bruit_data::replication::acks::Acks::forget). False: it was not in the replica set.
+    /// See [`Acks::forget`](bruit_data::replication::acks::Acks::forget). Returns `false` if the member was not in the
+    /// replica set.
     pub fn forget(&mut self, now: Now, name: &NodeName, out: &mut Outcome) -> bool {
         let confirmed = self.peers.acks.forget(now, name, &mut out.outgoing);
         self.seek_again(now);

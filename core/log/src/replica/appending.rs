@@ -13,21 +13,22 @@ use bruit_base::message::{TOPIC_MAX, is_topic};
 use bruit_base::time::Wall;
 use bruit_data::replication::version_vector::Dot;
 
-/// An event says everything that its writer had, if it would have to name more writers than this, or if the last one that did
-/// was this many events ago.
+/// An event becomes a base event if it would otherwise list more than `SEEN_MAX` writers, or if the last base event is
+/// `BACK_MAX` events back.
 const SEEN_MAX: usize = 32;
 const BACK_MAX: u64 = 256;
 
 impl Settings {
-    /// Up to this many writers, an event names them all.
+    /// Up to this many writers, a base event lists them all.
     pub(crate) fn few_writers(&self) -> usize {
         SEEN_MAX.min(self.span as usize / 2)
     }
 }
 
 impl Log {
-    /// Whether events can be added. `E_INVALID` for a topic that is too long or has control characters; `E_TOO_BIG` for a
-    /// payload above [`EVENT_MAX`]; `E_REFUSED` if this member may not write the topic; `E_IO` if the store has failed.
+    /// Validates events before an append. Returns `E_INVALID` for a topic that is too long or has control characters,
+    /// `E_TOO_BIG` for a payload above [`EVENT_MAX`], `E_REFUSED` if this member may not write the topic, and `E_IO` if
+    /// the store has failed.
     pub fn check(&self, events: &[(&str, &[u8])]) -> Result<()> {
         if let Some(failure) = &self.failure {
             let text = format!("{failure}; nothing is added until the log is opened again");
@@ -54,22 +55,22 @@ impl Log {
         Ok(())
     }
 
-    /// Adds an event to the queue, and returns its number among those of this writer. Call [`Log::check`] before.
+    /// Queues an event and returns its sequence number. Call [`Log::check`] first.
     pub fn append(&mut self, wall: Wall, topic: &str, payload: &[u8]) -> u64 {
         self.append_all(wall, &[(topic, payload)])
     }
 
-    /// The same for an atomic batch. Returns the number of its last event, or 0 if it is empty.
+    /// Queues an atomic batch. Returns the sequence number of its last event, or 0 if it is empty.
     pub fn append_all(&mut self, wall: Wall, events: &[(&str, &[u8])]) -> u64 {
         self.append_tagged(wall, events, Tag::None)
     }
 
-    /// The same with a tag on the last event.
+    /// Like `append_all`, with a tag on the last event.
     pub fn append_tagged(&mut self, wall: Wall, events: &[(&str, &[u8])], tag: Tag<'_>) -> u64 {
         self.append_after(wall, events, &[], tag)
     }
 
-    /// The same for events that also name these predecessors, even if retention has removed them.
+    /// Like `append_tagged`, but the events also list the predecessors `after`, even if retention has removed them.
     pub(crate) fn append_after(&mut self, wall: Wall, events: &[(&str, &[u8])], after: &[Dot], tag: Tag<'_>) -> u64 {
         if events.is_empty() {
             return 0;
@@ -115,14 +116,15 @@ impl Log {
             batch.push(What::Event(dot, arrival, None), |w| event.write_before(self.peers.signer().is_some(), w));
     }
 
-    /// Whether events may omit the predecessors that another of their predecessors names.
+    /// Whether events may omit predecessors that another predecessor implies.
     pub fn has_many_writers(&self) -> bool {
         self.stored.len() > self.settings.few_writers()
     }
 
-    /// The last retained event of each other writer. Among many writers, naming all would make restarts cost quadratic space.
+    /// The last retained event of each other writer. With many writers, implied ones are omitted, because listing all
+    /// would make restarts cost quadratic space.
     fn predecessors(&self) -> Vec<Dot> {
-        // Compaction can remove the event that names another, unless it is pinned.
+        // Compaction can remove the event that implies another, unless it is pinned.
         let is_named = |dot: Dot| {
             self.last_ones.pins.imply(dot) || self.index.implied.covers(dot) && !self.last_ones.has_writer(dot.writer)
         };

@@ -1,4 +1,4 @@
-//! Checkpoints, and the removal of what retention and compaction do not keep.
+//! Checkpoints, and the removal of expired and compacted records.
 
 use alloc::vec::Vec;
 
@@ -14,7 +14,8 @@ use bruit_base::time::Now;
 use bruit_data::replication::version_vector::VersionVector;
 
 impl Log {
-    /// Whether the log has grown by a span since the last look, and is an eighth beyond its limits. Old events must go at once then.
+    /// Whether the log has grown by a span since the last call and exceeds its limits by an eighth. If so, retention
+    /// must run immediately.
     pub fn has_too_many(&mut self) -> bool {
         let (end, keep) = (self.index.end().unwrap_or(0), &self.settings.keep);
         let has_grown = end > self.looked_at;
@@ -22,11 +23,11 @@ impl Log {
         has_grown && (self.index.events() / 9 * 8 > keep.events || self.size().1 / 9 * 8 > keep.bytes)
     }
 
-    /// Takes a checkpoint, and looks for events that are not kept any longer.
+    /// Takes a checkpoint, and applies retention and compaction.
     pub fn tidy(&mut self, now: Now, out: &mut Outcome) {
         self.spare = None;
         if !self.repair.is_fetching() {
-            // The writer is gone, or repair brings the whole batch.
+            // Either the writer is gone, or anti-entropy will fetch the whole batch.
             let limit = self.settings.compare_every * 2;
             let expired = self.unfinished.expire(now.mono, |since| since + limit <= now.mono);
             expired.into_iter().for_each(|before| self.taken.set(before));
@@ -51,23 +52,25 @@ impl Log {
         if cut.is_some() {
             self.peers.acks.holes.expired = self.floor().clone();
         }
-        // First, so that the store knows the positions of all records that it forgets.
+        // Checkpoint before the cut, so that the store knows the positions of all records that it removes.
         self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
         out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
         self.verify_next(out);
     }
 
-    /// Where the own events begin that a wait still needs. They stay unless the log has outgrown `keep_bytes` by [`MEMORY_BYTES`].
+    /// The position from which a pending wait still needs own events. They are retained unless the log exceeds
+    /// `keep_bytes` by [`MEMORY_BYTES`].
     fn first_awaited(&self) -> Option<u64> {
         let has_room = self.size().1 < self.settings.keep.bytes.saturating_add(MEMORY_BYTES);
         let settled = self.peers.acks.without_awaited(&self.stored).filter(|_| has_room)?;
         self.index.first_unknown(&settled, 0)
     }
 
-    /// The position before which the store may forget its records.
+    /// The position before which the store may remove records.
     ///
-    /// `keep_events` keeps the last events in total order, and some of them can have arrived earlier than expired ones. Their span stays,
-    /// unless it is beyond another limit, or far beyond this one: the index knows only the end of its last cut.
+    /// `keep_events` retains the last events in total order, some of which may have arrived before expired ones. Their
+    /// span is retained unless it exceeds another limit, or twice this one, because the index knows only the end of its
+    /// last cut.
     fn expired_before(&self, until: u64) -> u64 {
         let keep = self.settings.keep;
         let last =
@@ -79,7 +82,8 @@ impl Log {
         self.cutoff(&keep, until.min(needed)).span.start.max(self.cutoff(&wider, until).span.start)
     }
 
-    /// Tells the store how far the log is committed, if that has changed. One checkpoint at a time: its job runs before the next call.
+    /// Records the commit position in the store, if it has changed. Only one checkpoint may be in flight: run its job
+    /// before the next call.
     pub fn checkpoint(&mut self, out: &mut Outcome) {
         self.checkpoint_and_remove(&self.index.recent(), Vec::new(), out);
     }

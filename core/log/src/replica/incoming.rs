@@ -1,4 +1,4 @@
-//! Takes in the messages and events of other members, in causal order.
+//! Receives other members' messages, and accepts their events in causal order.
 
 use alloc::vec::Vec;
 
@@ -14,17 +14,17 @@ use bruit_base::wire::cursor::Writer as Bytes;
 use bruit_data::crdt::messages::Message as Common;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// Events of others may wait for the disk up to this many bytes. Further ones are dropped, and fetched later.
+/// The queue size in bytes beyond which remote events are dropped, to be fetched later.
 const QUEUE_MAX: usize = 8 << 20;
 
-/// The same for events that wait for others.
+/// The limit in bytes for events that await a causal predecessor.
 const WAITING_MAX: usize = 4 << 20;
 
-/// How many writers a log remembers. Events of further ones are dropped.
+/// The maximum number of writers in a log. Events from further writers are dropped.
 const WRITERS_MAX: usize = 1 << 20;
 
 impl Log {
-    /// A message from another member, by broadcast or directly.
+    /// Handles a broadcast or direct message from another member.
     pub fn receive(&mut self, now: Now, (from, name): (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
         self.peers.acks.replicas.on_message();
         match Message::read(bytes) {
@@ -57,7 +57,7 @@ impl Log {
         }
     }
 
-    /// Takes in events of a broadcast. Returns the writer of the last one that was new.
+    /// Accepts the events of a broadcast. Returns the writer of the last accepted one.
     fn take_events(&mut self, now: Now, from: &NodeName, mut records: &[u8]) -> Option<Writer> {
         let mut new = None;
         let all = records;
@@ -69,7 +69,7 @@ impl Log {
             let event = match Record::read(record) {
                 Ok(Record::Event(event)) => event,
                 Ok(Record::Withheld(event)) if !self.is_for_me(&event) => event,
-                // A member without the same rules has withheld it. Another one may have it.
+                // A member with different access rules withheld the event. Another member may have it.
                 Ok(Record::Withheld(_)) => {
                     self.repair.compare_by(now.mono + self.settings.patience);
                     break;
@@ -91,13 +91,13 @@ impl Log {
                 break;
             }
             new = Some(event.dot.writer);
-            // `record` lies in `all`, so what follows it begins where it ends.
+            // `record` is a subslice of `all`, so the remaining records start at its end.
             records = &all[record.as_ptr() as usize + record.len() - all.as_ptr() as usize..];
         }
         new
     }
 
-    /// What has to come before an event.
+    /// The first missing causal predecessor of an event, if any.
     pub(crate) fn needed(&self, event: &Event<'_>) -> Option<Dot> {
         let Dot { writer, seq } = event.dot;
         let known = self.taken.get(writer);
@@ -110,7 +110,7 @@ impl Log {
         event.seen.iter().copied().find(|&dot| dot.writer != writer && !self.taken.covers(dot))
     }
 
-    /// Puts an event into the queue, unless it is known. Returns false if it was dropped.
+    /// Queues an event unless it is a duplicate. Returns `false` if it was dropped.
     pub(crate) fn take(&mut self, event: &Event<'_>, record: &[u8], from: &NodeName, is_fetched: bool) -> bool {
         if event.dot.writer == self.settings.writer || self.taken.covers(event.dot) {
             self.counts.events_known += 1;
@@ -123,12 +123,12 @@ impl Log {
             return false;
         }
         for &seen in &event.seen {
-            // Its writer has shown a part of that batch.
+            // The event's writer has already exposed part of that batch.
             if seen.writer != event.dot.writer && self.unfinished.precedes(seen) {
                 self.commit_part(seen.writer);
             }
         }
-        // Its writer may not write this, or a member without the same rules has sent it.
+        // Its writer may not write this topic, or the sender has different access rules.
         let is_refused = Record::has_data(record) && !self.is_for_me(event);
         self.counts.malformed += u64::from(is_refused);
         self.counts.events_in += u64::from(Record::has_data(record) && !is_refused);
@@ -168,40 +168,40 @@ impl Log {
     /// Stops waiting for the rest of a writer's batch.
     fn commit_part(&mut self, writer: Writer) {
         if let Some(mut events) = self.unfinished.take(writer) {
-            // Without this note, recovery would take the events for a torn batch.
+            // Without this note, recovery would mistake the events for a torn batch.
             events.push(What::Note(Vec::new()), |w| write_skipped(w, 0));
             self.queue_all(events);
         }
     }
 
-    /// Commits the unfinished batches of which another member shows a part and no more. It is of an earlier version, or the batch was
-    /// too large to hold, and the two members could never agree otherwise.
+    /// Commits the unfinished batches of which a peer has only a prefix. Either the peer runs an earlier release or the
+    /// batch was too large to buffer, and the two members would otherwise never converge.
     pub(crate) fn commit_parts_within(&mut self, theirs: &VersionVector) {
         let is_shown = |start: &Dot| (start.seq + 1..=self.taken.get(start.writer)).contains(&theirs.get(start.writer));
         let shown: Vec<Dot> = self.unfinished.starts().filter(is_shown).collect();
         shown.into_iter().for_each(|start| self.commit_part(start.writer));
     }
 
-    /// What came in, without unfinished batches.
+    /// The accepted events, excluding unfinished batches.
     pub(crate) fn taken_whole(&self) -> VersionVector {
         let mut whole = self.taken.clone();
         self.unfinished.starts().for_each(|start| whole.set(start));
         whole
     }
 
-    /// Whether this member should have the data of an event.
+    /// Whether the access rules allow this member to hold the event's data.
     pub(crate) fn is_for_me(&self, event: &Event<'_>) -> bool {
         self.access.as_ref().is_none_or(|access| access.is_for(&self.settings.name, event))
     }
 
-    /// Records that no member has these events, and continues after them.
+    /// Records a gap for events that no member has, and continues after it.
     pub(crate) fn take_gap(&mut self, gap: Vec<(Dot, u64)>) {
         self.counts.gaps += 1;
         gap.iter().for_each(|&(first, last)| self.peers.acks.holes.add_gap(first, last));
         self.leave_out(gap, write_gap);
     }
 
-    /// The same for events that gave way to later ones. Only readers that began before are told.
+    /// Skips events that compaction has removed. Only readers that started earlier are notified.
     pub(crate) fn take_removed(&mut self, removed: Vec<(Dot, u64)>) {
         removed.iter().for_each(|&(first, last)| self.note_superseded(first, last));
         self.leave_out(removed, write_removed);
@@ -242,7 +242,8 @@ impl Log {
         self.waiting.insert((needed, self.counts.events_waited), (from.clone(), records.to_vec()));
     }
 
-    /// Events whose time has come now that more of that writer is known, and those that waited for them.
+    /// Accepts the waiting events that this writer's progress has unblocked, and transitively those that waited for
+    /// them.
     fn take_waiting(&mut self, now: Now, writer: Writer) {
         let mut writers = Vec::from([writer]);
         while let Some(writer) = writers.pop() {

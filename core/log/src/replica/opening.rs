@@ -27,15 +27,16 @@ use bruit_data::replication::anti_entropy::AntiEntropy;
 use bruit_data::replication::peers::Peers;
 
 impl Log {
-    /// Opens a store, and rolls back what was not committed. If the store refuses that, the log can only be read ([`Log::failure`]).
+    /// Opens a store and rolls back uncommitted records. If the rollback fails, the log is read-only
+    /// ([`Log::failure`]).
     ///
-    /// `at` is random: the first position of an empty store, and the source of the jump in any other. So a reader's place from
-    /// another store, or from one that was restored from a backup, is recognized.
+    /// `at` is random. It is the first position of an empty store, and seeds the position jump in any other. This
+    /// detects a reader's position that comes from another store, or from one that was restored from a backup.
     pub fn open(settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
         Log::open_under(Rules::default(), settings, store, at, seed)
     }
 
-    /// The same for tests that break a rule.
+    /// Like `open`, for mutation tests.
     pub fn open_under(rules: Rules, settings: Settings, store: &dyn Store, at: u64, seed: u64) -> Stored<Log> {
         let mut index = Index::load(store)?;
         let checkpoint: Mark = recovery::load(store, CHECKPOINT).unwrap_or_default();
@@ -45,11 +46,11 @@ impl Log {
         let mut saved = Positions::load(store, &checkpoint, until)?;
         let is_all_cut = index.end().is_none() && !index.floor().is_empty() && checkpoint.lacking(index.floor()) == 0;
         saved.iter_mut().filter(|_| is_all_cut && store.range().is_empty()).for_each(|saved| saved.cut_all(end));
-        // Damage to the values can erase the floor, or bring back an older one, and yet spare the checkpoint.
+        // Corruption of the stored values can erase the floor or restore an older one, yet leave the checkpoint intact.
         let lacks_floor =
             saved.as_ref().is_none_or(|saved| !saved.is_compacted && saved.start() >= store.range().start)
                 && loss_detection::lacks_head(store, index.floor(), until)?;
-        // A cut can outlast a checkpoint that has failed.
+        // A cut can persist even though its checkpoint failed.
         let first_kept = if index.floor().is_empty() { 0 } else { index.first().unwrap_or(store.range().start) };
         let lacks_recent = match &saved {
             Some(saved) if checkpoint.position > 0 => {
@@ -67,8 +68,8 @@ impl Log {
         let is_short = census.shortfall(store, &index, checkpoint.position)?
             > positions.count_beside_lost_tails(end..checkpoint.position);
         let mut failure = None;
-        // A note turns the lost tail into a hole, so that all events return to their old positions. Without other replicas
-        // none returns, and a sequencer can replace only an announcement that is lost with the tail.
+        // A note turns the lost tail into a hole, so that all events return to their old positions. Without other
+        // replicas none returns, and a sequencer can replace only an announcement that is lost with the tail.
         if end < checkpoint.position
             && !positions.has_lost_until(&checkpoint)
             && (!settings.is_ordered || has_had_peers(&settings, store)?)
@@ -161,7 +162,8 @@ impl Log {
         Ok(log)
     }
 
-    /// Call it after opening, so that no writer's clock decides when the last events expire.
+    /// Restores the saved timestamps, so that no writer's clock decides when the last events expire. Call it after
+    /// opening.
     pub fn restore_times(&mut self, now: Wall, store: &dyn Store) {
         let saved = recovery::load::<(Mark, Census, Uncounted, Clocks)>(store, CHECKPOINT);
         let (times, stamp) = saved.map(|(.., clocks)| clocks).unwrap_or_default();
