@@ -53,8 +53,8 @@ use bruit_base::wire::announcement::Grants;
 /// The maximum number of times that the retry timeout doubles.
 const DOUBLINGS: u32 = 3;
 
-/// While the unanswered acts are this small, a second request may repeat them instead of waiting for the reply. Beyond it, new acts
-/// are batched. Enough for a release and the next claim.
+/// While the unanswered acts are this small, a second request may repeat them instead of waiting for the reply. Beyond
+/// it, new acts are batched. Enough for a release and the next claim.
 const PIPELINED_MAX: usize = 512;
 
 #[derive(Debug)]
@@ -69,26 +69,27 @@ pub struct Client {
     silent: SortedMap<RunId, Instant>,
     session: Session,
     lease: Duration,
-    /// The highest number that this member has seen, in any generation.
+    /// The highest counter value that this member has seen, in any generation.
     remembers: u64,
     /// The newest command version that the group accepts.
     commands: u32,
     acts: Pipeline,
     lookups: Lookups,
     coalescer: Coalescer,
-    /// The latest revision in a reply, and whether the session owned ephemeral values then.
+    /// The latest revision in a reply, and whether the session owned ephemeral values at that revision.
     ephemerals: (u64, bool),
     claims: SortedMap<u64, Holding>,
-    /// The claims that wait, and some that no longer do.
+    /// The waiting claims. May include stale entries.
     waiting: VecDeque<u64>,
-    /// Claims that have ended locally, and when the voters may be told.
+    /// Claims that have ended locally, and the earliest time to release them at the voters.
     lingering: SortedMap<u64, Instant>,
     /// Other groups' grants, and the end of the resulting embargo.
     rivals: Grants,
     embargo: Instant,
     /// A grant's fencing token was too low, so the claim must be resubmitted in a new session.
     needs_new_session: bool,
-    /// The session has been idle and may expire at any moment, which would leave the outcome of a write unknown. Acts wait for a renewal.
+    /// The session has been idle and may expire at any moment, which would leave the outcome of a write unknown. Acts
+    /// wait for a renewal.
     is_reviving: bool,
     /// The leader that confirmed the last request.
     leader: Option<RunId>,
@@ -99,18 +100,18 @@ pub struct Client {
     sent: Instant,
     /// When the last confirmed request was sent.
     heard: Option<Instant>,
-    /// Since when a reply has been outstanding, and the number of timeouts.
+    /// When the wait for the outstanding reply began, and the number of timeouts.
     asked: Option<Instant>,
     tries: u32,
-    /// Of the last two confirmed requests.
+    /// The round-trip times of the last two confirmed requests.
     round_trips: [Duration; 2],
     /// The number of unanswered requests since the last timeout.
     in_flight: u32,
     /// When to send the next request with new content.
     news: Option<Instant>,
     renewed: Instant,
-    /// Since when the leader may be missing information: a claim was dropped, or new voters need this member's highest
-    /// number. Later requests are renewals.
+    /// Since when the leader's view may be stale: a claim was dropped, or new voters need this member's highest counter
+    /// value. Later requests are sent as renewals.
     dirty_since: Option<Instant>,
 }
 
@@ -199,7 +200,7 @@ impl Client {
         let old = core::mem::replace(&mut self.voters, voters.collect());
         if self.remembers > 0 && self.voters.iter().any(|run| !old.contains(run)) {
             self.probe(now);
-            // The backoff was for the old runs.
+            // The backoff applied to the previous voters.
             self.tries = self.tries.min(1);
         }
         self.silent.retain(|run, _| self.voters.contains(run));
@@ -259,7 +260,7 @@ impl Client {
         self.submit_claim(now, Act::Claim { key: key.clone(), permits, priority, waits, delay_ms: 0 })
     }
 
-    /// Takes any [`Act::Claim`].
+    /// Submits an arbitrary [`Act::Claim`].
     pub fn submit_claim(&mut self, now: Instant, claim: Act) -> u64 {
         let number = self.act(now, claim.clone());
         self.claims.insert(
@@ -305,7 +306,8 @@ impl Client {
     }
 
     /// Lets another process use the claim until `until`; nothing releases it earlier. Delegate a claim on
-    /// [`DELEGATION_KEY`](bruit_base::wire::agreement::DELEGATION_KEY) along with it. `Instant::ZERO` ends the delegation.
+    /// [`DELEGATION_KEY`](bruit_base::wire::agreement::DELEGATION_KEY) along with it. `Instant::ZERO` ends the
+    /// delegation.
     pub fn delegate(&mut self, claim: u64, until: Instant) {
         if let Some(holding) = self.claims.get_mut(&claim).filter(|_| !self.rules.lack(Mutant::DropsDelegates)) {
             holding.delegated = until;
@@ -362,7 +364,7 @@ impl Client {
                 self.lingering.insert(claim, until);
             }
         }
-        // Without a quorum they would only delay the leave.
+        // Without a quorum, pending writes would only delay the leave.
         let keeps_writes = self.reaches_quorum(now) || self.tries == 0 && self.gateway.is_some();
         self.acts.retain(|act| keeps_writes && matches!(act, Act::Write { .. }));
         let is_ephemeral = |write: &Write| write.expiry == Some(Expiry::Session);
@@ -373,7 +375,7 @@ impl Client {
         if keeps_writes && (self.ephemerals.1 || adds_any) {
             self.act(now, Act::DropEphemerals);
         }
-        // A node that stops has no later turn.
+        // A stopping node gets no further turn.
         (self.in_flight, self.dirty_since, self.has_ended) = (0, None, true);
         self.renew_soon(now);
     }
@@ -420,7 +422,7 @@ impl Client {
         self.acts.cancel_write(number);
     }
 
-    /// Whether so many writes are unanswered that further ones must be refused.
+    /// Whether the backlog of unanswered writes is full, so that further writes must be refused.
     pub fn is_congested(&self) -> bool {
         self.acts.weight() >= QUEUED_MAX
     }
@@ -466,7 +468,7 @@ impl Client {
         self.entries_from(prefix, &[])
     }
 
-    /// The same, from the key `first` on.
+    /// Like `entries`, starting at the key `first`.
     pub fn entries_from<'a>(&'a self, prefix: &Bytes, first: &[u8]) -> impl Iterator<Item = &'a Entry> + use<'a> {
         self.watches.get(prefix).map(|replica| replica.entries_from(first)).into_iter().flatten()
     }
@@ -486,7 +488,7 @@ impl Client {
         self.heard.is_some_and(|at| now < at + self.lease / 2)
     }
 
-    /// Whether this client needs a voter, and none has answered its last attempt.
+    /// Whether this client needs a voter, and its last attempt got no reply.
     pub fn is_unanswered(&self) -> bool {
         (self.tries > 0 || self.gateway.is_none()) && !self.is_idle()
     }
@@ -766,8 +768,8 @@ impl Client {
         !self.lingering.is_empty() || self.claims.values().any(|holding| now < holding.delegated)
     }
 
-    /// Grows with the round-trip time, so that retries do not add to an overload. One slow reply does not count, and the lease
-    /// always leaves time to try another voter.
+    /// Grows with the round-trip time, so that retries do not add to an overload. One slow reply does not count, and
+    /// the lease always leaves time to try another voter.
     fn retry_timeout(&self, heartbeat: Duration) -> Duration {
         let [older, newer] = self.round_trips;
         (heartbeat * (1 << self.tries)).max((older.min(newer) * 2).min(self.lease / 4))
@@ -811,7 +813,7 @@ impl Client {
     }
 
     /// The claims that the leader must keep. This includes those being released, because a release must end its claim
-    /// itself to learn the outcome. `None` if they are too many for a request.
+    /// itself to learn the outcome. `None` if they do not fit in a request.
     fn wanted(&self) -> Option<Vec<u64>> {
         let released = self.acts.iter().filter_map(|(_, act)| match *act {
             Act::Release { claim, .. } => Some(claim),
@@ -821,7 +823,7 @@ impl Client {
         Some(all.take(LIST_MAX + 1).collect::<Vec<_>>()).filter(|all| all.len() <= LIST_MAX)
     }
 
-    /// The waiting claims to ask about. If they are too many for a request, they take turns.
+    /// The waiting claims to poll, in round-robin order if they do not all fit in a request.
     fn next_waiting(&mut self) -> Vec<u64> {
         let waits =
             |claim: &u64| self.claims.get(claim).is_some_and(|holding| holding.standing == Some(Standing::Waits));

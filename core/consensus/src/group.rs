@@ -40,9 +40,9 @@ pub struct Group {
     version: u32,
     raft: Raft,
     machine: Machine,
-    /// The snapshot that is arriving.
+    /// The snapshot being received.
     incoming: Option<Decoder>,
-    /// From this member's options.
+    /// The settings from this member's options.
     settings: Settings,
     upgrade: Upgrade,
     requests: Option<Requests>,
@@ -55,23 +55,23 @@ pub struct Group {
     exited: SortedSet<RunId>,
     /// Changes whenever a session begins or ends.
     sessions_version: u64,
-    /// `keys` has every key that was claimed, granted or not.
+    /// `keys` covers every key that was claimed, granted or not.
     grants: Grants,
     /// The number of dropped messages that no correct voter sends.
     refused: u64,
     incidents: Vec<Incident>,
     /// The generation of the log at the end of the last turn.
     generation: Generation,
-    /// The last generation that another has replaced without its log, and its keys until the engine takes them.
+    /// The last generation that was replaced without passing on its log, and its keys until the engine takes them.
     replaced: Option<(Generation, Vec<agreement::Entry>)>,
-    /// It has resumed from keys that were stored under another name.
+    /// This voter resumed with keys that were stored under another name.
     is_renamed: bool,
-    /// Its store could not be read, and may have keys that no other voter has.
+    /// This voter's store was unreadable, and may hold keys that no other voter has.
     has_unread_store: bool,
     rules: Rules,
 }
 
-/// Something that an operator must learn.
+/// A condition to report to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {
     /// A new generation has replaced the one whose log this voter had.
@@ -82,7 +82,7 @@ pub enum Incident {
     Outgrown,
     /// A peer has seen a later state of this voter's store.
     RolledBack,
-    /// A write to the store does not end.
+    /// A write to the store hangs.
     StoreHangs,
 }
 
@@ -146,7 +146,7 @@ impl Group {
         self.raft.use_store();
     }
 
-    /// Lets a new, durable voter continue from its store.
+    /// Resumes a new, durable voter from its store.
     pub fn resume(&mut self, cx: &mut Cx<'_>, Recovery { state, fault }: Recovery) {
         self.has_unread_store = matches!(fault, Some(Fault::Unreadable(_)));
         if fault == Some(Fault::Damaged) || self.has_unread_store {
@@ -164,7 +164,7 @@ impl Group {
         self.flusher.insert(Flusher::new(writes)).dormant = is_foreign.then(|| self.raft.hard_state());
         self.on_new_state();
         self.is_renamed = is_foreign && self.machine.written().next().is_some();
-        // The store does not say which keys were ever claimed.
+        // The store does not record which keys were ever claimed.
         if self.with_tail().is_used() {
             self.grants = Grants { keys: !0, top: self.machine.generation(), ..self.grants };
         }
@@ -185,13 +185,13 @@ impl Group {
         self.flusher.as_mut()?.take(&mut self.raft, &self.machine, &self.peers.witness, option)
     }
 
-    /// The same for a voter that is being suspended. `None` if one flush cannot hold its whole log.
+    /// Like `take_flush`, for a voter that is being suspended. Returns `None` if its log does not fit in one flush.
     pub fn take_last_flush(&mut self, option: u64) -> Option<Flush> {
         self.flusher.as_mut()?.rewrite(&mut self.raft);
         self.take_flush(option).filter(|_| !self.raft.has_unsubmitted())
     }
 
-    /// Handles the end of a flush, which has failed if there is no `result`.
+    /// Handles a completed flush; `result` is `None` if it failed.
     pub fn on_flushed(&mut self, cx: &mut Cx<'_>, result: Option<Flushed>) {
         let Some(flusher) = &mut self.flusher else { return };
         raft!(self, cx, |raft, inner| flusher.on_flushed(inner, raft, result));
@@ -340,7 +340,8 @@ impl Group {
         }
     }
 
-    /// Another generation takes over. Unless it began with this voter's log, only this voter may have some acknowledged writes.
+    /// Saves the keys when another generation takes over. Unless that one began with this voter's log, this voter may
+    /// hold the only copy of some acknowledged writes.
     fn set_aside(&mut self) {
         let group = self.raft.group();
         let is_saved =
@@ -353,17 +354,17 @@ impl Group {
         }
     }
 
-    /// Whether it began with keys that a voter of another name had stored.
+    /// Whether this voter started with keys that were stored under another name.
     pub fn is_renamed(&self) -> bool {
         self.is_renamed
     }
 
-    /// Whether it has the keys of a renamed sole voter, which only a new group can take over.
+    /// Whether this voter holds the keys of a renamed sole voter, which only a new group can adopt.
     pub fn has_adopted_keys(&self) -> bool {
         self.is_renamed && self.raft.is_unattached()
     }
 
-    /// The written keys after the whole log, committed or not.
+    /// The written keys after applying the whole log, committed or not.
     pub fn all_keys(&self) -> Vec<agreement::Entry> {
         self.with_tail().written().collect()
     }
@@ -374,13 +375,13 @@ impl Group {
         machine
     }
 
-    /// The number and the keys of a replaced generation, once.
+    /// Takes the number and the keys of a replaced generation.
     pub fn take_replaced(&mut self) -> Option<(u32, Vec<agreement::Entry>)> {
         let (group, keys) = self.replaced.as_mut().filter(|(_, keys)| !keys.is_empty())?;
         Some((group.number, core::mem::take(keys)))
     }
 
-    /// See [`Raft::allow_founding`]. Only an operator or a living group may replace a store that could not be read.
+    /// See [`Raft::allow_founding`]. Only an operator or a live group may replace a store that could not be read.
     pub fn allow_founding(&mut self, may_found: MayFound) {
         let needs_order = self.guards_unread_store() && !self.rules.lack(Mutant::ReplacesUnreadStore);
         self.raft.allow_founding(if needs_order { may_found.min(MayFound::ByOrder) } else { may_found });
@@ -490,7 +491,7 @@ impl Group {
         self.send(cx);
     }
 
-    /// Sends those of Raft's messages that need not wait for the store.
+    /// Sends the Raft messages that need not wait for the store.
     fn send(&mut self, cx: &mut Cx<'_>) {
         if let Some(flusher) = &mut self.flusher {
             for message in core::mem::take(&mut self.outgoing) {
@@ -528,7 +529,8 @@ impl Group {
         let (has_resumed, leader) = (self.has_resumed(), &mut leading!(self));
         self.requests.take_if(|requests| requests.term() != leader.raft.term());
         if self.requests.is_none() && has_resumed {
-            // If all stores were restored from backups, only the clock keeps fencing tokens from repeating. They stay below its second.
+            // If all stores were restored from backups, only the clock keeps fencing tokens from repeating. Their upper
+            // half stays below the clock's current second.
             leader.propose(&Command::Raise { above: u64::from(cx.clock.min(CLOCK_MAX).saturating_sub(2)) << 32 });
         }
         let requests = self.requests.get_or_insert_with(|| Requests::new(cx, leader));

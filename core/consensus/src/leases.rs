@@ -1,11 +1,11 @@
 //! The leader's timers: when sessions expire, and when a new generation may grant claims.
 //!
-//! A client holds its claims for one lease from the time that it *sent* a confirmed request. The leader counts from when it *received*
-//! the request, and adds a margin for clock drift, so the client always expires first. [`overdue`](super::overdue) explains what a new
-//! leader assumes.
+//! A client holds its claims for one lease from the time that it *sent* a confirmed request. The leader counts from
+//! when it *received* the request, and adds a margin for clock drift, so the client always expires first.
+//! [`overdue`](super::overdue) explains what a new leader assumes.
 //!
-//! A lease ends early only if a kernel reports that the client's process has exited. Silence, a refused connection and a newer run
-//! with the same name prove nothing.
+//! A lease ends early only if a kernel reports that the client's process has exited. Silence, a refused connection and
+//! a newer run with the same name prove nothing.
 
 use alloc::vec::Vec;
 
@@ -20,7 +20,8 @@ use bruit_base::sorted::{SortedMap, SortedSet};
 use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::agreement::{Command, Session};
 
-/// How long a new generation waits for the wall clock to pass its number. A clock that is further behind is wrong. Not derived.
+/// How long a new generation waits for the wall clock to pass its number. A clock that is further behind is wrong. Not
+/// derived.
 const CLOCK_WAIT: Duration = Duration::from_secs(3);
 
 /// The parts of a voter that the leader's duties use.
@@ -36,7 +37,7 @@ pub struct Leading<'a> {
 pub struct Leases {
     elected: Instant,
     by_run: SortedMap<RunId, Lease>,
-    /// When to look at each session again.
+    /// When to check each session again.
     due: SortedSet<(Instant, RunId)>,
     /// When this leader may start granting claims, or `None` if the generation already does or is about to.
     grants_from: Option<Instant>,
@@ -57,7 +58,7 @@ impl Leading<'_> {
         self.accepts(command.version()) && self.raft.propose(&bytes).is_ok()
     }
 
-    /// Whether all voters understand the commands of that protocol.
+    /// Whether all voters understand the commands of that protocol version.
     pub fn accepts(&self, version: u32) -> bool {
         version <= commands(self.raft, self.machine) || self.rules.lack(Mutant::Modern)
     }
@@ -119,8 +120,8 @@ impl Leases {
             }
         }
         if self.grants_from.is_some_and(|until| until <= cx.now) {
-            // Voters that restart without any memory take their number from the clock, so it must have moved on by then.
-            // Before 2025 it stays at 0.
+            // Voters that restart with no state take their generation number from the clock, so the clock must have
+            // passed this generation's by then. Before 2025 the clock stays at 0.
             let is_unique = !(1..=leader.machine.generation()).contains(&cx.clock)
                 || self.elected + CLOCK_WAIT <= cx.now
                 || leader.rules.lack(Mutant::ReusesSeconds);
@@ -129,7 +130,7 @@ impl Leases {
         }
     }
 
-    /// Returns when to look at the session again.
+    /// Checks a session for expiry, and returns when to check it again.
     fn review(&mut self, cx: &Cx<'_>, leader: &mut Leading<'_>, run: RunId) -> Option<Instant> {
         let (renewed, lease) = (self.by_run.get(&run)?.renewed, leader.machine.lease_of(run));
         // A client renews four times per lease.
@@ -141,13 +142,13 @@ impl Leases {
             leader.overdue.insert(leader.machine.session(run)?, renewed);
         }
         if cx.now < expiry {
-            // It may be renewed, and be overdue again.
+            // The session may be renewed and become overdue again before then.
             return Some(expiry.min(cx.now + lease * 3 / 8));
         }
         (!self.end(leader, run)).then_some(cx.now + cx.timing.heartbeat)
     }
 
-    /// Returns `false` if the log is full.
+    /// Proposes the end of the run's session. Returns `false` if the log is full.
     fn end(&mut self, leader: &mut Leading<'_>, run: RunId) -> bool {
         let (Some(lease), Some(session)) = (self.by_run.get_mut(&run), leader.machine.session(run)) else {
             return true;

@@ -1,7 +1,7 @@
 //! Raft-backed locks, elections and linearizable keys: the guarantees that gossip cannot give.
 //!
-//! A few members hold *seats*. They are the *voters*, which replicate a command log. Every other member is a client. A voter with a
-//! `data_dir` is durable; any other is *volatile*, and ends with its process.
+//! A few members hold *seats*. They are the *voters*, which replicate a command log. Every other member is a client. A
+//! voter with a `data_dir` is durable; any other is *volatile*, and ends with its process.
 //!
 //! ```text
 //! split_brain ── which group to follow             every member

@@ -59,11 +59,11 @@ pub struct Machine {
     /// The generation has just started and grants nothing yet, because holders from the previous one may not know that
     /// it ended.
     is_resting: bool,
-    /// The number at which a session last ended. An older ticket might belong to an ended session.
+    /// The counter value when a session last ended. An older ticket might belong to an ended session.
     ended: u64,
     clients: SortedMap<RunId, Client>,
     keys: Keyspace,
-    /// These two are empty without settings.
+    /// This field and `history` are empty while `settings` is `None`.
     lifetimes: Lifetimes,
     history: History,
     settings: Option<Settings>,
@@ -99,8 +99,8 @@ pub fn write_voters(seats: &[NodeName]) -> Write {
 }
 
 impl Machine {
-    /// Starts a generation with the values that this voter still has. Sessions, claims, ephemeral values and the requested
-    /// voters are dropped.
+    /// Starts a generation with the values that this voter still has. Sessions, claims, ephemeral values and the
+    /// requested voters are dropped.
     pub fn begin(&mut self, generation: u32, lease: Duration) {
         (self.lease, self.is_resting) = (lease, true);
         while let Some((&run, _)) = self.clients.first_key_value() {
@@ -121,7 +121,8 @@ impl Machine {
         self.configure(None);
     }
 
-    /// Whether a key was ever claimed or written. A released or deleted one leaves a tombstone, and then moves the horizon.
+    /// Whether a key was ever claimed or written. A released or deleted one leaves a tombstone, whose removal advances
+    /// the horizon.
     pub fn is_used(&self) -> bool {
         self.keys.horizon as u32 != 0 || self.keys.iter_from(&[]).next().is_some()
     }
@@ -251,7 +252,7 @@ impl Machine {
         }
     }
 
-    /// Changes a key, and gives it the next version.
+    /// Modifies a key and assigns it the next version.
     fn change<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Item, u64) -> T) -> T {
         self.last += 1;
         let result = self.keys.update(key, |item| {
@@ -264,7 +265,7 @@ impl Machine {
 
     // --- queries ---
 
-    /// The highest number so far.
+    /// The current value of the counter.
     pub fn last(&self) -> u64 {
         self.last
     }
@@ -274,7 +275,7 @@ impl Machine {
         (self.last >> 32) as u32
     }
 
-    /// The lease of the run's session, or else that of a new one.
+    /// The lease duration of the run's session, or the default for new sessions if it has none.
     pub fn lease_of(&self, run: RunId) -> Duration {
         self.clients.get(&run).map_or(self.lease, |client| client.lease)
     }
@@ -296,12 +297,12 @@ impl Machine {
         self.clients.get(&session.run).is_some_and(|client| client.ticket == session.ticket)
     }
 
-    /// The session that the run has now.
+    /// The run's current session.
     pub fn session(&self, run: RunId) -> Option<Session> {
         self.clients.get(&run).map(|client| Session { run, ticket: client.ticket })
     }
 
-    /// Whether claims or values end with the run's session.
+    /// Whether the run's session owns claims or ephemeral values.
     pub fn owns_any(&self, run: RunId) -> bool {
         self.clients.get(&run).is_some_and(|client| !client.claims.is_empty()) || self.has_ephemerals(run)
     }
@@ -315,7 +316,7 @@ impl Machine {
         self.lifetimes.clock
     }
 
-    /// The clock at which a [`Command::Tick`] is needed, if any timer runs.
+    /// The clock value at which the next [`Command::Tick`] is needed, if any timer is running.
     pub fn next_tick(&self) -> Option<u64> {
         self.lifetimes.next_tick()
     }

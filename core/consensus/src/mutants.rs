@@ -4,7 +4,7 @@ use bruit_base::mutation::mutants;
 
 mutants! {
     // Raft.
-    /// A timeout begins an election at once.
+    /// An election timeout starts an election without a pre-vote.
     NoPreVote,
     /// Entries of earlier terms are committed by counting (Raft, figure 8).
     CountsOldTerms,
@@ -12,17 +12,17 @@ mutants! {
     IgnoresLogs,
     /// A leader never confirms its leadership.
     NeverConfirms,
-    /// Half of the voters are enough.
+    /// Half of the voters count as a quorum.
     Half,
-    /// New voters decide without the old ones.
+    /// A configuration change skips joint consensus.
     NoJointChange,
     /// A server stops campaigning as soon as its log has the entry that removes it.
     RetiresEarly,
-    /// A change of the voters begins although most of the new ones are down.
+    /// A configuration change starts although most of the new voters are down.
     ChangesWithoutMajority,
     /// A voter whose seat was removed, or whose generation was replaced, keeps acting as a voter.
     Clings,
-    /// A generation begins although a majority of the last one lives.
+    /// A generation starts although a majority of the previous one is alive.
     HastyFounder,
     /// The next generation takes its number from the clock alone.
     Forgetful,
@@ -39,13 +39,13 @@ mutants! {
     VotesUnsynced,
     /// A voter keeps its id although its store is damaged.
     TrustsDamage,
-    /// Peers accept a store that has gone back.
+    /// Peers accept a rolled-back store.
     TrustsBackups,
-    /// A failed write makes the store start over, which needs room for a second copy.
+    /// A failed write forces a rewrite of the store, which needs space for a second copy.
     RewritesAfterFailure,
     /// A voter whose `data_dir` is unusable runs as a volatile one.
     VotesWithoutStore,
-    /// Voters that cannot read their stores start over by themselves.
+    /// Voters that cannot read their stores start a new generation without an operator.
     ReplacesUnreadStore,
     /// A store under another member's name is ignored.
     IgnoresRenamedStore,
@@ -53,7 +53,7 @@ mutants! {
     DropsReplacedKeys,
 
     // Sessions and claims.
-    /// Every new leader gives all sessions a whole lease.
+    /// Every new leader grants all sessions a full lease.
     RestartsLeases,
     /// A new leader ignores its voters' lists of overdue sessions.
     TrustsOwnList,
@@ -61,13 +61,13 @@ mutants! {
     HastyLeader,
     /// A new generation grants claims at once.
     Restless,
-    /// The leader ends a session at the moment at which its client does.
+    /// The leader expires a session with no margin for clock drift.
     NoMargin,
     /// Abandoned claims are never ended.
     Hoarder,
     /// The leader proposes commands that the oldest voter does not understand.
     Modern,
-    /// A client counts its lease from the time when the reply came.
+    /// A client counts its lease from the arrival of the reply.
     CountsFromReceipt,
     /// A client reports its claims without checking for expiry.
     Timeless,
@@ -81,9 +81,9 @@ mutants! {
     HoldsOn,
     /// A client retries an act that its previous session may have applied.
     Repeats,
-    /// The exit of a process ends claims under which other processes work.
+    /// A process exit ends claims that are delegated to other processes.
     IgnoresDelegates,
-    /// A claim is released while other processes may still work under it.
+    /// A claim is released while it is still delegated.
     DropsDelegates,
     /// A client accepts grants while the leases of another group may be running.
     NoEmbargo,
@@ -93,10 +93,10 @@ mutants! {
     Overtakes,
     /// A replica shows each page of changes as it arrives.
     ShowsPages,
-    /// A generation grants claims within the second whose number it has.
+    /// A generation grants claims before the clock has passed its number.
     ReusesSeconds,
     // Transactions and reads.
-    /// The leader answers a read without asking a majority whether it still leads.
+    /// The leader serves a read without confirming its leadership with a majority.
     ReadsUnconfirmed,
     /// A write is sent without its conditions.
     DropsConditions,
@@ -109,7 +109,7 @@ mutants! {
     // The engine.
     /// A refused connection counts as proof that a process has exited.
     TrustsRefusals,
-    /// A member that leaves releases its claims while the application still works.
+    /// A leaving member releases its claims while the application is still using them.
     LeavesEarly,
     /// Of two unrelated groups the later one wins.
     NewestWins,

@@ -1,13 +1,14 @@
 //! Carries leases across elections, so that a silent holder's lease ends however often the leader changes.
 //!
-//! Renewals are not logged. Instead, each of the leader's calls lists the holders whose renewals are *overdue*, with their ages.
-//! Usually there are none. A voter keeps the latest list, and returns it with its vote.
+//! Renewals are not logged. Instead, each of the leader's calls lists the holders whose renewals are *overdue*, with
+//! their ages. Usually there are none. A voter keeps the latest list, and returns it with its vote.
 //!
-//! A renewal takes its session off the list, and counts only once a majority has answered a later round. So the latest list among any
-//! majority is newer than every renewal that counted, and a new leader may continue from its ages. It assumes that all other sessions
-//! were renewed at its election, and lists them until they renew.
+//! A renewal takes its session off the list, and counts only once a majority has answered a later round. So the latest
+//! list among any majority is newer than every renewal that counted, and a new leader may continue from its ages. It
+//! assumes that all other sessions were renewed at its election, and lists them until they renew.
 //!
-//! A voter that has restarted, or speaks protocol 2, has no list. If the others are no majority, all leases start over.
+//! A voter that has restarted, or speaks protocol 2, has no list. If the voters with a list are not a majority, all
+//! leases restart.
 
 use super::machine::Machine;
 use super::mutants::{Mutant, Rules};
@@ -21,7 +22,7 @@ use bruit_base::wire::voter_trailer::OverdueList;
 
 #[derive(Debug, Default)]
 pub struct Overdue {
-    /// No renewal of these sessions has counted that arrived after these times.
+    /// For each overdue session, an upper bound on the arrival time of its last confirmed renewal.
     since: SortedMap<Session, Instant>,
     /// The term and round of the list. A leader's own list has the highest round.
     stamp: (u64, u64),

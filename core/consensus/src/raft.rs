@@ -15,10 +15,10 @@
 //!
 //! Departures:
 //!
-//! - A server need not be durable. Raft's safety proof requires that a server never forgets its term, vote or log. A volatile
-//!   server is one *run* of a process, and a crashed run never returns, so its amnesia is unobservable. The restarted
-//!   process is a different server, and joins through a configuration change. A durable server keeps the id of its first
-//!   run, and "run" means the server throughout these modules.
+//! - A server need not be durable. Raft's safety proof requires that a server never forgets its term, vote or log. A
+//!   volatile server is one *run* of a process, and a crashed run never returns, so its amnesia is unobservable. The
+//!   restarted process is a different server, and joins through a configuration change. A durable server keeps the id
+//!   of its first run, and "run" means the server throughout these modules.
 //! - Losing a majority of the servers ends a group, and `bootstrap`, which Raft lacks, starts the next.
 //! - The state machine is its own snapshot, and is serialized only when a follower or the store needs it.
 
@@ -48,13 +48,13 @@ use bruit_base::wire::quorum::{
     Call, Configuration, Entry, Generation, Index, Memory, Message, Payload, Position, Roster, Term, Voter,
 };
 
-/// The bytes of applied entries kept for lagging followers: an eighth of the state, within these bounds. For a follower that
-/// is catching up, the leader keeps up to the maximum. Not derived.
+/// The bytes of applied entries kept for lagging followers: an eighth of the state, within these bounds. For a follower
+/// that is catching up, the leader keeps up to the maximum. Not derived.
 pub const KEPT_MIN: usize = 512 << 10;
 const KEPT_MAX: usize = 64 << 20;
 
-/// With more bytes of unapplied entries, the leader refuses commands. Followers take twice as many, so that a new leader can always
-/// commit its first entry.
+/// With more bytes of unapplied entries, the leader refuses commands. Followers take twice as many, so that a new
+/// leader can always commit its first entry.
 const UNAPPLIED_MAX: usize = 1 << 20;
 
 /// The maximum size of the log.
@@ -93,11 +93,11 @@ pub struct Raft {
     may_found: MayFound,
     /// Only `quorum_recovery = manual` has prevented a founding since [`Raft::take_needs_order`].
     needs_order: bool,
-    /// The number of such timeouts since the last leader.
+    /// The number of election timeouts, since the last leader, at which a founding lacked that order.
     unordered: u32,
     /// The founder whose generation this run has agreed to, and its term.
     promised: Option<(RunId, Term)>,
-    /// The end of its log at that time. The founder had at least as much.
+    /// The end of this run's log at that time. The founder's log was at least as up-to-date.
     passed_on: Option<(Generation, Position)>,
     /// The number of the latest generation that this run has founded by order, or 0.
     reset: u32,
@@ -113,7 +113,8 @@ pub struct Raft {
     kept: usize,
     /// `None` for a volatile server.
     stable: Option<Stable>,
-    /// The log comes from the store, and may be of a group that has been replaced. The server hears its seeds before it campaigns.
+    /// The log was loaded from the store, and its group may have been replaced. The server waits to hear from its seeds
+    /// before it campaigns.
     is_resuming: bool,
     /// The store was unreadable, so a new generation is not the first.
     has_lost_log: bool,
@@ -150,8 +151,8 @@ enum Role {
 /// An action that the state machine must take before anything else.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Conclusion {
-    /// This run leads a new generation, which starts from the state machine's state after the `unapplied` entries. The last
-    /// leader may have acknowledged them.
+    /// This run leads a new generation, which starts from the state machine's state after the `unapplied` entries. The
+    /// last leader may have acknowledged them.
     Founded { lease: Duration, unapplied: Vec<Entry> },
     /// The next part of a snapshot has arrived. If it `completes` a valid one, call [`Raft::install`].
     Part { is_first: bool, bytes: Vec<u8>, completes: Option<Snapshot> },
@@ -280,7 +281,8 @@ impl Raft {
         }
     }
 
-    /// Appends a command to the log. It is committed when [`Raft::next_committed`] returns it, and may be lost until then.
+    /// Appends a command to the log. It is committed when [`Raft::next_committed`] returns it, and may be lost until
+    /// then.
     pub fn propose(&mut self, command: &[u8]) -> Result<Index, Refusal> {
         let Role::Leader(leader) = &self.role else { return Err(Refusal::NotLeader) };
         if leader.is_handing_over() || self.log.weight_after(self.applied) > UNAPPLIED_MAX {
@@ -310,7 +312,7 @@ impl Raft {
         self.log.after(self.applied)
     }
 
-    /// Scales the log to a state of this many bytes.
+    /// Scales log retention to a state of this many bytes.
     pub fn set_state_size(&mut self, size: usize) {
         self.kept = (size / 8).clamp(KEPT_MIN, KEPT_MAX);
     }
@@ -408,7 +410,7 @@ impl Raft {
         self.log.last()
     }
 
-    /// Fails the node rather than let a bug reach the store or the other voters. No message can break these.
+    /// Panics rather than let a bug reach the store or the other voters. No message can violate these invariants.
     pub fn assert_invariants(&mut self) {
         assert!(self.log.base().index <= self.applied, "an unapplied entry was compacted");
         assert!(self.applied <= self.commit, "an uncommitted entry was applied");

@@ -3,8 +3,8 @@
 //! ```text
 //! request ──propose──▶ confirming ──a majority answers──▶ committing ──applied──▶ reply
 //! ```
-//! A later grant is pushed immediately, and repeated until the client acknowledges it. While slow disks stall the log, a confirmed
-//! request also gets a reply without its answers, which renews its session.
+//! A later grant is pushed immediately, and repeated until the client acknowledges it. While slow disks stall the log,
+//! a confirmed request also gets a reply without its answers, which renews its session.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -31,10 +31,10 @@ pub const CONTACTS_MAX: usize = 2048;
 /// derived.
 pub const PENDING_MAX: usize = 2048;
 
-/// A reply takes no further watch update beyond this size. With the largest entry it still fits in an envelope.
+/// No further watch update is added to a reply beyond this size. With the largest entry it still fits in an envelope.
 const PAGES_MAX: usize = 96 << 10;
 
-/// The same for the results of reads.
+/// The corresponding limit for read results.
 const FOUND_MAX: usize = 64 << 10;
 
 /// The number of waiting claims whose blocker each reply updates. A few dozen names fit in a datagram.
@@ -55,7 +55,7 @@ pub struct Requests {
     contacts: SortedMap<RunId, Contact>,
     /// Scheduled notifications, by time and client.
     again: SortedSet<(Instant, RunId)>,
-    /// The state machine's last number when watchers were last notified.
+    /// The state machine's counter when watchers were last notified.
     told: u64,
 }
 
@@ -382,7 +382,7 @@ fn look_up(leader: &Leading<'_>, lookups: &mut Vec<(u64, Lookup)>) -> Vec<(u64, 
     results
 }
 
-/// Who holds the keys of the request's new claims, and of its latest waiting ones.
+/// The holders that block the request's new claims and its latest waiting ones.
 fn blockers(machine: &Machine, request: &Request) -> Vec<(u64, NodeName)> {
     let new = request.acts.iter().filter_map(|(number, act)| match act {
         Act::Claim { key, .. } => Some((*number, key)),

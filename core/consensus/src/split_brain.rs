@@ -1,7 +1,8 @@
 //! Split-brain resolution: decides which consensus group a member follows, so that a cluster converges on one.
 //!
 //! A voter with no log and no reachable peer can found a second group. Voters therefore publish their group in an
-//! [`Announcement`](bruit_base::wire::announcement::Announcement), and every member applies the same rules to what it sees:
+//! [`Announcement`](bruit_base::wire::announcement::Announcement), and every member applies the same rules to what it
+//! sees:
 //!
 //! | the other group is | then |
 //! |---|---|
@@ -9,8 +10,8 @@
 //! | unrelated | one that has granted or stored something wins; then the one with a working majority; then the latest explicit reset; then the older, by monotonic clocks if they tell the two apart, or else by the founders' wall clocks; then the greater identity |
 //! | unrelated, and a seat of either is held by release 0.1.1 | the later generation wins, because that voter will follow no other |
 //!
-//! A durable voter does not abandon a used group merely because it lacks a majority: the other voters may still be booting. It
-//! serves nothing until they return or an operator acts.
+//! A durable voter does not abandon a used group merely because it lacks a majority: the other voters may still be
+//! booting. It serves nothing until they return or an operator acts.
 //!
 //! Gossip is stale, and an election looks like a lost quorum. A group that still has voters is therefore abandoned
 //! immediately only for a working group that outranks it regardless. Otherwise the rival must stay ahead for the whole
@@ -56,7 +57,7 @@ pub struct Evidence<'a> {
     pub patience: Duration,
     /// This member's role in the group that it follows.
     pub role: Role,
-    /// Its voter has a store.
+    /// This member's voter has a store.
     pub is_durable: bool,
     pub others: &'a [Sighting],
     pub seat: &'a dyn Fn(&NodeName) -> Seat,
@@ -73,21 +74,21 @@ pub struct Verdict {
     pub new_rivals: u64,
     /// Another member is a voter in a group with a working majority.
     pub is_any_working: bool,
-    /// The same for a generation that the followed one has replaced.
+    /// A generation that the followed one has replaced still has a working majority.
     pub is_ancestor_working: bool,
-    /// This member keeps to its stored group, although an unrelated one works.
+    /// This member stays with its stored group, although an unrelated one is working.
     pub is_holding_out: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct Arbiter {
-    /// Until a group is known, it has the seats of the option `quorum`.
+    /// Until a group is known, it lists the seats from the option `quorum`.
     roster: Roster,
     reset: u32,
-    /// The lineage was at least this old at that time. `None` until the next review.
+    /// A lower bound on the lineage's age, and when it was taken. `None` until the next review.
     age: Option<(Duration, Instant)>,
     grants: Grants,
-    /// Published until the given time.
+    /// The abandoned group and its grants, published until the given time.
     abandoned: Option<(Generation, Grants, Instant)>,
     /// A group that is ahead of the followed one, and when this member will switch to it.
     challenger: Option<(Generation, Instant)>,
@@ -104,9 +105,9 @@ struct Standing<'a> {
     is_followed: bool,
     /// A live member is a voter and has its log.
     has_live_voter: bool,
-    /// The same, or that member is only unreachable.
+    /// A member that has not left is a voter, even if it is unreachable.
     has_voter: bool,
-    /// The same, and that voter has a store.
+    /// Such a voter has a store.
     has_durable_voter: bool,
     has_status: bool,
     reset: u32,
@@ -240,7 +241,7 @@ impl Arbiter {
         }
     }
 
-    /// Continues with a stored group. Only the wall clock knows its age; `clock` counts like the numbers of generations.
+    /// Resumes a stored group. Only the wall clock can tell its age; `clock` has the same scale as generation numbers.
     pub fn resume(&mut self, now: Instant, clock: u32, roster: Roster) {
         let age = Duration::from_secs(clock.saturating_sub(roster.group.number).into());
         self.on_own_roster(roster);

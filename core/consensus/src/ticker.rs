@@ -8,14 +8,15 @@ use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::agreement::Command;
 use bruit_base::wire::quorum::Index;
 
-/// While a timer runs, the clock is committed this often. An election delays timers by at most this, plus its own duration.
+/// While a timer is running, the clock is committed at this interval. An election delays timers by at most this, plus
+/// its own duration.
 const CHECKPOINT_MS: u64 = 1000;
 
 #[derive(Debug)]
 pub struct Ticker {
     /// The replicated clock at this leader's election.
     base: (u64, Instant),
-    /// The last tick, and the earliest time for the next.
+    /// The index of the last proposed tick, and the earliest time for the next.
     proposed: Index,
     not_before: Instant,
     due: Option<Instant>,

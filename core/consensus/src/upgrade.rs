@@ -1,7 +1,7 @@
 //! The leader's negotiation of the state machine's version and limits.
 //!
-//! Once all voters and learners speak protocol 3, the leader commits its [`Settings`]. If a seat goes back to protocol 2, it withdraws
-//! them, provided that the state still fits that protocol.
+//! Once all voters and learners speak protocol 3, the leader commits its [`Settings`]. If a seat goes back to protocol
+//! 2, it withdraws them, provided that the state still fits that protocol.
 
 use alloc::vec::Vec;
 
@@ -47,7 +47,7 @@ impl Upgrade {
     }
 }
 
-/// Whether the log has a change of the settings that is not applied yet.
+/// Whether the log contains an unapplied change of the settings.
 pub fn is_under_way(raft: &Raft) -> bool {
     raft.unapplied().any(|entry| matches!(&entry.payload, Payload::Command(bytes) if Command::configures(bytes)))
 }

@@ -67,7 +67,7 @@ impl<C: Deref<Target: Borrow<ClaimState>>> Candidacy<C> {
         if at <= now { Step::Claim } else { Step::Sleep(at.since(now)) }
     }
 
-    /// Takes the result of a [`Step::Claim`].
+    /// Handles the result of a [`Step::Claim`].
     pub fn on_claim(&mut self, now: Instant, claim: Result<C>) -> Step {
         let Ok(claim) = claim else {
             self.retry_at = Some(now + RETRY_INTERVAL);

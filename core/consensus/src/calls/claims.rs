@@ -31,7 +31,7 @@ const LOST: &str = "the claim has ended: it was handed over, this node was cut o
                     lease, or another quorum group has taken over";
 pub const WITHDRAWN: &str = "the claim has ended: this node has left or stopped";
 
-/// The claims that the application has not released, by the engine's numbers. `W` is what the driver wakes.
+/// The claims that the application has not released, by engine-assigned ID. `W` is the waiter that the driver wakes.
 pub struct Claims<W = ()> {
     entries: SortedMap<u64, Entry<W>>,
     /// The lease's expiry in nanoseconds, or 0 without a session.
@@ -56,7 +56,7 @@ pub struct Update<'a, W> {
 /// The published state of one claim.
 #[derive(Default)]
 pub struct ClaimState {
-    /// The engine's number for the claim.
+    /// The engine-assigned ID.
     pub id: u64,
     pub key: Bytes,
     lease: Arc<AtomicU64>,
@@ -190,7 +190,7 @@ impl ClaimState {
         }
     }
 
-    /// Returns the result of a wait for the claim, or `None` while the voters have yet to decide.
+    /// Returns the result of a wait for the claim, or `None` while the voters have not decided.
     pub fn outcome(&self, now: Instant) -> Option<Result<u64>> {
         match self.check(now, OnExpiry::Recover) {
             Err(error) if error.code == Code::Busy => self.cause_of_end().map(Err),
@@ -207,7 +207,7 @@ impl ClaimState {
         self.fence.load(Acquire) > 0
     }
 
-    /// Whether a try-lock failed because the voters grant nothing yet. The key may well be free.
+    /// Whether a try-lock failed because the voters do not grant claims yet. The key may be free.
     pub fn is_premature(&self) -> bool {
         self.is_premature.load(Acquire)
     }

@@ -34,7 +34,7 @@ pub fn released() -> Error {
     Error::new(Code::State, "the claim has been released")
 }
 
-/// Converts a negative answer of the voters.
+/// Converts a negative response from the voters to an error.
 pub fn refused(answer: Answer) -> Error {
     let (code, text) = match answer {
         Answer::Taken => (Code::Busy, "others hold the key".to_owned()),

@@ -1,12 +1,13 @@
-//! Keeps the calls of a busy client in one request.
+//! Coalesces a busy client's calls into one request.
 //!
-//! A reply wakes many callers at once. If the first to call again got a request of its own, the others would wait for that round trip
-//! and its fsync. So after a large reply, the next request waits briefly until as many calls are pending as before.
+//! A reply wakes many callers at once. If the first to call again got a request of its own, the others would wait for
+//! that round trip and its fsync. So after a large reply, the next request waits briefly until as many calls are
+//! pending as before.
 
 use super::super::machine::UNSETTLED_MAX;
 use bruit_base::time::{Duration, Instant};
 
-/// A reply that completes fewer calls delays nothing. Not derived.
+/// A reply that completes fewer calls than this causes no delay. Not derived.
 const CALLS_MIN: usize = 8;
 
 /// Roughly the time to wake a thread and make 64 calls.
@@ -19,7 +20,7 @@ pub struct Coalescer {
 }
 
 impl Coalescer {
-    /// A reply has reduced the pending calls from `before` to `after`.
+    /// Handles a reply that reduced the pending calls from `before` to `after`.
     pub fn on_reply(&mut self, now: Instant, round_trip: Duration, before: usize, after: usize) {
         // With a long backlog, the next request is full anyway.
         if before >= after + CALLS_MIN && after < UNSETTLED_MAX as usize {
@@ -31,7 +32,7 @@ impl Coalescer {
         self.until.take_if(|until| *until <= now || pending >= self.expected);
     }
 
-    /// Whether a request would still wait with so many pending calls.
+    /// Whether the next request is still delayed at this number of pending calls.
     pub fn holds(&self, pending: usize) -> bool {
         self.until.is_some() && pending < self.expected
     }

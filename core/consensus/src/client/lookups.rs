@@ -1,6 +1,7 @@
 //! A client's pending reads.
 //!
-//! A read's number is unique, so any result for it comes from a request that was sent after the call. That makes it linearizable.
+//! A read's number is unique, so any result for it comes from a request that was sent after the call. That makes it
+//! linearizable.
 
 use alloc::vec::Vec;
 
@@ -15,7 +16,7 @@ const WINDOW: usize = 128;
 #[derive(Debug, Default)]
 pub struct Lookups {
     last: u64,
-    /// With the stamp of the request that carries it.
+    /// One-shot reads, each with the stamp of the request that carries it.
     once: SortedMap<u64, (Lookup, Option<Instant>)>,
     feeds: SortedMap<u64, Lookup>,
 }
@@ -56,7 +57,7 @@ impl Lookups {
         }
     }
 
-    /// Gives up on the requests up to that stamp. Returns whether there is something to send.
+    /// Marks the reads sent up to that stamp for retry. Returns whether any read needs sending.
     pub fn retry(&mut self, upto: Instant) -> bool {
         self.once.values_mut().take(WINDOW).fold(false, |is_due, (_, sent)| {
             sent.take_if(|stamp| *stamp <= upto);
@@ -64,7 +65,7 @@ impl Lookups {
         })
     }
 
-    /// Ends all reads, because a voter's protocol lacks them.
+    /// Fails all reads, because a voter's protocol version does not support them.
     pub fn refuse(&mut self, events: &mut Vec<Agreed>) {
         let numbers = core::mem::take(&mut self.once).into_keys().chain(core::mem::take(&mut self.feeds).into_keys());
         events.extend(numbers.map(|number| Agreed::Found { number, found: None }));

@@ -1,7 +1,8 @@
 //! A client's unanswered acts, which the voters apply in call order.
 //!
-//! Every request carries the acts from the oldest unanswered one on (go-back-N), and the leader proposes them in that order. So no
-//! act can overtake another, whichever requests are lost or reordered, and whichever release the leader runs.
+//! Every request carries the acts from the oldest unanswered one on (go-back-N), and the leader proposes them in that
+//! order. So no act can overtake another, whichever requests are lost or reordered, and whichever release the leader
+//! runs.
 
 use alloc::vec::Vec;
 
@@ -10,7 +11,8 @@ use super::super::mutants::{Mutant, Rules};
 use bruit_base::sorted::SortedMap;
 use bruit_base::wire::agreement::{Act, FIRST_COMMANDS};
 
-/// A request takes no further act beyond this size. With the largest act and the watches, it still fits in an envelope.
+/// No further act is added to a request beyond this size. With the largest act and the watches, it still fits in an
+/// envelope.
 const BATCH_MAX: usize = 128 << 10;
 
 /// The size of the queue at which further writes are refused. Not derived.

@@ -1,7 +1,8 @@
 //! A client's replica of the keys under one prefix.
 //!
-//! The leader sends changes in pages, and only the latest version of each key. A page boundary is therefore no state that the voters
-//! ever had. Pages are staged, and become visible together when one reaches the leader's current version.
+//! The leader sends changes in pages, and only the latest version of each key. A page boundary therefore does not
+//! correspond to a consistent state. Pages are staged, and become visible together when one reaches the leader's
+//! current version.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -66,7 +67,8 @@ impl Replica {
     ) -> Progress {
         let is_complete = page.upto >= last;
         let is_known = page.upto <= self.version;
-        // A leader that has forgotten the deletions since this version starts over, and its first page ends far below it.
+        // A leader that has discarded the tombstones since this version starts a resync, whose first page ends far
+        // below it.
         let starts_over = page.from == 0 && page.gone > self.version.max(self.gone);
         if last < self.last || page.from > self.version || is_known && !is_complete && !starts_over {
             return Progress::Unchanged;

@@ -1,14 +1,14 @@
-//! Snapshot files, and the stores that are restored from them.
+//! Snapshot files, and restoring a store from one.
 //!
 //! ```text
 //! "bruit snapshot\n" · format (u8) · the machine's snapshot · length (u64) · CRC-32 (u32)
 //! ```
-//! The last two are little-endian, and cover all that precedes the length.
+//! The last two fields are little-endian, and cover all bytes before the length.
 //!
-//! A restored store has keys, but no id, generation or voters. Its voter is therefore a new server that has promised nothing, and the
-//! rules of [`bootstrap`](super::super::raft::bootstrap) need no exception. Its log ends at the snapshot's revision, which is more
-//! up-to-date than no log or an earlier snapshot, and less so than the log of any generation. So it founds the first generation among
-//! empty voters, and never replaces a surviving log.
+//! A restored store has keys, but no id, generation or voters. Its voter is therefore a new server that has promised
+//! nothing, and the rules of [`bootstrap`](super::super::raft::bootstrap) need no exception. Its log ends at the
+//! snapshot's revision, which is more up-to-date than no log or an earlier snapshot, and less so than the log of any
+//! generation. So it founds the first generation among empty voters, and never replaces a surviving log.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -32,15 +32,15 @@ const TRAILER: usize = 12;
 #[derive(Debug, PartialEq, Eq)]
 pub enum Defect<E> {
     Unreadable(E),
-    /// It is not a snapshot file.
+    /// Not a snapshot file.
     Foreign,
     LaterFormat,
-    /// It does not end with its length.
+    /// The file does not end with its length.
     Truncated,
     Damaged,
 }
 
-/// Passes the bytes of a snapshot file to `out`, a part at a time.
+/// Streams a snapshot file to `out` in chunks.
 pub fn write<E>(machine: Machine, mut out: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
     let (mut length, mut sum) = (0, crc32fast::Hasher::new());
     for part in core::iter::once([MAGIC, &[FORMAT]].concat()).chain(Encoder::new(machine)) {
@@ -55,11 +55,11 @@ pub fn write<E>(machine: Machine, mut out: impl FnMut(&[u8]) -> Result<(), E>) -
 pub fn read<E>(size: u64, read_at: impl Fn(u64, &mut [u8]) -> Result<(), E>) -> Result<Machine, Defect<E>> {
     let mut decoder = Some(Decoder::default());
     scan(size, read_at, |part| _ = decoder.take_if(|decoder| decoder.push(part).is_err()))?;
-    // The file is intact, so its writer knows records that this release does not.
+    // The checksum is valid, so a later release wrote records that this one does not know.
     decoder.and_then(|decoder| decoder.finish().ok()).ok_or(Defect::LaterFormat)
 }
 
-/// Checks a file's header, length and checksum, and passes the machine's snapshot to `each` meanwhile.
+/// Verifies a file's header, length and checksum, while streaming the machine's snapshot to `each`.
 pub fn scan<E>(
     size: u64,
     read_at: impl Fn(u64, &mut [u8]) -> Result<(), E>,
@@ -113,7 +113,8 @@ pub fn restore(mut machine: Machine) -> Flush {
     }
 }
 
-/// Treats the store of a renamed sole voter as restored. It has every acknowledged write, and no other voter can continue its group.
+/// Treats the store of a renamed sole voter as restored. It has every acknowledged write, and no other voter can
+/// continue its group.
 pub(super) fn adopt(state: &mut Recovered) {
     state.machine.apply_tail(state.log.after(state.applied));
     let (last, saved) = detach(&mut state.machine);

@@ -1,7 +1,7 @@
 //! Group commit: decides when a voter writes, and holds back the messages that promise more than is durable.
 //!
-//! One flush is in flight at a time, and the next takes all that has accumulated. Nothing is queued: a flush is cut from the log when
-//! the driver asks for it.
+//! One flush is in flight at a time, and the next covers everything that has accumulated. There is no queue: a flush is
+//! built from the log when the driver asks for it.
 //!
 //! | message | waits for |
 //! |---|---|
@@ -25,10 +25,11 @@ use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::quorum::{Call, Generation, Index, Message};
 use bruit_base::wire::voter_trailer::StoreMark;
 
-/// The number of messages that wait for the hard state. Older ones are dropped, and Raft repeats them.
+/// The maximum number of messages held until the hard state is durable. Older ones are dropped, and Raft retransmits
+/// them.
 const HELD_MAX: usize = 32;
 
-/// The pause after a failed write. Not derived.
+/// The retry delay after a failed write. Not derived.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A write that takes this long counts as failing. Not derived.
@@ -44,20 +45,21 @@ pub struct Flusher {
     /// The counts in the [`StoreMark`].
     opened: u64,
     writes: u64,
-    /// What the last flush had of the state that no message waits for, or `None` if the file is not sealed.
+    /// The non-urgent state as of the last flush, or `None` if the file is not sealed.
     lazy: Option<(Progress, Witness)>,
     wants_image: bool,
-    /// The last flush has failed. The next one has an image, in case the file is beyond repair.
+    /// The last flush failed. The next one includes an image, in case the file is beyond repair.
     is_retry: bool,
     /// The file of this generation is kept when another replaces it.
     pub replaced: Option<Generation>,
-    /// The file has another member's name. It stays as it is until the voter leaves this state or has a message to send.
+    /// The file was written under another member's name. It is left untouched until the hard state differs from this
+    /// one or the voter has a message to send.
     pub dormant: Option<HardState>,
     is_failing: bool,
-    /// Since when the next flush has been awaited.
+    /// When the wait for the next flush began.
     awaited: Option<Instant>,
     held: VecDeque<Addressed>,
-    /// An acknowledgement of entries that are not durable yet, and since when the leader has had no answer.
+    /// An acknowledgement of entries that are not durable yet, and when it was first deferred.
     deferred: Option<(Addressed, Instant)>,
 }
 
@@ -68,11 +70,11 @@ type Progress = (Index, Generation, u64);
 enum Stage {
     #[default]
     Clean,
-    /// Only state that no message waits for has changed.
+    /// Only non-urgent state has changed: no message waits for it.
     Dirty {
         due: Instant,
     },
-    /// The driver is to be woken, or has been.
+    /// A flush is due. `is_announced` is set once the driver has been notified.
     Due {
         is_announced: bool,
     },
@@ -90,18 +92,18 @@ fn progress(raft: &Raft) -> Progress {
 }
 
 impl Flusher {
-    /// For a store that has counted so many writes.
+    /// Creates a flusher for a store whose write count is `writes`.
     pub fn new(writes: u64) -> Flusher {
         Flusher { opened: writes, writes, ..Flusher::default() }
     }
 
-    /// Another voter of this member has used the store meanwhile.
+    /// Resets the flusher after another voter of this member has used the store.
     pub fn start_over(&mut self, raft: &mut Raft) {
         *self = Flusher { opened: self.opened, writes: self.writes, ..Flusher::default() };
         raft.use_store();
     }
 
-    /// Makes a flush of the whole state due, which does not depend on the outcome of one in flight.
+    /// Schedules a flush of the whole state, which is independent of the outcome of any flush in flight.
     pub fn rewrite(&mut self, raft: &mut Raft) {
         self.start_over(raft);
         self.stage = Stage::Due { is_announced: true };
@@ -123,7 +125,7 @@ impl Flusher {
         };
     }
 
-    /// Returns `true` once when a write hangs. Storing a whole snapshot may take any time.
+    /// Returns `true` once when a write hangs. Storing a whole snapshot has no time limit.
     pub fn detect_hang(&mut self, now: Instant, raft: &Raft) -> bool {
         let is_awaited = matches!(self.stage, Stage::Due { .. } | Stage::Writing { .. }) && raft.durable() > Index(0);
         is_awaited && *self.awaited.get_or_insert(now) + HANG <= now && !core::mem::replace(&mut self.is_failing, true)
@@ -146,7 +148,7 @@ impl Flusher {
         !core::mem::replace(is_announced, true)
     }
 
-    /// Returns all that the store lacks. Only a node that is stopping may call it before the last flush has ended.
+    /// Returns everything that is not stored yet. Only a stopping node may call it while a flush is in flight.
     pub fn take(&mut self, raft: &mut Raft, machine: &Machine, witness: &Witness, option: u64) -> Option<Flush> {
         let before = match self.stage {
             Stage::Clean => return None,
@@ -173,7 +175,7 @@ impl Flusher {
         })
     }
 
-    /// Handles the end of a flush, which has failed if there is no `result`. Released messages go to `cx.out`.
+    /// Handles a completed flush; `result` is `None` if it failed. Released messages go to `cx.out`.
     pub fn on_flushed(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, result: Option<Flushed>) {
         let Stage::Writing { hard, writes } = self.stage else { return };
         (self.is_failing, self.is_retry, self.awaited) = (result.is_none(), result.is_none(), None);
@@ -190,7 +192,7 @@ impl Flusher {
         raft.on_stored(cx);
     }
 
-    /// Moves a message to `ready` if it may be sent now, and otherwise keeps it.
+    /// Moves a message to `ready` if it may be sent now, and otherwise holds it back.
     pub fn gate(
         &mut self,
         (now, timing): (Instant, Timing),
@@ -230,14 +232,14 @@ impl Flusher {
         StoreMark { id: raft.run(), opened: self.opened, writes: self.writes }
     }
 
-    /// Whether the last flush has failed, or this one hangs.
+    /// Whether the last flush failed, or the current one hangs.
     pub fn is_failing(&self) -> bool {
         self.is_failing
     }
 }
 
-/// The durable part of an acknowledgement, if that is only a part. While a snapshot is being stored there is none, because the leader
-/// would send another.
+/// Clips an acknowledgement to its durable prefix, if that is shorter. Returns `None` while a snapshot is being stored,
+/// because the leader would send another.
 fn clipped((to, message): &Addressed, raft: &Raft) -> Option<Addressed> {
     let (Call::Appended { round, upto, .. }, durable) = (&message.call, raft.durable()) else { return None };
     let call = Call::Appended { round: *round, matched: true, upto: durable };

@@ -9,7 +9,8 @@
 //! | [`witness`] | which run has which store, and whether a store has gone back in time |
 //! | [`backup`] | snapshot files, and the stores that are restored from them |
 //!
-//! A store that may have forgotten a promise keeps its log but loses its id. Its voter rejoins as a learner, like a volatile one.
+//! A store that may have forgotten a promise keeps its log but loses its id. Its voter rejoins as a learner, like a
+//! volatile one.
 
 pub mod backup;
 pub mod flusher;

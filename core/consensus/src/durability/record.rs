@@ -4,8 +4,9 @@
 //! header   format (u8) · salt (u32) · synced records (u64)      little-endian, rewritten in place
 //! record   salt (u32) · number (u64) · Record (postcard)        numbered from 1
 //! ```
-//! The first record is a [`Record::Base`]. The parts of its snapshot follow, interleaved with the batches that arrived meanwhile.
-//! Zeros follow the last record. The salt tells the file's records from values that look like records.
+//! The first record is a [`Record::Base`]. The parts of its snapshot follow, interleaved with the batches that arrived
+//! meanwhile. Zeros follow the last record. The salt distinguishes the file's records from values that look like
+//! records.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -22,13 +23,14 @@ pub const FORMAT: u8 = 1;
 
 pub const FILE: &str = "raft";
 
-/// Its successor, while that is being written.
+/// The replacement file while it is being written.
 pub const NEW_FILE: &str = "raft.new";
 
-/// A complete successor, while the file is moved aside.
+/// The complete replacement file while the old one is moved aside.
 pub const NEXT_FILE: &str = "raft.next";
 
-/// The first file that was replaced because it was damaged, or of another member or group. Later ones are numbered.
+/// The first file that was set aside because it was damaged, or belonged to another member or group. Later ones are
+/// numbered.
 pub const OLD_FILE: &str = "raft.old";
 
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +41,7 @@ pub struct Header {
     pub synced: u64,
 }
 
-/// Only append variants, here and in all that it contains.
+/// This is a stored format: only append variants, here and in all nested types.
 #[derive(Serialize, Deserialize)]
 pub enum Record<'a> {
     /// The voter's name, and the last entry in the snapshot.
@@ -57,12 +59,12 @@ pub enum Record<'a> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Batch {
     pub saved: Saved,
-    /// The store's count of writes.
+    /// The store's write count.
     pub writes: u64,
     pub witness: Witness,
     /// A digest of the option `quorum` at the last change of the seats.
     pub option: u64,
-    /// These entries replace all after this index.
+    /// `entries` replace all entries after this index.
     pub after: Index,
     pub entries: Vec<Entry>,
 }
@@ -72,7 +74,7 @@ impl Header {
         [&[self.format][..], &self.salt.to_le_bytes(), &self.synced.to_le_bytes()].concat()
     }
 
-    /// Replaces a torn header, if these bytes are the record that follows it.
+    /// Reconstructs a torn header, if these bytes are the record that follows it.
     pub fn infer(bytes: &[u8]) -> Option<Header> {
         let salt = u32::from_le_bytes(*bytes.first_chunk()?);
         matches!(Record::read(bytes, salt), Some((1, Ok(Record::Base { .. })))).then_some(Header {

@@ -1,9 +1,11 @@
 //! Rebuilds a voter from the records of its store.
 //!
-//! Each batch is synced before the next is written, so a crash can tear only the last record, which was never acknowledged. A gap in
-//! the numbers, or fewer records than the header promises, is damage. The records before it are still a valid, older state.
+//! Each batch is synced before the next is written, so a crash can tear only the last record, which was never
+//! acknowledged. A gap in the numbers, or fewer records than the header promises, is damage. The records before it are
+//! still a valid, older state.
 //!
-//! The header is rewritten in place, so a failed write can tear it too. It holds no state, and its loss alone is not damage.
+//! The header is rewritten in place, so a failed write can tear it too. It holds no state, and its loss alone is not
+//! damage.
 
 use alloc::boxed::Box;
 
@@ -18,7 +20,7 @@ use bruit_base::storage::StoreError;
 use bruit_base::wire::agreement::Command;
 use bruit_base::wire::quorum::{Index, Payload};
 
-/// What a voter finds in its store.
+/// The result of reading a voter's store.
 #[derive(Debug, Default)]
 pub struct Recovery {
     pub state: Option<Box<Recovered>>,
@@ -39,9 +41,9 @@ pub struct Recovered {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     Damaged,
-    /// The device or the mount fails, so the file may well be intact.
+    /// An I/O error from the device or the mount. The file may be intact.
     Unreadable(StoreError),
-    /// The member with this name has written it. Its keys count, but not its vote.
+    /// The file was written by the member with this name. Its keys are valid, but its vote is not.
     Foreign(NodeName),
 }
 
@@ -56,7 +58,7 @@ pub(super) struct Replay {
     machine: Option<Machine>,
     log: Log,
     applied: Index,
-    /// Without its entries.
+    /// The last batch, without its entries.
     last: Option<Batch>,
 }
 

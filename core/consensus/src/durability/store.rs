@@ -1,7 +1,8 @@
 //! Writes a voter's file. The driver calls it outside the engine's lock, with one [`Flush`] at a time.
 //!
-//! A flush is one append and one fsync. When most of the file is obsolete, a successor is written from a snapshot, in steps between the
-//! flushes. Meanwhile batches go to both files. A rename then replaces the file, so it is complete at every moment.
+//! A flush is one append and one fsync. When most of the file is obsolete, a successor is written from a snapshot, in
+//! steps between the flushes. Meanwhile batches go to both files. A rename then replaces the file, so it is complete at
+//! every moment.
 
 use alloc::borrow::Cow;
 use alloc::sync::Arc;
@@ -18,13 +19,13 @@ use bruit_base::storage::record_file::{self, RecordFile, Salvage};
 use bruit_base::storage::{StoreError, Stored};
 use bruit_base::wire::quorum::{Configuration, Generation, Position};
 
-/// By how much a file may exceed one and a half times its state. Not derived.
+/// The bytes by which a file may exceed 1.5 times the size of its state before compaction. Not derived.
 pub const SLACK: u64 = 4 << 20;
 
-/// A busy store updates its header only this often, because that is a second block to sync.
+/// A busy store updates its header only once per this many records, because that syncs a second block.
 const SEAL_EVERY: u64 = 16;
 
-/// A read error that passes must not count as a bad sector. Not derived.
+/// A transient read error must not count as a bad sector. Not derived.
 const READ_RETRIES: usize = 3;
 
 /// One write to the store.
@@ -32,13 +33,13 @@ const READ_RETRIES: usize = 3;
 pub struct Flush {
     pub(super) batch: Batch,
     pub(super) image: Option<Image>,
-    /// The batch continues only the image, not the file.
+    /// The batch follows on from the image only, so the file must be rewritten.
     pub(super) starts_over: bool,
-    /// It follows a failed flush, and continues both.
+    /// The previous flush failed. The batch follows on from both the image and the file.
     pub(super) is_retry: bool,
     /// The file of this generation must be kept.
     pub(super) replaced: Option<Generation>,
-    /// No message waits for it.
+    /// No message waits for this flush.
     pub(super) is_idle: bool,
     pub(super) state_size: u64,
 }
@@ -49,7 +50,7 @@ pub struct Image {
     pub machine: Machine,
 }
 
-/// A flush is durable.
+/// The result of a successful flush.
 #[derive(Clone, Copy, Debug)]
 pub struct Flushed {
     /// The file is due for compaction.
@@ -60,10 +61,11 @@ pub struct VoterStore {
     files: Arc<dyn Files>,
     seat: NodeName,
     slack: u64,
-    /// `None` if the next flush must start over.
+    /// `None` if the next flush must rewrite the file.
     current: Option<Appender>,
     successor: Option<Successor>,
-    /// The generation in the file, or `None` if there is no file or a restored one. It does not exist if the file must be kept.
+    /// The generation in the file, or `None` if there is no file or a restored one. `Generation::default()` marks a
+    /// file that must be kept.
     on_disk: Option<Generation>,
     /// No compaction begins below this file size.
     compact_from: u64,
@@ -73,10 +75,10 @@ struct Successor {
     appender: Appender,
     parts: Encoder,
     group: Generation,
-    /// Its size after the last step, and at the last fsync.
+    /// The file's size after the last step, and at the last fsync.
     stepped: u64,
     synced: u64,
-    /// From copying a batch.
+    /// An error from copying a batch into this file.
     error: Option<StoreError>,
 }
 
@@ -150,8 +152,8 @@ impl VoterStore {
         written.map(|()| Flushed { wants_image })
     }
 
-    /// Takes the next step of a compaction, and returns whether more remain. Call it after each write, and until it is done while there
-    /// is nothing to write. An error ends only the compaction.
+    /// Runs one compaction step, and returns whether more remain. Call it after each write, and repeatedly while idle.
+    /// An error aborts only the compaction.
     pub fn compact(&mut self) -> Stored<bool> {
         self.step().inspect_err(|_| self.abandon_successor())
     }
@@ -274,7 +276,8 @@ impl Appender {
         self.file.append(&[record.write(self.salt, self.records + 1)]).map(|()| self.records += 1)
     }
 
-    /// Writes zeros ahead, because an fsync is much faster if the file has not grown. A full disk merely loses that.
+    /// Preallocates with zeros, because an fsync is much faster if the file has not grown. A full disk only loses the
+    /// optimization.
     fn allocate(&mut self, ahead: u64) {
         if self.allocated <= self.file.size() {
             self.allocated = self.file.size() + ahead;
@@ -282,7 +285,7 @@ impl Appender {
         }
     }
 
-    /// Notes in the header that all records so far are synced.
+    /// Records in the header that all records so far are synced.
     fn seal(&self) -> Stored<()> {
         let mut bytes = Vec::new();
         record_file::push(&mut bytes, &[&Header { format: FORMAT, salt: self.salt, synced: self.records }.write()]);

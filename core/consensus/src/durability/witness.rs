@@ -1,8 +1,8 @@
-//! What a voter has seen of its peers' stores.
+//! Tracks the write counts of peers' stores, to detect rollbacks.
 //!
-//! A store counts its writes, including one at every start, and each message carries the count. A run that opened the store below a
-//! count seen from another run has been restored from a backup, has lost its tail, or runs beside a clone. It may have forgotten a
-//! vote or an entry, so it must give up the store's id.
+//! A store counts its writes, including one at every start, and each message carries the count. A run that opened the
+//! store below a count seen from another run has been restored from a backup, has lost its tail, or runs beside a
+//! clone. It may have forgotten a vote or an entry, so it must give up the store's id.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use bruit_base::id::RunId;
 use bruit_base::wire::quorum::Configuration;
 use bruit_base::wire::voter_trailer::StoreMark;
 
-/// Enough for a joint configuration and its learners. Beyond it, the oldest store without a vote is forgotten.
+/// Enough for a joint configuration and its learners. Beyond it, the oldest non-voter's store is evicted.
 const STORES_MAX: usize = 4 * SEATS_MAX;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ struct Seen {
 }
 
 impl Witness {
-    /// Records a run's mark. Returns `false` if its store has gone back.
+    /// Records a run's mark. Returns `false` if its store was rolled back.
     pub fn observe(&mut self, run: RunId, mark: StoreMark, configuration: &Configuration) -> bool {
         match self.0.iter_mut().find(|seen| seen.id == mark.id) {
             Some(seen) if seen.run != run && mark.opened < seen.writes => return false,
@@ -46,7 +46,7 @@ impl Witness {
         ids.max_by_key(|&id| id == run).unwrap_or(run)
     }
 
-    /// The run that has that id now, if any does.
+    /// The run that currently has this id, or the id itself if none is known.
     pub fn run_of(&self, id: RunId) -> RunId {
         self.0.iter().find(|seen| seen.id == id && self.id_of(seen.run) == id).map_or(id, |seen| seen.run)
     }

@@ -1,5 +1,5 @@
-//! Translates between the runs that gossip knows and the server ids that Raft knows. They differ for a durable voter that has
-//! restarted.
+//! Translates between the runs that gossip knows and the server ids that Raft knows. They differ for a durable voter
+//! that has restarted.
 
 use alloc::vec::Vec;
 
@@ -19,9 +19,9 @@ pub struct Peers {
     pub witness: Witness,
     /// The runs that hold the seats.
     holders: Vec<Voter>,
-    /// When this run first knew another seat's holder.
+    /// When this run first learned of another seat's holder.
     met: Option<Instant>,
-    /// Holders that publish a store that has gone back, and when to tell them.
+    /// Holders that publish a rolled-back store, and when to notify them.
     rolled_back: Vec<(RunId, StoreMark)>,
     tell_at: Instant,
 }
@@ -50,14 +50,14 @@ impl Peers {
         self.update(now, raft);
     }
 
-    /// Gives Raft the holders under their current ids.
+    /// Passes the holders to Raft under their current ids.
     pub fn update(&self, now: Instant, raft: &mut Raft) {
         let holders: Vec<Voter> =
             self.holders.iter().map(|holder| Voter { run: self.id_of(raft, holder.run), ..holder.clone() }).collect();
         raft.on_holders(now, holders.into_iter());
     }
 
-    /// Returns the id of a message's sender, or `None` if its store has gone back.
+    /// Returns the id of a message's sender, or `None` if its store was rolled back.
     pub fn identify(
         &mut self,
         cx: &mut Cx<'_>,

@@ -14,20 +14,20 @@ pub const JUMPS_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// By their last versions.
+    /// Keyed by the version of each commit's last change.
     commits: CowMap<u64, Commit>,
     weight: usize,
     pub extent: Extent,
 }
 
-/// The revisions from which the history can continue. This is a stored format.
+/// The revisions from which a watch can resume. This is a stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     /// The history has all changes after this revision.
     pub horizon: u64,
-    /// No value existed at the horizon, so it also has all after revision 0.
+    /// No value existed at the horizon, so the history is also complete from revision 0.
     pub is_whole: bool,
-    /// The counter went from one number straight to the other. A revision in between comes from another group or a lost state.
+    /// Ranges that the counter skipped. A revision inside one comes from another group or from lost state.
     pub jumps: Vec<(u64, u64)>,
 }
 
@@ -50,7 +50,7 @@ impl History {
         Some(commit)
     }
 
-    /// Keeps the latest commit whatever its size, for the watches that are up to date.
+    /// Trims the history to `most` bytes. Always keeps the latest commit, for watches that are up to date.
     pub fn compact(&mut self, most: u64) {
         while self.weight as u64 > most && self.commits.len() > 1 {
             self.pop();
@@ -71,7 +71,7 @@ impl History {
         revision >= self.extent.horizon || revision == 0 && self.extent.is_whole
     }
 
-    /// The changes under a prefix in `after + 1..=last`. The page ends between two commits once it has used up `budget`.
+    /// The changes under a prefix in `after + 1..=last`. The page ends between two commits once `budget` is exhausted.
     pub fn page(&self, prefix: &[u8], after: u64, last: u64, budget: &mut usize) -> Found {
         let is_wanted = |change: &&Change| change.version > after && change.key.starts_with(prefix);
         let mut commits = Vec::new();

@@ -31,7 +31,7 @@ pub struct Keyspace {
     tombstones: CowMap<u64, ()>,
     claimed: CowMap<Bytes, ()>,
     usage: Usage,
-    /// Deletions up to this version are forgotten.
+    /// Tombstones up to this version have been discarded.
     pub horizon: u64,
 }
 
@@ -39,7 +39,7 @@ pub struct Keyspace {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Item {
     pub version: u64,
-    /// With its writer, whose name many items share.
+    /// The value and its writer, whose name many items share.
     pub value: Option<(Arc<NodeName>, Bytes)>,
     pub is_old: bool,
     pub permits: u32,
@@ -48,14 +48,14 @@ pub struct Item {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims {
-    /// With their fencing tokens.
+    /// The holders and their fencing tokens.
     pub holders: SortedMap<Claim, u64>,
     pub queue: SortedMap<Place, Claim>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The keys that have a value, and the size of these keys and values.
+    /// The number of keys that have a value, and the size of those keys and values.
     pub keys: usize,
     pub bytes: usize,
     pub claims: usize,
@@ -102,7 +102,7 @@ impl Usage {
 }
 
 impl Keyspace {
-    /// Changes or creates an item, and updates the indexes. `change` must leave it with a version that no other has.
+    /// Changes or creates an item, and updates the indexes. `change` must leave it with a unique version.
     pub fn update<T>(&mut self, key: &[u8], change: impl FnOnce(&mut Item) -> T) -> T {
         let (key, item) = self.items.get_or_insert_with(&Blob::new(key), Item::default);
         let mut old = Usage::default();
@@ -127,7 +127,7 @@ impl Keyspace {
         result
     }
 
-    /// Forgets the oldest deletions until at most `most` remain.
+    /// Discards the oldest tombstones until at most `most` remain.
     pub fn trim_tombstones(&mut self, most: usize) {
         while self.tombstones.len() > most {
             self.horizon = *self.tombstones.keys().next().expect("there are some");
@@ -163,7 +163,7 @@ impl Keyspace {
     /// The keys under a prefix with versions in `after + 1..=last`, oldest first. `last` is the highest version.
     pub fn changed<'a>(&'a self, prefix: &'a [u8], after: u64, last: u64) -> Box<dyn Iterator<Item = &'a Blob> + 'a> {
         let under = || self.iter_from(prefix).take_while(|(key, _)| key.starts_with(prefix));
-        // A few changes are read faster than the prefix is found.
+        // Scanning a few changes is faster than seeking to the prefix.
         if last - after <= 8 || under().nth((last - after).min(SCAN_MAX as u64) as usize).is_some() {
             let keys = self.changes.iter_from(&(after + 1)).map(|(_, key)| key);
             return Box::new(keys.filter(move |key| key.starts_with(prefix)));

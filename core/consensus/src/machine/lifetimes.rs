@@ -1,7 +1,7 @@
-//! The index of all that ends by itself: ephemeral values, values with a TTL, and lock delays.
+//! The index of everything that expires: ephemeral values, values with a TTL, and lock delays.
 //!
-//! Timers run on a replicated clock, which the leader advances with `Tick` commands. A timer starts at the first tick after its
-//! command, so it never fires early. Elections and restarts lose only the time since the last tick.
+//! Timers run on a replicated clock, which the leader advances with `Tick` commands. A timer starts at the first tick
+//! after its command, so it never fires early. Elections and restarts lose only the time since the last tick.
 
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +32,7 @@ pub enum Subject {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum End {
-    /// So many milliseconds after the next tick.
+    /// This many milliseconds after the next tick.
     After(u64),
     At(u64),
     Session(RunId),
@@ -53,17 +53,17 @@ impl Lifetimes {
         }
     }
 
-    /// Advances the clock, and starts at most so many timers.
+    /// Advances the clock, and starts at most `most` timers.
     pub fn tick(&mut self, clock: u64, most: usize) {
         self.clock = self.clock.max(clock);
         for _ in 0..most {
             let Some((End::After(ms), subject)) = self.by_end.keys().next().cloned() else { return };
-            // The clock is rounded down.
+            // Add 1 ms, because the clock is rounded down.
             self.set(subject, Some(End::At(self.clock.saturating_add(ms).saturating_add(1))));
         }
     }
 
-    /// The clock at which a tick is needed, if any timer runs.
+    /// The clock value at which the next tick is needed, if any timer is running.
     pub fn next_tick(&self) -> Option<u64> {
         match self.by_end.keys().next()?.0 {
             End::After(_) => Some(self.clock),

@@ -1,7 +1,7 @@
 //! The limits of the state machine.
 //!
-//! All voters must refuse the same commands, so the limits are replicated [`Settings`]. A group has none while one of its voters
-//! speaks protocol 2, and then applies that protocol's single budget.
+//! All voters must refuse the same commands, so the limits are replicated [`Settings`]. A group has none while one of
+//! its voters speaks protocol 2, and then applies that protocol's single budget.
 
 use super::history::History;
 use super::keyspace::{Usage, WEIGHT};
@@ -26,7 +26,7 @@ const EPHEMERALS_MAX: usize = CLAIMS_MAX;
 /// bruit's own keys: the voters, and the cuts of logs in total order.
 const SYSTEM_PREFIXES: [&[u8]; 2] = [b"\0", b"\x09bruit/log"];
 
-/// The keys and bytes by which those may exceed the limits. Not derived.
+/// The number of keys and bytes by which system keys may exceed the limits. Not derived.
 const RESERVE: (u64, u64) = (4096, 16 << 20);
 
 pub(super) fn is_system(key: &[u8]) -> bool {

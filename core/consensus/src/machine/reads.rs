@@ -1,4 +1,4 @@
-//! What clients read of the state machine: keys, claims, and changes.
+//! Client reads of the state machine: keys, claims, and changes.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ use bruit_base::wire::agreement::{Bytes, Contention, DELEGATION_KEY, Entry, Foun
 const WAITERS_MAX: usize = 256;
 
 impl Machine {
-    /// Answers a read, and takes the size of the result from `budget`. Returns `None` if that was used up.
+    /// Serves a read, and deducts the result's size from `budget`. Returns `None` if the budget is already exhausted.
     pub fn look_up(&self, lookup: &Lookup, budget: &mut usize) -> Option<Found> {
         (*budget > 0).then(|| match lookup {
             Lookup::Revision => Found::Revision(self.last),
@@ -68,7 +68,7 @@ impl Machine {
         (1..=self.last).contains(version) && latest >= self.keys.horizon && !self.history.has_jumped_over(latest)
     }
 
-    /// The next page of changes under a prefix. It ends once it has used up `budget`, in bytes.
+    /// The next page of changes under a prefix. It ends once `budget`, in bytes, is exhausted.
     pub fn news(&self, watch: &Watch, budget: &mut usize) -> News {
         let Watch { prefix, version, gone } = watch;
         let (from, gone) = if self.knows(watch) { (*version, *gone) } else { (0, self.last) };
@@ -106,7 +106,7 @@ impl Machine {
         self.written_from(&[])
     }
 
-    /// The number of those that are not ephemeral.
+    /// The number of written keys that are not ephemeral.
     pub fn lasting_keys(&self) -> usize {
         self.written().count().saturating_sub(self.lifetimes.ephemerals())
     }

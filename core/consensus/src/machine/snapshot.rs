@@ -1,7 +1,7 @@
 //! Snapshots of the state machine, for the disk and for voters that are new or too far behind.
 //!
-//! A snapshot is a byte stream: the format, then [`Record`]s in postcard. It is encoded from a copy-on-write clone and decoded as it
-//! arrives, so it is never in memory as a whole. Voters of protocol 2 use [format 1](super::snapshot_v1).
+//! A snapshot is a byte stream: the format, then [`Record`]s in postcard. It is encoded from a copy-on-write clone and
+//! decoded as it arrives, so it is never in memory as a whole. Voters of protocol 2 use [format 1](super::snapshot_v1).
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -25,7 +25,7 @@ use bruit_base::wire::whole;
 
 const FORMAT: u8 = 2;
 
-/// The largest record: a key for which all claims wait. It also exceeds any snapshot in format 1.
+/// The maximum record size, reached by a key for which all claims wait. It also exceeds any snapshot in format 1.
 const RECORD_MAX: usize = 16 << 20;
 
 /// This is a stored format: only append variants.
@@ -72,7 +72,7 @@ enum Record<'a> {
 
 /// Yields a snapshot in parts of at most [`PART_MAX`] bytes. Equal states yield equal parts.
 pub struct Encoder {
-    /// The state and its next record, until all is encoded.
+    /// The state and its next record, or `None` once everything is encoded.
     rest: Option<(Machine, Next)>,
     buf: Vec<u8>,
 }
@@ -184,7 +184,7 @@ impl Iterator for Encoder {
 }
 
 impl Decoder {
-    /// Takes the next part. After an error, drop the decoder.
+    /// Decodes the next part. After an error, drop the decoder.
     pub fn push(&mut self, mut part: &[u8]) -> Read<()> {
         if self.format.is_none() {
             self.format = part.split_off_first().copied();

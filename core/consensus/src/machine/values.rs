@@ -9,7 +9,7 @@ use super::{Effects, Machine};
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::wire::agreement::{Answer, Change, Commit, Condition, Expiry, Refusal, Test, Write};
 
-/// The number of timers that one tick starts, and that it fires. More would delay heartbeats.
+/// The maximum number of timers that one tick starts, and that it fires. More would delay heartbeats.
 const TIMERS_PER_TICK: usize = 4096;
 
 impl Machine {

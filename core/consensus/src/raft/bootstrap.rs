@@ -19,8 +19,8 @@
 //!
 //! **Changed seats.** The argument requires that every seat of C is asked. During a change of seats only the new ones
 //! would be, so no generation starts then. A run that missed a change would ask the old seats, and a restarted process
-//! knows only its options. Members therefore remember the latest [`Roster`](bruit_base::wire::quorum::Roster), and a run
-//! that knows a later one than the founder refuses.
+//! knows only its options. Members therefore remember the latest [`Roster`](bruit_base::wire::quorum::Roster), and a
+//! run that knows a later one than the founder refuses.
 //!
 //! **Forced reset.** If seats are permanently lost, an operator *orders* the others to start without them. It is then
 //! impossible to verify that the old majority is dead or unable to decide. A run that still hears a leader refuses. If
@@ -57,9 +57,9 @@ pub const NUMBER_MAX: u32 = (1 << 30) - 1;
 pub enum MayFound {
     /// The member has not heard from its seeds.
     NotYet,
-    /// Another group works.
+    /// Another group is working.
     Never,
-    /// The first one, and those that the application orders.
+    /// Only the first generation, and those that the application orders.
     ByOrder,
     Always,
 }
@@ -75,7 +75,8 @@ pub struct Founder {
 /// An order expires after this many election timeouts, a minute by default. Not derived.
 const ORDER_LASTS: u32 = 120;
 
-/// A server without a log cannot tell a lost majority from an election, so it waits this many timeouts before it warns. Not derived.
+/// A server without a log cannot tell a lost majority from an election, so it waits this many timeouts before it warns.
+/// Not derived.
 const ELECTION_LASTS: u32 = 20;
 
 /// The application's order to start a generation with these seats, without the lost ones.
@@ -87,8 +88,8 @@ pub struct Order {
     pub seats: Vec<NodeName>,
 }
 
-/// The next generation's number: above every remembered one, and no lower than the clock, which keeps advancing even if all
-/// memory is lost.
+/// The next generation's number: above every remembered one, and no lower than the clock, which keeps advancing even if
+/// all memory is lost.
 pub fn next_generation(memory: Memory) -> u32 {
     (memory.generation.saturating_add(1)).max(memory.clock.min(CLOCK_MAX)).min(NUMBER_MAX)
 }
@@ -102,7 +103,7 @@ impl Raft {
         self.due = cx.now;
     }
 
-    /// Cancels the order. If another seat still has it, this run adopts it again.
+    /// Cancels the order. If another seat still holds it, this run adopts it again.
     pub fn cancel_order(&mut self) {
         self.order = Order::default();
     }
@@ -190,7 +191,7 @@ impl Raft {
         voters.len() == self.order.seats.len() && voters.iter().all(|voter| self.order.seats.contains(&voter.seat))
     }
 
-    /// Whether these voters include a majority of this run's last configuration, and can continue with it.
+    /// Whether these voters include a majority of this run's last configuration, so that the group can continue.
     fn is_survived(&self, voters: &[Voter]) -> bool {
         let is_there = |run| voters.iter().any(|voter| voter.run == run);
         self.log.configuration().1.is_quorum(is_there)
@@ -302,7 +303,7 @@ impl Raft {
         }
         self.remember(Memory { generation: number, ..Memory::default() });
         let unapplied = self.unapplied().filter(|_| !self.rules.lack(Mutant::DropsTail)).cloned().collect();
-        // The founder's state is the snapshot with which the log begins.
+        // The founder's state is the log's initial snapshot.
         let base = Position { term: self.term, index: Index(1) };
         self.log = Log::new(base, Configuration::of(voters));
         self.invalidate_store(Index(0));

@@ -36,8 +36,9 @@ impl Raft {
         None
     }
 
-    /// The leader's process has exited, so no timeout needs to pass. The voters campaign in turn, to avoid a split vote. Even the
-    /// first one pauses, because the others refuse it until they have the same news.
+    /// Handles the exit of the leader's process without waiting for the election timeout. The voters campaign in turn,
+    /// to avoid a split vote. Even the first one pauses, because the others reject it until they also learn of the
+    /// exit.
     pub fn on_leader_exit(&mut self, cx: &mut Cx<'_>) {
         let survivors = self.log.configuration().1.runs().filter(|&run| Some(run) != self.leader());
         let rank = survivors.filter(|&run| run < self.me.run).count() as u32;
@@ -69,8 +70,8 @@ impl Raft {
         ballot: Ballot,
         last: Position,
     ) {
-        // Dissertation §4.2.3: "if a server receives a RequestVote request within the minimum election timeout of hearing
-        // from a current leader, it does not update its term or grant its vote".
+        // Dissertation §4.2.3: "if a server receives a RequestVote request within the minimum election timeout of
+        // hearing from a current leader, it does not update its term or grant its vote".
         let has_leader = ballot != Ballot::Transfer && self.hears_leader(cx) && !self.rules.lack(Mutant::NoPreVote);
         if !has_leader && ballot != Ballot::PreVote && term > self.term {
             self.follow(cx, term, None);

@@ -15,9 +15,9 @@ use bruit_base::wire::quorum::{Configuration, Entry, Index, Payload, Position, T
 #[derive(Debug)]
 pub struct Log {
     base: Position,
-    /// Each with the total weight of all entries ever before it.
+    /// Each entry with the cumulative weight of all entries before it, including compacted ones.
     entries: VecDeque<(u64, Entry)>,
-    /// The same for the next entry.
+    /// The cumulative weight for the next entry.
     end: u64,
     /// Each configuration and its index. The first was in force at `base`.
     configurations: Vec<(Index, Configuration)>,
@@ -139,7 +139,7 @@ impl Log {
         batch
     }
 
-    /// Raft §5.3: "find the latest log entry where the two logs agree". All of a term is skipped at once.
+    /// Raft §5.3: "find the latest log entry where the two logs agree". Skips a whole term at a time.
     pub fn before_term(&self, index: Index, least: Index) -> Index {
         let term = self.position(index).map_or(Term(0), |position| position.term);
         let mut index = index;

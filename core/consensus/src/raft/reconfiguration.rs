@@ -12,7 +12,8 @@
 //! - A *learner* receives all entries but does not vote (§6: "non-voting members").
 //! - Changes are made one at a time, and only after the leader has committed an entry of its own term. This is Ongaro's
 //!   2015 correction to chapter 4 of the dissertation; it is harmless with joint consensus, and easier to reason about.
-//! - Silence changes nothing. A seat whose run is gone counts against the quorum until another run holds it.
+//! - An unresponsive voter is never removed. A seat whose run is gone counts against the quorum until another run holds
+//!   it.
 
 use alloc::vec::Vec;
 
@@ -84,7 +85,7 @@ impl Raft {
         }
     }
 
-    /// The seats by the last change that is committed and complete, as far as this run knows.
+    /// The seats as of the last committed and completed change that this run knows of.
     pub fn roster(&self) -> Option<Roster> {
         let (group, change) = self.roster_number()?;
         let seats = self.log.configuration().1.voters.iter().map(|voter| voter.seat.clone()).collect();
@@ -114,14 +115,15 @@ impl Raft {
         (self.roster.group, self.roster.change, true) > known
     }
 
-    /// Whether this run's seat was removed, or its generation replaced. It must then neither disrupt the others nor continue
-    /// beside them.
+    /// Whether this run's seat was removed, or its generation replaced. It must then neither disrupt the others nor
+    /// continue beside them.
     pub(super) fn is_dismissed(&self) -> bool {
         self.is_outdated() && !self.roster.seats.contains(&self.me.seat) && !self.rules.lack(Mutant::Clings)
             || self.is_superseded(self.group)
     }
 
-    /// Whether a later generation has replaced that one. Its stores can still return to their seats, as on remounted volumes.
+    /// Whether a later generation has replaced that one. Its stores can still reappear, for example on remounted
+    /// volumes.
     pub(super) fn is_superseded(&self, group: Generation) -> bool {
         let latest = self.roster.group;
         latest > group && latest.is_related(group) && !self.rules.lack(Mutant::Clings)
@@ -139,8 +141,9 @@ impl Raft {
         self.holders.iter().find(|holder| holder.seat == *seat)
     }
 
-    /// The run that holds that voter's seat now, unless it is an earlier one. A process that [renounces](Raft::renounce) its id
-    /// keeps its epoch. The old id cannot take the seat back, because it no longer answers, and so never catches up.
+    /// The run that holds that voter's seat now, unless it is an earlier one. A process that
+    /// [renounces](Raft::renounce) its id keeps its epoch. The old id cannot take the seat back, because it no longer
+    /// answers, and so never catches up.
     fn successor(&self, voter: &Voter) -> Option<&Voter> {
         self.holder(&voter.seat).filter(|holder| holder.run != voter.run && holder.epoch >= voter.epoch)
     }
@@ -170,8 +173,8 @@ impl Raft {
         all.filter(|voter| voter.run != self.me.run).map(|voter| (voter.run, voter.version)).collect()
     }
 
-    /// Dissertation §4.2.2: a former leader campaigns until the C_new that removes it is committed. If only its log has that entry,
-    /// the others may need its vote, and cannot get it.
+    /// Dissertation §4.2.2: a former leader campaigns until the C_new that removes it is committed. If only its log has
+    /// that entry, the others may need its vote, and cannot get it.
     pub(super) fn owes_own_removal(&self) -> bool {
         let (at, configuration) = self.log.configuration();
         at > self.commit

@@ -10,8 +10,8 @@
 //! A follower with a gap reports where it starts. A silent follower is probed with each heartbeat, and gets nothing
 //! more until it replies.
 //!
-//! **Bulk.** Large messages travel on a link, where datagrams overtake them. So while they are in flight, small batches wait, and the gap
-//! that a heartbeat finds counts only once they are overdue.
+//! **Bulk.** Large messages travel on a link, where datagrams can overtake them. While they are in flight, small
+//! batches wait, and a gap that a heartbeat reveals is ignored until they are overdue.
 //!
 //! **Confirmation.** A deposed leader may not know it yet, so before it serves a read, a majority must answer a message
 //! sent after the read arrived. Messages carry a *round*, which replies echo. Commands need no extra round, because the
@@ -69,7 +69,7 @@ struct Follower {
     is_probed: bool,
     refusals: u32,
     transfer: Option<Transfer>,
-    /// The entries of the latest run of large messages.
+    /// The entries in the latest sequence of large messages.
     bulk: Range<Index>,
     pace: Pace,
 }
@@ -216,8 +216,8 @@ impl Raft {
         values.filter(|&value| self.is_quorum(|run| reached(run) >= value)).max()
     }
 
-    /// §5.3 and §5.4.2: "if there exists an N such that N > commitIndex, a majority of matchIndex[i] ≥ N, and log[N].term ==
-    /// currentTerm: set commitIndex = N".
+    /// §5.3 and §5.4.2: "if there exists an N such that N > commitIndex, a majority of matchIndex[i] ≥ N, and
+    /// log[N].term == currentTerm: set commitIndex = N".
     pub(super) fn advance_commit(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let last = self.own_match();
@@ -231,8 +231,8 @@ impl Raft {
         }
     }
 
-    /// Dissertation §6.2: "a leader steps down if an election timeout elapses without a successful round of heartbeats to a
-    /// majority of its cluster". Clients then look for another one.
+    /// Dissertation §6.2: "a leader steps down if an election timeout elapses without a successful round of heartbeats
+    /// to a majority of its cluster". Clients then look for another one.
     pub(super) fn check_quorum(&mut self, cx: &mut Cx<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         leader.transferee = leader.transferee.filter(|&(_, until)| cx.now < until);
@@ -266,8 +266,8 @@ impl Raft {
     }
 
     /// Sends the messages that are due. Call it last in a turn, so that proposals are batched. `state` serializes the
-    /// state machine, including everything that [`Raft::next_committed`] has returned, for a follower of that protocol version,
-    /// if it can.
+    /// state machine, including everything that [`Raft::next_committed`] has returned, for a follower of that protocol
+    /// version, if it can.
     pub fn flush(&mut self, cx: &mut Cx<'_>, state: impl Fn(u32) -> Option<Parts>) {
         let Raft { role: Role::Leader(leader), log, group, term, commit, applied, .. } = self else { return };
         let asks = core::mem::take(&mut leader.asks);
@@ -353,7 +353,7 @@ impl Raft {
         self.on_progress(cx);
     }
 
-    /// A follower or the leader's own store has more entries.
+    /// Handles progress by a follower or by the leader's own store.
     pub(super) fn on_progress(&mut self, cx: &mut Cx<'_>) {
         self.advance_commit();
         self.reconfigure(cx.now);

@@ -1,7 +1,7 @@
-//! Streams a snapshot to a follower that is behind the log (Raft §7). Several parts are in flight, and all are sent again if the
-//! first is overdue.
+//! Streams a snapshot to a follower that is behind the log (Raft §7). Several parts are in flight, and all are
+//! retransmitted if the first is overdue.
 //!
-//! The leader learns a snapshot's size only at its end. Until then `size` is merely beyond the part.
+//! The leader learns a snapshot's size only at its end. Until then, `size` is a placeholder beyond the end of the part.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -16,16 +16,17 @@ use bruit_base::pace::Pace;
 use bruit_base::time::Instant;
 use bruit_base::wire::quorum::{Call, Configuration, Generation, Index, Memory, Position, SNAPSHOT_MAX_V2, Term};
 
-/// After this many replies that ask for an earlier part, they are no duplicates, and the transfer starts over. Not derived.
+/// After this many replies that ask for an earlier part, they no longer count as duplicates, and the transfer restarts.
+/// Not derived.
 const SETBACKS_MAX: u32 = 8;
 
-/// The parts in flight. They fit the `link_queue` of every preset.
+/// The maximum number of parts in flight. They fit the `link_queue` of every preset.
 const WINDOW: usize = 4;
 
-/// A message of this size exceeds the usual datagram, so it travels on a link: reliably, in order, and maybe slowly.
+/// A message of this size exceeds the usual datagram, so it travels on a link: reliably, in order, and possibly slowly.
 pub const BULK_MIN: usize = 2 << 10;
 
-/// No part starts here, so an empty part with this offset only asks what the follower has.
+/// No part starts at this offset, so an empty part with it only queries the follower's progress.
 const HEARTBEAT_OFFSET: usize = 1;
 
 /// The state machine's encoding of its state. Equal states must yield equal parts.
@@ -74,7 +75,7 @@ impl Transfer {
         }
     }
 
-    /// What to send now. There is at least one call if a heartbeat is due.
+    /// The calls to send now: at least one if a heartbeat is due.
     pub fn calls(&mut self, now: Instant, timing: Timing, is_due: bool, round: u64) -> Vec<Call> {
         let mut sent = self.in_flight.len();
         match self.in_flight.front() {
@@ -170,8 +171,8 @@ impl Raft {
     /// Completes the installation, after the state machine has loaded the snapshot.
     pub fn install(&mut self, cx: &mut Cx<'_>, snapshot: Snapshot) {
         let Snapshot { group, last, configuration, from, round } = snapshot;
-        // §7: "if existing log entry has same index and term as snapshot's last included entry, retain log entries following it".
-        // They may have been counted.
+        // §7: "if existing log entry has same index and term as snapshot's last included entry, retain log entries
+        // following it". They may have counted towards a quorum.
         if group == self.group && self.log.position(last.index) == Some(last) {
             self.log.compact(last.index, 0);
         } else {

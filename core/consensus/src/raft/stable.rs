@@ -4,8 +4,8 @@
 //!          durable         submitted          last
 //! fsynced ──┘   being written ──┘   in memory ──┘        submitted below the log's base: the store needs a snapshot
 //! ```
-//! Raft itself uses this only to count the leader's own copy (dissertation §10.2.1). The caller must hold back the messages that promise
-//! more than is durable.
+//! Raft itself uses this only to count the leader's own copy (dissertation §10.2.1). The caller must hold back the
+//! messages that promise more than is durable.
 
 use alloc::vec::Vec;
 
@@ -17,7 +17,7 @@ use super::{Cx, KEPT_MAX, Raft, UNAPPLIED_MAX};
 use bruit_base::id::RunId;
 use bruit_base::wire::quorum::{Configuration, Entry, Generation, Index, Memory, Position, Roster, Term};
 
-/// The bytes of entries in one write. It always reaches beyond the unapplied entries that an earlier write had.
+/// The maximum bytes of entries in one write. A write always extends beyond the unapplied entries of an earlier one.
 const WRITE_MAX: usize = 4 * UNAPPLIED_MAX;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,7 +46,7 @@ pub struct Saved {
 }
 
 impl Stable {
-    /// The write in flight may fail, and is then repeated.
+    /// The index after which the log must keep entries, because the write in flight may fail and be retried.
     fn needed_from(self) -> Index {
         if self.durable > Index(0) { self.durable } else { self.submitted }
     }
@@ -61,7 +61,7 @@ impl Saved {
         Saved { hard, commit, roster: Roster::default(), highest_generation, reset: 0 }
     }
 
-    /// A server itself stores nothing until it has a generation.
+    /// Whether the store was restored from a snapshot. A server itself stores nothing until it has a generation.
     pub fn is_restored(&self) -> bool {
         !self.hard.group.exists()
     }
@@ -73,8 +73,8 @@ impl Raft {
         self.stable = Some(Stable::default());
     }
 
-    /// Continues from a stored log, which the state machine has applied up to `applied`. Unless the store `is_intact`, this remains a
-    /// new server: it has made no promise, and joins as a learner.
+    /// Continues from a stored log, which the state machine has applied up to `applied`. Unless the store `is_intact`,
+    /// this remains a new server: it has made no promise, and joins as a learner.
     pub fn resume(&mut self, cx: &Cx<'_>, saved: Saved, (log, applied): (Log, Index), is_intact: bool) {
         let HardState { id, group, term, voted_for } = saved.hard;
         (self.group, self.term, self.reset) = (group, term, saved.reset);
@@ -82,7 +82,7 @@ impl Raft {
         self.voted_for = voted_for;
         self.remember(Memory { generation: saved.highest_generation, ..Memory::default() });
         if saved.is_restored() {
-            // It keeps this run's id, and the seats of its options.
+            // Keep this run's id, and the seats from its options.
             return;
         }
         let seats = self.log.configuration_at(applied).voters.iter().map(|voter| voter.seat.clone()).collect();
@@ -124,7 +124,7 @@ impl Raft {
         self.stable.map_or(self.log.last().index, |stable| stable.durable)
     }
 
-    /// What the leader counts as its own copy.
+    /// The leader's own match index.
     pub(super) fn own_match(&self) -> Index {
         if self.rules.lack(Mutant::CountsUnsynced) { self.log.last().index } else { self.durable() }
     }
@@ -133,7 +133,7 @@ impl Raft {
         self.stable.is_some_and(|stable| stable.submitted < self.log.last().index)
     }
 
-    /// Whether the log no longer continues what the store has.
+    /// Whether compaction has removed entries that were never submitted to the store.
     pub fn needs_snapshot(&self) -> bool {
         self.stable.is_some_and(|stable| stable.submitted < self.log.base().index)
     }
@@ -144,8 +144,8 @@ impl Raft {
         (last, self.log.configuration_at(self.applied).clone())
     }
 
-    /// Returns the next write: the state, and entries that replace all after the returned index. `with_snapshot` makes them continue
-    /// [`Raft::snapshot_base`] too.
+    /// Returns the next write: the state, and the entries that replace everything after the returned index. With
+    /// `with_snapshot`, they also follow on from [`Raft::snapshot_base`].
     pub fn submit(&mut self, with_snapshot: bool) -> (Saved, Index, Vec<Entry>) {
         let needs_snapshot = self.needs_snapshot();
         let stable = self.stable.as_mut().expect("only a durable server writes");
@@ -168,7 +168,7 @@ impl Raft {
         (saved, after, entries)
     }
 
-    /// The last write is durable.
+    /// Marks the last write as durable.
     pub fn on_stored(&mut self, cx: &mut Cx<'_>) {
         self.stable.iter_mut().for_each(|stable| stable.durable = stable.submitted);
         if self.leads() {
@@ -176,20 +176,21 @@ impl Raft {
         }
     }
 
-    /// The last write has failed, so the next one repeats its entries.
+    /// Handles a failed write. The next one repeats its entries.
     pub fn on_store_failed(&mut self) {
         let kept = if self.rules.lack(Mutant::RewritesAfterFailure) { Index(0) } else { self.durable() };
         self.stable.iter_mut().for_each(|stable| stable.submitted = kept);
     }
 
-    /// The stored entries after `index` are no longer those of the log.
+    /// Marks the stored entries after `index` as no longer matching the log.
     pub(super) fn invalidate_store(&mut self, index: Index) {
         if let Some(Stable { submitted, durable }) = &mut self.stable {
             (*submitted, *durable) = (index.min(*submitted), index.min(*durable));
         }
     }
 
-    /// The log keeps entries for a slow disk and for followers that are catching up, up to its limit.
+    /// The index up to which the log may be compacted. Up to its size limit, it keeps entries for a slow disk and for
+    /// followers that are catching up.
     pub(super) fn compactable(&self, applied: Index) -> Index {
         let stored = self.stable.filter(|_| !self.needs_snapshot()).map(Stable::needed_from);
         let needed = stored.into_iter().chain(self.slowest_follower());
