@@ -20,12 +20,13 @@ pub struct RateVerdict {
     pub used: u64,
     /// How much more the limit admits now.
     pub remaining: u64,
-    /// The time until the request fits, unless others come first: zero if it was admitted, and [`Duration::MAX`] if its cost
-    /// exceeds the limit.
+    /// The time until the request fits, unless others come first: zero if it was admitted, and [`Duration::MAX`] if its
+    /// cost exceeds the limit.
     pub retry_after: Duration,
 }
 
-/// Adds `cost` to a key unless its count would exceed `limit`. Returns `E_UNSUPPORTED` unless the replica is a counter with a window.
+/// Adds `cost` to a key unless its count would exceed `limit`. Returns `E_UNSUPPORTED` unless the replica is a counter
+/// with a window.
 pub fn acquire(replica: &mut Replica, now: Now, key: &[u8], cost: u32, limit: u64) -> Result<RateVerdict> {
     let settings = replica.settings();
     if settings.kind != Kind::Counter || settings.window.is_zero() {

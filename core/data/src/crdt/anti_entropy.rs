@@ -41,10 +41,10 @@ const PAGES_PER_FRAGMENT: usize = 8;
 /// That still fits the default `lane_window`.
 const EXTRA_PAGES_MAX: u8 = 4;
 
-/// Below this round trip, larger pages would only hold up the network thread. Chosen.
+/// Below this round-trip time, larger pages would only stall the network thread. Not derived.
 const NEAR: Duration = Duration::from_millis(2);
 
-/// The maximum size of a reassembled page, unless `collection_bytes` is larger. Chosen.
+/// The maximum size of a reassembled page, unless `collection_bytes` is larger. Not derived.
 const ASSEMBLED_MAX: usize = 1 << 30;
 
 /// The anti-entropy state that only collections have.
@@ -54,7 +54,7 @@ pub struct Pulls {
     /// The number of the last PULL.
     number: u64,
     has_synced: bool,
-    /// A pull has completed the replica, or would have if it had not been complete already.
+    /// A pull has run to completion, even if the replica was already complete.
     has_fetched: bool,
     /// The first pull waits for the claim of a writer id.
     follows_claim: bool,
@@ -123,7 +123,8 @@ impl Replica {
         self.pulls.has_synced
     }
 
-    /// A replica that became complete by being alone still owes its early writes a pull.
+    /// Whether the first pull is outstanding. A replica that became complete while alone still needs one for its early
+    /// writes.
     pub(super) fn lacks_first_pull(&self) -> bool {
         !self.repair.is_complete() || self.early.is_active() && !self.pulls.has_fetched && !self.has_synced()
     }
@@ -180,12 +181,13 @@ impl Replica {
         }
     }
 
-    /// No reachable replica has more than this one.
+    /// Records that no reachable replica is ahead of this one.
     fn note_synced(&mut self) {
         self.pulls.has_synced |= self.is_complete() && self.peers.acks.replicas.is_all_in_reach();
     }
 
-    /// Acknowledgements wait for the first sync, so it tries every replica once before it retries any.
+    /// Fails over from a silent source. Acknowledgements wait for the first sync, so every replica is tried once before
+    /// any is retried.
     fn skip_silent_source(&mut self, now: Now, out: &mut Outcome) {
         if let Some(Transfer { from, until, .. }) = self.repair.transfer()
             && until <= now.mono
@@ -356,7 +358,7 @@ impl Replica {
         }
         self.counts.pages += 1;
         if !self.repair.is_complete() {
-            // A collection's pages always have its vector, so an empty one offers nothing.
+            // A collection's pages always carry the sender's vector, so an empty vector offers nothing.
             let offered = Some(&theirs).filter(|theirs| after.is_none() && !theirs.is_empty());
             let page = catch_up::Page { from: name, offered, has_more: page.upto.is_some(), backlog: page.backlog };
             self.peers.catch_up.on_page(page, self.known.common());
@@ -382,7 +384,7 @@ impl Replica {
         self.pull(now, out);
     }
 
-    /// The last page has been applied. `name`, `backlog` and `theirs` describe its sender.
+    /// Finishes a pull after its last page. `name`, `backlog` and `theirs` describe the sender.
     fn end_pull(&mut self, now: Now, name: &NodeName, backlog: &[u8], theirs: &VersionVector, out: &mut Outcome) {
         let is_newcomer = core::mem::take(&mut self.pulls.current).is_from_newcomer;
         self.known.settle();
@@ -492,7 +494,7 @@ impl Replica {
         }
     }
 
-    /// Merges the whole state of another opening on this node, which is ending.
+    /// Merges the whole state of another opening on this node, which is closing.
     pub fn absorb(&mut self, now: Now, other: &mut Replica) {
         self.succeed(other);
         self.peers.catch_up.inherit(&other.peers.backlog(other.known.common()));

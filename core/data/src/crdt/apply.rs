@@ -16,7 +16,7 @@ use bruit_base::time::Now;
 /// The memory limit for deltas that wait for dependencies. Further ones are dropped, and anti-entropy recovers them.
 const WAITING_MAX: usize = 4 << 20;
 
-/// How many writers a replica remembers. Beyond that, new writers are ignored.
+/// The maximum number of writers in a replica. Deltas from further writers are dropped.
 const WRITERS_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -47,7 +47,8 @@ impl Replica {
         self.waiting.insert((needed, self.counts.deltas_waited), waiting);
     }
 
-    /// Deltas whose time has come now that more of that writer is known, and those that waited for them.
+    /// Applies the waiting deltas that this writer's progress has unblocked, and transitively those that waited for
+    /// them.
     pub(super) fn apply_waiting(&mut self, now: Now, writer: Writer, out: &mut Outcome) {
         let mut writers = Vec::from([writer]);
         while let Some(writer) = writers.pop() {
@@ -83,7 +84,7 @@ impl Replica {
         for bytes in obsolete {
             self.waiting_bytes -= bytes.len();
             let Ok(Some(Message::Delta(delta))) = Message::read(&bytes) else { continue };
-            // The orphan is not here yet, so only the delta says that it is deleted.
+            // The orphan has not arrived yet, so only this delta records its deletion.
             for write in &delta.writes {
                 if write.replaced.iter().any(|&dot| !self.known.of(write.key).covers(dot)) {
                     self.merge_among_orphans(now, write.key, &write.replaced, None, out);
@@ -94,7 +95,7 @@ impl Replica {
         writers.into_iter().for_each(|writer| self.apply_waiting(now, writer, out));
     }
 
-    /// Applies a delta whole, or returns what it has to wait for.
+    /// Applies a delta atomically, or returns the missing dependency.
     pub(super) fn apply(&mut self, now: Now, from: &NodeName, delta: &Delta<'_>, out: &mut Outcome) -> Option<Dot> {
         let writer = delta.writer;
         let (known, tenure) = (self.known.get(writer), Tenure::of(Dot { writer, seq: delta.last }));
@@ -123,7 +124,7 @@ impl Replica {
         let mut last_proof = Vec::new();
         for write in &delta.writes {
             let proof = write.proof.unpack(&mut last_proof).filter(|_| write.stored.is_some());
-            // Where another replica's entries were taken over, the write may be among them, or what replaced it.
+            // Anti-entropy may already have delivered this write, or one that replaced it, for this key range.
             if write.seq <= if self.known.parts() == 0 { known } else { self.known.of(write.key).get(writer) } {
                 continue;
             }
@@ -156,7 +157,7 @@ impl Replica {
         self.repair.note_recent(dot.writer);
     }
 
-    /// Takes over a value from another replica's page.
+    /// Applies the changes to one key from another replica's page.
     pub(super) fn take_over(&mut self, now: Now, key: &[u8], gone: &[Dot], new: Vec<Sibling>, out: &mut Outcome) {
         if self.orphans.are_expected() {
             return self.merge_among_orphans(now, key, gone, new, out);
@@ -172,7 +173,7 @@ impl Replica {
         out.changed.push(Blob::new(key));
     }
 
-    /// Gives a key the values that the journal has for it.
+    /// Replaces a key's values with those from the journal.
     pub(super) fn restore_entry(&mut self, now: Now, key: &[u8], values: Vec<Sibling>) {
         let on_gone = |gone: &Sibling| forget_lifetime(&mut self.lifetimes, gone);
         self.entries.replace(key, false, Replaced::All, on_gone, |_| None);

@@ -1,7 +1,8 @@
-//! Several writes at once: all of them, or none.
+//! Atomic write batches.
 //!
-//! All are checked before the first one is applied, so nothing is ever taken back. That holds for this replica, under one lock.
-//! The others get the writes with the next deltas, and may see some of them a moment earlier than the rest.
+//! All writes are validated before the first is applied, so nothing is ever rolled back. Atomicity holds only on this
+//! replica, under one lock. Other replicas receive the writes with the next deltas, and may briefly see part of a
+//! batch.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -26,8 +27,8 @@ pub struct Write<'a> {
     pub life: Option<Duration>,
     /// Write only if the key has this version in the local replica; 0 requires that it has no value. For maps and sets.
     pub if_version: Option<u64>,
-    /// The value lasts while this node is alive and has the collection open. It replaces only this node's values, and no other
-    /// member can replace or delete it. For [`Operation::Put`] and [`Operation::Insert`] without a TTL.
+    /// The value lasts while this node is alive and has the collection open. It replaces only this node's values, and
+    /// no other member can replace or delete it. For [`Operation::Put`] and [`Operation::Insert`] without a TTL.
     pub is_ephemeral: bool,
 }
 
@@ -45,7 +46,7 @@ pub enum Operation<'a> {
     /// Deletes all keys with this prefix, also in counters. Values and additions that this replica has not seen
     /// survive. If a member adds to a counter's key concurrently, all of that member's additions to the key survive.
     DeleteAll,
-    /// The same for exactly this key.
+    /// Like `DeleteAll`, for exactly this key.
     Clear,
 }
 
@@ -55,7 +56,7 @@ impl<'a> Write<'a> {
     }
 }
 
-/// The changes that the writes checked so far will make.
+/// The pending effects of the writes validated so far.
 #[derive(Default)]
 struct Planned<'a> {
     growth: Growth,
@@ -66,11 +67,11 @@ struct Planned<'a> {
 }
 
 impl Replica {
-    /// Applies all writes in their order. Versions are compared before the first of them. Returns the number of the last write,
-    /// for [`Replica::wait`]. `gone` receives the keys that [`Operation::DeleteAll`] has deleted.
+    /// Applies all writes in order. Version conditions are checked before the first write. Returns the number of the
+    /// last write, for [`Replica::wait`]. `gone` receives the keys that [`Operation::DeleteAll`] has deleted.
     ///
-    /// `E_CHANGED`: a key has another version; and the errors of [`Replica::put`], [`Replica::insert`], [`Replica::add`] and
-    /// [`Replica::delete`]. Nothing changed then.
+    /// Returns `E_CHANGED` if a key has a different version, or an error of [`Replica::put`], [`Replica::insert`],
+    /// [`Replica::add`] or [`Replica::delete`]. On error, nothing changes.
     pub fn write_all(&mut self, now: Now, writes: &[Write<'_>], gone: &mut Vec<Blob>) -> Result<u64> {
         let mut planned = Planned::default();
         for (n, write) in writes.iter().enumerate() {
@@ -87,7 +88,7 @@ impl Replica {
                 Operation::Insert => self.put_value(now, key, *life, || Value::Number(0)),
                 Operation::Add(number) => {
                     let (own, before) = self.own_part(now.mono, key);
-                    // The sums were checked, though without the batch's deletions.
+                    // The sums were checked for overflow, though without accounting for the batch's deletions.
                     self.set_own_part(now, key, own, before.wrapping_add(*number))
                 }
                 Operation::Delete | Operation::Clear => {

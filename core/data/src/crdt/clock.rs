@@ -1,16 +1,17 @@
-//! The order of writes that do not know of each other.
+//! Timestamps that order concurrent writes.
 //!
-//! Hybrid logical clocks: Kulkarni, Demirbas, Madappa, Avva, Leone, *Logical physical clocks* (OPODIS 2014). A stamp is near the
-//! wall clock, and above every stamp that its writer had seen. Only the writer sets it, and others store it unchanged.
+//! Hybrid logical clocks: Kulkarni, Demirbas, Madappa, Avva, Leone, *Logical physical clocks* (OPODIS 2014). A stamp is
+//! close to the wall clock, and greater than every stamp that its writer had seen. Only the writer sets it, and others
+//! store it unchanged.
 
 use bruit_base::id::COUNTER_MAX;
 use bruit_base::time::{Duration, Now, Wall};
 
-/// Bits below the milliseconds, for writes within one.
+/// The number of low bits, which order writes within one millisecond.
 const BELOW: u32 = 16;
 
-/// How far ahead of the own wall clock a received stamp may push this clock, in milliseconds. One member with a wrong clock
-/// must not set the clocks of all.
+/// How far ahead of the local wall clock a received stamp may advance this clock, in milliseconds. One member's wrong
+/// clock must not skew all the others.
 const AHEAD_MAX: u64 = 60_000;
 
 /// How far the coarse clock behind [`Now::wall`] may lag, in milliseconds: two ticks of a 100 Hz kernel.
@@ -18,7 +19,7 @@ const COARSE_LAG: u64 = 20;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// Orders the values of a key: the highest is shown.
+/// Orders the values of a key: the highest stamp wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Stamp(pub u64);
 
@@ -32,7 +33,7 @@ impl Stamp {
         Duration::from_millis(wall.0.saturating_sub(self.0 >> BELOW))
     }
 
-    /// Whether a clock should not follow it, because its writer's clock seems to be wrong.
+    /// Whether the stamp is so far ahead that its writer's clock is probably wrong, and must not be followed.
     pub fn is_far_ahead(self, wall: Wall) -> bool {
         self.0 >> BELOW > wall.0.saturating_add(AHEAD_MAX)
     }
@@ -46,12 +47,13 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// A clock that has made this stamp.
+    /// Creates a clock whose last stamp is `last`.
     pub fn at(last: Stamp) -> HybridClock {
         HybridClock { last, offset: None }
     }
 
-    /// The wall time, finer than a millisecond if possible: on one machine, many round trips fit into a tick of the coarse clock.
+    /// The wall time, with sub-millisecond precision if available: on one machine, many round trips fit into one tick
+    /// of the coarse clock.
     #[inline]
     pub fn physical(&self, now: Now) -> Stamp {
         let fine = self.offset.map(|offset| now.mono.as_nanos().wrapping_add(offset));
@@ -62,14 +64,14 @@ impl HybridClock {
         Stamp(((fine / NANOS_PER_MILLI) << BELOW) + ((fine % NANOS_PER_MILLI) << BELOW) / NANOS_PER_MILLI)
     }
 
-    /// The stamp of a write, above all before it and above the stamps that it replaces.
+    /// Returns a stamp greater than all earlier ones from this clock, and greater than `replaced`.
     pub fn stamp(&mut self, wall: Wall, replaced: Stamp) -> Stamp {
         self.stamp_from(Stamp::of(wall), replaced)
     }
 
-    /// The same for a [physical](HybridClock::physical) time.
+    /// Like `stamp`, from a [physical](HybridClock::physical) time.
     pub fn stamp_from(&mut self, Stamp(physical): Stamp, replaced: Stamp) -> Stamp {
-        // Only this value is that high, if somebody made such a stamp up. The clock does not follow it.
+        // If `replaced` is forged or far ahead, only the returned stamp exceeds it. The clock does not follow.
         let above = physical.max(self.last.0.saturating_add(1)).min(COUNTER_MAX);
         self.last = Stamp(above);
         Stamp(above.max(replaced.0.saturating_add(1)).min(COUNTER_MAX))

@@ -1,8 +1,8 @@
 //! Counters: each writer has one *part* of a key's sum, which its next addition replaces.
 //!
-//! An [heir](super::writer_ids) *folds* its predecessors' parts into its own. It starts to only after its first sync, or it might
-//! revive a part that was cleared in the meantime. Until then it keeps parts of its own. With a window, it folds only the parts
-//! whose slice has not ended.
+//! An [heir](super::writer_ids) *folds* its predecessors' parts into its own. It starts only after its first sync, or
+//! it might revive a part that was cleared in the meantime. Until then it keeps parts of its own. With a window, it
+//! folds only the parts whose slice has not ended.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -17,7 +17,7 @@ use bruit_base::error::{Code, Error, Result};
 use bruit_base::time::{Instant, Now};
 
 impl Replica {
-    /// Adds to a counter. `E_LIMIT` if this member's part would leave the range of 64 bits: nothing changed.
+    /// Adds to a counter. Returns `E_LIMIT`, and changes nothing, if this member's part would overflow 64 bits.
     pub fn add(&mut self, now: Now, key: &[u8], number: i64) -> Result<u64> {
         self.must_be(Kind::Counter, "a number")?;
         let (own, before) = self.own_part(now.mono, key);
@@ -27,7 +27,7 @@ impl Replica {
         Ok(self.set_own_part(now, key, own, plus(before, number)?))
     }
 
-    /// The dot of the part that the next addition replaces, and the sum that it continues.
+    /// The dot of the part that the next addition replaces, and the sum to add to.
     pub(super) fn own_part(&self, now: Instant, key: &[u8]) -> (Option<Dot>, i64) {
         let own = self.open_parts(now, key).find(|part| self.tenure.has(part.dot));
         match own.or_else(|| self.open_parts(now, key).find(|_| !self.has_lasting_parts() && self.may_fold())) {
@@ -43,7 +43,7 @@ impl Replica {
         }
         let mut earlier = Vec::new();
         if own.is_none() {
-            // With a window, the first addition of a slice deletes the parts that do not count any more.
+            // With a window, the first addition in a slice deletes the expired parts.
             earlier.extend(
                 self.parts(key).filter(|part| self.is_folding() || part.until <= now.mono).map(|part| part.dot),
             );
@@ -106,7 +106,7 @@ impl Replica {
         self.on_consequence();
     }
 
-    /// Those of [`Replica::parts`] that last long enough for a new addition.
+    /// The [`Replica::parts`] that expire late enough to take a new addition.
     fn open_parts(&self, now: Instant, key: &[u8]) -> impl Iterator<Item = &Sibling> {
         self.parts(key).filter(move |part| part.until > now + self.settings.window)
     }
@@ -120,13 +120,13 @@ impl Replica {
             .filter(|part| part.dot.writer == self.tenure.writer())
     }
 
-    /// It wraps, as the sum that readers see does.
+    /// Wraps on overflow, like the sum that readers see.
     fn sum_of_parts(&self, key: &[u8]) -> i64 {
         self.parts(key).fold(0, |sum, part| sum.wrapping_add(part.value.number()))
     }
 }
 
-/// A sum of a counter, within 64 bits.
+/// Checked addition. Returns `E_LIMIT` on overflow.
 pub(super) fn plus(before: i64, number: i64) -> Result<i64> {
     let text = || format!("{before} + {number} exceeds 64 bits; nothing changed");
     before.checked_add(number).ok_or_else(|| Error::new(Code::Limit, text()))

@@ -1,7 +1,8 @@
 //! Writes before the first sync, which must replace values that have not arrived yet.
 //!
-//! Such a write is an ordinary one, and also leaves an [`Intent`]. When an *older* value arrives that an intent covers, the replica
-//! deletes it with another ordinary write. So the wire format is unchanged, and a long-isolated node cannot erase later writes.
+//! Such a write is an ordinary one, and also leaves an [`Intent`]. When an *older* value arrives that an intent covers,
+//! the replica deletes it with another ordinary write. So the wire format is unchanged, and a long-isolated node cannot
+//! erase later writes.
 //!
 //! | early write | replaces the values written before |
 //! |---|---|
@@ -27,7 +28,7 @@ use bruit_base::error::{Code, Error, Result};
 use bruit_base::rng::mix;
 use bruit_base::time::{Instant, Now, Wall};
 
-/// The memory of an intent besides its key.
+/// The memory overhead of an intent, excluding its key.
 const INTENT_WEIGHT: usize = 96;
 
 /// What an intent covers.
@@ -35,8 +36,8 @@ const INTENT_WEIGHT: usize = 96;
 pub(super) enum Scope {
     Key,
     Prefix,
-    /// One opening's puts up to the stamp, so a bulk load needs only one intent. Its key is the first put's stamp, a [`tag`] and the
-    /// opening's time. Earlier releases omit the tag, and skip it when they read.
+    /// One opening's puts up to the stamp, so a bulk load needs only one intent. Its key is the first put's stamp, a
+    /// [`tag`] and the opening's time. Earlier releases omit the tag, and skip it when they read.
     Puts,
 }
 
@@ -50,11 +51,11 @@ pub(super) struct Intent {
 #[derive(Debug, Default)]
 pub(super) struct Early {
     opened: Stamp,
-    /// The node's start, if it was alone by intent at the opening.
+    /// The node's start time, if it was deliberately standalone when the collection opened.
     alone_since: Option<Stamp>,
     is_recording: bool,
     first_put: Option<Stamp>,
-    /// By [`Scope`].
+    /// Indexed by [`Scope`].
     intents: [BTreeMap<Blob, Intent>; 3],
     prefix_lengths: BTreeSet<usize>,
     bytes: usize,
@@ -75,7 +76,7 @@ impl Early {
         self.intents[..Scope::Puts as usize].iter().any(|intents| !intents.is_empty())
     }
 
-    /// Grows with each change that the journal must record. 0: there is nothing to record.
+    /// Increases with each change that the journal must record. 0 if there is nothing to record.
     pub fn version(&self) -> u64 {
         if self.is_alone() { 0 } else { self.version }
     }
@@ -107,7 +108,7 @@ impl Early {
         }
     }
 
-    /// This opening's puts have moved to another tenure.
+    /// Moves this opening's puts to another tenure.
     pub fn relabel(&mut self, old: Tenure, new: Tenure) {
         if let Some(first) = self.first_put
             && let Some(last) = self.stamp(Scope::Puts, self.puts_key(first, old).as_flattened())
@@ -120,7 +121,7 @@ impl Early {
         [first.0.to_be_bytes(), tag(tenure), self.opened.0.to_be_bytes()]
     }
 
-    /// If a value of this member is an early put, when its opening began. `is_own`: this opening has written it.
+    /// If this member's value is an early put, returns when its opening began. `is_own`: the current opening wrote it.
     fn opening_of(&self, put: &Sibling, is_own: bool) -> Option<Stamp> {
         self.intents[Scope::Puts as usize].iter().find_map(|(key, last)| {
             let [first, opened] =
@@ -163,7 +164,8 @@ impl Replica {
         }
     }
 
-    /// `E_LIMIT` if a deletion could take effect only through an intent, and there is no room for one.
+    /// Returns `E_LIMIT` if a deletion could take effect only through an intent, and the intents are at their size
+    /// limit.
     pub(super) fn check_intent(&self, prefix: &[u8]) -> Result<()> {
         if !self.early.is_recording || self.has_room_for_intent() || self.entries.with_prefix(prefix).next().is_some() {
             return Ok(());
@@ -186,13 +188,14 @@ impl Replica {
         }
     }
 
-    /// Makes waits and the hand-over cover the deletions that the first sync will cause. They need a write, even an empty one.
+    /// Makes waits and the hand-over cover the deletions that the first sync will cause. They need a write, even an
+    /// empty one.
     fn await_first_sync(&mut self) {
         self.next = self.next.max(2);
         self.peers.acks.suspend(true);
     }
 
-    /// Call it before an expired value is deleted: what an early put has replaced must not return.
+    /// Call it before an expired value is deleted, so that the values that an early put replaced cannot reappear.
     pub(super) fn on_expiry(&mut self, key: &[u8]) {
         let entry = self.entries.get(key).filter(|_| self.early.is_active() && self.has_room_for_intent());
         if let Some(stamp) = entry.and_then(|entry| self.put_before(entry)) {
@@ -213,7 +216,7 @@ impl Replica {
                 self.on_consequence();
             }
         }
-        // A put already wins by its stamp, so it delays only the hand-over, and not to its end.
+        // A put already wins by its stamp, so it delays only the hand-over, and for at most half of its timeout.
         let is_awaited = self.early.has_deletions() || self.peers.acks.half_time().is_some_and(|half| now.mono < half);
         self.peers.acks.suspend(is_awaited && self.lacks_first_pull());
         if self.has_synced() {

@@ -1,10 +1,12 @@
-//! The entries of a collection, in the order of their keys.
+//! The entries of a collection, in key order.
 //!
-//! An entry has one value, or several if members wrote it at the same time (siblings: Dynamo, DeCandia et al., SOSP 2007). Each
-//! value carries the dot of its write, and a dot always names the same value, so dots are all that fingerprints need.
+//! An entry has one value, or several if members wrote it concurrently (siblings: Dynamo, DeCandia et al., SOSP 2007).
+//! Each value carries the dot of its write. A dot always identifies the same value, so fingerprints only need to hash
+//! dots.
 //!
-//! The entries lie in a `store`, and `block_index` list them in order, like the leaves of a B+ tree. A block keeps the fingerprint of its
-//! entries. So two replicas can compare ranges of any size, and a comparison reads blocks, not entries.
+//! Entries live in a `store`, and the blocks of `block_index` list them in order, like the leaves of a B+ tree. Each
+//! block caches the fingerprint of its entries, so two replicas can compare ranges of any size by reading blocks
+//! instead of entries.
 
 mod block;
 mod block_index;
@@ -29,17 +31,17 @@ use crate::replication::version_vector::Dot;
 use bruit_base::blob::Blob;
 use bruit_base::time::{Duration, Instant};
 
-/// The memory of an entry besides its key and value, if both are too long to lie in the entry itself.
+/// The memory overhead of an entry, assuming that its key and value are both too long to be stored inline.
 pub const ENTRY_WEIGHT: usize = 160;
 
-/// How many more keys than there are entries may wait for the journal. Only deleted keys can exceed this, and only while the disk
-/// stalls. Then the list is dropped, and the journal starts a new file.
+/// How far the number of changed keys awaiting the journal may exceed the number of entries. Only deletions during a
+/// disk stall can reach this. The list is then dropped, and the journal starts a new file.
 const CHANGES_BEYOND_ENTRIES: usize = 1 << 20;
 
-/// The end of a value whose expiry the replica has handled.
+/// The `until` of a value whose expiry the replica has processed.
 pub const EXPIRED: Instant = Instant::ZERO;
 
-/// Never ends.
+/// The `until` of a value that never expires.
 pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +52,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// In bytes.
+    /// The size in bytes. Numbers count as 0.
     pub fn size(&self) -> usize {
         match self {
             Value::Bytes(bytes) => bytes.len(),
@@ -71,7 +73,7 @@ impl Value {
 pub struct Sibling {
     pub dot: Dot,
     pub stamp: Stamp,
-    /// It is hidden from then on. For an ephemeral value, this encodes its [`Owner`].
+    /// The expiry time, from which the value is hidden. For an ephemeral value, this encodes its [`Owner`].
     pub until: Instant,
     pub value: Value,
 }
@@ -111,7 +113,7 @@ impl Entry {
         iter::once(&self.first).chain(self.others.iter().flat_map(|others| &others.siblings))
     }
 
-    /// The value that is shown: the highest stamp among those that have not expired.
+    /// The winning value: the unexpired one with the highest stamp.
     pub fn newest(&self, now: Instant) -> Option<&Sibling> {
         if self.others.is_none() {
             return Some(&self.first).filter(|sibling| sibling.is_shown(now));
@@ -124,7 +126,7 @@ impl Entry {
         self.first.until < FOREVER || self.others.is_some() && self.siblings().any(|sibling| sibling.until < FOREVER)
     }
 
-    /// Whether the key only waits for its deletion, or for a dead owner.
+    /// Whether all values are hidden: expired and awaiting deletion, or owned by a dead member.
     pub fn is_expired(&self) -> bool {
         !self.first.is_shown(EXPIRED) && self.siblings().all(|sibling| !sibling.is_shown(EXPIRED))
     }
@@ -138,14 +140,14 @@ impl Entry {
         self.first.value.number().wrapping_add(self.others.as_ref().map_or(0, |others| others.number))
     }
 
-    /// The sum of those parts that have not expired, for a counter with a window. It stays within 64 bits.
+    /// The saturating sum of the unexpired parts, for a counter with a window.
     pub fn number_at(&self, now: Instant) -> i64 {
         let live = self.siblings().filter(|sibling| sibling.is_shown(now));
         let sum: i128 = live.map(|sibling| i128::from(sibling.value.number())).sum();
         sum.clamp(i64::MIN.into(), i64::MAX.into()) as i64
     }
 
-    /// The value that was written here last: a writer's own values stand first.
+    /// The first sibling. A local write always takes this position.
     pub fn first(&self) -> &Sibling {
         &self.first
     }
@@ -161,7 +163,7 @@ impl Entry {
         others.siblings.push(other);
     }
 
-    /// Takes one from the others, to stand first.
+    /// Removes one of the other siblings, to replace the first.
     fn pop(&mut self) -> Option<Sibling> {
         let others = self.others.as_mut()?;
         let sibling = others.siblings.pop()?;
@@ -173,10 +175,10 @@ impl Entry {
     }
 }
 
-/// A range of keys: those after the range before it, up to and with `upto`.
+/// A key range, from the end of the previous range (exclusive) to `upto` (inclusive).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// `None`: to the end.
+    /// `None` if the range is unbounded.
     pub upto: Option<Blob>,
     pub fingerprint: u64,
 }
@@ -201,7 +203,7 @@ impl Replaced<'_> {
         }
     }
 
-    /// Whether the first sibling was the only one to go.
+    /// Whether no further sibling can match, so that the others need not be scanned.
     fn is_done(self, first_is_gone: bool) -> bool {
         matches!(self, Replaced::These(dots) if dots.len() <= usize::from(first_is_gone))
     }
@@ -252,22 +254,22 @@ impl Authors {
 }
 
 impl Entries {
-    /// The entries of the replica with that tenure.
+    /// Creates empty entries for a replica with that tenure.
     pub fn of(own: Tenure) -> Entries {
         Entries { authors: Authors { own: Some(own), ..Authors::default() }, ..Entries::default() }
     }
 
-    /// The replica begins a tenure that has no values yet.
+    /// Switches to a tenure that has no values yet.
     pub(super) fn set_own(&mut self, own: Tenure) {
         (self.authors.own, self.authors.own_bytes) = (Some(own), 0);
     }
 
-    /// For an inherited tenure of another opening.
+    /// Whether any value belongs to this inherited tenure of another opening.
     pub(super) fn has_values_of(&self, tenure: Tenure) -> bool {
         self.authors.heirs.contains_key(&tenure)
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     pub fn len(&self) -> usize {
         self.store.len()
     }
@@ -276,12 +278,12 @@ impl Entries {
         self.len() == 0
     }
 
-    /// The memory that all entries take, about.
+    /// The approximate memory usage of all entries, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The same for the values of the replica's own writer, each with its key.
+    /// The approximate memory usage of this replica's own values, each with its key.
     pub fn own_bytes(&self) -> usize {
         self.authors.own_bytes
     }
@@ -300,7 +302,7 @@ impl Entries {
         self.expired
     }
 
-    /// Hides or shows a value in this replica alone.
+    /// Sets a value's `until` in this replica only, to hide or show it.
     pub(super) fn set_lifetime(&mut self, key: &[u8], dot: Dot, until: Instant) {
         let Some((number, at)) = self.find(key) else { return };
         self.preserve(key);
@@ -312,7 +314,7 @@ impl Entries {
         self.expired += usize::from(entry.is_expired());
     }
 
-    /// Of all dots.
+    /// The fingerprint of all dots.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
@@ -326,22 +328,23 @@ impl Entries {
         self.get(key)?.siblings().find(|sibling| sibling.dot == dot)
     }
 
-    /// Keeps a proof if its value is here, and has none.
+    /// Stores a proof if its value is present and has none.
     pub(super) fn add_proof(&mut self, key: &[u8], dot: Dot, proof: &[u8]) {
         if self.proofs.get(dot).is_none() && self.value(key, dot).is_some() {
             self.proofs.insert(dot, proof);
         }
     }
 
-    /// The block of an entry, and where it is in that block.
+    /// An entry's block, and its index in that block.
     #[inline]
     fn find(&self, key: &[u8]) -> Option<(usize, usize)> {
         let number = self.blocks.of(key)?;
         Some((number, self.blocks[number].find(key, &self.store).ok()?))
     }
 
-    /// Removes the siblings of a key that `replaced` names, and calls `on_gone` with each. Then adds what `new`
-    /// returns, which gets the highest stamp among them. `is_own`: this replica writes. Returns the key, if it was or is there.
+    /// Removes the siblings that match `replaced`, and calls `on_gone` with each. Then calls `new` with the highest
+    /// removed stamp, and adds its result. `is_own` marks a local write. Returns the key if it existed before or exists
+    /// now.
     pub fn replace(
         &mut self,
         key: &[u8],
@@ -441,7 +444,7 @@ impl Entries {
         self.changes = Some(BTreeSet::new());
     }
 
-    /// How many keys have changed; `None` if that is not known.
+    /// The number of changed keys, or `None` if changes are not tracked.
     pub(super) fn changes(&self) -> Option<usize> {
         self.changes.as_ref().map(BTreeSet::len)
     }
@@ -482,7 +485,7 @@ impl Entries {
         self.blocks.shrank(number, &self.store);
     }
 
-    /// Changes the value that this replica wrote last, where nobody else has seen it: it keeps its dot.
+    /// Modifies this replica's latest value in place, keeping its dot. No other member may have seen it.
     pub fn change_first(&mut self, key: &[u8], change: impl FnOnce(&mut Sibling)) {
         let Some((number, at)) = self.find(key) else { return };
         self.preserve(key);
@@ -500,7 +503,7 @@ impl Entries {
         self.expired += usize::from(self.store[place].is_expired());
     }
 
-    /// The entries after a key; `None`: all.
+    /// The entries after a key, or all entries for `None`.
     pub fn after<'a>(&'a self, after: Option<&'a [u8]>) -> impl Iterator<Item = &'a Entry> {
         self.walk(after.unwrap_or_default(), move |key| Some(key) <= after)
     }
@@ -514,7 +517,7 @@ impl Entries {
         self.scan(prefix, None)
     }
 
-    /// The same, after a key.
+    /// The entries with a prefix whose keys follow `after`.
     pub fn scan<'a>(&'a self, prefix: &'a [u8], after: Option<&'a [u8]>) -> impl Iterator<Item = &'a Entry> {
         self.walk(prefix.max(after.unwrap_or_default()), move |key| key < prefix || Some(key) <= after)
             .take_while(move |entry| entry.key.starts_with(prefix))
@@ -526,7 +529,7 @@ impl Entries {
         first.into_iter().chain(blocks).flatten().map(|&place| &self.store[place])
     }
 
-    /// Skips the places at the beginning whose keys are `is_before`.
+    /// Skips the leading places whose keys satisfy `is_before`.
     fn without<'a>(&self, places: &'a [Place], is_before: impl Fn(&[u8]) -> bool) -> &'a [Place] {
         &places[places.partition_point(|&place| is_before(&self.store[place].key))..]
     }
@@ -535,7 +538,7 @@ impl Entries {
         places.into_iter().fold(0, |sum, &place| sum.wrapping_add(self.store[place].fingerprint()))
     }
 
-    /// Of the entries after one key, up to and with another.
+    /// The fingerprint of the entries from `after` (exclusive) to `upto` (inclusive).
     pub fn fingerprint_of(&self, after: Option<&[u8]>, upto: Option<&[u8]>) -> u64 {
         let is_in = |&&place: &&Place| {
             let key = &*self.store[place].key;
@@ -545,7 +548,7 @@ impl Entries {
         let mut blocks = blocks.take_while(|(start, _)| upto.is_none_or(|upto| ***start <= *upto)).peekable();
         let (mut sum, mut is_first) = (0u64, true);
         while let Some((_, block)) = blocks.next() {
-            // Only the blocks at the ends need a look at their entries.
+            // Only the first and last blocks may need a scan of their entries.
             let (places, is_inner) = (block.places(), !core::mem::take(&mut is_first) && blocks.peek().is_some());
             let is_whole = is_inner || places.first().iter().chain(&places.last()).all(is_in);
             sum = sum.wrapping_add(if is_whole { block.fingerprint } else { self.sum(places.iter().filter(is_in)) });
@@ -553,8 +556,8 @@ impl Entries {
         sum
     }
 
-    /// At most `most` ranges after a key, each with at least `least` entries. The last one ends with `None` if it reaches the
-    /// end.
+    /// At most `most` ranges after a key, each with at least `least` entries. The last one ends with `None` if it
+    /// reaches the end.
     pub fn ranges(&self, after: Option<&[u8]>, least: usize, most: usize) -> Vec<Range> {
         let mut ranges: Vec<Range> = Vec::new();
         let (mut len, mut fingerprint) = (0, 0u64);
@@ -564,7 +567,7 @@ impl Entries {
                 if ranges.len() == most {
                     return ranges;
                 }
-                // Whole blocks, unless ranges are wanted that are much smaller.
+                // Use whole blocks, unless the requested ranges are much smaller.
                 let part;
                 (part, rest) = rest.split_at(if rest.len() >= 2 * least { least } else { rest.len() });
                 let of_part = if part.len() == block.len() { block.fingerprint } else { self.sum(part) };
@@ -627,7 +630,7 @@ mod tests {
             (Rng::new(3), Entries::of(Tenure::first(Writer::new(1).unwrap())), BTreeMap::new());
         for seq in 1..20_000 {
             let number = rng.below(3_000);
-            // Short keys, and long ones that begin alike.
+            // Short keys, and long ones with a common prefix.
             let key = alloc::format!("{}{number}", ["", "services/europe/instances/"][number as usize % 2]);
             // Grows at first, then shrinks.
             if rng.below(20_000) < seq {

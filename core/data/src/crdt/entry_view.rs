@@ -58,8 +58,8 @@ impl DataEntry {
 }
 
 impl Replica {
-    /// Returns the entry as readers see it, or `None` if it has expired. Reading the clock costs more than the lookup, so
-    /// it is read only for values with a TTL.
+    /// Returns the entry as readers see it, or `None` if it has expired. Reading the clock costs more than the lookup,
+    /// so it is read only for values with a TTL.
     #[inline]
     pub fn view<'a>(&'a self, entry: &'a Entry, now: impl FnOnce() -> Instant) -> Option<EntryView<'a>> {
         let now = if entry.expires() { now() } else { Instant::ZERO };

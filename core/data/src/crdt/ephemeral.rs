@@ -6,8 +6,8 @@
 //! | dead | hidden |
 //! | exited, or not at all: it has left, closed, restarted or been forgotten | hidden, and deleted after a grace period |
 //!
-//! No application but the owner's replaces or deletes such a value. So an owner that finds one missing knows that it was taken for
-//! gone, and writes it again.
+//! Only the owner's application replaces or deletes such a value. An owner that finds one missing therefore knows that
+//! it was presumed gone, and writes the value again.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ use bruit_base::blob::Blob;
 use bruit_base::id::NodeName;
 use bruit_base::time::{Instant, Now};
 
-/// In units of `patience`, both chosen: how long a value may precede its owner's metadata, and the grace period.
+/// How long a value may precede its owner's metadata, and the grace period, in units of `patience`. Not derived.
 const METADATA_LAG: u32 = 10;
 const GRACE: u32 = 15;
 
@@ -68,7 +68,7 @@ impl Ephemerals {
         self.arrived.push((owner, dot, Blob::new(key)));
     }
 
-    /// The application has overwritten or deleted a key.
+    /// Stops restoring a key that the application has overwritten or deleted.
     #[inline]
     pub fn release(&mut self, key: &[u8]) {
         if !self.own.is_empty() {
@@ -96,12 +96,12 @@ impl Replica {
         number
     }
 
-    /// Whether anything would outlast its owner.
+    /// Whether any value is not ephemeral.
     pub fn has_lasting_values(&self) -> bool {
         self.entries.after(None).flat_map(Entry::siblings).any(|value| value.owner().is_none())
     }
 
-    /// The opening is about to end.
+    /// Deletes this opening's ephemeral values, because it is about to end.
     pub(super) fn withdraw_ephemerals(&mut self, now: Now) {
         if self.is_retired() {
             return;
@@ -112,7 +112,7 @@ impl Replica {
         }
     }
 
-    /// Writes the own values again that other replicas have dropped.
+    /// Rewrites this opening's ephemeral values that other replicas have deleted.
     pub(super) fn restore_ephemerals(&mut self, now: Now, out: &Outcome) {
         if self.ephemerals.own.is_empty() || self.is_retired() || self.rules.lack(Mutant::ForgetsEphemerals) {
             return;

@@ -1,12 +1,13 @@
 //! The journal of a replica: a redo log whose records rebuild the replica's state.
 //!
-//! The journal records state, not messages. [`Entries`](super::entries::Entries) notes every key that changes, whether by a local
-//! write, a delta or a catch-up. A *transaction* has the current entry of each such key, then the version vectors and the
-//! attachment, and ends with a commit. Its last records are made in one call, in which no changed key is left over. So each commit
-//! describes a state that the replica really had, and writes may continue between the calls before it.
+//! The journal records state, not messages. [`Entries`](super::entries::Entries) notes every key that changes, whether
+//! by a local write, a delta or a catch-up. A *transaction* has the current entry of each such key, then the version
+//! vectors and the attachment, and ends with a commit. Its last records are built in a single call that drains the
+//! changed keys. Each commit therefore describes a consistent state of the replica, although writes may continue
+//! between the earlier calls.
 //!
-//! The first transaction of a file begins with a snapshot of all entries. It is fuzzy (as in ARIES, Mohan et al. 1992): keys that
-//! change during the scan follow it before the commit.
+//! The first transaction of a file begins with a snapshot of all entries. It is fuzzy (as in ARIES, Mohan et al. 1992):
+//! keys that change during the scan follow it before the commit.
 //!
 //! ```text
 //! snapshot ──all entries──▶ changes ──no changed key left──▶ committed
@@ -54,13 +55,13 @@ pub struct Journal {
     stage: Stage,
     /// The number of the next record.
     next: u64,
-    /// What the file has already: the names of these writers, these version vectors and this attachment.
+    /// What the file already contains: the names of these writers, these version vectors and this attachment.
     named: SortedSet<Tenure>,
     known: Knowledge,
     attachment: Vec<u8>,
-    /// The version of the intents that it has.
+    /// The version of the intents in the file.
     intents: u64,
-    /// Writers of journaled values whose names the replica did not know then.
+    /// Writers of journaled values whose names were unknown at the time.
     nameless: SortedSet<Tenure>,
     /// The age of the first deletion in the file, when that was loaded or written.
     deletion: Option<Duration>,
@@ -72,8 +73,8 @@ enum Stage {
     Snapshot {
         after: Option<Blob>,
     },
-    /// Each call writes `budget` bytes. If more than `goal` keys wait at the next call, writers are outrunning the journal, and the
-    /// budget doubles.
+    /// Each call writes `budget` bytes. If more than `goal` keys wait at the next call, writers are outrunning the
+    /// journal, and the budget doubles.
     Changes {
         budget: usize,
         goal: usize,
@@ -82,7 +83,7 @@ enum Stage {
     Committed,
 }
 
-/// What a call of [`Journal::write`] has achieved.
+/// The result of [`Journal::write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// The transaction needs further calls.
@@ -99,7 +100,8 @@ impl Journal {
         Journal::rewrite(replica)
     }
 
-    /// Begins a new file to replace the current one, which stays usable until [`Journal::takes_changes`] is true for the new one.
+    /// Begins a new file to replace the current one, which stays usable until [`Journal::takes_changes`] is true for
+    /// the new one.
     pub fn rewrite(replica: &mut Replica) -> Journal {
         // The scan finds only keys that have an entry.
         replica.orphans.keys().for_each(|key| replica.entries.note_change(key));
@@ -122,9 +124,9 @@ impl Journal {
             || replica.early.version() != self.intents
     }
 
-    /// Adds the next records to `out`: about a page of them, or more for a commit. Append all of them to the file, in order.
+    /// Adds the next records to `out`: about one page, or more for a commit. Append all of them to the file, in order.
     pub fn write(&mut self, replica: &mut Replica, now: Now, out: &mut Vec<Vec<u8>>) -> Progress {
-        // A dot names one value, so a write that is on disk must not change any more.
+        // A dot identifies one value, so a write must not change once it is on disk.
         replica.seal(Some(now.mono));
         replica.stored = replica.sealed;
         let Some(waiting) = replica.entries.changes() else { return Progress::Overflow };
@@ -143,7 +145,7 @@ impl Journal {
         if is_commit { Progress::Committed } else { Progress::Partial }
     }
 
-    /// From now on this journal breaks that rule.
+    /// Sets the mutant for this journal.
     #[cfg(feature = "testing")]
     pub fn mutate(&mut self, mutant: Option<Mutant>) {
         self.rules = Rules::without(mutant);

@@ -1,27 +1,27 @@
 //! Which writes a replica has applied.
 //!
-//! One version vector says it for the whole collection, except while another replica's entries are taken over. They come in the
-//! order of their keys, each page with its sender's vector of that moment. So the keys up to some point are further ahead than
-//! the rest, and keep a vector of their own until all keys have reached it.
+//! One version vector describes the whole collection, except during anti-entropy. Another replica's entries arrive in
+//! key order, each page with its sender's vector at that moment. The keys up to some point are then ahead of the rest,
+//! and keep their own vector until all keys have reached it.
 //!
-//! These vectors are never above the truth. An entry that is missing here, and whose dot is covered, was deleted. If that were
-//! wrong once, the entry would disappear at all replicas.
+//! These vectors never overstate what was applied. A missing entry whose dot is covered counts as deleted, so a single
+//! overstatement would delete the entry on all replicas.
 
 use alloc::vec::Vec;
 
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use bruit_base::blob::Blob;
 
-/// How many parts there may be. A part stays for ever if a writer ends while its entries are taken over, and nobody else knows its
-/// last writes. Beyond it all keys count as known no further than the collection: a value that somebody deleted may then be
-/// seen again until the deletion has come here as well.
+/// The maximum number of parts. A part persists if a writer ends during a transfer of its entries and no other replica
+/// has its last writes. Beyond the limit, all keys fall back to the common vector, so a deleted value may reappear
+/// until its deletion arrives here too.
 const PARTS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Knowledge {
-    /// Holds for all keys.
+    /// Applies to all keys.
     common: VersionVector,
-    /// In the order of their keys. The last one reaches to the end. Empty while all keys have the same vector.
+    /// In key order. The last one is unbounded. Empty while all keys have the same vector.
     parts: Vec<Part>,
 }
 
@@ -36,12 +36,12 @@ impl Knowledge {
         &self.common
     }
 
-    /// The writes to one key that are known here.
+    /// The version vector for one key.
     pub fn of(&self, key: &[u8]) -> &VersionVector {
         self.part_after(|upto| *upto < *key).map_or(&self.common, |part| &part.known)
     }
 
-    /// What is known about the keys that follow this one, and up to which key.
+    /// The version vector for the keys that follow `key`, and the last key to which it applies.
     pub fn after(&self, key: Option<&[u8]>) -> (&VersionVector, Option<&Blob>) {
         let part = self.part_after(|upto| key.is_some_and(|key| *upto <= *key));
         part.map_or((&self.common, None), |part| (&part.known, part.upto.as_ref()))
@@ -51,13 +51,13 @@ impl Knowledge {
         self.parts.get(self.parts.partition_point(|part| part.upto.as_deref().is_some_and(&is_before)))
     }
 
-    /// The writes of that writer were applied up to this one.
+    /// Records that a writer's writes up to this dot have been applied.
     pub fn raise(&mut self, dot: Dot) {
         self.common.raise(dot);
         self.parts.iter_mut().for_each(|part| part.known.raise(dot));
     }
 
-    /// The keys after one, up to and with another, are as at a replica with this vector, or further.
+    /// Joins `theirs` into the vectors of the keys from `after` (exclusive) to `upto` (inclusive).
     pub fn learn(&mut self, after: Option<&[u8]>, upto: Option<&[u8]>, theirs: &VersionVector) {
         if self.parts.is_empty() {
             self.parts.push(Part { upto: None, known: self.common.clone() });
@@ -68,7 +68,8 @@ impl Knowledge {
         self.unite();
     }
 
-    /// Forgets all parts if there are too many. Returns whether it did: then entries may be beyond the vector.
+    /// Drops all parts if there are too many. Returns `true` if it did, in which case the vector may not cover all
+    /// entries.
     pub fn limit_parts(&mut self) -> bool {
         let has_too_many = self.parts.len() > PARTS_MAX;
         if has_too_many {
@@ -82,8 +83,8 @@ impl Knowledge {
         self.parts.iter().map(|part| (part.upto.as_deref(), &part.known))
     }
 
-    /// Raises the common vector, and replaces the parts: each has its last key, and the dots by which it is ahead. Returns false, and
-    /// changes nothing, unless the keys ascend and the last part reaches the end.
+    /// Raises the common vector, and replaces the parts: each has its last key, and the dots by which it is ahead.
+    /// Returns false, and changes nothing, unless the keys ascend and the last part reaches the end.
     pub fn restore(&mut self, common: &[Dot], parts: Vec<(Option<Blob>, Vec<Dot>)>) -> bool {
         let is_in_order = parts.split_last().is_none_or(|((end, _), rest)| {
             end.is_none() && rest.iter().all(|(upto, _)| upto.is_some()) && rest.is_sorted_by(|a, b| a.0 < b.0)
@@ -101,7 +102,7 @@ impl Knowledge {
         true
     }
 
-    /// Parts side by side that know the same are one.
+    /// Merges adjacent parts with equal vectors.
     fn unite(&mut self) {
         self.parts.dedup_by(|next, part| {
             let is_equal = next.known == part.known;
@@ -112,7 +113,7 @@ impl Knowledge {
         });
     }
 
-    /// Makes a part end with this key. Returns the number of the part after it.
+    /// Splits the parts so that one ends at this key. Returns the index of the next part.
     fn split(&mut self, key: &[u8]) -> usize {
         let at = self.parts.partition_point(|part| part.upto.as_deref().is_some_and(|upto| *upto < *key));
         if self.parts[at].upto.as_deref() != Some(key) {
@@ -122,7 +123,7 @@ impl Knowledge {
         at + 1
     }
 
-    /// The whole collection knows now what all of its parts know.
+    /// Raises the common vector to the meet of all parts.
     pub fn settle(&mut self) {
         self.unite();
         let Some((first, rest)) = self.parts.split_first() else { return };
@@ -134,12 +135,12 @@ impl Knowledge {
         self.common = common;
     }
 
-    /// How many parts have a vector of their own.
+    /// The number of key ranges that have their own vector.
     pub fn parts(&self) -> usize {
         self.parts.len()
     }
 
-    /// Of one writer, for all keys.
+    /// A writer's sequence number in the common vector.
     pub fn get(&self, writer: Writer) -> u64 {
         self.common.get(writer)
     }

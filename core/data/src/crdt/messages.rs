@@ -1,6 +1,6 @@
-//! What replicas of a collection send each other.
+//! The messages between the replicas of a collection.
 //!
-//! Each message starts with the number of its collection, which stands for name and kind, and the number of the message's kind.
+//! Each message starts with its collection's id, which is derived from the name and kind, and its message number.
 //!
 //! | number | message | way | what it says |
 //! |---:|---|---|---|
@@ -19,11 +19,11 @@
 //! | 39 | HOLDER | to a new member | a departed member, and the stored copies that only it has |
 //! | 40 | | | all packets of caches (`wire::cache`) |
 //!
-//! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST and LISTED
-//! as well, and have further messages of their own (`log::messages`).
+//! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST
+//! and LISTED as well, and have further messages of their own (`log::messages`).
 //!
-//! Members that have not opened the collection pass its broadcasts on and ignore the rest. Unknown numbers are ignored, and
-//! what a later version appends to a part is skipped.
+//! Members that have not opened the collection relay its broadcasts and ignore the rest. Unknown message numbers are
+//! ignored, and fields that a later release appends to a part are skipped.
 
 use alloc::vec::Vec;
 
@@ -44,10 +44,10 @@ use bruit_base::sorted::SortedMap;
 use bruit_base::time::Duration;
 use bruit_base::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
 
-/// The longest key, in bytes.
+/// The maximum key size, in bytes.
 pub const KEY_MAX: usize = 4 << 10;
 
-/// The longest value, in bytes. All replicas have the same limit, or they would never agree.
+/// The maximum value size, in bytes. All replicas have the same limit, or they would never converge.
 pub const VALUE_MAX: usize = 256 << 10;
 
 const DELTA: u8 = 1;
@@ -65,7 +65,7 @@ pub enum Message<'a> {
     Compare(Compare),
     Pull(Pull<'a>),
     Page(Page<'a>),
-    /// These three with their part of [`ack_messages`](crate::replication::ack_messages).
+    /// ASK, HAVE and LISTED carry a trailing part from [`ack_messages`](crate::replication::ack_messages).
     Ask(Dot, &'a [u8]),
     Have(Dot, &'a [u8]),
     Listed(&'a [u8]),
@@ -74,7 +74,7 @@ pub enum Message<'a> {
     Tombstones(Vec<(Vec<u8>, Vec<Dot>)>),
 }
 
-/// The writes from `first` to `last` of one writer. What is missing between them left nothing: it was replaced since.
+/// One writer's writes from `first` to `last`. Omitted sequence numbers belong to writes that have since been replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta<'a> {
     pub writer: Writer,
@@ -89,7 +89,7 @@ pub struct Write<'a> {
     pub key: &'a [u8],
     /// The values that its writer had seen at this key.
     pub replaced: Vec<Dot>,
-    /// `None`: they were deleted, or this value was replaced since.
+    /// `None` for a deletion, or if this value has since been replaced.
     pub stored: Option<Stored<'a>>,
     pub proof: PackedProof<'a>,
 }
@@ -97,10 +97,10 @@ pub struct Write<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored<'a> {
     pub stamp: Stamp,
-    /// How much longer it lives. A date would depend on clocks.
+    /// The remaining TTL. An absolute time would depend on synchronized clocks.
     pub left: Option<Duration>,
     pub value: Raw<'a>,
-    /// An earlier release skips this, and takes an ephemeral value for a plain one.
+    /// An earlier release skips this, and treats an ephemeral value as a plain one.
     pub owner: Option<Owner>,
 }
 
@@ -117,24 +117,24 @@ pub struct Pull<'a> {
     pub wants_whole: bool,
     /// False for an earlier release.
     pub takes_fragments: bool,
-    /// It is part of an exchange, which must include the writes that the receiver holds back.
+    /// The PULL is part of an exchange, which must include the writes that the receiver holds back.
     pub is_awaited: bool,
-    /// Asks for a page that is larger by this many usual ones, up to 7. An earlier release ignores it.
+    /// Requests a page that is larger by this many times the usual size, up to 7. An earlier release ignores it.
     pub extra_pages: u8,
-    /// Where each range ends (`None`: at the end), and its fingerprint. Without ranges all entries are wanted.
+    /// Each range's last key (`None` if unbounded) and fingerprint. An empty list requests all entries.
     pub ranges: Vec<(Option<&'a [u8]>, u64)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<'a> {
-    /// Of its PULL.
+    /// The PULL's request number.
     pub number: u64,
-    /// Up to this key it says everything; `None`: to the end.
+    /// The page is complete up to this key, or to the end if `None`.
     pub upto: Option<&'a [u8]>,
     pub known: Outline,
-    /// Of the ranges that were asked about, the numbers of those that are the same.
+    /// The indexes of the requested ranges whose fingerprints match.
     pub same: Vec<u64>,
-    /// In the order of their keys.
+    /// In key order.
     pub values: Vec<(&'a [u8], Dot, Stored<'a>)>,
     /// One for each value.
     pub proofs: Vec<PackedProof<'a>>,
@@ -146,7 +146,7 @@ pub struct Page<'a> {
     pub backlog: &'a [u8],
 }
 
-/// Small numbers of either sign have short varints.
+/// Zigzag encoding, which gives small numbers of either sign short varints.
 fn zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
 }
@@ -203,7 +203,8 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// Writers are named once in a message, and then by a small number. A page lists a writer once for each tenure, with its name.
+/// Interns writers: a message lists each one once, and then refers to it by index. A page lists a writer once per
+/// tenure, with its name.
 #[derive(Debug, Default)]
 pub struct Table {
     numbers: SortedMap<Tenure, u64>,
@@ -231,7 +232,7 @@ fn short_dot(r: &mut Reader<'_>, writers: &[Writer]) -> Read<Dot> {
     Ok(Dot { writer: *writer, seq: r.counter()? })
 }
 
-/// Makes a delta, write by write.
+/// Encodes a delta incrementally.
 #[derive(Debug)]
 pub struct DeltaWriter {
     head: Vec<u8>,
@@ -282,9 +283,9 @@ impl DeltaWriter {
         self.last = seq;
     }
 
-    /// How many bytes the delta has so far, at most.
+    /// An upper bound on the delta's current size, in bytes.
     pub fn bytes(&self) -> usize {
-        // A writer takes eight bytes, its numbers and the lengths some more.
+        // Eight bytes per writer, plus an allowance for the sequence numbers and lengths.
         self.head.len() + self.writes.len() + 8 * self.table.writers.len() + 40
     }
 
@@ -304,7 +305,7 @@ impl DeltaWriter {
     }
 }
 
-/// Makes a page, entry by entry.
+/// Encodes a page incrementally.
 #[derive(Debug, Default)]
 pub struct PageWriter {
     values: Vec<u8>,
@@ -328,7 +329,7 @@ impl PageWriter {
         });
     }
 
-    /// How many bytes its entries take.
+    /// The size of the entries so far, in bytes.
     pub fn bytes(&self) -> usize {
         self.values.len()
     }
@@ -393,12 +394,11 @@ pub fn is_deposit(bytes: &[u8]) -> bool {
         && matches!(Message::read(bytes), Ok(Some(Message::Succession(notice))) if notice.is_deposit())
 }
 
-/// Whether it is a delta.
 pub fn is_delta(bytes: &[u8]) -> bool {
     bytes.get(8) == Some(&DELTA)
 }
 
-/// Whether replicas compare what they have with it. They can compare only what they have sent.
+/// Whether this is an anti-entropy message. Replicas can compare only the writes that they have sent.
 pub fn is_comparison(bytes: &[u8]) -> bool {
     matches!(bytes.get(8), Some(&(COMPARE | PULL | PAGE | FRAGMENT)))
 }
@@ -408,7 +408,7 @@ pub fn asks_for_list(bytes: &[u8]) -> Option<(CollectionId, &[u8])> {
     if bytes.get(8) == Some(&LIST) { Some((collection(bytes)?, &bytes[9..])) } else { None }
 }
 
-/// Whose message it is.
+/// The collection that a message belongs to.
 pub fn collection(bytes: &[u8]) -> Option<CollectionId> {
     fixed(&mut Reader::new(bytes)).ok().map(CollectionId)
 }
@@ -424,7 +424,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Reads all of it, or nothing. `None`: a later version's.
+    /// Decodes and validates a whole message. Returns `None` for a message of a later release.
     pub fn read(bytes: &'a [u8]) -> Read<Option<Message<'a>>> {
         let r = &mut Reader::new(bytes);
         fixed(r)?;
@@ -468,7 +468,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Each bound is above the one before it, and none follows the end.
+/// Whether the bounds are strictly ascending, with an unbounded one only at the end.
 fn in_order<'a>(after: Option<&'a [u8]>, bounds: impl Iterator<Item = Option<&'a [u8]>>) -> bool {
     let (mut last, mut is_over) = (after, false);
     for bound in bounds {

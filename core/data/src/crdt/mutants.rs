@@ -5,7 +5,7 @@ use bruit_base::mutation::mutants;
 mutants! {
     /// Writes before the first sync replace only what the replica has.
     ForgetsEarlyWrites,
-    /// They also replace later writes.
+    /// Writes before the first sync also replace later writes.
     ErasesLaterWrites,
     /// Every opening writes under a new id.
     NeverInherits,

@@ -1,15 +1,15 @@
-//! Keys of a map whose values are collections: sets, counters, registers or maps.
+//! Nested maps, whose values are collections: sets, counters, registers or maps.
 //!
-//! Such a map is one collection of the inner kind. The key of an entry is the outer key, a zero byte and the inner key. So all
-//! that is under an outer key has a prefix in common, and is read, watched and deleted with it
+//! Such a map is one collection of the inner kind. The key of an entry is the outer key, a zero byte and the inner key.
+//! Everything under an outer key therefore shares a prefix, by which it is read, watched and deleted
 //! ([`DeleteAll`](super::batch::Operation::DeleteAll)).
 //!
-//! An outer key may have any bytes. Those with the values 0 and 1 are written as two bytes, 1 1 and 1 2. This keeps the order of
-//! the keys, and texts have no such bytes. So a C program can write "ann\0apple".
+//! An outer key may contain any bytes. The bytes 0 and 1 are escaped as 1 1 and 1 2, which preserves key order. Text
+//! contains neither, so a C program can write "ann\0apple".
 
 use alloc::vec::Vec;
 
-/// All keys under `outer` begin with this.
+/// The prefix of all keys under `outer`.
 pub fn prefix(outer: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(outer.len() + 1);
     for &byte in outer {
@@ -22,7 +22,7 @@ pub fn prefix(outer: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The outer and the inner part of a key. `None`: the key is not of such a map.
+/// Splits a key into its outer and inner parts. Returns `None` if it is not a valid nested key.
 pub fn split(key: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let end = key.iter().position(|&byte| byte == 0)?;
     let (mut outer, mut bytes) = (Vec::with_capacity(end), key[..end].iter());

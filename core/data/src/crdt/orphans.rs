@@ -1,16 +1,17 @@
 //! Orphans: values whose dots the version vector does not cover.
 //!
-//! They come from a file with a hole: the writes after the hole are there, but the vector has to stop before it. They spread to other
-//! replicas by comparison, and stop being orphans if some replica has the missing writes. Until then two facts that a vector would
-//! imply are established here, key by key:
+//! They come from a file with a hole: the writes after the hole are there, but the vector has to stop before it. They
+//! spread to other replicas through anti-entropy, and stop being orphans if some replica has the missing writes. Until
+//! then two facts that a vector would imply are established here, key by key:
 //!
-//! - **A value was replaced by a later one of its writer.** A value always replaces its opening's earlier values at the key, and
-//!   a folded part also those of its predecessors. A counter with a window is the exception.
-//!   So only the highest dot of each writer stays, and no part of a counter counts twice.
-//! - **A value was deleted.** A deleted orphan leaves a tombstone, until the vector covers it. Tombstones precede the pages of their
-//!   keys. A replica that is offered a value for which it has one broadcasts the deletion again.
+//! - **A value was replaced by a later one of its writer.** A value always replaces its opening's earlier values at the
+//!   key, and a folded part also those of its predecessors. A counter with a window is the exception. So only the
+//!   highest dot of each writer stays, and no part of a counter counts twice.
+//! - **A value was deleted.** A deleted orphan leaves a tombstone, until the vector covers it. Tombstones precede the
+//!   pages of their keys. A replica that is offered a tombstoned value broadcasts the deletion again.
 //!
-//! Tombstones are bounded by the writes in the file that had the hole. A replica that has never met an orphan skips all of this.
+//! Tombstones are bounded by the writes in the file that had the hole. A replica that has never met an orphan skips all
+//! of this.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -24,7 +25,7 @@ use crate::replication::version_vector::Dot;
 use bruit_base::blob::Blob;
 use bruit_base::time::Now;
 
-/// Beyond this many keys, or dots of one key, a replica copies only the tombstones of values that it has. Both chosen.
+/// Beyond this many keys, or dots per key, a replica copies only the tombstones of values that it has. Not derived.
 const COPIED_KEYS_MAX: usize = 1 << 16;
 const COPIED_DOTS_MAX: usize = 64;
 
@@ -35,7 +36,7 @@ pub(super) struct Orphans {
 }
 
 impl Orphans {
-    /// From now on the replica may have orphans.
+    /// Marks the replica as possibly having orphans.
     pub fn expect(&mut self) {
         self.are_expected = true;
     }
@@ -50,7 +51,7 @@ impl Orphans {
         self.tombstones.keys()
     }
 
-    /// The tombstones of the keys behind `after`, up to `end`.
+    /// The tombstones of the keys from `after` (exclusive) to `end` (inclusive).
     pub fn between(&self, after: Option<&[u8]>, end: Option<&[u8]>) -> Vec<(&[u8], &[Dot])> {
         let later = self.tombstones.range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
         later.map(|(key, dots)| (&**key, &**dots)).take_while(|&(key, _)| end.is_none_or(|end| key <= end)).collect()
@@ -62,7 +63,8 @@ impl Orphans {
 }
 
 impl Replica {
-    /// Removes the values that `gone` names, and adds new ones unless they are here already, or were replaced or deleted.
+    /// Removes the values that `gone` names, and adds new ones unless they are here already, or were replaced or
+    /// deleted.
     pub(super) fn merge_among_orphans(
         &mut self,
         now: Now,
@@ -87,7 +89,7 @@ impl Replica {
         self.orphans.are_expected && (self.is_buried(key, dot) || self.dots_at(key).any(|here| self.implies(here, dot)))
     }
 
-    /// Notes that these values are deleted, unless the vector says so.
+    /// Adds tombstones for these values, unless the vector covers them.
     pub(super) fn bury(&mut self, key: &[u8], dots: &[Dot]) {
         for &dot in dots {
             if !self.tenure.has(dot) && !self.known.of(key).covers(dot) && !self.is_buried(key, dot) {
@@ -99,7 +101,7 @@ impl Replica {
         }
     }
 
-    /// Another replica has sent a value that its own vector does not cover.
+    /// Handles a value that its sender's own vector does not cover.
     pub(super) fn on_orphan(&mut self, key: &[u8], dot: Dot) {
         self.orphans.expect();
         if self.is_buried(key, dot) && !self.is_retired() {
@@ -108,7 +110,8 @@ impl Replica {
         }
     }
 
-    /// The next page covers the writes that have deleted these values. A third replica may still offer one.
+    /// Applies the tombstones that precede a page. The page covers the writes that deleted these values, but a third
+    /// replica may still offer one.
     pub(super) fn on_tombstones(&mut self, now: Now, key: &[u8], dots: &[Dot], out: &mut Outcome) {
         if self.orphans.tombstones.len() < COPIED_KEYS_MAX
             && self.orphans.tombstones(key).len() + dots.len() <= COPIED_DOTS_MAX
@@ -122,7 +125,7 @@ impl Replica {
         }
     }
 
-    /// Checks a replica that was loaded.
+    /// Detects orphans after loading.
     pub(super) fn find_orphans(&mut self) {
         let has_orphan = |entry: &Entry| entry.siblings().any(|sibling| !self.known.of(&entry.key).covers(sibling.dot));
         self.orphans.are_expected = self.entries.after(None).any(has_orphan);

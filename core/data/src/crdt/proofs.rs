@@ -1,7 +1,7 @@
 //! How a replica stores and sends the [proofs of authorship](bruit_base::wire::authorship) of its values.
 //!
-//! In a delta or a page, a proof follows its value, where earlier releases skip it. Neighbours of one batch differ only in their last
-//! steps, so a proof omits the prefix that it shares with the previous one.
+//! In a delta or a page, a proof follows its value, where earlier releases skip it. Adjacent proofs of one batch differ
+//! only in their last steps, so a proof omits the prefix that it shares with the previous one.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -11,7 +11,7 @@ use crate::replication::version_vector::Dot;
 use bruit_base::wire::authorship::PROOF_MAX;
 use bruit_base::wire::cursor::{Reader, Writer as Bytes};
 
-/// The memory of a proof besides its bytes.
+/// The memory overhead of a proof.
 const PROOF_WEIGHT: usize = 72;
 
 /// The proofs of the values that a replica has.
@@ -28,7 +28,7 @@ pub struct PackedProof<'a>(&'a [u8]);
 #[derive(Debug, Default)]
 pub struct Packer {
     last: Vec<u8>,
-    /// How much `last` shares with its predecessor, until it is written.
+    /// The length of the prefix that `last` shares with its predecessor, or `None` once it is written.
     shared: Option<usize>,
 }
 
@@ -74,7 +74,7 @@ impl<'a> PackedProof<'a> {
 
 impl Packer {
     pub fn push(&mut self, proof: &[u8]) {
-        // Whole words, which compare much faster than bytes.
+        // Compare whole words, which is much faster than comparing bytes.
         let words = self.last.as_chunks::<8>().0.iter().zip(proof.as_chunks::<8>().0);
         let shared = 8 * words.take_while(|(a, b)| a == b).count();
         self.last.truncate(shared);

@@ -1,5 +1,5 @@
-//! Whether an own write fits: its key and value, the collection (`collection_bytes`), and this writer's share of it
-//! (`collection_own_bytes`). A write that needs no more memory than what it replaces always fits.
+//! Size limits for local writes: the key and value, the collection (`collection_bytes`), and this writer's share of it
+//! (`collection_own_bytes`). The quotas never refuse a write that needs no more memory than the value that it replaces.
 
 use alloc::format;
 
@@ -8,16 +8,16 @@ use super::messages::{KEY_MAX, VALUE_MAX};
 use super::replica::Replica;
 use bruit_base::error::{Code, Error, Result};
 
-/// By how many bytes writes make a collection grow, at most.
+/// An upper bound on the bytes that writes add to a collection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Growth {
     pub all: usize,
-    /// Of the values of this replica's writer.
+    /// The growth of this writer's share.
     pub own: usize,
 }
 
 impl Replica {
-    /// `before`: the growth by other writes that are made first.
+    /// Checks a write against all limits. `before` is the growth from earlier writes in the batch.
     pub(super) fn must_fit(&self, key: &[u8], value: usize, before: Growth) -> Result<()> {
         if key.len() > KEY_MAX {
             let text = format!("the key has {} bytes: expected at most {KEY_MAX}; nothing changed", key.len());
@@ -37,7 +37,7 @@ impl Replica {
         Ok(())
     }
 
-    /// For a write that replaces nothing.
+    /// Checks the quotas for a write that replaces nothing.
     pub(super) fn check_quota(&self, needed: usize) -> Result<()> {
         match (self.is_within_quota(needed), self.is_within_own_quota(needed)) {
             (false, _) => Err(self.full()),
@@ -46,7 +46,7 @@ impl Replica {
         }
     }
 
-    /// Of one write of a value with so many bytes.
+    /// The growth from writing a value of `value` bytes.
     pub(super) fn growth(&self, key: &[u8], value: usize) -> Growth {
         let weight = ENTRY_WEIGHT + key.len() + value;
         let mut growth = Growth { all: weight, own: weight };

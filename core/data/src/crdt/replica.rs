@@ -1,4 +1,4 @@
-//! One member's copy of a collection: it writes, applies what others write, and reads.
+//! One member's replica of a collection: local writes, remote deltas, and reads.
 //!
 //! Delta-state CRDTs (Almeida, Shoker and Baquero, Journal of Parallel and Distributed Computing 111, 2018), with the
 //! observed-remove semantics of Shapiro et al. (2011). In every kind, a write gets a dot and lists the dots of the
@@ -14,7 +14,8 @@
 //! Each writer's writes travel as contiguous deltas. A delta waits for its causal dependencies, and `anti_entropy`
 //! recovers lost ones.
 //!
-//! Nothing here sends, waits or reads a clock. What is to be sent, and which keys changed, is in [`Outcome`].
+//! This module does no I/O, never blocks and reads no clock. [`Outcome`] carries the messages to send and the changed
+//! keys.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -48,7 +49,7 @@ use bruit_base::rng::Rng;
 use bruit_base::sorted::{SortedMap, sort_by_key};
 use bruit_base::time::{Duration, Instant, Now, earliest};
 
-/// The memory of a key's further value besides its data, and of a past writer in the version vector with its name.
+/// The memory overhead of an additional sibling, and of a past writer's version vector entry and name.
 const SIBLING_WEIGHT: usize = 64;
 const WRITER_WEIGHT: usize = 96;
 
@@ -70,11 +71,11 @@ pub struct Settings {
     /// Identifies this opening. It is also its writer id, unless it inherits another.
     pub writer: Writer,
     pub name: NodeName,
-    /// Counters: how long an addition counts; zero: for ever. See `window`.
+    /// For counters, the sliding window, or zero for none. See `window`.
     pub window: Duration,
-    /// The memory that the entries may take before writes are refused.
+    /// The memory limit for the entries, beyond which writes are refused.
     pub bytes_max: usize,
-    /// The same for the values of this opening; 0: only `bytes_max` counts.
+    /// The memory limit for this opening's values, or 0 if only `bytes_max` applies.
     pub own_bytes_max: usize,
     /// How long to wait for broadcasts in flight before fetching missing writes.
     pub patience: Duration,
@@ -91,13 +92,13 @@ pub struct Settings {
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub outgoing: Vec<Outgoing>,
-    /// Keys whose value may have changed, each at least once. Own writes are not among them.
+    /// Keys whose value may have changed, possibly with duplicates. Excludes local writes.
     pub changed: Vec<Blob>,
-    /// How a text has changed, in this order. Own edits are not among them.
+    /// The remote edits to a text, in order.
     pub edits: Vec<Edit>,
     /// Waits that have ended: enough replicas have the write.
     pub confirmed: Vec<u64>,
-    /// What replicas have taken over from each other.
+    /// Completed anti-entropy exchanges.
     pub exchanged: Vec<Ended>,
 }
 
@@ -114,16 +115,16 @@ pub struct Counts {
     pub pages: u64,
     pub pages_late: u64,
     pub diverged: u64,
-    /// Changes of entries that came by comparing.
+    /// The number of values that anti-entropy has added or removed.
     pub taken_over: u64,
 }
 
-/// What is read: one value, or a counter's sum.
+/// The result of a read: one value, or a counter's sum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     pub key: Blob,
     pub value: Value,
-    /// Of this value. A later write has a higher stamp.
+    /// The value's stamp. A later write has a higher one.
     pub stamp: Stamp,
     pub dot: Dot,
 }
@@ -146,22 +147,22 @@ pub struct Replica {
     pub(super) ephemerals: Ephemerals,
     /// The replica itself has made or released writes, which no caller will send.
     pub(super) is_send_due: bool,
-    /// The number of the next own write.
+    /// The number of the next local write.
     pub(super) next: u64,
-    /// Own writes before this one are in a delta, which may have left. Those from it on may still change.
+    /// Local writes before this number are final, and may have been sent. Later ones may still change in place.
     pub(super) sealed: u64,
-    /// Own writes before this one may survive a crash without having been sent.
+    /// Local writes before this number may survive a crash without having been sent.
     pub(super) stored: u64,
     pub(super) superseded: BTreeMap<u64, Superseded>,
-    /// Own writes from this one on were not sent yet.
+    /// The number of the first unsent local write.
     pub(super) first_unsent: u64,
     pub(super) unsent: VecDeque<Unsent>,
-    /// When writes that left nothing are looked for among them.
+    /// The length of `unsent` at which overwritten writes are pruned from it.
     pub(super) tidy_at: usize,
-    /// Deltas by the dot that they wait for.
+    /// Deltas that await a causal dependency, keyed by its dot.
     pub(super) waiting: SortedMap<(Dot, u64), Waiting>,
     pub(super) waiting_bytes: usize,
-    /// When values expire, or are looked at again because their writer should have deleted them.
+    /// When values expire, or are rechecked because their writer should have deleted them.
     pub(super) lifetimes: Lifetimes,
     pub(super) stall: Duration,
     pub(super) names: Names,
@@ -222,12 +223,12 @@ impl Replica {
         self.item(now, self.entries.get(key)?)
     }
 
-    /// All that begins with a prefix, in the order of the keys.
+    /// All items whose keys start with a prefix, in key order.
     pub fn list<'a>(&'a self, now: Instant, prefix: &'a [u8]) -> impl Iterator<Item = Item> + 'a {
         self.entries.with_prefix(prefix).filter_map(move |entry| self.item(now, entry))
     }
 
-    /// All values that were written to a key at the same time and replaced by none, the newest first.
+    /// A key's concurrent values (siblings), newest first.
     pub fn siblings(&self, now: Instant, key: &[u8]) -> Vec<Item> {
         let Some(entry) = self.entries.get(key) else { return Vec::new() };
         let live = entry.siblings().filter(|sibling| sibling.is_shown(now));
@@ -246,7 +247,7 @@ impl Replica {
         Some(item(entry, newest, value))
     }
 
-    /// How many keys there are, those included that have just expired.
+    /// The number of keys, including expired ones that are not deleted yet.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -255,7 +256,7 @@ impl Replica {
         self.len() == 0
     }
 
-    /// The memory that the entries and past writers take, about.
+    /// The approximate memory usage of the entries and past writers, in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
         let past_writers = self.known.common().len().saturating_sub(self.peers.acks.replicas.peers().len() + 1);
@@ -265,12 +266,12 @@ impl Replica {
             + past_writers * WRITER_WEIGHT
     }
 
-    /// All that is there, with what was written at the same time.
+    /// All entries, including siblings.
     pub fn entries(&self) -> &Entries {
         &self.entries
     }
 
-    /// Which writes are known here.
+    /// The version vectors of the applied writes.
     pub fn known(&self) -> &Knowledge {
         &self.known
     }
@@ -281,7 +282,7 @@ impl Replica {
         self.names.get(Tenure::of(dot))
     }
 
-    /// Provisional until the first write has left.
+    /// Provisional until the first write is sent.
     pub fn tenure(&self) -> Tenure {
         self.tenure
     }
@@ -303,7 +304,7 @@ impl Replica {
         &self.attachment
     }
 
-    /// Replaces the attachment. It may have up to 4 MiB.
+    /// Replaces the attachment, which may be up to 4 MiB.
     pub fn set_attachment(&mut self, attachment: Vec<u8>) {
         self.attachment = attachment;
     }
@@ -339,7 +340,7 @@ impl Replica {
         self.end_step(now, messages::is_delta(bytes).then_some(name), out);
     }
 
-    /// Draws the consequences of any input. `author`: the member whose delta it was.
+    /// Runs the follow-up work after any input. `author` is the sender, if the input was a delta.
     pub(super) fn end_step(&mut self, now: Now, author: Option<&NodeName>, out: &mut Outcome) {
         self.admit_ephemerals(now.mono, author);
         self.replay_tail(now, out);
@@ -415,7 +416,7 @@ impl Replica {
         &mut self.peers.acks
     }
 
-    /// Call it after loading, to restore the stored replica set. False: that record is unreadable.
+    /// Restores the stored replica set. Call it after loading. Returns `false` if the record is unreadable.
     pub fn resume_replica_set(&mut self) -> bool {
         let (stored, has_data) = (self.attachment().to_vec(), !self.known.common().is_empty());
         self.peers.acks.inherit(self.known.common());
@@ -469,7 +470,7 @@ impl Kind {
         }
     }
 
-    /// Whether a collection of this kind has such values.
+    /// Whether the value is valid for this kind of collection.
     pub(super) fn takes(self, stored: &Stored<'_>) -> bool {
         match self {
             Kind::Map => matches!(stored.value, Raw::Bytes(_)),
@@ -484,7 +485,7 @@ fn item(entry: &Entry, sibling: &Sibling, value: Value) -> Item {
     Item { key: entry.key.clone(), value, stamp: sibling.stamp, dot: sibling.dot }
 }
 
-/// A value as it travels.
+/// Converts a value to its wire form.
 pub(super) fn stored(sibling: &Sibling, now: Instant) -> Stored<'_> {
     let value = match &sibling.value {
         Value::Bytes(bytes) => Raw::Bytes(bytes),
@@ -493,7 +494,7 @@ pub(super) fn stored(sibling: &Sibling, now: Instant) -> Stored<'_> {
     Stored { stamp: sibling.stamp, left: sibling.ttl(now), value, owner: sibling.owner() }
 }
 
-/// A value that another replica sent. `window` is that of the collection.
+/// Converts a value from its wire form. `window` is the collection's.
 pub(super) fn sibling(dot: Dot, stored: &Stored<'_>, window: Duration, now: Instant) -> Sibling {
     let value = match stored.value {
         Raw::Bytes(bytes) => Value::Bytes(Blob::new(bytes)),

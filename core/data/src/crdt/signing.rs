@@ -1,7 +1,8 @@
-//! Signs own values when they are sealed, and verifies those of other members.
+//! Signs local values when they are sealed, and verifies those of other members.
 //!
-//! A delta's broadcast is signed as a whole. Each value also has its own [proof](super::proofs), because any replica may serve it in a
-//! page later. That covers the key, the dot, the stamp, the value and its owner, but not the TTL, which changes on the way.
+//! A delta's broadcast is signed as a whole. Each value also has its own [proof](super::proofs), because any replica
+//! may serve it in a page later. That covers the key, the dot, the stamp, the value and its owner, but not the TTL,
+//! which changes on the way.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -66,7 +67,7 @@ impl Replica {
         })
     }
 
-    /// Readers see a value under the name of its tenure, so a delta must keep to one tenure of its sender.
+    /// Readers see a value under the name of its tenure, so a delta must stay within one tenure of its sender.
     #[inline]
     pub(super) fn is_of_other_member(&self, from: &NodeName, delta: &Delta<'_>) -> bool {
         let tenure = |seq| Tenure::of(Dot { writer: delta.writer, seq });
@@ -126,7 +127,7 @@ impl Replica {
         (items, None)
     }
 
-    /// Call it after a page is taken. No page replaces a proof, because only those of new values are verified.
+    /// Call it after a page is applied. No page replaces a proof, because only those of new values are verified.
     pub(super) fn keep_proofs(&mut self, page: &Page<'_>) {
         let mut last = Vec::new();
         for (&(key, dot, _), proof) in page.values.iter().zip(&page.proofs) {

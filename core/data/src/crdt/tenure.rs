@@ -1,7 +1,8 @@
 //! Tenures: the sequence numbers of one opening under a writer id, and the names of their members.
 //!
-//! Openings [inherit](super::writer_ids) ids from each other. An heir skips to the next multiple of 2^40, so a dot alone tells which
-//! opening wrote it. Its low bits are the write's *number* within the opening, which is what applications wait for.
+//! Openings [inherit](super::writer_ids) ids from each other. An heir skips to the next multiple of 2^40, so a dot
+//! alone tells which opening wrote it. Its low bits are the write's *number* within the opening, which is what
+//! applications wait for.
 
 use alloc::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use bruit_base::id::{COUNTER_MAX, NodeName};
 
 const LENGTH: u64 = 1 << 40;
 
-/// A counter's heir skips to this number when it begins to [fold](super::counter), so a dot also tells what its part includes.
+/// A counter's heir skips to this number when it begins to [fold](super::counter), so a dot also tells what its part
+/// includes.
 pub(super) const FOLDING: u64 = LENGTH / 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,7 +31,7 @@ impl Tenure {
         Tenure(Dot { seq: dot.seq / LENGTH * LENGTH, ..dot })
     }
 
-    /// The tenure that follows a writer's `last` dot. `None` once the id is used up, after two million tenures.
+    /// The tenure that follows a writer's `last` dot. `None` once the id is exhausted, after two million tenures.
     pub fn after(last: Dot) -> Option<Tenure> {
         (last.seq < COUNTER_MAX / 2).then(|| Tenure::of(Dot { seq: last.seq + LENGTH, ..last }))
     }
@@ -65,7 +67,8 @@ pub(super) fn is_folded(dot: Dot) -> bool {
     dot.seq % LENGTH > FOLDING
 }
 
-/// A lower bound on the writes that `theirs` covers and `ours` does not. Vectors do not tell the lengths of past tenures.
+/// A lower bound on the writes that `theirs` covers and `ours` does not. Vectors do not tell the lengths of past
+/// tenures.
 pub(super) fn lag(ours: &VersionVector, theirs: &VersionVector) -> u64 {
     theirs.iter().map(|dot| dot.seq.saturating_sub(ours.get(dot.writer).max(dot.seq / FOLDING * FOLDING))).sum()
 }

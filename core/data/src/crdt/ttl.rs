@@ -1,7 +1,7 @@
-//! Values with a lifetime.
+//! Values with a TTL.
 //!
-//! An expired value is hidden at once at each replica, by its own clock: lifetimes travel as the time that is left. Then it is
-//! deleted, as an application would delete it: by its writer, or by the first replica if the writer is gone.
+//! Each replica hides an expired value immediately, by its own clock, because TTLs are sent as remaining time. An
+//! ordinary deletion follows, from the value's writer, or from the first replica if the writer is gone.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -22,12 +22,13 @@ pub(super) type Lifetimes = BTreeMap<(Instant, Dot), Blob>;
 const EXPIRIES_PER_TICK: usize = 1024;
 
 impl Replica {
-    /// The time until a value expires, or `None` if it never does. `E_NOT_FOUND`; `E_UNSUPPORTED` unless this is a map or a set.
+    /// The time until a value expires, or `None` if it never does. `E_NOT_FOUND`; `E_UNSUPPORTED` unless this is a map
+    /// or a set.
     pub fn ttl(&self, now: Instant, key: &[u8]) -> Result<Option<Duration>> {
         self.shown_value(now, key).map(|shown| shown.ttl(now))
     }
 
-    /// Writes a key's value again with another lifetime. The errors are those of [`Replica::ttl`] and [`Replica::put`].
+    /// Rewrites a key's value with a new TTL. The errors are those of [`Replica::ttl`] and [`Replica::put`].
     pub fn touch(&mut self, now: Now, key: &[u8], life: Option<Duration>) -> Result<u64> {
         let shown = self.shown_value(now.mono, key)?;
         if shown.owner().is_some() {
@@ -63,13 +64,14 @@ impl Replica {
         self.entries.len() - self.entries.expired() - due.filter(has_vanished).count()
     }
 
-    /// This process has just been paused for up to `time`, so the next messages may be that old. Zero ends that.
+    /// Records that this process was just paused for up to `time`, so the next messages may be that old. Zero clears
+    /// it.
     pub fn set_stall(&mut self, time: Duration) {
         self.stall = time;
     }
 
-    /// Shortens the lifetime in a delta that has waited in the socket. Its stamp tells for how long, unless that exceeds the
-    /// stall: then the clocks disagree.
+    /// Shortens the TTL in a delta that has waited in the socket. The stamp gives the delay; one longer than the stall
+    /// is clock skew, and is ignored.
     pub(super) fn aged<'a>(&self, now: Now, stored: Stored<'a>) -> Stored<'a> {
         let age = || Some(stored.stamp.age(now.wall)).filter(|&age| age <= self.stall).unwrap_or_default();
         Stored { left: stored.left.map(|left| left.saturating_sub(age())), ..stored }
@@ -90,14 +92,15 @@ impl Replica {
             let Some(due) = self.lifetimes.first_entry().filter(|first| first.key().0 <= now.mono) else { return };
             let ((_, dot), key) = due.remove_entry();
             let sibling = self.entries.value(&key, dot);
-            // It was replaced, or lives longer by now.
+            // Skip a value that was replaced, or whose TTL was extended.
             let Some(until) = sibling.map(|sibling| sibling.until).filter(|&until| until <= now.mono) else { continue };
             if until != EXPIRED {
                 self.entries.set_lifetime(&key, dot, EXPIRED);
                 out.changed.push(key.clone());
             }
             if !self.tenure.has(dot) && !self.peers.acks.replicas.has_peers() {
-                // A loaded value has aged by the wall clock, which may be wrong. Its writer may be alive and know better.
+                // A loaded value was aged by the wall clock, which may be wrong. Its writer may be alive and have the
+                // correct TTL.
                 self.lifetimes.insert((now.mono + self.settings.patience, dot), key);
             } else if self.deletes_for(dot) && !self.is_retired() {
                 self.delete_expired(now, &key, Tenure::of(dot));
@@ -107,8 +110,8 @@ impl Replica {
         }
     }
 
-    /// Only in a counter with a window does a writer have several values at a key. While one of them counts, the others
-    /// stay: the writer's next addition deletes them, or the end of the last one. So a key costs few deletions.
+    /// Deletes a tenure's values at a key once all have expired. Only a counter with a window has several. Its expired
+    /// parts stay until the writer's next addition or the expiry of the last part, which keeps deletions few.
     fn delete_expired(&mut self, now: Now, key: &[u8], tenure: Tenure) {
         let Some(entry) = self.entries.get(key) else { return };
         let own = || entry.siblings().filter(|sibling| Tenure::of(sibling.dot) == tenure);
@@ -120,7 +123,7 @@ impl Replica {
     }
 
     fn deletes_for(&self, dot: Dot) -> bool {
-        // The member table lists openings, so only its name leads to an heir.
+        // The member table lists openings, so an heir can be found only by name.
         let heir = self.name(dot).filter(|_| Tenure::of(dot).is_inherited());
         let is_first = || {
             let mut live = self.peers.live();
@@ -130,8 +133,8 @@ impl Replica {
     }
 }
 
-/// For a value that was replaced. Otherwise a key that is written again and again would fill the memory until its first value had
-/// expired.
+/// Drops the expiry timer of a replaced value. Otherwise repeated writes to a key would accumulate timers until the
+/// first one fired.
 pub(super) fn forget_lifetime(lifetimes: &mut Lifetimes, gone: &Sibling) {
     if gone.until < FOREVER {
         lifetimes.remove(&(gone.owner().map_or(gone.until, Owner::lifetime), gone.dot));

@@ -1,23 +1,23 @@
-//! Counters with a window: how much was added in the last second, or in another span of time.
+//! Sliding-window counters: the sum of the additions within a recent interval, such as the last second.
 //!
-//! Time is cut into slices, ten for each window. A writer has one part of the sum for each slice in which it added something.
-//! The part expires one window after its slice has ended. So an addition counts for at least the window, and for at most a tenth
-//! of it longer. The clocks of the members need not agree, because a lifetime travels as the time that is left.
+//! Time is divided into ten slices per window. A writer has one part of the sum for each slice in which it added
+//! something, and the part expires one window after its slice ends. An addition therefore counts for at least the
+//! window, and at most a tenth longer. Members need no synchronized clocks, because TTLs are sent as remaining time.
 //!
-//! A part is a value like any other: it survives its writer, and whoever deletes it names its dot (`expiry`).
+//! A part is an ordinary value: it outlives its writer, and a deletion names its dot (`ttl`).
 
 use super::entries::{FOREVER, end_of};
 use super::replica::Replica;
 use bruit_base::time::{Duration, Instant, nanos};
 
-/// How many slices a window has.
+/// The number of slices per window.
 const SLICES: u32 = 10;
 
-/// No slice is shorter.
+/// The minimum length of a slice.
 const SLICE_LEAST: Duration = Duration::from_millis(1);
 
-/// When a value of another member ends. A part that claims to count for longer than one that was added just now would stay in a
-/// sum for ever.
+/// The expiry time of a remote value. With a window, it is capped at that of a fresh part, so that a bad TTL cannot
+/// keep a part in the sum forever.
 pub(super) fn ends_at(left: Option<Duration>, window: Duration, now: Instant) -> Instant {
     match left {
         left if !window.is_zero() => now + left.unwrap_or(Duration::MAX).min(window + slice(window)),
@@ -30,7 +30,7 @@ fn slice(window: Duration) -> Duration {
 }
 
 impl Replica {
-    /// Until when an addition counts that is made now. This is the same for all additions of one slice.
+    /// The expiry time of an addition made now. All additions in one slice share it.
     pub(super) fn counts_until(&self, now: Instant) -> Instant {
         let window = self.settings.window;
         if window.is_zero() {

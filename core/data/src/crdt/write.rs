@@ -1,7 +1,7 @@
-//! Own writes, and the deltas in which they leave.
+//! Local writes, and the deltas that carry them.
 //!
-//! Until a write is in a delta nobody else can have seen it. So a key that is written again keeps its dot until then, and many
-//! quick writes to one key are one write to the others.
+//! No other member can see a write before it is in a delta. Until then, a key that is overwritten keeps its dot, so
+//! rapid writes to one key coalesce into one.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -17,13 +17,13 @@ use bruit_base::blob::Blob;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::time::{Duration, Instant, Now};
 
-/// Writes share a delta up to this size. A single write may be larger. What follows on the same links waits for each delta.
+/// The target size of a delta. A single write may exceed it. Each delta delays later messages on the same links.
 const DELTA_GOAL: usize = 32 << 10;
 
-/// How many values one write names at most. Further ones are named by writes after it.
+/// The maximum number of replaced dots in one write. Any others go into follow-up writes.
 const REPLACED_MAX: usize = 1024;
 
-/// What a delta takes besides keys and values: for one write, and for each value that it replaces.
+/// The encoding overhead in a delta: per write, and per replaced value.
 const AROUND_WRITE: usize = 64;
 
 const AROUND_REPLACED: usize = 18;
@@ -36,8 +36,9 @@ pub(super) struct Unsent {
     pub replaced: Vec<Dot>,
 }
 
-/// An own value that was stored, and then replaced before it was sent. A crash can bring it back, and lose its successor. If a delta
-/// had skipped it, the others would take it for deleted, and the key would lose both it and the value before it.
+/// A local value that was stored, and then replaced before it was sent. A crash can restore it and lose its successor.
+/// If a delta had skipped it, other replicas would treat it as deleted, and the key would lose both it and the previous
+/// value.
 #[derive(Debug)]
 pub(super) struct Superseded {
     value: Sibling,
@@ -46,8 +47,8 @@ pub(super) struct Superseded {
 }
 
 impl Replica {
-    /// Writes a value, and replaces all that are seen here. It expires after `life`. Returns the write's number, for
-    /// [`Replica::wait`]. `E_TOO_BIG`, `E_LIMIT`, `E_UNSUPPORTED`: nothing changed.
+    /// Writes a value that replaces all locally visible ones, with the TTL `life`. Returns the write's number, for
+    /// [`Replica::wait`]. On `E_TOO_BIG`, `E_LIMIT` or `E_UNSUPPORTED`, nothing changes.
     pub fn put(&mut self, now: Now, key: &[u8], value: &[u8], life: Option<Duration>) -> Result<u64> {
         self.must_be(Kind::Map, "a value")?;
         self.must_fit(key, value.len(), Growth::default())?;
@@ -87,7 +88,7 @@ impl Replica {
         seq
     }
 
-    /// Deletes what is seen here, and nothing that another member writes at the same time. `None`: there was nothing.
+    /// Deletes the locally observed values; concurrent writes survive. Returns `None` if there was no value.
     pub fn delete(&mut self, now: Now, key: &[u8]) -> Result<Option<u64>> {
         self.must_delete()?;
         self.check_intent(key)?;
@@ -103,13 +104,13 @@ impl Replica {
         self.write(now, key, Replaced::AllFor(self.owner()), None)
     }
 
-    /// The replica has made writes that complete earlier ones, so waits for those must cover them.
+    /// Records follow-up writes that complete earlier ones, so that waits for those cover them too.
     pub(super) fn on_consequence(&mut self) {
         self.is_send_due = true;
         self.peers.acks.raise_floor(self.next - 1);
     }
 
-    /// The number of this replica's last write; 0: it has written nothing.
+    /// The number of this replica's last write, or 0 if there is none.
     pub fn last_write(&self) -> u64 {
         self.next - 1
     }
@@ -132,7 +133,8 @@ impl Replica {
         Err(Error::new(Code::Unsupported, text))
     }
 
-    /// The value that this replica wrote last at a key, if nobody else can have seen it. It may change and keep its dot.
+    /// The key's value, if it is the only one and an unsealed local write. Such a value may change in place and keep
+    /// its dot.
     fn private(&self, key: &[u8]) -> Option<&Sibling> {
         let entry = self.entries.get(key)?;
         let first = entry.first();
@@ -164,8 +166,8 @@ impl Replica {
         if let Some(key) = key.as_ref().filter(|_| self.orphans.are_expected()) {
             self.bury(key, &known);
         }
-        // What a write would have replaced that was not sent yet, this one replaces. Otherwise others might get the first one
-        // without a value, and never the second.
+        // Inherit the replaced dots of any unsent write that this one replaces. Otherwise other replicas might receive
+        // the first write without a value, and never the second.
         let unsent = known.iter().filter_map(|&dot| tenure.number(dot)).filter(|&seq| seq >= self.first_unsent);
         let unsent = unsent.filter_map(|seq| self.unsent.binary_search_by_key(&seq, |unsent| unsent.seq).ok());
         for at in unsent.collect::<Vec<_>>() {
@@ -190,7 +192,8 @@ impl Replica {
         self.unsent.push_back(Unsent { seq: self.next, key, replaced });
         self.next += 1;
         if self.unsent.len() >= self.tidy_at {
-            // While nothing can be sent, keys that are written again and again must not fill the memory.
+            // Prune overwritten writes, so that repeated writes to a key do not exhaust memory while sending is
+            // blocked.
             let (entries, tenure) = (&self.entries, self.tenure);
             self.unsent.retain(|u| {
                 !u.replaced.is_empty()
@@ -205,8 +208,8 @@ impl Replica {
         self.first_unsent < self.next
     }
 
-    /// The next delta to broadcast, and the number of its last write. [`Replica::sent`] says that it has left; otherwise the next
-    /// call returns its writes again.
+    /// Returns the next delta to broadcast, and the number of its last write. Confirm it with [`Replica::sent`];
+    /// otherwise the next call returns its writes again.
     pub fn next_delta(&mut self, now: Instant) -> Option<(Vec<u8>, u64)> {
         if !self.has_unsent() {
             return None;
@@ -215,7 +218,7 @@ impl Replica {
         Some(self.delta_from(now, self.first_unsent))
     }
 
-    /// A delta that begins with an unsent write, and the number of its last one.
+    /// Builds a delta that starts at the unsent write `number`. Also returns the number of its last write.
     pub(super) fn delta_from(&self, now: Instant, number: u64) -> (Vec<u8>, u64) {
         let first = if number == 1 { self.inherited().seq + 1 } else { self.tenure.dot(number).seq };
         let mut delta = DeltaWriter::new(self.settings.id, self.tenure.writer(), first);
@@ -242,7 +245,7 @@ impl Replica {
         (delta.finish(self.tenure.dot(last).seq), last)
     }
 
-    /// Gives all own writes their final values, before they leave in a delta or go to disk. `None`: the opening is ending.
+    /// Finalizes all local writes, before they are sent or journaled. `now` is `None` if the opening is ending.
     #[inline]
     pub(super) fn seal(&mut self, now: Option<Instant>) {
         self.write_text();
@@ -257,14 +260,14 @@ impl Replica {
         }
     }
 
-    /// What has to leave with the delta whose last write this is.
+    /// The messages to send along with the delta that ends at write `last`.
     pub fn with_delta(&mut self, now: Now, last: u64) -> Vec<Outgoing> {
         let mut outgoing = Vec::new();
         self.peers.acks.ask_ahead(now, last, &mut outgoing);
         outgoing
     }
 
-    /// Returns how many writes have left.
+    /// Marks the writes up to `last` as sent. Returns how many were not marked before.
     pub fn sent(&mut self, last: u64) -> u64 {
         let count = (last + 1).saturating_sub(self.first_unsent);
         self.first_unsent += count;
@@ -282,7 +285,7 @@ impl Replica {
         count
     }
 
-    /// The journal has fsynced these writes, so a crash cannot lose them any more.
+    /// Records that the journal has fsynced these writes, so that a crash can no longer lose them.
     pub fn on_journaled(&mut self, synced: &VersionVector) {
         self.superseded.retain(|_, kept| !synced.covers(self.tenure.dot(kept.by)));
         self.succession.tail.iter_mut().for_each(|tail| tail.trim(synced));

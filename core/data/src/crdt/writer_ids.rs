@@ -1,13 +1,16 @@
-//! Openings inherit writer ids from each other, so that version vectors and counters grow with live writers, not past ones.
+//! Openings inherit writer ids from each other, so that version vectors and counters grow with live writers, not past
+//! ones.
 //!
-//! An id has one holder at a time (compare handoff counters, Almeida and Baquero 2013). It passes on in two ways, and neither involves
-//! a file that could be cloned or restored:
+//! An id has one holder at a time (compare handoff counters, Almeida and Baquero 2013). It passes on in two ways, and
+//! neither involves a file that could be cloned or restored:
 //!
-//! - After a hand-over, the replica that has confirmed it keeps the id among its `spares`, and grants it to the next writer.
-//! - Otherwise, or with `keep_writer_ids`, the id stays in the [`Locker`], for the next opening of the same `data_dir`. So does the `tail` of its writes.
+//! - After a hand-over, the replica that has confirmed it keeps the id among its `spares`, and grants it to the next
+//!   writer.
+//! - Otherwise, or with `keep_writer_ids`, the id stays in the [`Locker`], for the next opening of the same `data_dir`.
+//!   So does the `tail` of its writes.
 //!
-//! An heir needs all writes under the id, because its own dots imply them. So an opening *holds back* its first writes, under the
-//! opening's own id, and relabels them if it inherits another. In doubt it keeps its own.
+//! An heir needs all writes under the id, because its own dots imply them. So an opening *holds back* its first writes,
+//! under the opening's own id, and relabels them if it inherits another. In doubt it keeps its own.
 //!
 //! ```text
 //! Undecided ──first write──▶ Holding ──an id fits, there is none, or time is up──▶ Writing ──hand-over──▶ Retired
@@ -32,7 +35,8 @@ use crate::replication::version_vector::{Dot, Writer};
 use bruit_base::id::RunId;
 use bruit_base::time::{Instant, Now, earliest};
 
-/// How long first writes are held back once another replica is known, in units of `patience`. Chosen: one second by default.
+/// How long first writes are held back once another replica is known, in units of `patience`. Not derived; one second
+/// by default.
 const HOLD: u32 = 5;
 
 /// Memory that outlives a process, but that no backup contains. One opening has it at a time.
@@ -48,9 +52,9 @@ pub trait Locker: Send + core::fmt::Debug {
 pub(super) struct Succession {
     stage: Stage,
     spares: Spares,
-    /// Holds the last dot that may have left this opening, or its predecessor.
+    /// Holds the last dot that this opening, or its predecessor, may have exposed.
     locker: Option<Box<dyn Locker>>,
-    /// The id stays there even after a hand-over.
+    /// The id stays in the locker even after a hand-over.
     keeps_id: bool,
     pub tail: Option<Tail>,
     /// The last sequence number before this opening's tenure.
@@ -105,7 +109,8 @@ impl Replica {
         Dot { writer: self.tenure.writer(), seq: self.succession.inherited }
     }
 
-    /// Whether own writes wait for their id. They should be neither sent nor journaled, because either ends the wait.
+    /// Whether local writes are held back until a writer id is chosen. Do not send or journal them, because either
+    /// forces the choice.
     #[inline]
     pub fn is_holding(&self) -> bool {
         self.is_undecided() && self.next > 1
@@ -170,7 +175,7 @@ impl Replica {
         }
     }
 
-    /// Asks for an id if it is time to. Returns whether one may still come.
+    /// Requests a spare id if one is needed. Returns whether a grant may still arrive.
     pub(super) fn claim_id(&mut self, now: Now, out: &mut Outcome) -> bool {
         // The spans of a text are named after their writer, so a text needs its id before its first edit.
         let will_edit = self.settings.kind == Kind::Text && self.is_undecided() && !self.acks().is_leaving();
@@ -199,7 +204,8 @@ impl Replica {
         let expects_id = spares.deadline().is_some()
             || self.has_spare_ids()
             || !self.is_complete() && self.succession.candidates().next().is_some();
-        // Early writes then leave together with the deletion of what they replace, and parts leave folded.
+        // Waiting lets early writes be sent with the deletions of the values that they replace, and counter parts be
+        // sent folded.
         let has_consequences =
             self.early.is_active() || self.settings.kind == Kind::Counter && self.fitting_id().is_some();
         let expects_values = has_consequences && !self.is_complete() && !self.pulls.has_deferred();
@@ -221,7 +227,7 @@ impl Replica {
         self.covered_id().filter(|_| self.may_inherit())
     }
 
-    /// The id after which new spans of a text are named.
+    /// The writer id for a text's new spans.
     #[inline]
     pub(super) fn typist(&mut self) -> Writer {
         if let Some(last) = self.is_undecided().then(|| self.fitting_id()).flatten() {
@@ -248,7 +254,7 @@ impl Replica {
         self.peers.acks.set_origin(self.tenure.dot(0));
     }
 
-    /// Moves the held writes to another tenure. Nothing outside this process has seen their dots.
+    /// Moves the held-back writes to another tenure. Their dots have not left this process.
     fn relabel(&mut self, tenure: Tenure) {
         self.write_text();
         let provisional = core::mem::replace(&mut self.tenure, tenure);
@@ -300,7 +306,7 @@ impl Replica {
         self.retire();
     }
 
-    /// Takes the ids of another opening on this node, which ends.
+    /// Takes over the ids of another opening on this node, which is closing.
     pub(super) fn succeed(&mut self, other: &mut Replica) {
         other.give_up_id();
         self.succession.spares.take_all(&mut other.succession.spares);

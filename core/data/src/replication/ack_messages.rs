@@ -1,7 +1,7 @@
-//! The parts of messages, and the stored record, that carry replica sets: postcard behind a version byte.
+//! The message parts and the stored record that carry replica sets: a version byte, then postcard.
 //!
-//! [`Question`] and [`Answer`] are appended to ASK and HAVE. An earlier release skips them and appends nothing, which is how a
-//! replica recognizes it. A part of an unknown version counts as absent.
+//! [`Question`] and [`Answer`] are appended to ASK and HAVE. An earlier release skips them and appends nothing, which
+//! is how a replica recognizes it. A part of an unknown version counts as absent.
 
 use alloc::vec::Vec;
 
@@ -18,23 +18,25 @@ use bruit_base::wire::cursor::{Malformed, Read};
 /// docs/reference/abi.md names the commit that introduced each version.
 const VERSION: u8 = 1;
 
-/// Ends the HAVE of a newcomer that may be cut off from the cluster. No part has this version, so earlier releases skip it.
+/// Ends the HAVE of a newcomer that may be cut off from the cluster. No part has this version, so earlier releases skip
+/// it.
 pub const UNANCHORED: u8 = 0;
 
-/// How many writers a question names, so that it fits into one message. The asker's own writes are always covered.
+/// The maximum number of writers in a question, so that it fits in one message. The asker's own writes are always
+/// covered.
 const WRITERS_MAX: usize = 32 << 10;
 
 /// Follows an ASK.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Question {
-    /// Of the sender's replica set.
+    /// The digest of the sender's replica set.
     pub digest: u64,
     pub set: Option<Vec<Record>>,
-    /// Whether the receiver has all of this version vector: for a hand-over, or for the writes of earlier openings.
+    /// Asks whether the receiver covers this version vector: for a hand-over, or for the writes of earlier openings.
     pub vector: Option<Frontier>,
-    /// Broadcasts have had their time, so the receiver should fetch what it lacks.
+    /// Broadcasts should have arrived by now, so the receiver should fetch what it lacks.
     pub is_urgent: bool,
-    /// Only what is fsynced counts.
+    /// Only fsynced writes count.
     pub is_durable: bool,
 }
 
@@ -77,16 +79,16 @@ pub struct Answer {
     /// The opening that has the writes.
     pub writer: u64,
     pub digest: u64,
-    /// Present if the digests differ. So nobody counts a copy without knowing its holder's replica set.
+    /// Present if the digests differ, so that no copy is counted without knowing its holder's replica set.
     pub set: Option<Vec<Record>>,
     /// The sender has learned the replica set.
     pub is_settled: bool,
     pub is_leaving: bool,
-    /// The [digest](Frontier::digest) of [`Question::vector`], if it has all of that.
+    /// The [digest](Frontier::digest) of [`Question::vector`], if the sender covers it.
     pub covers: Option<u64>,
-    /// It began with data from its store.
+    /// The sender started with data from its store.
     pub is_resumed: bool,
-    /// What it confirms is fsynced.
+    /// The confirmed writes are fsynced.
     pub is_durable: bool,
 }
 
@@ -96,7 +98,8 @@ pub struct Inquiry {
     pub store: StoreKey,
 }
 
-/// Identifies the file of a collection or a log. A member can compute it from a directory listing, unlike a collection's id.
+/// Identifies the file of a collection or a log. A member can compute it from a directory listing, unlike a
+/// collection's id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoreKey(pub u32);
 
@@ -107,7 +110,7 @@ pub struct Testimony {
     /// The member has a stored copy that it has not opened, so a replica set exists that it cannot list.
     pub has_closed_store: bool,
     pub set: Vec<Record>,
-    /// The size of a collection that it might park.
+    /// The size of the largest collection that the member would park, in bytes.
     pub parking_space: u64,
 }
 
@@ -127,7 +130,7 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<T>> {
     Ok(split(bytes)?.map(|(part, _)| part))
 }
 
-/// A part, and the one that a later release may have appended.
+/// Decodes a part, and a second one that a later release may have appended.
 pub fn read_both<T: DeserializeOwned, U: DeserializeOwned>(bytes: &[u8]) -> Read<(Option<T>, Option<U>)> {
     let Some((first, rest)) = split(bytes)? else { return Ok((None, None)) };
     Ok((Some(first), read(rest)?))
@@ -140,7 +143,7 @@ pub fn read_have(bytes: &[u8]) -> Read<(Option<Answer>, Option<Missing>, bool)> 
     Ok((Some(answer), missing, after.unwrap_or(rest).first() == Some(&UNANCHORED)))
 }
 
-/// Also returns what follows the part.
+/// Decodes a part, and returns it with the remaining bytes.
 pub fn split<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<(T, &[u8])>> {
     match bytes {
         [VERSION, rest @ ..] => postcard::take_from_bytes(rest).map(Some).map_err(|_| Malformed),

@@ -1,11 +1,12 @@
 //! Acknowledgements: waiting until other replicas of a collection or a log have a write.
 //!
-//! A writer asks (ASK) only if a caller waits, and a replica answers (HAVE) when it has the write. Either may get lost, so the
-//! writer retries. After a write that was waited for, the question goes out with the next write, which saves a round trip.
+//! A writer asks (ASK) only if a caller waits, and a replica answers (HAVE) when it has the write. Either may get lost,
+//! so the writer retries. After a write that was waited for, the question goes out with the next write, which saves a
+//! round trip.
 //!
-//! A copy counts while the opening that confirmed it is live and not leaving. "Majority" and "all" refer to the replica set
-//! ([`Enrollment`]), and are never reached before this replica has learned it. A write that only an [`Audience`] may read needs its
-//! copies within that audience too, because the other replicas store a placeholder.
+//! A copy counts while the opening that confirmed it is live and not leaving. "Majority" and "all" refer to the replica
+//! set ([`Enrollment`]), and are never reached before this replica has learned it. A write that only an [`Audience`]
+//! may read needs its copies within that audience too, because the other replicas store a placeholder.
 
 mod answering;
 mod leaving;
@@ -35,7 +36,7 @@ use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_base::wire::cursor::Read;
 
-/// How many members an error names.
+/// The maximum number of members named in an error.
 const NAMED_MAX: usize = 5;
 
 #[derive(Debug)]
@@ -44,41 +45,42 @@ pub struct Acks {
     writer: Writer,
     /// The dot before this opening's first write. `None` while its writer id is undecided.
     origin: Option<Dot>,
-    /// A wait for any write covers the own writes up to here too.
+    /// A wait for any write also covers the local writes up to this number.
     floor: u64,
     /// The floor may still rise, so no write counts as copied.
     is_suspended: bool,
-    /// The member may not write, and its copy counts for nobody.
+    /// The member may not write, and its replica never counts as a copy.
     pub is_read_only: bool,
     disk: Option<Disk>,
     /// Set if a hand-over without another replica may park the data.
     pub parking: Option<Parking>,
-    /// When a question is repeated.
+    /// The retry interval for questions.
     patience: Duration,
     pub replicas: Enrollment,
     pub holes: Holes,
-    /// The own events that each replica of a log has passed without a copy.
+    /// The local events that each replica of a log has skipped without storing a copy.
     missing: SortedMap<RunId, Missing>,
     settled: Settled,
-    /// The last and the first event of the latest own batches.
+    /// The last and first event of each recent local batch.
     batches: VecDeque<(u64, u64)>,
     openings: Openings,
-    /// What another replica has last asked for in vain, for example before it left.
+    /// The last vector that another replica asked about and this one did not cover, for example before that replica
+    /// left.
     pub unmet: Frontier,
-    /// The last replica that asked about its whole copy, and found it here.
+    /// The last replica that asked about its whole version vector and found it covered.
     pub copied: Option<RunId>,
     waits: SortedMap<u64, Goal>,
-    /// What the store had at the opening. The writes of this node's earlier openings are part of it.
+    /// The store's version vector on open, which includes the writes of this node's earlier openings.
     inherited: Frontier,
     last: u64,
     holders: SortedMap<RunId, Holder>,
-    /// The audiences of the restricted writes that this opening has stored, each with its first and last own one.
-    /// There is at most one for each access rule.
+    /// The audiences of the restricted writes that this opening has stored, each with its first and last local write.
+    /// There is at most one per access rule.
     audiences: SortedMap<Audience, Option<(u64, u64)>>,
     ask_at: Option<Instant>,
-    /// Up to which own write all have been asked.
+    /// The last local write that all replicas have been asked about.
     asked_upto: u64,
-    /// Up to which own write a replica has confirmed a copy, even if it has gone since.
+    /// The last local write that any replica has confirmed, even if that replica has since gone.
     confirmed_upto: u64,
     /// A wait has begun since the last write that carried a question.
     is_awaited: bool,
@@ -91,23 +93,23 @@ pub struct Acks {
     hand_over: Option<HandOver>,
 }
 
-/// What a wait is for.
+/// The condition that a wait needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Goal {
-    /// The own writes up to here.
+    /// The local writes up to this number.
     pub seq: u64,
-    /// Also those of earlier openings, as far as the store had them.
+    /// Also the stored writes of earlier openings.
     pub is_total: bool,
     pub copies: Copies,
     pub is_durable: bool,
-    /// A replica that has only passed the events of a log does not count.
+    /// A replica that has skipped a log's events without storing them does not count.
     needs_events: bool,
-    /// The caller has named no single write.
+    /// The caller waits for all writes, not a specific one.
     is_for_all: bool,
 }
 
 impl Goal {
-    /// For the write with that number, where 0 stands for everything that this node has written. `last`: this opening's last write.
+    /// The goal for one write, or for all of this node's writes if `write` is 0. `last` is this opening's last write.
     pub fn new(write: u64, last: u64, Demand { copies, is_durable }: Demand) -> Goal {
         Goal {
             seq: if write == 0 { last } else { write },
@@ -124,7 +126,7 @@ impl Goal {
     }
 }
 
-/// What one opening of another replica has answered.
+/// The acknowledgements from one opening of another replica.
 #[derive(Clone, Copy, Debug)]
 struct Holder {
     writer: Writer,
@@ -137,7 +139,7 @@ struct Holder {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Held {
-    /// This opening's writes up to here.
+    /// The last of this opening's writes that the replica has.
     upto: u64,
     has_inherited: bool,
 }
@@ -145,7 +147,7 @@ struct Held {
 /// The output of one call, besides its messages.
 #[derive(Debug, Default)]
 pub struct Heard {
-    /// Waits that are over.
+    /// Completed waits.
     pub confirmed: Vec<u64>,
     /// The sender is leaving, and has writes that this replica should fetch now.
     pub should_fetch: bool,
@@ -191,7 +193,7 @@ impl Acks {
 
     // --- waiting ---
 
-    /// Nobody is asked about own writes before [`Acks::set_origin`].
+    /// Defers questions about local writes until [`Acks::set_origin`].
     pub fn await_origin(&mut self) {
         self.origin = None;
     }
@@ -223,17 +225,18 @@ impl Acks {
         self.hand_over.iter_mut().for_each(|hand_over| hand_over.restart(Instant::ZERO));
     }
 
-    /// Call it after loading, with what the store had.
+    /// Call it after loading, with the store's version vector.
     pub fn inherit(&mut self, known: &VersionVector) {
         self.inherited = Frontier::of(known);
     }
 
-    /// Waits until that many others have the own writes up to `seq`. Returns the number of the wait; `None` if they have them already.
+    /// Waits until `copies` other replicas have the local writes up to `seq`. Returns the wait's id, or `None` if they
+    /// already have them.
     pub fn wait(&mut self, now: Now, seq: u64, copies: Copies, outgoing: &mut Vec<Outgoing>) -> Option<u64> {
         self.wait_for(now, Goal::of_write(seq, copies), outgoing)
     }
 
-    /// The same for any goal.
+    /// Like `wait`, for any goal.
     pub fn wait_for(&mut self, now: Now, goal: Goal, outgoing: &mut Vec<Outgoing>) -> Option<u64> {
         let goal = Goal { is_total: goal.is_total && !self.inherited.is_empty(), ..goal };
         if goal.seq == 0 && !goal.is_total {
@@ -262,7 +265,7 @@ impl Acks {
         self.waits.remove(&id);
     }
 
-    /// This replica has stored a write that only `audience` may read.
+    /// Records a stored write that only `audience` may read.
     pub fn restrict(&mut self, dot: Dot, audience: &Audience) {
         let own = (dot.writer == self.writer).then_some((dot.seq, dot.seq));
         match self.audiences.get_mut(audience) {
@@ -272,15 +275,15 @@ impl Acks {
         }
     }
 
-    /// The driver has stored the replica set as of [`Enrollment::unstored_growth`], or has reported that it cannot. Returns the
-    /// waits that are over.
+    /// The driver has stored the replica set as of [`Enrollment::unstored_growth`], or has reported that it cannot.
+    /// Returns the completed waits.
     pub fn on_set_stored(&mut self, growth: u64, known: &VersionVector, outgoing: &mut Vec<Outgoing>) -> Vec<u64> {
         self.replicas.on_stored(growth);
         self.answer_all(|writer| known.get(writer), outgoing);
         self.over()
     }
 
-    /// The questions that go with the own writes up to `seq`.
+    /// Adds the questions to send along with the local writes up to `seq`.
     pub fn ask_ahead(&mut self, now: Now, seq: u64, outgoing: &mut Vec<Outgoing>) {
         self.is_asking_ahead |= core::mem::take(&mut self.is_awaited);
         if self.is_asking_ahead {
@@ -288,15 +291,15 @@ impl Acks {
         }
     }
 
-    /// The writes up to `seq` have left, with the questions from [`Acks::ask_ahead`]. A wait that began between the two calls added
-    /// no question to them.
+    /// The writes up to `seq` have been sent, with the questions from [`Acks::ask_ahead`]. A wait that began between
+    /// the two calls added no question to them.
     pub fn sent(&mut self, seq: u64) {
         if core::mem::take(&mut self.is_asking_ahead) && !self.is_suspended {
             self.asked_upto = seq;
         }
     }
 
-    /// Why a goal is not reached, and what to do about it.
+    /// Explains why a goal is not met, and the remedy.
     pub fn shortfall(&self, goal: Goal) -> String {
         if self.is_short_of_events(goal) {
             let absent = list(&Vec::from_iter(self.replicas.absent()));
@@ -350,7 +353,7 @@ impl Acks {
         self.holders.get(&peer.run)
     }
 
-    /// The write that stands for `seq` together with its consequences. `None` while those are unknown.
+    /// Extends `seq` to include its follow-up writes. Returns `None` while those are unknown.
     fn extended(&self, seq: u64) -> Option<u64> {
         if seq == 0 { Some(0) } else { (!self.is_suspended).then(|| self.floor.max(seq)) }
     }
@@ -395,7 +398,7 @@ impl Acks {
         }
     }
 
-    /// The audiences of the own writes up to `seq`.
+    /// The audiences of the local writes up to `seq`.
     fn own_audiences(&self, seq: u64) -> impl Iterator<Item = &Audience> {
         self.audiences
             .iter()
@@ -403,12 +406,13 @@ impl Acks {
             .map(|(audience, _)| audience)
     }
 
-    /// Whether enough replicas meet the goal: of all, or of an audience.
+    /// Whether enough replicas meet the goal, counting only the audience if one is given.
     fn has_copies(&self, goal: Goal, audience: Option<&Audience>) -> bool {
         let counts = |name: &NodeName| audience.is_none_or(|audience| audience.has(name));
         let count = self.replicas.live().filter(|peer| self.meets(peer, goal) && counts(&peer.name)).count();
         let size = || self.replicas.names().filter(|name| counts(name)).count();
-        // Otherwise this replica could crash, forget the peers that have confirmed, and restart as a majority by itself.
+        // Otherwise this replica could crash, forget the peers that have confirmed, and restart as a majority by
+        // itself.
         let is_set_stored = self.replicas.unstored_growth().is_none();
         let is_set_firm = || self.replicas.others().is_some() && is_set_stored;
         let lacks_own = usize::from(goal.is_durable && self.disk.is_none());
@@ -455,7 +459,7 @@ impl Acks {
         ack_messages::append(ask, &Question { digest: self.replicas.digest(), ..question })
     }
 
-    /// Removes the waits that are over, and returns them.
+    /// Removes and returns the completed waits.
     fn over(&mut self) -> Vec<u64> {
         let over = self.waits.iter().filter(|(_, goal)| self.is_confirmed(**goal));
         let over: Vec<u64> = over.map(|(&id, _)| id).collect();
@@ -467,7 +471,7 @@ impl Acks {
 
     // --- members and time ---
 
-    /// The members in the order of their names. Returns the waits that are over.
+    /// Sets the peers, sorted by name. Returns the completed waits.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
         let openings: SortedMap<RunId, Writer> = peers.iter().map(|peer| (peer.run, peer.writer)).collect();
         self.holders.retain(|run, holder| openings.get(run) == Some(&holder.writer));
@@ -487,8 +491,8 @@ impl Acks {
         self.over()
     }
 
-    /// An operator has forgotten a member that the member table does not list. Returns the waits that are over; `None` if the
-    /// member was not in the replica set.
+    /// Forgets a member that the member table does not list, at an operator's request. Returns the completed waits, or
+    /// `None` if the member was not in the replica set.
     pub fn forget(&mut self, now: Now, name: &NodeName, outgoing: &mut Vec<Outgoing>) -> Option<Vec<u64>> {
         let mut errands = Vec::new();
         let was_in_set = self.replicas.forget(now.mono, name, &mut errands);
@@ -529,7 +533,7 @@ impl Acks {
 
     // --- messages ---
 
-    /// Takes ASK, HAVE or LISTED. `known`: the writes that this replica has.
+    /// Handles ASK, HAVE or LISTED. `known` is this replica's version vector.
     pub fn receive(
         &mut self,
         now: Now,
@@ -603,7 +607,7 @@ impl Acks {
         if answer.as_ref().is_some_and(|answer| answer.is_resumed) {
             self.replicas.on_resumed_peer();
         }
-        // An earlier release has no set to tell: the member table is all that there is to learn.
+        // An earlier release reports no replica set, so there is nothing to learn beyond the member table.
         let is_settled = answer.as_ref().is_none_or(|answer| answer.is_settled);
         self.replicas.on_answer(now.mono, from, is_settled, &mut errands);
         self.run(errands, outgoing);

@@ -254,7 +254,7 @@ impl AntiEntropy {
             exchanges.find(now, acks.replicas.peers(), || partners.choose(rng, acks.replicas.live()));
             exchanges.end_broken(now, acks.replicas.peers(), ended);
             let with = exchanges.next(now, self.patience * 4)?;
-            // An exchange preempts a background transfer, and one that is older than its own exchange.
+            // An exchange preempts a background transfer, and a transfer that began before its own exchange.
             if !self.transfer().is_some_and(|transfer| exchanges.is_with(transfer.from, transfer.began)) {
                 return Some(with);
             }

@@ -13,7 +13,8 @@ use bruit_base::sorted::sort;
 pub struct Audience(Vec<String>);
 
 impl Audience {
-    /// Parses names with commas between them. A name that ends with `*` is a prefix. `E_INVALID` for anything else.
+    /// Parses a comma-separated list of names. A name that ends with `*` is a prefix. Returns `E_INVALID` for an
+    /// invalid name.
     pub fn parse(what: &str, text: &str) -> Result<Audience> {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(ToOwned::to_owned);
         let mut names: Vec<String> = names.collect();

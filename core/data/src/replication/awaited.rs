@@ -4,8 +4,9 @@
 //! So a newcomer keeps its own list, stores it with its data, and sends it to other newcomers. Both use
 //! [notes](Record::note) among the records of the set.
 //!
-//! A member stays on the list until it answers as a replica, has opened and closed that copy, runs without it, or becomes *exempt*: an operator has forgotten
-//! it, or its copy is now open under another name. Exempt names are stored and sent too, as notes without a run.
+//! A member stays on the list until it answers as a replica, has opened and closed that copy, runs without it, or
+//! becomes *exempt*: an operator has forgotten it, or its copy is now open under another name. Exempt names are stored
+//! and sent too, as notes without a run.
 
 use alloc::vec::Vec;
 
@@ -17,10 +18,11 @@ use super::replica_set::Record;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::{SortedMap, SortedSet};
 
-/// One member is enough to prevent founding. Further ones are noted as these go. Chosen.
+/// The maximum number of awaited members. One is enough to prevent founding, and others are added as these are removed.
+/// Not derived.
 const AWAITED_MAX: usize = 16;
 
-/// How many exempt names are taken from the store and from other newcomers. Chosen.
+/// How many exempt names are taken from the store and from other newcomers. Not derived.
 const EXEMPT_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -29,7 +31,7 @@ pub struct Awaited {
     members: SortedMap<NodeName, RunId>,
     /// The forgotten members, and the names under which this copy has been opened.
     exempt: SortedSet<NodeName>,
-    /// Counts the changes.
+    /// Incremented on each change.
     version: u64,
 }
 
@@ -53,7 +55,7 @@ impl Awaited {
         }
     }
 
-    /// That member is never awaited again.
+    /// Exempts a member, so that it is never awaited again.
     pub fn exempt(&mut self, name: &NodeName) {
         self.version += u64::from(self.members.remove(name).is_some() | self.exempt.insert(name.clone()));
     }
@@ -84,7 +86,7 @@ impl Awaited {
         awaited.chain(self.exempt.iter().map(|name| Record::note(name, None)))
     }
 
-    /// Takes the notes among these records. `may_await`: not only the exempt names.
+    /// Merges the notes among these records. Without `may_await`, only the exempt names are merged.
     pub fn merge(&mut self, records: &[Record], may_await: bool) {
         for (name, run) in records.iter().filter_map(Record::as_note) {
             match run {

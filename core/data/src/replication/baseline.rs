@@ -1,7 +1,8 @@
 //! The *baseline* lists the values and events that are accepted without a valid [proof](bruit_base::wire::authorship).
 //!
-//! Data from before signing began has no proof, and neither has that of a retired authority. The operator lists its digests once, with an
-//! [`Audit`] of each replica, and configures the list like an authority. Any member can then serve that data, and none can alter it.
+//! Data from before signing began has no proof, and neither has that of a retired authority. The operator lists its
+//! digests once, with an [`Audit`] of each replica, and configures the list like an authority. Any member can then
+//! serve that data, and none can alter it.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -24,7 +25,7 @@ pub type Digest = [u8; 16];
 #[derive(Clone, Debug, Default)]
 pub struct Baseline(Arc<Vec<Digest>>);
 
-/// Finds the items that belong into a baseline: those that the issuer of this member's certificate does not cover.
+/// Finds the items that belong in a baseline: those that the issuer of this member's certificate does not cover.
 #[derive(Debug)]
 pub struct Audit {
     verifier: ProofVerifier,
@@ -39,7 +40,8 @@ pub struct Audit {
 #[derive(Debug)]
 pub struct Item {
     pub author: String,
-    /// What its digest covers. The proof covers only the first `signed_len` bytes, because an event ends with its proof.
+    /// The bytes that the digest covers. The proof covers only the first `signed_len` of them, because an event ends
+    /// with its proof.
     pub content: Vec<u8>,
     pub signed_len: usize,
     pub proof: Vec<u8>,
@@ -63,7 +65,7 @@ impl Baseline {
 
     /// Reads one hexadecimal digest per line. `#` starts a comment.
     pub fn parse(text: &str) -> Result<Baseline> {
-        // Files that were joined can each have a byte-order mark.
+        // Concatenated files can each have a byte-order mark.
         let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
         let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim_matches(is_blank));
         let digests = lines.zip(1..).filter(|(line, _)| !line.is_empty()).map(|(line, number): (_, u64)| {

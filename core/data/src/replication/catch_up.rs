@@ -1,7 +1,8 @@
-//! Keeps a copy whose first catch-up was interrupted from passing for complete.
+//! Prevents a replica whose first catch-up was interrupted from appearing complete.
 //!
-//! The first page of a fetch shows what its sender has. Until the replica has that too, it has a *backlog*, which it stores with
-//! its data and passes on with its pages. So neither a restart nor another newcomer takes the part for the whole.
+//! The first page of a fetch shows what its sender has. Until the replica has that too, it has a *backlog*, which it
+//! stores with its data and passes on with its pages. Neither a restart nor another newcomer therefore mistakes a
+//! partial copy for a complete one.
 //!
 //! | when nobody has more to offer, and | the replica |
 //! |---|---|
@@ -9,7 +10,8 @@
 //! | a source is down but still in the replica set or a holder, and no complete replica has answered | waits |
 //! | otherwise | reports a [`Shortfall`], and is complete afterwards |
 //!
-//! A log whose disk has lost its last events also has a backlog. It does not know who has them, so every replica is a source.
+//! A log whose disk has lost its last events also has a backlog. It does not know who has them, so every replica is a
+//! source.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,23 +27,25 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::SortedSet;
 use bruit_base::time::Instant;
 
-/// Further sources are not awaited. Chosen.
+/// The maximum number of sources to wait for. Not derived.
 const SOURCES_MAX: usize = 16;
 
 /// How many writers a page's backlog names. One missing write is enough to expose a partial copy.
 const SENT_WRITERS_MAX: usize = 1024;
 
-/// The same for a request to park, which must stay small.
+/// The corresponding limit for a request to park, which must stay small.
 const ANNOUNCED_WRITERS_MAX: usize = 16;
 
 /// How many writers a replica takes from the backlogs of others.
 const WRITERS_MAX: usize = 64 << 10;
 
-/// How often a replica asks again before it reports a shortfall, because the writes or the replica set may be in flight. Chosen.
+/// How many times a replica retries before it reports a shortfall, because the writes or the replica set may be in
+/// flight. Not derived.
 const RETRIES: u32 = 4;
 
-/// What a replica lacks, as it is sent and stored. An empty part follows if a disk has lost some of it.
-/// If it is [empty](Backlog::is_empty), its sources are those of [`Unreached`]. In a page, one without sources marks an [`UnheardSeed`].
+/// What a replica lacks, as it is sent and stored. An empty part follows if a disk has lost some of it. If it is
+/// [empty](Backlog::is_empty), its sources are those of [`Unreached`]. In a page, one without sources marks an
+/// [`UnheardSeed`].
 #[derive(Debug, Serialize, Deserialize)]
 struct Backlog {
     sources: Vec<String>,
@@ -77,7 +81,7 @@ pub fn shows_loss(backlog: &[u8]) -> bool {
 /// What a page of a collection or a log says about its sender.
 pub struct Page<'a> {
     pub from: &'a NodeName,
-    /// With the first page of a fetch: what the sender has.
+    /// The sender's version vector, on the first page of a fetch.
     pub offered: Option<&'a VersionVector>,
     pub has_more: bool,
     pub backlog: &'a [u8],
@@ -98,16 +102,18 @@ pub enum Shortfall {
 
 #[derive(Debug, Default)]
 pub struct CatchUp {
-    /// The source of the fetch that has not ended yet, and what it has.
+    /// The source of the fetch in progress, and its version vector.
     fetch: Option<(NodeName, VersionVector)>,
     /// What the sources of earlier fetches had, and which of them were interrupted.
     expected: VersionVector,
     sources: SortedSet<NodeName>,
     /// A source did not say what it has: the first page of a log from release 0.1.1 does not.
     is_unmeasured: bool,
-    /// A disk has lost some of `expected`. A complete replica may never have had those writes, so its answer does not end the wait.
+    /// A disk has lost some of `expected`. A complete replica may never have had those writes, so its answer does not
+    /// end the wait.
     has_lost: bool,
-    /// This opening or an earlier one has been complete. Such a copy is merely stale, so it does not wait for the sources of others.
+    /// This opening or an earlier one has been complete. Such a copy is merely stale, so it does not wait for the
+    /// sources of others.
     was_whole: bool,
     has_met_complete: bool,
     unreached: Unreached,
@@ -116,7 +122,7 @@ pub struct CatchUp {
     has_given_up: bool,
     has_reported: bool,
     unheard_seed: UnheardSeed,
-    /// The backlog belongs in the store, and the store is out of date.
+    /// Whether the backlog must be stored, and whether the stored one is out of date.
     is_stored: bool,
     is_unsaved: bool,
 }
@@ -131,7 +137,7 @@ impl CatchUp {
         }
     }
 
-    /// The store has had these writes, and has lost some. Call it before the replica set is resumed.
+    /// Records that the store once had these writes, and has lost some. Call it before the replica set is resumed.
     pub fn expect_lost(&mut self, writes: impl Iterator<Item = Dot>) {
         writes.for_each(|dot| self.expected.raise(dot));
         (self.has_lost, self.is_stored) = (true, true);
@@ -150,7 +156,7 @@ impl CatchUp {
         // A retry replaces its first attempt.
         self.fetch.take_if(|(source, before)| source == from && offered.covers_all(before));
         self.abandon_fetch();
-        // Another partial copy is no source of the writes that both are waiting for.
+        // Another partial copy is not a source of the writes that both are waiting for.
         let is_news = |dot| !known.covers(dot) && (backlog.is_empty() || !self.expected.covers(dot));
         if offered.iter().any(is_news) || has_more && offered.is_empty() {
             self.fetch = Some((from.clone(), offered.clone()));
@@ -164,7 +170,8 @@ impl CatchUp {
         let is_complete = is_complete && unreached.is_empty();
         self.unreached.on_fetched(from, is_complete, unreached);
         if let Some((_, mut offered)) = self.fetch.take_if(|(source, _)| source == from) {
-            // A collection's first page can be ahead of its last one. A log's events may still be on their way to the store.
+            // A collection's first page can be ahead of its last one. A log's events may still be on their way to the
+            // store.
             offered.meet(known);
             self.expected.join(&offered);
         }
@@ -175,7 +182,7 @@ impl CatchUp {
         self.is_unmeasured &= !is_complete && !self.sources.contains(from);
     }
 
-    /// The same for a fetch after the first catch-up, from a complete replica.
+    /// Like `on_last_page`, for a fetch from a complete replica after the first catch-up.
     pub fn on_later_fetch(&mut self, from: &NodeName, backlog: &[u8]) {
         self.unheard_seed.on_fetched(from);
         if backlog.is_empty() {
@@ -205,7 +212,7 @@ impl CatchUp {
         self.unreached.next_source(replicas).or_else(|| self.unheard_seed.next_source(replicas))
     }
 
-    /// Takes the backlog of a replica whose data this one copies.
+    /// Merges the backlog of a replica whose data this one copies.
     pub fn inherit(&mut self, bytes: &[u8]) {
         let (Ok(Some(backlog)), false) = (ack_messages::read::<Backlog>(bytes), self.has_met_complete) else {
             return;
@@ -235,8 +242,8 @@ impl CatchUp {
         replicas.absent().filter(move |&name| is_open && self.sources().any(|source| source == name))
     }
 
-    /// Call it when nobody has more to offer, and again after a pause if it returns false. A shortfall costs such a pause, so that
-    /// the application hears of it before it reads.
+    /// Returns whether the catch-up may end. Call it when no replica has more to offer, and again after a pause if it
+    /// returns `false`. A shortfall adds such a pause, so that the application learns of it before it reads.
     pub fn may_complete(&mut self, replicas: &Enrollment, known: &VersionVector) -> bool {
         self.abandon_fetch();
         if self.has_given_up {
@@ -285,7 +292,7 @@ impl CatchUp {
         self.shortfall.take().or_else(|| self.unheard_seed.take_warning(now, replicas).then_some(Shortfall::SilentSeed))
     }
 
-    /// The replica is complete, and its store has the data no later than it drops the backlog.
+    /// Ends the catch-up. The store must hold the data no later than it drops the backlog.
     pub(super) fn end(&mut self, replicas: &mut Enrollment) {
         if !self.has_met_complete {
             replicas.note_unheard();
@@ -306,7 +313,7 @@ impl CatchUp {
         if is_done { Vec::new() } else { self.append(Vec::new(), &backlog) }
     }
 
-    /// The last write of each writer of whom it lacks some.
+    /// The last expected write of each writer for which this replica lacks writes.
     pub fn lacking(&self, known: &VersionVector) -> VersionVector {
         let mut lacking = VersionVector::default();
         self.backlog(known, SENT_WRITERS_MAX).writes.dots().for_each(|dot| lacking.raise(dot));

@@ -1,4 +1,4 @@
-//! What the membership layer knows that bears on replica sets.
+//! The membership information that affects replica sets.
 //!
 //! The engine takes one [`Census`] after each change of membership, and all open collections and logs share it.
 
@@ -76,7 +76,7 @@ pub struct Witness {
     pub is_seed: bool,
 }
 
-/// How far this node has got with its seeds.
+/// This node's progress in contacting its seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
     pub standing: Standing,
@@ -95,8 +95,8 @@ pub struct Seeds {
 pub enum Standing {
     /// It has seeds, and has reached none of them.
     Unjoined,
-    /// It has met another member, but has reached at most half of its seeds, or has not got a member table from them. A seed that
-    /// names the node itself counts as reached.
+    /// It has met another member, but has reached at most half of its seeds, or has not got a member table from them. A
+    /// seed that names the node itself counts as reached.
     Joined,
     /// It has reached its only seed, which may be cut off itself.
     Anchored,
@@ -109,7 +109,7 @@ impl Census {
         self.members.binary_search_by(|listed| listed.name.cmp(name)).ok().map(|at| &self.members[at])
     }
 
-    /// The members that have an idle copy, or have taken the only one with them.
+    /// The members that have an idle copy, or have departed with the only one.
     pub fn holders_of(&self, key: StoreKey) -> impl Iterator<Item = (&NodeName, RunId)> {
         let has_copy =
             move |one: &&Listed| one.state != MemberState::Left && one.holdings.state_of(key) == Some(CopyState::Idle);
@@ -131,14 +131,15 @@ impl Census {
 }
 
 impl Listed {
-    /// Whether it runs, and has closed a stored copy that is not idle. `peers`: the members that have it open.
+    /// Whether the member is live, and has closed a stored copy that is not idle. `peers`: the members that have it
+    /// open.
     pub fn has_closed(&self, key: StoreKey, peers: &[ReplicaPeer]) -> bool {
         self.is_live()
             && peers.binary_search_by(|peer| peer.name.cmp(&self.name)).is_err()
             && self.holdings.state_of(key).is_some_and(|state| state != CopyState::Idle)
     }
 
-    /// Whether it runs without that stored copy.
+    /// Whether the member is live and has no such stored copy.
     pub fn lacks_stored(&self, key: StoreKey) -> bool {
         self.is_live() && !self.may_have_stored(key)
     }

@@ -4,9 +4,9 @@
 //! newcomer ──a settled replica answers, it has a stored set with others in it, or it may found one──▶ settled
 //! ```
 //!
-//! Sets travel with ASK and HAVE whenever their digests differ. Besides the questions of writers, a replica asks one peer after a
-//! change and while seats are absent, and polls all peers before it lets a seat expire: the failure detector alone would report a
-//! majority for a while on the small side of a partition.
+//! Sets travel with ASK and HAVE whenever their digests differ. Besides the questions of writers, a replica asks one
+//! peer after a change and while seats are absent, and polls all peers before it lets a seat expire: the failure
+//! detector alone would report a majority for a while on the small side of a partition.
 
 mod holders;
 mod obstacle;
@@ -30,25 +30,26 @@ use bruit_base::time::{Duration, Instant, earliest};
 use bruit_base::view::MemberState;
 use bruit_base::wire::cursor::{Malformed, Read};
 
-/// A newcomer asks this many replicas at first, and [`ASKED_BEFORE_FOUNDING`] if those are newcomers too. Both chosen.
+/// A newcomer asks this many replicas at first, and [`ASKED_BEFORE_FOUNDING`] if those are newcomers too. Not derived.
 const ASKED_FIRST: usize = 2;
 const ASKED_BEFORE_FOUNDING: usize = 16;
 
-/// Pauses in units of `patience`, all chosen: until a change is compared with a peer, between comparisons while a seat is absent,
-/// between a newcomer's rounds at most, and for the answers to a poll.
+/// Delays in units of `patience`: until a change is compared with a peer, between comparisons while a seat is absent,
+/// at most between a newcomer's rounds, and for the answers to a poll. Not derived.
 const AFTER_CHANGE: u32 = 5;
 const WHILE_ABSENT: u32 = 25;
 const LEARNING_MAX: u32 = 16;
 const POLL: u32 = 4;
 
-/// Comparisons for an absent seat back off to this interval while the peers do not change. Chosen.
+/// Comparisons for an absent seat back off to this interval while the peers do not change. Not derived.
 const ABSENT_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// After a partition members return one by one. For this long, the first ones do not expire the seats of the rest. Chosen.
+/// After a partition members return one by one. For this long, the first ones do not expire the seats of the rest. Not
+/// derived.
 const HEALING: Duration = Duration::from_secs(30);
 
 mutants! {
-    /// A newcomer takes the replicas that it happens to see for the whole set.
+    /// A newcomer mistakes the replicas that it happens to see for the whole set.
     FoundsBlindly,
     /// The stored set is ignored.
     ForgetsStoredSet,
@@ -60,13 +61,13 @@ mutants! {
     IgnoresClosedStores,
     /// Acknowledgements do not wait until a grown set is on disk.
     AcksBeforeStoring,
-    /// A hand-over succeeds when no other replica is in sight.
+    /// A hand-over succeeds when no other replica is reachable.
     LeavesUnheard,
-    /// The same, but only if the replica has not written.
+    /// Like `LeavesUnheard`, but only if the replica has not written.
     ReaderLeavesSilently,
     /// A hand-over waits for members that refuse connections.
     IgnoresRefusals,
-    /// A crashed replica is taken for one that has left, once its seat is vacated.
+    /// A crashed replica is treated as having left, once its seat is vacated.
     ForgetsCrash,
     /// A leaving replica cannot interrupt a fetch from a crashed one.
     AwaitsStalledSource,
@@ -84,13 +85,13 @@ mutants! {
     AwaitsNoSource,
     /// A partial copy becomes complete without a report.
     HidesShortfall,
-    /// A restart takes a partial copy for a whole one.
+    /// A restart treats a partial copy as complete.
     ForgetsBacklog,
-    /// So does a newcomer that fetches it.
+    /// A newcomer that fetches a partial copy treats it as complete.
     SendsNoBacklog,
-    /// A parked copy that has received no page passes for complete.
+    /// A parked copy that has received no page counts as complete.
     ParksWithoutBacklog,
-    /// A copy that has settled while the earlier replicas were down passes for a whole one.
+    /// A copy that settled while the earlier replicas were down counts as complete.
     ForgetsUnreached,
     /// A copy that settles before a seed has answered neither warns nor fetches later.
     IgnoresSilentSeed,
@@ -102,11 +103,11 @@ mutants! {
     InheritsNoHolders,
     /// A newcomer founds a set although another one waits for a holder.
     IgnoresOtherNewcomers,
-    /// A copy that has never learned the set passes for a holder's after a restart.
+    /// After a restart, a copy that has never learned the set counts as a holder's.
     TrustsNewCopy,
     /// A newcomer ignores the members that have closed their stored copies.
     OverlooksClosers,
-    /// A copy that waits for a holder passes for a replacement of the holder's.
+    /// A copy that waits for a holder counts as a replacement for the holder's.
     HidesProvisionalCopy,
     /// A stale copy replaces a holder that it has not met since.
     ReplacesUnseenHolders,
@@ -123,7 +124,7 @@ pub struct Enrollment {
     peers_changed_at: Instant,
     /// `None` if the driver has no membership layer. Then the peers are the whole set.
     census: Option<Arc<Census>>,
-    /// Its members or seeds differ from those of the census before it.
+    /// The census differs from the previous one in its members or seeds.
     is_view_new: bool,
     set: ReplicaSet,
     /// The members of the set that are not live peers.
@@ -131,13 +132,14 @@ pub struct Enrollment {
     holders: Vec<NodeName>,
     /// The missing stores that were down when this opening settled without a complete replica.
     unheard: Vec<NodeName>,
-    /// Under which a member would have stored this collection or log.
+    /// The key under which a member would store this collection or log.
     pub store_key: StoreKey,
     /// `None` for a collection.
     pub retention: Option<Retention>,
     /// During the hand-over of a log: the least retention that keeps all of this copy.
     pub needed: Option<Retention>,
-    /// A peer that has died. It is remembered beyond its seat and its entry in the member table, while no other peer is live.
+    /// A peer that has died. It is remembered beyond its seat and its entry in the member table, while no other peer is
+    /// live.
     crashed: Option<NodeName>,
     stage: Stage,
     /// The live peers that have answered since the stage or the poll began.
@@ -149,14 +151,14 @@ pub struct Enrollment {
     poll_at: Option<Instant>,
     /// Since when a majority of the set has been live.
     majority_since: Option<Instant>,
-    /// Until then no peer is sent this set in reply to its own.
+    /// Rate limit: until this time, no peer is sent this set in reply to its own.
     reply_at: Instant,
     storage: Storage,
     /// The set's growth that is known to be on disk. `u64::MAX` if nothing waits for that.
     stored_growth: u64,
     /// The set is stored, so only its members get acknowledgements.
     is_durable: bool,
-    /// It began with data or a set from its store.
+    /// The replica started with data or a set from its store.
     is_resumed: bool,
     /// Its stored copy began while the only store was away, or has never learned the set.
     pub is_partial: bool,
@@ -176,7 +178,7 @@ pub struct Enrollment {
 enum Stage {
     Newcomer(Box<Founding>),
     Settled,
-    /// Settled, and asking whether a majority is there to vacate the seats that have been absent since `before`.
+    /// Settled, and polling for a majority to vacate the seats that have been absent since `before`.
     Polling {
         before: Instant,
     },
@@ -186,7 +188,8 @@ enum Stage {
 enum Storage {
     /// The set's version and whether it was settled, as last stored.
     Current(u64, bool),
-    /// The replica is leaving, and stores only this. Members that stop together must still remember each other when they restart.
+    /// The replica is leaving, and stores only this. Members that stop together must still remember each other when
+    /// they restart.
     Final { record: Vec<u8>, is_unsaved: bool },
 }
 
@@ -194,7 +197,7 @@ enum Storage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Errand {
     Ask(RunId),
-    /// The same with this replica's set.
+    /// Like `Ask`, but includes this replica's set.
     Tell(RunId),
     AskWitness(RunId),
 }
@@ -256,7 +259,8 @@ impl Enrollment {
         self.set.has_others()
     }
 
-    /// Whether it has ever had any, or has heard from one that came and went before the member table was known.
+    /// Whether the set has ever had other members, or the replica has heard from one that came and went before the
+    /// member table was known.
     pub fn has_met_others(&self) -> bool {
         self.set.version() > 0 || self.was_shared
     }
@@ -311,7 +315,8 @@ impl Enrollment {
             .then(|| self.live().count() + self.missing.len())
     }
 
-    /// Whether a live replica that this node does not see yet may turn up within moments, through members that `may_answer`.
+    /// Whether a live replica that this node does not see yet may turn up within moments, through members that
+    /// `may_answer`.
     pub fn is_searching(&self, may_answer: &dyn Fn(&Listed) -> bool) -> bool {
         let Some(census) = self.census() else { return !self.has_peers() };
         let is_asking = self.founding().is_some_and(|founding| founding.awaits_answer(census, may_answer));
@@ -328,8 +333,8 @@ impl Enrollment {
         self.census().is_some_and(|census| census.seeds.standing == Standing::Unjoined && census.seeds.has_silent)
     }
 
-    /// Whether a replica may be running that this node cannot reach at present. A member that was declared dead may be paused.
-    /// `is_leaving`: the member has said that it is leaving.
+    /// Whether a replica may be running that this node cannot reach at present. A member that was declared dead may be
+    /// paused. `is_leaving`: the member has said that it is leaving.
     pub fn may_find_replica(&self, is_leaving: impl Fn(&NodeName) -> bool) -> bool {
         let Some(census) = self.census() else { return false };
         let is_silent = |name: &NodeName| match census.get(name) {
@@ -372,8 +377,8 @@ impl Enrollment {
 
     // --- storage ---
 
-    /// Starts from what [`Enrollment::take_unsaved`] returned in an earlier opening; empty if there was none. `has_data`: the store
-    /// had writes. After an error the replica is a newcomer. Returns what follows the record.
+    /// Starts from what [`Enrollment::take_unsaved`] returned in an earlier opening; empty if there was none.
+    /// `has_data`: the store had writes. After an error the replica is a newcomer. Returns what follows the record.
     pub fn resume<'a>(&mut self, stored: &'a [u8], has_data: bool, me: &NodeName) -> Read<&'a [u8]> {
         self.is_resumed = has_data || !stored.is_empty();
         if stored.is_empty() || self.rules.lack(Mutant::ForgetsStoredSet) {
@@ -398,8 +403,8 @@ impl Enrollment {
         Ok(rest)
     }
 
-    /// Call it after [`Enrollment::resume`], unless the node is alone by intent. A new copy is then marked until it has learned the
-    /// set, so that a restart does not make it pass for a holder's.
+    /// Call it after [`Enrollment::resume`], unless the node is deliberately standalone. A new copy is then marked
+    /// until it has learned the set, so that a restart does not mistake it for a holder's.
     pub fn mark_if_new(&mut self, me: &NodeName) {
         if let (true, Stage::Newcomer(founding)) = (self.is_new(), &mut self.stage) {
             founding.awaited.exempt(me);
@@ -412,13 +417,15 @@ impl Enrollment {
         self.set.version() + self.notes_version
     }
 
-    /// Whether the store had data, but no set that this replica had learned. Then call [`Enrollment::infer_from_writers`].
+    /// Whether the store had data, but no set that this replica had learned. Then call
+    /// [`Enrollment::infer_from_writers`].
     pub fn lacks_stored_set(&self) -> bool {
         self.is_resumed && matches!(self.storage, Storage::Current(_, false))
     }
 
-    /// Takes the names under which the stored data was written. If `me` is among them, the others were replicas together with this
-    /// one, and it founds no set. Otherwise they may be this node's own earlier names. Returns whether founding is ruled out.
+    /// Takes the names under which the stored data was written. If `me` is among them, the others were replicas
+    /// together with this one, and it founds no set. Otherwise they may be this node's own earlier names. Returns
+    /// whether founding is ruled out.
     pub fn infer_from_writers(&mut self, mut writers: SortedSet<NodeName>, me: &NodeName) -> bool {
         let has_own = writers.remove(me);
         self.was_shared = !writers.is_empty();
@@ -427,7 +434,7 @@ impl Enrollment {
         true
     }
 
-    /// That member has a stored copy besides this replica, so a set exists.
+    /// Records that another member has a stored copy, which proves that a set exists.
     pub fn on_closed_store(&mut self, keeper: NodeName) {
         if let Stage::Newcomer(founding) = &mut self.stage {
             founding.keepers.insert(keeper);
@@ -451,7 +458,7 @@ impl Enrollment {
         }
     }
 
-    /// The same, whether it has changed or not.
+    /// The record to store, whether or not it has changed.
     pub(super) fn record(&self) -> Vec<u8> {
         if let Storage::Final { record, .. } = &self.storage {
             return record.clone();
@@ -465,13 +472,14 @@ impl Enrollment {
         ack_messages::append(Vec::new(), &Remembered { is_settled, set })
     }
 
-    /// For a driver that stores the record before it sends anything. From now on the replica acknowledges only to members of the set.
+    /// For a driver that stores the record before it sends anything. From now on the replica acknowledges only to
+    /// members of the set.
     pub fn store_before_sending(&mut self) {
         self.is_durable = !self.rules.lack(Mutant::AcksBeforeStoring);
     }
 
-    /// For a driver that stores the record in the background, after loading. In addition, the replica gives and takes no
-    /// acknowledgement while [`Enrollment::unstored_growth`] returns a value.
+    /// For a driver that stores the record in the background, after loading. In addition, the replica gives and takes
+    /// no acknowledgement while [`Enrollment::unstored_growth`] returns a value.
     pub fn store_in_background(&mut self) {
         self.store_before_sending();
         if self.is_durable {
@@ -502,7 +510,7 @@ impl Enrollment {
         }
     }
 
-    /// The replica begins to leave: later changes are not stored.
+    /// Freezes the stored record when the replica starts to leave. Later changes are not stored.
     pub fn stop_saving(&mut self) {
         self.storage = Storage::Final { is_unsaved: self.take_unsaved().is_some(), record: self.record() };
         (self.stored_growth, self.is_durable) = (u64::MAX, false);
@@ -525,7 +533,7 @@ impl Enrollment {
         let was_alone = self.live().next().is_none();
         let has_changed = self.peers.as_ref() != Some(&peers);
         self.answered.retain(|run| peers.iter().any(|peer| peer.is_live && peer.run == *run));
-        // Proof of an exit can overtake the member's farewell.
+        // Proof of an exit can overtake the member's leave message.
         let has_left =
             |name| self.census().and_then(|census| census.get(name)).is_some_and(|one| one.state == MemberState::Left);
         let earlier = self.crashed.as_ref().filter(|&name| peers.is_empty() && !has_left(name));
@@ -535,7 +543,7 @@ impl Enrollment {
             self.peers_changed_at = now;
         }
         self.refresh(now);
-        // A refused question causes a census too. Asking again at once would never end.
+        // A refused question also triggers a census, so asking again immediately would loop forever.
         let may_learn = matches!(self.stage, Stage::Newcomer(_)) && (has_changed || self.is_view_new);
         if may_learn && self.is_retrying_in_crowd() && !was_alone {
             self.ask_by(now + self.patience);
@@ -546,7 +554,7 @@ impl Enrollment {
         }
     }
 
-    /// Another member has sent a message. Its writes can arrive even if it leaves before it gets a seat.
+    /// Records a message from another member. Its writes can arrive even if it leaves before it gets a seat.
     pub fn on_message(&mut self) {
         self.was_shared = true;
     }
@@ -575,7 +583,7 @@ impl Enrollment {
         }
     }
 
-    /// A live peer has answered, and its set is merged.
+    /// Handles a live peer's answer, after its set has been merged.
     pub fn on_answer(&mut self, now: Instant, from: RunId, is_settled: bool, errands: &mut Vec<Errand>) {
         if matches!(self.stage, Stage::Settled) {
             return;
@@ -596,8 +604,8 @@ impl Enrollment {
         }
     }
 
-    /// Whether to send this set to a peer whose own set lacks something. Rate-limited, because two member tables may disagree for
-    /// a while, and so may the sets.
+    /// Whether to send this set to a peer whose own set lacks something. Rate-limited, because two member tables may
+    /// disagree for a while, and so may the sets.
     pub fn may_reply(&mut self, now: Instant) -> bool {
         let may = self.census.is_some() && self.reply_at <= now;
         if may {
@@ -608,7 +616,8 @@ impl Enrollment {
 
     pub fn on_testimony(&mut self, now: Instant, from: RunId, testimony: Testimony, holders: &[String]) {
         let Testimony { standing, has_closed_store, set, .. } = testimony;
-        // A replica that has stored the set knows as much as that witness. Stored writes alone say nothing about the set.
+        // A replica that has stored the set knows as much as that witness. Stored writes alone say nothing about the
+        // set.
         let is_keeper = has_closed_store && !self.has_learned_before && !self.rules.lack(Mutant::IgnoresClosedStores);
         if let (Stage::Newcomer(founding), Some(census)) = (&mut self.stage, &self.census) {
             founding.on_answer(census, from, standing, is_keeper, holders);
@@ -616,7 +625,8 @@ impl Enrollment {
         }
     }
 
-    /// An operator has forgotten a member that the member table does not list. Returns whether it was in the set.
+    /// Forgets a member that the member table does not list, at an operator's request. Returns whether it was in the
+    /// set.
     pub fn forget(&mut self, now: Instant, name: &NodeName, errands: &mut Vec<Errand>) -> bool {
         let was_in_the_way = match &mut self.stage {
             Stage::Newcomer(founding) => founding.forget(name, self.holders.contains(name)),
@@ -668,8 +678,8 @@ impl Enrollment {
         }
     }
 
-    /// While many members open together, their sets differ, so every answer carries a whole set. A newcomer then starts no extra
-    /// round for each new peer, and repeats its question to only one of those that have answered.
+    /// While many members open together, their sets differ, so every answer carries a whole set. A newcomer then starts
+    /// no extra round for each new peer, and repeats its question to only one of those that have answered.
     fn is_retrying_in_crowd(&self) -> bool {
         self.rounds > 0 && self.live().nth(ASKED_BEFORE_FOUNDING).is_some()
     }
@@ -701,7 +711,7 @@ impl Enrollment {
 
     // --- conclusions ---
 
-    /// Brings everything that follows from the set, the peers and the census up to date.
+    /// Recomputes all state derived from the set, the peers and the census.
     fn refresh(&mut self, now: Instant) {
         let peers = self.peers.as_deref().unwrap_or_default();
         if let Some(census) = &self.census {
@@ -759,7 +769,7 @@ impl Enrollment {
         Some(due + self.patience * rank as u32)
     }
 
-    /// Whether this replica and so many others are more than half of the set.
+    /// Whether this replica and `others` more form a majority of the set.
     fn is_majority(&self, others: usize) -> bool {
         others >= (self.live().count() + self.missing.len()).div_ceil(2) || self.rules.lack(Mutant::ExpiresInMinority)
     }

@@ -1,9 +1,10 @@
-//! Comparing with one other member at once, for a caller who wants to know what came of it.
+//! On-demand anti-entropy with one member, which reports its result to the caller.
 //!
-//! The member is asked for everything that is missing here. With its last page it says what it has. If it lacks something, it is told so,
-//! and fetches that. Then it is asked again, until it has all that this member had when the exchange began.
+//! This replica first fetches everything that it lacks. The last page carries the peer's version vector. If the peer is
+//! behind, it is told to fetch, and is then polled until it has everything that this replica had when the exchange
+//! began.
 //!
-//! What members fetch from each other without a caller is reported as well, for those who watch.
+//! Background transfers are also reported, for observers.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -15,7 +16,7 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant};
 
-/// How many exchanges callers may wait for at the same time.
+/// The maximum number of concurrent exchanges that callers wait for.
 pub const EXCHANGES_MAX: usize = 64;
 
 /// The result of an anti-entropy exchange with one member.
@@ -35,24 +36,24 @@ pub struct Exchange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Broken {
-    /// The member is dead, has left, or has closed it.
+    /// The member is dead, has left, or has closed the collection or log.
     Gone,
     /// The member does not answer.
     Silent,
 }
 
-/// An exchange is over.
+/// A finished exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// The number of the caller's exchange; `None`: nobody has called.
+    /// The id of the caller's exchange, or `None` for a background transfer.
     pub id: Option<u64>,
-    /// What was exchanged until then. `None`: the member was not found.
+    /// The progress made, or `None` if the member was not found.
     pub exchange: Option<Exchange>,
     pub broken: Option<Broken>,
 }
 
 impl Ended {
-    /// What the caller gets.
+    /// Converts this into the caller's result.
     pub fn result(self) -> Result<Exchange> {
         let Some(exchange) = self.exchange else {
             let text = "no such member has it open, as far as this node knows; nothing was exchanged";
@@ -75,7 +76,7 @@ impl Ended {
 pub struct Exchanges {
     running: SortedMap<u64, Running>,
     last: u64,
-    /// Members that fetch something from this one.
+    /// The transfers that this replica is serving: their start times and counts so far.
     served: SortedMap<RunId, (Instant, u64)>,
 }
 
@@ -83,16 +84,16 @@ pub struct Exchanges {
 struct Running {
     /// The member that the caller has named, or the one that was chosen.
     name: Option<NodeName>,
-    /// `None`: it was not found yet.
+    /// `None` until the member is found.
     with: Option<RunId>,
-    /// What this member had at the beginning.
+    /// This replica's version vector at the start.
     goal: VersionVector,
-    /// What the other one had when it last said so.
+    /// The peer's last reported version vector.
     theirs: VersionVector,
     began: Instant,
     received: u64,
     sent: u64,
-    /// When the member is asked. Before it was found: when it is given up.
+    /// When to poll the member next or, until it is found, when to give up.
     until: Instant,
 }
 
@@ -106,7 +107,8 @@ impl Running {
 }
 
 impl Exchanges {
-    /// `patience`: how long news of a member may be on its way. `None`: there are too many already.
+    /// Starts an exchange and returns its id, or `None` if too many are running. `patience` is how long a member's
+    /// metadata may be in flight.
     pub fn begin(
         &mut self,
         now: Instant,
@@ -133,12 +135,12 @@ impl Exchanges {
         self.running.values().map(|running| running.until).min()
     }
 
-    /// Whether a caller waits for an exchange with that member which had begun by then.
+    /// Whether a caller waits for an exchange with that member that began no later than `by`.
     pub fn is_with(&self, run: RunId, by: Instant) -> bool {
         self.running.values().any(|running| running.with == Some(run) && running.began <= by)
     }
 
-    /// Looks for the members that callers want. `choose` finds one for those who named none.
+    /// Resolves each exchange's member. `choose` picks one if the caller named none.
     pub fn find(&mut self, now: Instant, peers: &[ReplicaPeer], mut choose: impl FnMut() -> Option<RunId>) {
         for running in self.running.values_mut().filter(|running| running.with.is_none()) {
             let wanted = if running.name.is_none() { choose() } else { None };
@@ -158,7 +160,7 @@ impl Exchanges {
         self.served.retain(|&run, _| is_live(run));
     }
 
-    /// A member was asked again and again, and did not answer.
+    /// Ends the exchanges with a member that has not answered repeated requests.
     pub fn give_up(&mut self, now: Instant, from: RunId, broken: Option<Broken>, ended: &mut Vec<Ended>) {
         self.end(now, |running| running.with == Some(from), broken, ended);
     }
@@ -175,7 +177,7 @@ impl Exchanges {
         ended.extend(over.map(|(id, running)| running.end(id, now, broken)));
     }
 
-    /// A member that has to be asked now. It is asked again after `pause`, if nothing happens until then.
+    /// Returns a member that is due to be polled. It is polled again after `pause` unless there is progress.
     pub fn next(&mut self, now: Instant, pause: Duration) -> Option<RunId> {
         let due = self.running.values_mut().find(|running| running.with.is_some() && running.until <= now)?;
         due.until = now + pause;
@@ -189,8 +191,8 @@ impl Exchanges {
         }
     }
 
-    /// A member has said all that it has. Returns whether it lacks something that an exchange is to bring it. `asked`: when it was asked.
-    /// What it had before an exchange says nothing about what it has now.
+    /// Handles a member's version vector, requested at `asked`. Returns whether the member lacks writes that an
+    /// exchange must deliver. A vector requested before an exchange began may be stale, and cannot complete it.
     pub fn compared(
         &mut self,
         now: Instant,
@@ -209,12 +211,12 @@ impl Exchanges {
         lacks
     }
 
-    /// What a member had before the exchange with it; `None`: there is none.
+    /// The member's last reported version vector, or `None` if no exchange with it is running.
     pub fn known_by(&self, run: RunId) -> Option<&VersionVector> {
         self.running.values().find(|running| running.with == Some(run)).map(|running| &running.theirs)
     }
 
-    /// A page went to a member that fetches what it lacks. With the last one, the member is asked soon whether it has everything.
+    /// Records a page sent to a member. After the last page, the member is soon polled to check that it has everything.
     pub fn served(
         &mut self,
         now: Instant,
@@ -243,8 +245,8 @@ impl Exchanges {
         }
     }
 
-    /// This member has fetched what it lacked, or has given up. `None` while a caller waits for an exchange with that member, because its
-    /// result has this as well.
+    /// Reports a fetch that has finished or was abandoned. Returns `None` while a caller waits for an exchange with
+    /// that member, because its result includes this fetch.
     pub fn fetched(
         &self,
         now: Instant,

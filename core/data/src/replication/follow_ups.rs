@@ -1,16 +1,18 @@
 //! Extra rounds of anti-entropy for writes that no broadcast will bring, such as those stored just before a crash.
 //!
-//! Few replicas have such writes, so one comparison with a random partner often misses them, and the next is a `sync_interval` away.
+//! Few replicas have such writes, so one comparison with a random partner often misses them, and the next is a
+//! `sync_interval` away.
 
 use alloc::vec::Vec;
 
 use super::peers::ReplicaPeer;
 use bruit_base::id::{NodeName, RunId};
 
-/// A replica that had to fetch writes compares with this many others. That reaches all of five replicas, and most of a larger set.
+/// A replica that had to fetch writes compares with this many others. That reaches all of five replicas, and most of a
+/// larger set.
 const FANOUT: usize = 3;
 
-/// How often the sender of a blocked write is asked. Chosen.
+/// How many times the sender of a blocked write is asked. Not derived.
 const RETRIES: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -26,7 +28,7 @@ impl FollowUps {
         self.sender = Some((sender.clone(), 0));
     }
 
-    /// A complete replica has fetched writes, which others may lack too.
+    /// Records that this complete replica has fetched writes, which others may lack too.
     pub fn on_repaired(&mut self, source: RunId) {
         self.informed = Vec::from([source]);
     }
@@ -35,7 +37,7 @@ impl FollowUps {
         self.sender.is_some() || !self.informed.is_empty()
     }
 
-    /// The partner of the next comparison. `draw` chooses a live replica other than those that it is given.
+    /// The partner of the next comparison. `draw` chooses a live replica outside the list that it is given.
     pub(super) fn next<'a>(
         &mut self,
         is_blocked: bool,

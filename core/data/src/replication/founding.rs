@@ -1,12 +1,14 @@
 //! When a newcomer may conclude that there is no replica set to learn, and found one.
 //!
-//! A newcomer normally learns the set from the first settled replica that answers. If it sees none, replicas may still exist: it
-//! may have reached no seed, or only members without the collection, and a joiner does not get the dead entries of a member table.
-//! So it asks a few *witnesses* which replicas they list (LIST, LISTED), and adds those to its set. It relies on the answers only
-//! if they do not come from an island of other newcomers; see [`Standing`]. If a seed has been live since the opening, one must answer.
+//! A newcomer normally learns the set from the first settled replica that answers. If it sees none, replicas may still
+//! exist: it may have reached no seed, or only members without the collection, and a joiner does not get the dead
+//! entries of a member table. So it asks a few *witnesses* which replicas they list (LIST, LISTED), and adds those to
+//! its set. It relies on the answers only if they do not come from an island of other newcomers; see [`Standing`]. If a
+//! seed has been live since the opening, one must answer.
 //!
-//! Three things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, a holder, and
-//! writes of other members in this replica's own store. Each rules out founding, until a replica answers or an operator forgets them.
+//! Three things show that a set exists although nobody lists it: a witness with a stored copy that it has not opened, a
+//! holder, and writes of other members in this replica's own store. Each rules out founding, until a replica answers or
+//! an operator forgets them.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,16 +22,17 @@ use bruit_base::sorted::{SortedMap, SortedSet};
 use bruit_base::time::Instant;
 use bruit_base::view::MemberState;
 
-/// After this many rounds of questions the witnesses that have answered are enough. Chosen.
+/// After this many rounds of questions, the witnesses that have answered suffice. Not derived.
 const ROUNDS_FOR_ALL: u32 = 3;
 
-/// The same if none of them is [`Standing::Rooted`]: about 12 s. Chosen: by then a silent witness has usually been declared dead.
+/// The number of rounds if no witness is [`Standing::Rooted`]: about 12 s, by when a silent witness has usually been
+/// declared dead. Not derived.
 const ROUNDS_FOR_CHAIN: u32 = 20;
 
-/// How many holders a witness names. Chosen.
+/// How many holders a witness names. Not derived.
 pub const HOLDERS_NAMED: usize = 16;
 
-/// How many weak witnesses are remembered. One is enough to prevent founding. Chosen.
+/// How many weak witnesses are remembered. One is enough to prevent founding. Not derived.
 const WEAK_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -38,9 +41,11 @@ pub struct Founding {
     rounds: u32,
     /// Of the seeds that have been live since the opening, the one whose answer has the most weight.
     seed: Option<Seed>,
-    /// A witness has had a seed's address. Until then any may be a seed, which need not advertise the address that was called.
+    /// A witness has had a seed's address. Until then any may be a seed, which need not advertise the address that was
+    /// called.
     knows_seed: bool,
-    /// The witnesses that had reached too few of their seeds when they last answered. A crash does not withdraw that answer.
+    /// The witnesses that had reached too few of their seeds when they last answered. A crash does not withdraw that
+    /// answer.
     weak: SortedMap<NodeName, RunId>,
     /// The live peers that were [unanchored](Founding::is_unanchored) when they last answered.
     pub unanchored: SortedSet<RunId>,
@@ -107,7 +112,8 @@ impl Founding {
 
     /// The only seed, if this replica leaves the founding to it, as the one nearer to the start of the chain of seeds.
     ///
-    /// In a ring somebody must go first, so a younger seed does not lead, unless a peer reports that the chain may be broken.
+    /// In a ring one member must go first, so a younger seed does not lead, unless a peer reports that the chain may be
+    /// broken.
     pub fn leading_seed(&self) -> Option<&NodeName> {
         let seed = self.seed.as_ref().filter(|seed| seed.is_peer && seed.answer == Some(Standing::Anchored))?;
         (seed.is_older || self.knows_seed && !self.unanchored.is_empty()).then_some(&seed.name)
@@ -162,7 +168,7 @@ impl Founding {
         all.filter(|&name| *name != census.me.name && !self.awaited.is_exempt(name))
     }
 
-    /// Returns whether the member had stood in the way of founding.
+    /// Returns whether the member was blocking founding.
     pub fn forget(&mut self, name: &NodeName, is_holder: bool) -> bool {
         let is_holder = is_holder || self.awaited.names().any(|awaited| awaited == name);
         if is_holder {
@@ -176,7 +182,7 @@ impl Founding {
             | self.co_writers.remove(name)
     }
 
-    /// Whether enough witnesses have answered, whatever their answers are worth.
+    /// Whether enough witnesses have answered, regardless of their standing.
     pub fn has_heard_enough(&self, census: &Census) -> bool {
         let answered = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).count();
         answered == census.witnesses.len() || answered > 0 && self.rounds >= ROUNDS_FOR_ALL
@@ -197,10 +203,11 @@ impl Founding {
             // It may have a stored copy. Other newcomers cannot speak for it.
             Some(Seed { answer: None, .. }) => return false,
             Some(Seed { answer: Some(standing), .. }) => standing,
-            // A node that is alone now has only its own experience.
+            // A node that is alone can rely only on its own standing.
             None => best.unwrap_or(seeds.standing),
         };
-        // A chain of single seeds can end at a member that has not reached its own. That may be the witness that is still silent.
+        // A chain of single seeds can end at a member that has not reached its own. That may be the witness that is
+        // still silent.
         let weakest = census.witnesses.iter().filter_map(|witness| self.standing_of(witness)).fold(anchor, Ord::min);
         let has_heard_all = census.witnesses.iter().all(|witness| self.standing_of(witness).is_some());
         let is_chain_known = self.weak.is_empty() && (has_heard_all || self.rounds >= ROUNDS_FOR_CHAIN);
@@ -210,7 +217,7 @@ impl Founding {
         is_rooted && !is_refuted && !seeds.is_calling && self.has_heard_enough(census)
     }
 
-    /// A member of an earlier release cannot be asked. Its member table has arrived with the join, and has to do.
+    /// A member of an earlier release cannot be asked. Its member table has arrived with the join, and must suffice.
     fn standing_of(&self, witness: &Witness) -> Option<Standing> {
         if witness.can_answer { self.answers.get(&witness.run).copied() } else { Some(Standing::Rooted) }
     }

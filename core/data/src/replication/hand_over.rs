@@ -1,7 +1,7 @@
-//! A replica that leaves or closes waits until a replica that stays has everything that it has.
+//! The hand-over: a replica that leaves or closes waits until a remaining replica has all of its data.
 //!
-//! It covers the writes of other members too, because this replica may be the copy that their writers relied on when they left.
-//! The question carries a version vector, and is repeated to a few replicas in turn until one has all of it.
+//! It covers the writes of other members too, because this replica may be the copy that their writers relied on when
+//! they left. The question carries a version vector, and is repeated to a few replicas in turn until one has all of it.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,8 @@ use bruit_base::id::RunId;
 use bruit_base::sorted::SortedSet;
 use bruit_base::time::{Duration, Instant};
 
-/// The pause after the first question. It doubles up to `patience`. Chosen: longer than a broadcast takes in one data centre.
+/// The delay after the first question. It doubles up to `patience`. Not derived, but longer than a broadcast takes
+/// within one data centre.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub struct HandOver {
     pub canvassed_at: Option<Instant>,
     /// Since when no replica has been left to ask.
     pub heirless_since: Option<Instant>,
-    /// A replica that stays has answered, even if it lacks something.
+    /// A remaining replica has answered, even if it lacks something.
     pub is_answered: bool,
     ask_at: Instant,
     rounds: u32,
@@ -42,7 +43,7 @@ pub struct HandOver {
 /// How a hand-over ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// A replica that stays has everything, or there was nothing to hand over.
+    /// A remaining replica has everything, or there was nothing to hand over.
     Done,
     /// This is the last replica: the others, if any, are leaving too.
     LastReplica,
@@ -52,7 +53,8 @@ pub enum Verdict {
     SeedsSilent,
     /// No replica confirmed this node's own writes in time.
     TimedOut,
-    /// No write of this opening is at stake, but no live replica has confirmed those of other members and earlier openings.
+    /// No write of this opening is at stake, but no live replica has confirmed those of other members and earlier
+    /// openings.
     Partial,
     /// Only replicas that retain too little have confirmed.
     Truncated,
@@ -99,7 +101,7 @@ impl HandOver {
         self.canvassed_at.is_some() && self.rounds > 2 && !self.canvassed.contains(&run)
     }
 
-    /// The first replica has appeared: starts over with short pauses.
+    /// Resets the backoff, for example when the first replica appears.
     pub fn restart(&mut self, now: Instant) {
         (self.ask_at, self.rounds) = (now, 0);
     }

@@ -1,6 +1,7 @@
 //! What a member publishes about the data that it keeps: its stored copies, and the retention of its logs.
 //!
-//! Both travel as extra entries in its list of open collections, where an earlier release takes them for unknown collections.
+//! Both travel as extra entries in its list of open collections, where an earlier release treats them as unknown
+//! collections.
 //!
 //! | entry | in the place of the id | in the place of the writer |
 //! |---|---|---|
@@ -16,7 +17,7 @@ use super::version_vector::Writer;
 const TAGS: [(CopyState, [u8; 4]); 3] =
     [(CopyState::Plain, *b"stor"), (CopyState::Idle, *b"idle"), (CopyState::Provisional, *b"prov")];
 
-/// Further stored copies are not published. A member that is asked still reports them.
+/// The maximum number of published stored copies. A member still reports further ones when asked.
 pub const STORES_MAX: usize = 1024;
 
 /// A member's list of open collections, for its extra entries.
@@ -26,7 +27,7 @@ pub struct Holdings(pub Option<Arc<[u8]>>);
 /// What other members may conclude from a stored copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyState {
-    /// It is open, or was closed when its replica set had no member that was missing.
+    /// The copy is open, or was closed while no member of its replica set was missing.
     Plain,
     /// It is not open, and its replica set may have members that nobody lists.
     Idle,
@@ -83,7 +84,7 @@ impl Retention {
     const VALID: u64 = 1 << 63;
     const DURABLE: u64 = 1 << 62;
 
-    /// `limits`: events, bytes, milliseconds, events per topic, events per member. `u64::MAX` is none.
+    /// `limits`: events, bytes, milliseconds, events per topic, events per member. `u64::MAX` means unlimited.
     pub fn new(is_durable: bool, limits: [u64; 5]) -> Retention {
         let round = |limit: u64| {
             let shift = limit.max(1).leading_zeros();
@@ -109,12 +110,12 @@ impl Retention {
         Retention::new(true, [u64::MAX; 5]).exceeds(self)
     }
 
-    /// Whether it may keep an event that the other has removed.
+    /// Whether this retention may keep an event that `other` removes.
     pub fn exceeds(self, other: Retention) -> bool {
         self.exceeds_in_last(5, other)
     }
 
-    /// The same for compaction alone.
+    /// Like `exceeds`, for compaction only.
     pub fn compacts_less(self, other: Retention) -> bool {
         self.exceeds_in_last(2, other)
     }

@@ -8,10 +8,11 @@ use super::ack_messages;
 use super::version_vector::{Dot, VersionVector, Writer};
 use bruit_base::sorted::SortedMap;
 
-/// Keeps an acknowledgement within a datagram. Beyond it the oldest ranges merge, so stored events can count as missing.
+/// Keeps an acknowledgement within a datagram. Beyond it the oldest ranges merge, so stored events can count as
+/// missing.
 const RANGES_MAX: usize = 16;
 
-/// Of all writers, at one replica.
+/// One replica's holes, for all writers.
 #[derive(Debug, Default)]
 pub struct Holes {
     never_stored: SortedMap<Writer, Missing>,
@@ -24,7 +25,7 @@ pub struct Holes {
     pub is_unsaved: bool,
 }
 
-/// Of one writer. This is a stored format.
+/// The events of one writer that a replica lacks. This is a stored format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
     pub gaps: Ranges,
@@ -79,7 +80,8 @@ impl Holes {
 }
 
 impl Missing {
-    /// Whether it lacks part of a batch. An expired event, or a gap before the last one, is missed only if another member retains more.
+    /// Whether the replica lacks part of a batch. An expired event, or a gap before the last event, counts only if
+    /// another member retains more.
     pub fn includes(&self, first: u64, last: u64, is_exceeded: impl FnOnce() -> bool) -> bool {
         let has_gap = self.gaps.first_from(first).is_some_and(|gap| gap <= last);
         (first <= self.expired || has_gap) && is_exceeded()

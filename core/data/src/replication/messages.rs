@@ -67,7 +67,7 @@ impl Outline {
         Outline { fingerprint: vector.fingerprint(), is_whole: true, dots: vector.iter().collect() }
     }
 
-    /// For a receiver that knows exactly `before`.
+    /// A delta encoding, for a receiver that knows exactly `before`.
     pub fn between(before: &VersionVector, now: &VersionVector) -> Outline {
         let dots = now.iter().filter(|dot| before.get(dot.writer) != dot.seq).collect();
         Outline { fingerprint: now.fingerprint(), is_whole: false, dots }

@@ -18,7 +18,7 @@ pub struct Notary {
     verifier: Option<ProofVerifier>,
     baseline: Baseline,
     scratch: Vec<u8>,
-    /// The sender of a rejected message that was not reported yet.
+    /// The sender of a rejected message that has not been reported yet.
     forger: Option<RunId>,
 }
 

@@ -11,17 +11,18 @@ use bruit_base::id::RunId;
 use bruit_base::sorted::{SortedMap, SortedSet};
 use bruit_base::time::{Duration, Instant};
 
-/// In units of `patience`, both chosen: how long a member may take before the next one is asked too, and before it is given up.
+/// How long a member may take before the next one is also asked, and before it is abandoned, in units of `patience`.
+/// Not derived.
 const OPENING_TIME: u32 = 4;
 const OPENING_TIME_MAX: u32 = 50;
 
 #[derive(Debug)]
 pub struct Parking {
-    /// The PARK message, and the memory that the collection takes.
+    /// The PARK message, and the collection's memory usage.
     request: Vec<u8>,
     size: u64,
-    /// What a partial parked copy lacks. No version vector describes its pages, so it asks for these writes too, and thus keeps
-    /// serving the next keeper until its time is over.
+    /// What a partial parked copy lacks. No version vector describes its pages, so it asks for these writes too, and
+    /// thus keeps serving the next keeper until it times out.
     pub lacking: VersionVector,
     /// The members whose latest answer has offered enough space.
     willing: SortedSet<RunId>,
@@ -47,7 +48,7 @@ impl Parking {
         }
     }
 
-    /// A member has said how many bytes it would keep. One that has begun to leave says 0.
+    /// Records how many bytes a member offers to keep. A leaving member offers 0.
     pub fn on_offer(&mut self, from: RunId, space: u64) {
         self.has_met_member |= space > 0;
         _ = if space >= self.size { self.willing.insert(from) } else { self.willing.remove(&from) };
@@ -72,8 +73,9 @@ impl Parking {
         self.willing(census).map(|listed| listed.run).filter(|&run| self.has_asked(run))
     }
 
-    /// Asks the next member, unless one was asked just now. The youngest comes first, because a reload replaces the old ones.
-    /// Once all have been asked, the request is repeated: a member ignores it while its own copy is still being closed.
+    /// Asks the next member, unless one was asked just now. The youngest comes first, because a reload replaces the old
+    /// ones. Once all have been asked, the request is repeated: a member ignores it while its own copy is still being
+    /// closed.
     pub fn ask(&mut self, now: Instant, patience: Duration, census: &Census) -> Option<Outgoing> {
         if self.awaited(census).next().is_some() && now < self.sent_at + patience * OPENING_TIME {
             return None;

@@ -1,4 +1,4 @@
-//! Which of the other members is asked next.
+//! Selects the next anti-entropy partner.
 
 use core::cmp::Reverse;
 
@@ -7,10 +7,10 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::rng::Rng;
 use bruit_base::sorted::SortedMap;
 
-/// With [`Choice::Reliable`] every eighth member is the one that was not asked for the longest time. So none is left out.
+/// With [`Choice::Reliable`], every eighth choice is the least recently contacted member, so that none starves.
 const TURNS_OF_ALL: u64 = 8;
 
-/// A member begins with this score. An answer adds one, up to this again, and a missing answer takes some.
+/// A member's initial and maximum score. An answer adds 1, and a timeout subtracts `SCORE_OF_SILENCE`.
 const SCORE_MAX: u32 = 100;
 const SCORE_OF_SILENCE: u32 = 5;
 
@@ -32,10 +32,11 @@ pub enum Choice {
 #[derive(Debug, Default)]
 pub struct Partners {
     choice: Choice,
-    /// The name of the last one. At first it is this member's own name, or all members would begin with the same one.
+    /// The last partner's name. It starts as this member's own name, so that members do not all begin with the same
+    /// partner.
     last: Option<NodeName>,
     contacts: SortedMap<RunId, Contact>,
-    /// How many contacts there were, and how many of them this member has chosen.
+    /// The number of contacts so far, and the number of choices made.
     turn: u64,
     chosen: u64,
 }
@@ -51,7 +52,7 @@ impl Partners {
         Partners { choice, last: Some(me), ..Partners::default() }
     }
 
-    /// `free`: those that can be asked, in the order of their names.
+    /// Chooses among the candidates `free`, which are sorted by name.
     pub fn choose<'a>(&mut self, rng: &mut Rng, free: impl Iterator<Item = &'a ReplicaPeer> + Clone) -> Option<RunId> {
         self.chosen += 1;
         let contact = |peer: &ReplicaPeer| self.contacts.get(&peer.run).map_or((0, SCORE_MAX), |c| (c.turn, c.score));
@@ -117,7 +118,7 @@ mod tests {
         (1..=4).map(peer).collect()
     }
 
-    /// The numbers of the members that are chosen. Number 3 never answers.
+    /// Returns the numbers of the chosen members. Member 3 never answers.
     fn chosen(choice: Choice, turns: usize) -> Vec<u64> {
         let (peers, mut rng) = (peers(), Rng::new(1));
         let mut partners = Partners::new(choice, NodeName::new("n2").unwrap());

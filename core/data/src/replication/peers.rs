@@ -125,7 +125,8 @@ impl Peers {
         if self.acks.replicas.rules.lack(Mutant::SendsNoBacklog) { Vec::new() } else { self.catch_up.to_send(known) }
     }
 
-    /// Starts from what [`Peers::take_unsaved`] returned in an earlier opening. False: that record is unreadable.
+    /// Starts from what [`Peers::take_unsaved`] returned in an earlier opening. Returns `false` if the record is
+    /// unreadable.
     pub fn resume(&mut self, stored: &[u8], has_data: bool, me: &NodeName) -> bool {
         let rest = self.acks.replicas.resume(stored, has_data, me).ok();
         let backlog = rest.filter(|_| !self.acks.replicas.rules.lack(Mutant::ForgetsBacklog));

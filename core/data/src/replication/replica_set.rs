@@ -1,9 +1,9 @@
 //! The replica set: the members over which `wait` counts a majority.
 //!
-//! The member table cannot serve as the set. It is empty after a restart, a joiner does not get its dead entries, and a timer
-//! empties it on both sides of a partition. So each replica keeps one *seat* per member name, stores the seats with its data, and
-//! merges them with those of its peers. A seat is a register that holds the member's latest opening of the collection and a causal
-//! length (Yu and Rostad 2020): even means taken, odd means vacated.
+//! The member table cannot serve as the set. It is empty after a restart, a joiner does not get its dead entries, and a
+//! timer empties it on both sides of a partition. So each replica keeps one *seat* per member name, stores the seats
+//! with its data, and merges them with those of its peers. A seat is a register that holds the member's latest opening
+//! of the collection and a causal length (Yu and Rostad 2020): even means taken, odd means vacated.
 //!
 //! | a seat is vacated when | and not when |
 //! |---|---|
@@ -12,11 +12,11 @@
 //! | its process has provably exited, and had no store | its address refuses connections |
 //! | it has been absent for `forget_dead`, and a majority of the set answers | |
 //!
-//! The vacated seat of a durable log remains as a *holder*: it counts towards no majority, but its member may have events that the
-//! others lack. Only an operator, or a durable replica that retains as much, releases it.
+//! The vacated seat of a durable log remains as a *holder*: it counts towards no majority, but its member may have
+//! events that the others lack. Only an operator, or a durable replica that retains as much, releases it.
 //!
-//! A live member that has the collection open always takes its seat again. Any other doubt leaves a seat taken, which can delay
-//! an acknowledgement but cannot make it false.
+//! A live member that has the collection open always takes its seat again. Any other doubt leaves a seat taken, which
+//! can delay an acknowledgement but cannot make it false.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -33,11 +33,12 @@ use bruit_base::sorted::{SortedMap, sort_by_key};
 use bruit_base::time::Instant;
 use bruit_base::view::MemberState;
 
-/// How many taken seats are recorded, so that a set fits into one message. Further replicas count while the member table lists them.
+/// The maximum number of taken seats, so that a set fits in one message. Further replicas count while the member table
+/// lists them.
 pub const SEATS_MAX: usize = 2048;
 
-/// How many vacated seats are kept for replicas that return with an old set. Chosen. A seat that was dropped too early can be taken
-/// again by such a replica, and then expires like any absent one.
+/// How many vacated seats are kept for replicas that return with an old set. Not derived. A seat that was dropped too
+/// early can be taken again by such a replica, and then expires like any absent one.
 pub const VACATED_MAX: usize = 256;
 
 /// A bit beside a holder's retention, which keeps [`Seat::is_missed`] across restarts.
@@ -64,9 +65,9 @@ pub struct ReplicaSet {
     seats: SortedMap<NodeName, Seat>,
     taken: usize,
     digest: u64,
-    /// Counts changes of the records.
+    /// Incremented on each change to the records.
     version: u64,
-    /// The version at which a seat was last taken that had been free.
+    /// The version at which a free seat was last taken.
     growth: u64,
 }
 
@@ -92,8 +93,8 @@ impl Record {
         Record { name, run, writer, epoch: listed.epoch.0, version: listed.version.0, turn: 0, tenure }
     }
 
-    /// A record without an opening, which is no seat but a newcomer's note on a [holder](super::awaited). An earlier release
-    /// takes it for a vacated seat that every other record supersedes.
+    /// A record without an opening: not a seat, but a newcomer's note on a [holder](super::awaited). An earlier release
+    /// treats it as a vacated seat that every other record supersedes.
     pub fn note(name: &NodeName, run: Option<RunId>) -> Record {
         let (name, run) = (name.as_str().into(), run.map_or(0, RunId::get));
         Record { name, run, writer: 0, epoch: 0, version: 0, turn: 1, tenure: 0 }
@@ -126,7 +127,7 @@ impl Record {
         !self.is_taken() && self.retention().is_some()
     }
 
-    /// Its part of the set's digest.
+    /// The record's contribution to the set's digest.
     fn digest(&self) -> u64 {
         if self.is_taken() { mix(self.writer) } else { u64::from(self.is_holder()) * mix(!self.writer) }
     }
@@ -144,7 +145,8 @@ impl Record {
 }
 
 impl Seat {
-    /// Whether the census shows that the seat's member has given it up. `is_open`: it is listed with the collection open.
+    /// Whether the census shows that the seat's member has given it up. `is_open`: it is listed with the collection
+    /// open.
     fn is_given_up(&self, listed: Option<&Listed>, is_open: bool, census: &Census) -> bool {
         let record = &self.record;
         if census.exits.iter().any(|exit| exit.run.get() == record.run && !exit.has_store) {
@@ -170,9 +172,9 @@ impl ReplicaSet {
         self.growth
     }
 
-    /// The same at two replicas whose sets have the same openings. `own`: this replica's opening.
+    /// A digest that is equal on replicas whose sets have the same openings. `own` is this replica's opening.
     pub fn digest(&self, own: Writer) -> u64 {
-        // Full sets may differ for good, and must not be sent with every acknowledgement.
+        // Full sets may differ permanently, and must not be sent with every acknowledgement.
         if self.taken == SEATS_MAX { 0 } else { self.digest.wrapping_add(mix(own.get())) }
     }
 
@@ -224,12 +226,13 @@ impl ReplicaSet {
         self.seats.iter().any(|(name, seat)| seat.absent_since.is_some() && is_running(name, seat))
     }
 
-    /// Since when the seat that has been absent the longest has been so.
+    /// When the longest-absent seat became absent.
     pub fn absent_since(&self) -> Option<Instant> {
         self.seats.values().filter_map(|seat| seat.absent_since).min()
     }
 
-    /// Applies what the member table shows. `peers`: the members that it lists with the collection open, sorted by name.
+    /// Applies what the member table shows. `peers`: the members that it lists with the collection open, sorted by
+    /// name.
     pub fn observe(&mut self, now: Instant, peers: &[ReplicaPeer], census: &Census, is_log: bool) {
         for peer in peers {
             let Some(listed) = census.get(&peer.name) else { continue };
@@ -283,7 +286,8 @@ impl ReplicaSet {
             .for_each(|name| _ = self.release(now, name));
     }
 
-    /// Merges the records of a peer, a witness or the disk. Records with an invalid name, or with this member's, are skipped.
+    /// Merges the records of a peer, a witness or the disk. Records with an invalid name, or with this member's, are
+    /// skipped.
     pub fn merge(&mut self, now: Instant, records: Vec<Record>, me: &NodeName) {
         for record in records.into_iter().filter(|record| record.writer != 0) {
             let Some(name) = NodeName::new(&record.name).ok().filter(|name| name != me) else { continue };
@@ -347,8 +351,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Of the older half of the vacated seats, drops the one with the shortest tenure. So a stream of short-lived members does not
-    /// displace the long-lived ones, which old sets are the most likely to name.
+    /// Of the older half of the vacated seats, drops the one with the shortest tenure. So a stream of short-lived
+    /// members does not displace the long-lived ones, which old sets are the most likely to name.
     fn evict(&mut self) {
         let mut vacated: Vec<_> = self.seats.iter().filter(|(_, seat)| !seat.record.is_taken()).collect();
         sort_by_key(&mut vacated, |(_, seat)| seat.changed);

@@ -1,8 +1,9 @@
 //! A new copy that has found no earlier replica, while one of its seeds has not answered.
 //!
-//! Newcomers do not wait for every seed, because one may be gone for good. But that seed may be paused or restarting, and have the only
-//! copy. So the copy warns after `join_timeout`, and fetches from the next replicas that appear instead of waiting for anti-entropy.
-//! Its pages carry the doubt, so that other newcomers do not take it for an earlier replica.
+//! Newcomers do not wait for every seed, because one may be gone for good. But that seed may be paused or restarting,
+//! and have the only copy. So the copy warns after `join_timeout`, and fetches from the next replicas that appear
+//! instead of waiting for anti-entropy. Its pages carry the doubt, so that other newcomers do not take it for an
+//! earlier replica.
 
 use super::census::Listed;
 use super::enrollment::{Enrollment, Mutant};
@@ -10,7 +11,7 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::SortedSet;
 use bruit_base::time::Instant;
 
-/// How many later replicas it fetches from. Others may be newcomers too. Chosen.
+/// How many later replicas it fetches from. Others may be newcomers too. Not derived.
 const SOURCES: usize = 16;
 
 #[derive(Debug, Default)]

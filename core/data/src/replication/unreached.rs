@@ -1,8 +1,8 @@
 //! Remembers that a new copy has settled while all earlier replicas were down.
 //!
-//! Such a copy serves reads, but may lack everything. Its pages and its store name those replicas, so that its own copies and its
-//! later openings warn too. The doubt ends when it has fetched from them or from a complete replica without doubts, or when none
-//! of them can return with a copy.
+//! Such a copy serves reads, but may lack everything. Its pages and its store name those replicas, so that its own
+//! copies and its later openings warn too. The doubt ends when it has fetched from them or from a complete replica
+//! without doubts, or when none of them can return with a copy.
 
 use alloc::vec::Vec;
 
@@ -10,7 +10,7 @@ use super::enrollment::Enrollment;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::SortedSet;
 
-/// How many replicas are remembered, and how many live ones are asked besides those. Chosen.
+/// How many replicas are remembered, and how many live ones are asked besides those. Not derived.
 const NAMES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,8 @@ pub(super) struct Unreached {
     names: SortedSet<NodeName>,
     /// The live replicas that need not be asked again.
     asked: SortedSet<NodeName>,
-    /// A digest of the live openings under `names`. It changes when such a member replaces a parked copy with its stored one.
+    /// A digest of the live openings under `names`. It changes when such a member replaces a parked copy with its
+    /// stored one.
     openings: u64,
 }
 
@@ -46,7 +47,8 @@ impl Unreached {
         self.names.extend(names.into_iter().filter(|name| !self.asked.contains(name)).take(room));
     }
 
-    /// This copy has everything that `from` has. `theirs`: whom that one has not reached, which can include its own stored copy.
+    /// This copy has everything that `from` has. `theirs`: whom that one has not reached, which can include its own
+    /// stored copy.
     pub fn on_fetched(&mut self, from: &NodeName, is_complete: bool, theirs: Vec<NodeName>) {
         self.skip(from);
         if is_complete && theirs.is_empty() {
@@ -65,7 +67,8 @@ impl Unreached {
         self.asked.clear();
     }
 
-    /// Drops the replicas that are gone for good. If this opening lacks its member's copy, that name stays until an application is told.
+    /// Drops the replicas that are gone for good. If this opening lacks its member's copy, that name stays until an
+    /// application is told.
     pub fn review(&mut self, replicas: &Enrollment, is_told: bool) {
         let keeps_own = !is_told && !replicas.is_resumed();
         self.names.retain(|name| replicas.may_have_copy(name) || keeps_own && replicas.is_own(name));

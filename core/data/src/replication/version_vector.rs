@@ -1,4 +1,4 @@
-//! Who wrote what: each write has a dot, and a version vector says which dots a replica knows.
+//! Dots and version vectors: a dot identifies a write, and a version vector summarizes the dots that a replica knows.
 
 use alloc::collections::BTreeMap;
 use core::fmt;
@@ -28,7 +28,7 @@ impl fmt::Debug for Dot {
     }
 }
 
-/// How many writes of each writer are known. They are known without holes, from the first on.
+/// The highest known sequence number of each writer. All earlier writes of that writer are known too.
 #[derive(Clone, Debug, Default)]
 pub struct VersionVector {
     seqs: BTreeMap<Writer, u64>,
@@ -58,7 +58,7 @@ impl VersionVector {
             || other.iter().all(|dot| self.covers(dot))
     }
 
-    /// How many writes `other` covers, and this does not.
+    /// The number of writes that `other` covers and this vector does not.
     pub fn lacks(&self, other: &VersionVector) -> u64 {
         if self == other {
             return 0;
@@ -66,7 +66,7 @@ impl VersionVector {
         other.iter().map(|dot| dot.seq.saturating_sub(self.get(dot.writer))).sum()
     }
 
-    /// Covers this dot and those of its writer before it.
+    /// Raises the writer's entry to at least this dot.
     pub fn raise(&mut self, dot: Dot) {
         let known = self.get(dot.writer);
         if dot.seq > known {
@@ -74,7 +74,7 @@ impl VersionVector {
         }
     }
 
-    /// Whatever was known of that writer.
+    /// Sets the writer's entry, even if that lowers it.
     pub fn set(&mut self, dot: Dot) {
         let before = if dot.seq == 0 { self.seqs.remove(&dot.writer) } else { self.seqs.insert(dot.writer, dot.seq) };
         let before = before.map_or(0, |seq| Dot { seq, ..dot }.mark());
@@ -82,14 +82,14 @@ impl VersionVector {
         self.fingerprint = self.fingerprint.wrapping_sub(before).wrapping_add(now);
     }
 
-    /// Covers what either covers.
+    /// The pointwise maximum.
     pub fn join(&mut self, other: &VersionVector) {
         if self != other {
             other.iter().for_each(|dot| self.raise(dot));
         }
     }
 
-    /// Covers only what both cover.
+    /// The pointwise minimum.
     pub fn meet(&mut self, other: &VersionVector) {
         if self != other {
             let lower: alloc::vec::Vec<Dot> = self
@@ -106,7 +106,7 @@ impl VersionVector {
         self.seqs.iter().map(|(&writer, &seq)| Dot { writer, seq })
     }
 
-    /// How many writers it knows.
+    /// The number of writers.
     pub fn len(&self) -> usize {
         self.seqs.len()
     }
@@ -115,7 +115,7 @@ impl VersionVector {
         self.seqs.is_empty()
     }
 
-    /// Equal vectors have equal fingerprints, and different ones practically never do.
+    /// Equal vectors have equal fingerprints, and different ones almost never do.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }

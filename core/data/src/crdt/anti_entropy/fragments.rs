@@ -1,7 +1,7 @@
 //! Pages that are too large for one message.
 //!
-//! A page has all values of a key and a whole version vector, so its size has no bound. Its sender keeps such a page, and the
-//! receiver fetches it piece by piece.
+//! A page holds all values of a key and a whole version vector, so its size is unbounded. The sender buffers an
+//! oversized page, and the receiver fetches it in fragments.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,15 +13,15 @@ use crate::replication::peers::Outgoing;
 use bruit_base::id::RunId;
 use bruit_base::time::Instant;
 
-/// How many pages a replica keeps. Further requests are dropped, and repeated. Chosen.
+/// The maximum number of buffered pages. Further requests are dropped and retried. Not derived.
 const KEPT_MAX: usize = 8;
 
 /// The body of FRAGMENT. Without `data` it is a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fragment {
-    /// Of the PULL.
+    /// The PULL's request number.
     pub number: u64,
-    /// Tells apart the pages for a repeated PULL.
+    /// Distinguishes the pages that answer a retried PULL.
     serial: u64,
     offset: usize,
     is_last: bool,
@@ -33,7 +33,7 @@ pub(super) struct Outbound {
     id: CollectionId,
     size: usize,
     serial: u64,
-    /// Each with its serial, and the time at which it is abandoned.
+    /// The buffered pages, each with its serial and its expiry time.
     pages: BTreeMap<RunId, (u64, Vec<u8>, Instant)>,
 }
 

@@ -10,13 +10,13 @@ use bruit_base::id::RunId;
 use bruit_base::sorted::sort_by_key;
 use bruit_base::time::Now;
 
-/// How many requests may wait for local writes to be sent. Further ones are dropped, and retried. Chosen.
+/// How many requests may wait for local writes to be sent. Further ones are dropped, and retried. Not derived.
 const DEFERRED_MAX: usize = 64;
 
-/// How long a large page is kept for the request of its next fragment, in units of `patience`.
+/// How long a buffered page waits for the next fragment request, in units of `patience`.
 const FRAGMENT_WAIT: u32 = 32;
 
-/// How many keys with tombstones one message has. They take at most half a mebibyte.
+/// The maximum number of keys in a TOMBSTONES message. They take at most 512 KiB.
 const TOMBSTONES_MAX: usize = 128;
 
 impl Replica {
@@ -28,12 +28,12 @@ impl Replica {
         if !self.has_unsent() {
             self.serve(now, from, pull, out);
         } else if self.pulls.deferred.len() < DEFERRED_MAX {
-            // A page would show values that may be replaced before their delta leaves.
+            // A page would expose values that may be replaced before their delta is sent.
             self.pulls.deferred.push((from, bytes.to_vec()));
         }
     }
 
-    /// Requires that all own writes are sent, or that they are held back and have replaced nothing.
+    /// Requires that all local writes have been sent, or are held back and have replaced nothing.
     pub(in crate::crdt) fn serve_deferred_pulls(&mut self, now: Now, out: &mut Outcome) {
         for (from, bytes) in core::mem::take(&mut self.pulls.deferred) {
             if let Ok(Some(Message::Pull(pull))) = Message::read(&bytes) {

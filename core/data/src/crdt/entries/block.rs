@@ -1,22 +1,23 @@
-//! The places of some neighbouring entries, in the order of their keys.
+//! A block: the store positions of consecutive entries, in key order.
 //!
-//! Entries lie somewhere in the store, so a search that compares their keys waits for memory at each step. Therefore a block keeps
-//! eight bytes of each key side by side: the first ones after what all keys of the block begin with. Mostly they decide, and one key is read.
+//! Entries are scattered across the store, so a search that compares their keys takes a cache miss at each step. A
+//! block therefore keeps a contiguous array of *heads*: the first eight bytes of each key after the block's common
+//! prefix. The heads usually settle the search, so only one key is read.
 
 use alloc::vec::Vec;
 
 use super::store::{Place, Store};
 use bruit_base::blob::Blob;
 
-/// The heads in a cache line.
+/// The number of heads per cache line.
 const LINE: usize = 8;
 
 #[derive(Debug, Default)]
 pub struct Block {
-    /// The sum of those of its entries.
+    /// The sum of its entries' fingerprints.
     pub fingerprint: u64,
     places: Vec<Place>,
-    /// Of each entry, eight bytes of the key as a number.
+    /// Eight bytes of each entry's key, as an integer.
     heads: Vec<u64>,
     /// The common prefix of all keys. The heads follow it.
     common: Blob,
@@ -31,18 +32,18 @@ impl Block {
         &self.places
     }
 
-    /// Where a key is in this block, or where it would be.
+    /// The index of a key in this block, or its insertion point.
     #[inline]
     pub fn find(&self, key: &[u8], store: &Store) -> Result<usize, usize> {
         let Some(rest) = after(&self.common, key) else {
             return Err(if *key < *self.common { 0 } else { self.len() });
         };
         let head = head(rest);
-        // Unlike those of a binary search, these loads do not wait for each other's cache misses.
+        // Unlike a binary search, these loads are independent, so their cache misses overlap.
         let line = self.heads.chunks_exact(LINE).filter(|line| line[LINE - 1] < head).count() * LINE;
         let start = line + self.heads[line..self.len().min(line + LINE)].partition_point(|other| *other < head);
         let len = self.heads[start..].iter().take_while(|other| **other == head).count();
-        // Up to here these keys are the same. If one of two ends before that, the lengths decide.
+        // These keys agree up to this length. If either one ends within it, the lengths decide.
         let same = self.common.len() + size_of_val(&head);
         let found = self.places[start..start + len].binary_search_by(|&place| {
             let other = &*store[place].key;
@@ -55,7 +56,7 @@ impl Block {
         let rest = after(&self.common, &store[place].key);
         self.heads.insert(at, rest.map_or(0, head));
         self.places.insert(at, place);
-        // A block that grows may have more in common than when it was empty.
+        // Recompute the heads if the key lacks the common prefix, or while the block is small and the prefix may grow.
         if rest.is_none() || self.len().is_power_of_two() && self.len() <= 32 {
             self.note_heads(store);
         }
@@ -66,19 +67,19 @@ impl Block {
         self.heads.remove(at);
     }
 
-    /// The entry there has another place now.
+    /// Records that the entry at `at` has moved in the store.
     pub fn moved(&mut self, at: usize, place: Place) {
         self.places[at] = place;
     }
 
-    /// Takes away the entries from there on.
+    /// Splits off the entries from `at` on.
     pub fn split_off(&mut self, at: usize, store: &Store) -> Block {
         let (places, heads) = (self.places.split_off(at), self.heads.split_off(at));
         let fingerprint = places.iter().fold(0, |sum: u64, &place| sum.wrapping_add(store[place].fingerprint()));
         let mut upper = Block { fingerprint, places, heads, common: self.common.clone() };
         self.fingerprint = self.fingerprint.wrapping_sub(fingerprint);
         for half in [self, &mut upper] {
-            // New heads would tell keys apart no better if the old ones all differ.
+            // Recompute the heads only if some of them collide.
             if half.heads.windows(2).any(|pair| pair[0] == pair[1]) {
                 half.note_heads(store);
             }
@@ -86,7 +87,7 @@ impl Block {
         upper
     }
 
-    /// Takes in the block that follows.
+    /// Merges the next block into this one.
     pub fn append(&mut self, next: Block, store: &Store) {
         self.fingerprint = self.fingerprint.wrapping_add(next.fingerprint);
         self.places.extend(next.places);
@@ -94,7 +95,7 @@ impl Block {
     }
 
     fn note_heads(&mut self, store: &Store) {
-        // The keys are in order, so what the first and the last one have in common is in all of them.
+        // The keys are sorted, so the common prefix of the first and the last is common to all.
         let [first, last] =
             [self.places.first(), self.places.last()].map(|end| end.map_or(&[][..], |&place| &*store[place].key));
         let common = first.iter().zip(last).take_while(|(a, b)| a == b).count();
@@ -112,7 +113,7 @@ fn after<'a>(prefix: &[u8], key: &'a [u8]) -> Option<&'a [u8]> {
     is_same.then_some(rest)
 }
 
-/// Numbers that are in the order of the bytes, where they differ.
+/// The first eight bytes as a zero-padded big-endian integer. Heads that differ sort like their keys.
 #[inline]
 fn head(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
@@ -136,7 +137,7 @@ mod tests {
         Entry { key: Blob::new(key), first, others: None }
     }
 
-    /// Keys of few different bytes, NUL among them, so that many begin alike and some are the beginning of others.
+    /// Uses a small alphabet that includes NUL, so that many keys share prefixes and some are prefixes of others.
     #[test]
     fn every_key_is_found_where_a_sorted_list_has_it() {
         let mut rng = Rng::new(11);

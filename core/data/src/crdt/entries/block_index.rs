@@ -1,4 +1,4 @@
-//! All blocks, and which of them is for a key. Each key has exactly one, unless there is no block at all.
+//! The index from keys to blocks. Each key maps to exactly one block, unless there are none.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,34 +10,34 @@ use super::block::Block;
 use super::store::Store;
 use bruit_base::blob::Blob;
 
-/// How many entries a block has at most. Half of a full block moves when it splits.
+/// The maximum number of entries in a block. A full block splits in half.
 pub const BLOCK_MAX: usize = 128;
 
-/// A block with fewer entries takes in the next one, if there is room for both.
+/// A block with fewer entries merges with the next one, if both fit in half a block.
 const BLOCK_MIN: usize = 32;
 
 #[derive(Debug, Default)]
 pub struct Blocks {
-    /// In no order.
+    /// Unordered.
     all: Vec<Bounded>,
-    /// The number of each block, by its start.
+    /// Block numbers by start key.
     by_start: BTreeMap<Blob, usize>,
-    /// The block that was found last. One write looks for its key several times, and keys often come in order.
+    /// Caches the last block found. A write looks up its key several times, and keys often arrive in order.
     last: AtomicUsize,
 }
 
-/// A block with the keys that it is for.
+/// A block and its key range.
 #[derive(Debug)]
 struct Bounded {
-    /// The first block has the empty key.
+    /// The first block starts at the empty key.
     start: Blob,
-    /// The start of the next one.
+    /// The start of the next block.
     end: Option<Blob>,
     block: Block,
 }
 
 impl Blocks {
-    /// The number of the block for a key. It holds until a block splits or merges.
+    /// The number of the block for a key. It is valid until a block splits or merges.
     #[inline]
     pub fn of(&self, key: &[u8]) -> Option<usize> {
         let last = self.last.load(Relaxed);
@@ -52,7 +52,7 @@ impl Blocks {
         Some(found)
     }
 
-    /// The same, and makes the first block if there is none.
+    /// Like `of`, but creates the first block if there is none.
     pub fn of_or_first(&mut self, key: &[u8]) -> usize {
         self.of(key).unwrap_or_else(|| self.add(Bounded { start: Blob::default(), end: None, block: Block::default() }))
     }
@@ -63,7 +63,7 @@ impl Blocks {
         self.by_start.range::<[u8], _>((start, Unbounded)).map(|(start, &number)| (start, &self[number]))
     }
 
-    /// A block has got another entry. It splits if it is full.
+    /// Splits a block if an insertion has filled it.
     pub fn grew(&mut self, number: usize, store: &Store) {
         let lower = &mut self.all[number];
         if lower.block.len() == BLOCK_MAX {
@@ -74,7 +74,7 @@ impl Blocks {
         }
     }
 
-    /// A block has lost an entry. If it is small now, it takes in the next one. An empty block at the end goes.
+    /// Rebalances after a removal: a small block merges with the next one, and an empty last block is dropped.
     pub fn shrank(&mut self, number: usize, store: &Store) {
         let Bounded { start, end, block } = &self.all[number];
         if block.len() >= BLOCK_MIN {
@@ -102,7 +102,7 @@ impl Blocks {
         self.all.len() - 1
     }
 
-    /// The last block gets its number.
+    /// Removes a block. The last block in `all` takes over its number.
     fn take(&mut self, number: usize) -> Bounded {
         let taken = self.all.swap_remove(number);
         self.by_start.remove(&taken.start);

@@ -1,7 +1,8 @@
 //! The owner of an [ephemeral](crate::crdt::ephemeral) value.
 //!
-//! Such a value has no TTL, so its owner takes the place of [`Sibling::until`](super::Sibling::until), as a time more than 400 years
-//! ahead. Other values therefore need no memory for an owner, and the index of lifetimes finds an owner's values.
+//! Such a value has no TTL, so its owner takes the place of [`Sibling::until`](super::Sibling::until), as a time more
+//! than 400 years ahead. Other values therefore need no memory for an owner, and the index of lifetimes finds an
+//! owner's values.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,13 +47,13 @@ pub(super) fn is_hidden(until: Instant) -> bool {
     until.as_nanos() >> BITS == HIDDEN
 }
 
-/// Whether a lifetime is a real time.
+/// Whether `until` is an actual expiry time.
 #[inline]
 pub fn is_timed(until: Instant) -> bool {
     until.as_nanos() >> BITS < SHOWN
 }
 
-/// The end of a TTL that begins now.
+/// The expiry time for a TTL that starts now.
 #[inline]
 pub fn end_of(now: Instant, ttl: Option<Duration>) -> Instant {
     ttl.map(|ttl| now + ttl).filter(|&until| is_timed(until)).unwrap_or(FOREVER)

@@ -1,6 +1,6 @@
-//! Snapshots of the keys that are read page by page, and cost nothing to begin.
+//! Key snapshots, which are read page by page and created in constant time.
 //!
-//! Before a key that a snapshot has not reached yet changes, the snapshot notes whether it existed (copy on write).
+//! Before a key that a snapshot has not reached yet changes, the snapshot records whether it existed (copy on write).
 
 use alloc::collections::BTreeMap;
 use alloc::sync::{Arc, Weak};
@@ -39,7 +39,8 @@ impl Entries {
         KeySnapshot(handle)
     }
 
-    /// Looks at up to `limit` entries, and returns the keys up to there, perhaps none. `None` at the end.
+    /// Scans up to `limit` entries, and returns the snapshot's keys among them, which may be none. Returns `None` at
+    /// the end.
     pub(in crate::crdt) fn next_keys(&mut self, KeySnapshot(handle): &KeySnapshot, limit: usize) -> Option<Vec<Blob>> {
         let at = self.snapshots.iter().position(|snapshot| snapshot.handle.as_ptr() == Arc::as_ptr(handle))?;
         let mut snapshot = self.snapshots.swap_remove(at);
@@ -87,7 +88,7 @@ impl Entries {
         self.snapshots = snapshots;
     }
 
-    /// Call it when a key has no entry after a change, so that keys which come and go leave nothing behind.
+    /// Call it when a change leaves a key without an entry, so that transient keys leak no memory.
     pub(super) fn on_absent(&mut self, key: &[u8]) {
         for snapshot in self.snapshots.iter_mut().filter(|snapshot| snapshot.existed.get(key) == Some(&false)) {
             snapshot.existed.remove(key);

@@ -1,7 +1,7 @@
-//! Where entries lie: side by side without gaps, in no order.
+//! The arena that holds the entries, densely packed and unordered.
 //!
-//! A new entry goes to the end, and the last one fills the place of one that is removed. So little memory is unused, and
-//! no entry moves when its block changes.
+//! A new entry is appended, and a removal swaps the last entry into the gap. Little memory is wasted, and no entry
+//! moves when its block changes.
 
 use alloc::vec::Vec;
 use core::hint::black_box;
@@ -9,22 +9,22 @@ use core::ops::{Index, IndexMut};
 
 use super::Entry;
 
-/// So many entries share an allocation.
+/// The number of entries per allocation.
 const CHUNK: usize = 256;
 
-/// Each time that the entries have grown by `STEP` bytes, the heap is made to grow by `RESERVE`. glibc maps 128 KiB and more
-/// apart from the heap, and gives so much back when it is free.
+/// Each time the entries grow by `STEP` bytes, the heap is pre-extended by `RESERVE`. That stays below 128 KiB, at
+/// which glibc maps an allocation separately and returns free heap space to the system.
 const STEP: usize = 64 << 10;
 const RESERVE: usize = 120 << 10;
 
-/// The number of an entry in the store.
+/// The index of an entry in the store.
 pub type Place = u32;
 
 #[derive(Debug, Default)]
 pub struct Store {
-    /// None is empty, and all but the last are full.
+    /// No chunk is empty, and all but the last are full.
     chunks: Vec<Vec<Entry>>,
-    /// The most that the entries have taken, in steps.
+    /// The high-water mark of the entries' memory, in units of `STEP`.
     steps: usize,
 }
 
@@ -63,10 +63,11 @@ impl Store {
         }
     }
 
-    /// The entries take so many bytes now.
+    /// Pre-extends the heap, given that the entries now use `bytes`.
     ///
-    /// glibc grows the heap of a thread by what one allocation lacks, with a system call each time. For small values that is a call
-    /// for each page, which takes longer than filling the page. One large allocation makes room for many of them.
+    /// glibc grows a thread's heap only by what one allocation needs, with a system call each time. For small values
+    /// that is one call per page, which takes longer than filling the page. One large allocation makes room for many
+    /// values.
     pub fn reserve_heap(&mut self, bytes: usize) {
         if bytes / STEP > self.steps {
             self.steps = bytes / STEP;

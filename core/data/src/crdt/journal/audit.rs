@@ -7,7 +7,7 @@ use super::record::Record;
 use super::{FORMAT, Loader};
 use crate::crdt::replica::Kind;
 
-/// Takes the intact records of one file, in order.
+/// Consumes the intact records of one file, in order.
 #[derive(Debug, Default)]
 pub struct Audit {
     pub format: Option<u8>,

@@ -1,4 +1,5 @@
-//! When a collection's file is rewritten: to keep its size proportional to the data, and to remove deleted values from the disk.
+//! When a collection's file is rewritten: to keep its size proportional to the data, and to remove deleted values from
+//! the disk.
 
 use crate::crdt::replica::Replica;
 use bruit_base::time::{Duration, Instant};
@@ -10,12 +11,12 @@ const PURGE_AFTER: Duration = Duration::from_secs(60 * 60);
 const PER_VALUE: usize = 28;
 const PER_WRITER: usize = 48;
 
-/// Garbage up to this size takes no space worth a rewrite.
+/// This much garbage is not worth a rewrite.
 const BLOCK: u64 = 4096;
 
 #[derive(Debug)]
 pub(super) struct Compaction {
-    /// By how much a file may exceed one and a half snapshots.
+    /// The bytes by which a file may exceed 1.5 times the size of a snapshot.
     slack: u64,
     /// By how much the last snapshot exceeded its estimate, for example with tombstones.
     excess: u64,
@@ -33,12 +34,13 @@ impl Compaction {
         Compaction { slack, excess: 0, purge_at: None }
     }
 
-    /// The file has a value that was deleted `age` ago.
+    /// Records that the file contains a value that was deleted `age` ago.
     pub fn on_deletion(&mut self, now: Instant, age: Duration) {
         self.purge_at.get_or_insert(now + PURGE_AFTER.saturating_sub(age));
     }
 
-    /// The slack only saves a busy collection from frequent rewrites. A file that is mostly garbage when it is loaded gets none.
+    /// The slack only saves a busy collection from frequent rewrites. A file that is mostly garbage when it is loaded
+    /// gets none.
     pub fn on_loaded(&mut self, size: u64, live: u64) {
         if size > live * 3 / 2 + BLOCK {
             self.purge_at = Some(Instant::ZERO);
@@ -56,7 +58,7 @@ impl Compaction {
         (self.excess, self.purge_at) = (size.saturating_sub(live), None);
     }
 
-    /// The excess may have been concurrent writes, so it does not outlast the data.
+    /// The excess may be due to concurrent writes, so cap it as the data shrinks.
     pub fn on_live_size(&mut self, live: u64, has_tombstones: bool) {
         if !has_tombstones {
             self.excess = self.excess.min(live + self.slack / 8);

@@ -1,8 +1,9 @@
 //! The file of a collection: a header, then the records of its [`Journal`].
 //!
-//! A flush appends one transaction and syncs it. When [compaction](super::compaction) is due, the flush writes a new file while the
-//! collection stays in use, and renames it over the old one. After a disk error the collection continues in memory. Later flushes
-//! repeat a failed write, which needs little room on a full disk. If that fails again, or an fsync has failed, they write a new file.
+//! A flush appends one transaction and syncs it. When [compaction](super::compaction) is due, the flush writes a new
+//! file while the collection stays in use, and renames it over the old one. After a disk error the collection continues
+//! in memory. Later flushes retry a failed write, which needs little space on a full disk. If that fails again, or an
+//! fsync has failed, they write a new file.
 
 use alloc::format;
 use alloc::string::String;
@@ -39,17 +40,17 @@ pub struct JournalFile {
     journal: Journal,
     /// `None` if nothing can be appended, so a new file must replace it.
     file: Option<RecordFile>,
-    /// What a failed write has left to append to that file.
+    /// The records that a failed write has yet to append.
     unwritten: Option<Unwritten>,
     /// The replica has handed out changes that are not synced yet.
     has_unsynced: bool,
-    /// Something was written since the collection was opened.
+    /// Whether anything was written since the collection was opened.
     has_written: bool,
     /// After an error: when to try again, and the length of that backoff.
     retry: Option<(Instant, Duration)>,
 }
 
-/// Records that the journal has produced. It cannot produce them again.
+/// Records that the journal has produced, and cannot reproduce.
 struct Unwritten {
     records: Vec<Vec<u8>>,
     /// `None` if the transaction has further records.
@@ -69,17 +70,17 @@ pub type Lock<'a> = dyn Fn(&mut dyn FnMut(&mut Replica)) + 'a;
 #[derive(Debug)]
 pub struct Failure {
     pub error: Error,
-    /// The previous attempt has failed too, and was reported.
+    /// The previous attempt also failed, and was reported.
     pub is_repeated: bool,
-    /// It was the last attempt, and the file lacks changes of the replica.
+    /// This was the final flush, and some of the replica's changes are not in the file.
     pub has_lost_changes: bool,
 }
 
 impl JournalFile {
-    /// Loads the file of collection `name` into a new replica. The text describes damage.
+    /// Loads the file of collection `name` into a new replica. The returned string describes any damage.
     ///
-    /// Errors, which leave the file unchanged: `E_UNSUPPORTED` for a file of a later version of bruit, `E_CORRUPT` if the file does not
-    /// belong to this collection, `E_IO`.
+    /// Errors, which leave the file unchanged: `E_UNSUPPORTED` for a file of a later version of bruit, `E_CORRUPT` if
+    /// the file does not belong to this collection, `E_IO`.
     pub fn open(
         files: Arc<dyn Files>,
         name: &str,
@@ -125,7 +126,7 @@ impl JournalFile {
         let failure = self.try_flush(source, is_last).err().map(|cause| {
             let pause = self.retry.map_or(RETRY, |(_, pause)| (pause * 2).min(RETRY_MAX));
             let is_retry = self.retry.replace(((source.clock)().mono + pause, pause)).is_some();
-            // After failed compactions, a failed append is news.
+            // A failed append is a new failure, even after failed compactions.
             let is_repeated = is_retry && was_failing == self.is_failing();
             let has_lost_changes = is_last && self.has_unsynced;
             let consequence = match (has_lost_changes, !self.is_failing() || is_last) {
@@ -137,7 +138,8 @@ impl JournalFile {
             let text = format!("{}; {consequence}; free space or repair the disk", error.text);
             Failure { error: Error { text, ..error }, is_repeated, has_lost_changes }
         });
-        // Without a final empty transaction, damage to the last real one would look like a crash, and the loader would drop all of it.
+        // Without a final empty transaction, damage to the last real one would look like a crash, and the loader would
+        // drop all of it.
         if let JournalFile { journal, file: Some(file), unwritten: None, has_written: true, .. } = self
             && is_last
         {
@@ -159,7 +161,7 @@ impl JournalFile {
                 return Err(error);
             }
         }
-        // A program may remove its whole directory before it stops. That loses nothing that it still wanted.
+        // A program may remove its whole directory before it stops. That does not count as data loss.
         let matters = |file: &RecordFile| Some(file.size()) != before || is_last && self.files.exists();
         if self.file.as_ref().is_some_and(|file| matters(file) && !file.has_name(&self.name())) {
             (self.file, self.has_unsynced) = (None, true);
@@ -209,7 +211,7 @@ impl JournalFile {
         self.commit(source)
     }
 
-    /// Appends one transaction, or its rest. A failed write leaves its records in `unwritten`.
+    /// Appends one transaction, or the remainder of one. A failed write leaves its records in `unwritten`.
     fn commit(&mut self, source: &Source<'_>) -> Stored<()> {
         let mut resumed = self.unwritten.take();
         let JournalFile { journal, file: Some(file), unwritten, .. } = self else { return Ok(()) };
@@ -227,7 +229,7 @@ impl JournalFile {
                 break commit;
             }
         };
-        // A disk reorders unsynced writes, and the loader takes a hole before a commit for damage.
+        // A disk reorders unsynced writes, and the loader treats a hole before a commit as corruption.
         if (is_resumed || file.size() > start) && !journal.rules.lack(Mutant::CommitsUnsynced) {
             file.sync()?;
         }
@@ -273,7 +275,7 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Returns what could not be read.
+    /// Loads the file, and returns a description of any damage.
     fn load(&mut self, replica: &mut Replica, now: Now) -> Result<Option<String>> {
         let (path, rules) = (self.path(), self.journal.rules);
         let new_loader = |format| Loader::under(format, rules);
@@ -385,7 +387,8 @@ fn not_ours() -> Error {
     Error::new(Code::Corrupt, "not the file of this collection; nothing was read or changed")
 }
 
-/// `E_IO` with the system's cause. A [`StoreError`] is only text, which ends with that cause as `std::io::Error` prints it.
+/// `E_IO` with the system's cause. A [`StoreError`] is only text, which ends with that cause as `std::io::Error` prints
+/// it.
 fn io_error(what: &str, StoreError(text): &StoreError) -> Error {
     let cause = text.rsplit_once(": ").map_or(text.as_str(), |(_, cause)| cause);
     let errno = cause.strip_suffix(')').and_then(|cause| cause.rsplit_once("(os error ")?.1.parse().ok());

@@ -1,12 +1,13 @@
-//! Reads the files of format 1: a snapshot in pages, each with its own version vector, and then the deltas that the replica sent or
-//! received.
+//! Reads the files of format 1: a snapshot in pages, each with its own version vector, and then the deltas that the
+//! replica sent or received.
 //!
-//! Such a file lacks what its replica learned by catching up. So a delta may follow a hole in its writer's sequence, or replace
-//! values that the file does not have. Its writes are loaded all the same, as [`orphans`](crate::crdt::orphans), and the
-//! version vector stops at the hole.
+//! Such a file lacks what its replica learned by catching up. So a delta may follow a hole in its writer's sequence, or
+//! replace values that the file does not have. Its writes are still loaded, as [`orphans`](crate::crdt::orphans), and
+//! the version vector stops at the hole.
 //!
-//! A record has its kind (1 byte), the time of writing in milliseconds since 1970 (8 bytes), a length (2 bytes) and that many bytes,
-//! and then the message as replicas send it. Those bytes are the last key of the previous page, or the name of the delta's writer.
+//! A record has its kind (1 byte), the time of writing in milliseconds since 1970 (8 bytes), a length (2 bytes) and
+//! that many bytes, and then the message as replicas send it. Those bytes are the last key of the previous page, or the
+//! name of the delta's writer.
 
 use crate::crdt::messages::{Delta, Message, Page, Stored};
 use crate::crdt::replica::{Outcome, Replica, sibling};
@@ -29,7 +30,8 @@ pub(super) struct Format1 {
     upto: Option<Blob>,
     known: VersionVector,
     deltas: u64,
-    /// Deltas that are applied but not covered by the vector yet: the dot of the first write, and the number of the last.
+    /// Deltas that are applied but not covered by the vector yet: the dot of the first write, and the number of the
+    /// last.
     uncovered: SortedMap<Dot, u64>,
 }
 
@@ -87,7 +89,8 @@ impl Format1 {
         if !is_next || !page.values.iter().all(|(.., stored)| replica.settings.kind.takes(stored)) {
             return;
         }
-        // A page names only how its vector differs from the previous page's. If that page is lost, this one covers nothing.
+        // A page lists only the differences from the previous page's vector. If that page is lost, this one covers
+        // nothing.
         let known = page.known.restore(&self.known).unwrap_or_default();
         page.known.dots.iter().for_each(|&dot| self.known.set(dot));
         replica.learn_names(&page.names);

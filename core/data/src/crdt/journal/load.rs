@@ -1,11 +1,11 @@
 //! Rebuilds a replica from the records of its journal.
 //!
-//! A transaction takes effect with its commit, so after a crash the replica has a state that it had before. A power cut can leave holes
-//! in the last transaction, but not before a commit, which is written after a sync.
+//! A transaction takes effect with its commit, so after a crash the replica has a state that it had before. A power cut
+//! can leave holes in the last transaction, but not before a commit, which is written after a sync.
 //!
-//! If a record before a commit is lost, the entries of all other records are still loaded. But the version vectors stay as they were at the last
-//! commit before the loss: a vector that covered a lost write would make other replicas delete it. Entries beyond those vectors
-//! are [`orphans`](crate::crdt::orphans).
+//! If a record before a commit is lost, the entries of all other records are still loaded. But the version vectors stay
+//! as they were at the last commit before the loss: a vector that covered a lost write would make other replicas delete
+//! it. Entries beyond those vectors are [`orphans`](crate::crdt::orphans).
 
 use alloc::vec::Vec;
 use core::mem::take;
@@ -22,17 +22,17 @@ use crate::replication::version_vector::Dot;
 use bruit_base::blob::Blob;
 use bruit_base::time::{Duration, Instant, Now};
 
-/// Takes the records of one file, in order, for a new replica.
+/// Loads the records of one file, in order, into a new replica.
 #[derive(Debug, Default)]
 pub struct Loader {
     format1: Option<Format1>,
-    /// The number that the next record should have.
+    /// The expected number of the next record.
     next: u64,
     has_commit: bool,
     is_damaged: bool,
-    /// The records of a transaction whose commit has not come yet.
+    /// The records of a transaction whose commit has not been read yet.
     uncommitted: Vec<Vec<u8>>,
-    /// An entry whose values have not all come yet, and how many it has.
+    /// A partially read entry: its key, its number of values, and the values so far.
     entry: Option<(Blob, u64, Vec<Sibling>)>,
     proofs: Vec<(Dot, Vec<u8>)>,
     /// The version vectors of the current transaction.
@@ -46,14 +46,14 @@ pub struct Loader {
 pub struct Loaded {
     /// Tracks later changes of the replica, and appends to the file if `can_append`.
     pub journal: Journal,
-    /// The file is of the current format, and ends with a commit. Otherwise a new file has to replace it.
+    /// The file has the current format and ends with a commit. Otherwise it must be rewritten.
     pub can_append: bool,
     /// Records are missing or malformed.
     pub is_damaged: bool,
 }
 
 impl Loader {
-    /// For a file of this format, from 1 to [`FORMAT`].
+    /// Creates a loader for a file format from 1 to [`FORMAT`].
     pub fn new(format: u8) -> Loader {
         Loader::under(format, Rules::default())
     }
@@ -81,7 +81,7 @@ impl Loader {
         self.apply_in_order(replica, now, record);
     }
 
-    /// After the last record. The replica tracks its changes from now on.
+    /// Call it after the last record. The replica tracks its changes from then on.
     pub fn finish(mut self, replica: &mut Replica) -> Loaded {
         if let Some(format1) = self.format1.take() {
             format1.finish(replica);
@@ -108,7 +108,7 @@ impl Loader {
         Loaded { journal, can_append: self.has_commit && !is_damaged && self.uncommitted.is_empty(), is_damaged }
     }
 
-    /// From now on this loader breaks that rule.
+    /// Sets the mutant for this loader.
     #[cfg(feature = "testing")]
     pub fn mutate(&mut self, mutant: Option<Mutant>) {
         self.rules = Rules::without(mutant);
@@ -166,7 +166,7 @@ impl Loader {
 
     fn replace_entry(&self, replica: &mut Replica, now: Now, key: &[u8], values: Vec<Sibling>) {
         if self.is_damaged {
-            // No version vector will say that these were deleted.
+            // No version vector will record these deletions, so they need tombstones.
             let before = replica.entries.get(key).into_iter().flat_map(Entry::siblings).map(|sibling| sibling.dot);
             let gone: Vec<Dot> = before.filter(|&dot| values.iter().all(|value| value.dot != dot)).collect();
             replica.bury(key, &gone);

@@ -1,4 +1,5 @@
-//! The bytes of a journal record: the version byte, then a [`Record`] in postcard. The file adds a length and a checksum.
+//! The encoding of a journal record: the version byte, then a [`Record`] in postcard. The file adds a length and a
+//! checksum.
 
 use alloc::vec::Vec;
 
@@ -23,7 +24,7 @@ pub(super) struct Record<'a> {
     pub number: u64,
     /// When it was written, in milliseconds since 1970. TTLs count from then.
     pub wall: u64,
-    /// It is the last record of its transaction.
+    /// Whether this is the last record of its transaction.
     pub is_commit: bool,
     /// [`Item`]s, one after another.
     #[serde(borrow)]
@@ -32,7 +33,7 @@ pub(super) struct Record<'a> {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Item<'a> {
-    /// The key has exactly the values that follow. None: it was deleted.
+    /// Sets the key to exactly the `values` values that follow. Zero means that it was deleted.
     Entry {
         key: Bytes<'a>,
         values: u64,
@@ -49,13 +50,14 @@ pub(super) enum Item<'a> {
     Tombstone(Bytes<'a>, Dot),
     /// Raises the version vector of all keys.
     Known(Dot),
-    /// Begins the next key range with a vector of its own, which ends with this key. Each transaction lists all such ranges.
+    /// Begins the next key range that has its own vector, and gives its last key. Each transaction lists all such
+    /// ranges.
     Range(Option<Bytes<'a>>),
     /// That range's vector is ahead of the common one by this dot.
     KnownInRange(Dot),
     Attachment(Bytes<'a>),
     HeirName(Tenure, &'a str),
-    /// With its key and stamp. See [`early`](crate::crdt::early).
+    /// An intent with its key and stamp. See [`early`](crate::crdt::early).
     Intent(Scope, Bytes<'a>, u64),
     IntentsEnd,
     /// The proof of authorship of the next value. It comes first, so that damage never leaves a value without it.
@@ -81,7 +83,7 @@ impl Serialize for Bytes<'_> {
 }
 
 impl<'a> Record<'a> {
-    /// Reads all of a record, or nothing.
+    /// Decodes a record, or returns `None` if any part of it is invalid.
     pub fn read(bytes: &'a [u8]) -> Option<(Record<'a>, Vec<Item<'a>>)> {
         let record: Record<'a> = postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()?;
         let (mut items, mut rest) = (Vec::new(), record.items.0);
@@ -106,7 +108,7 @@ impl<'a> Item<'a> {
         Item::Value { dot, stamp: stored.stamp.0, ttl_ms, content }
     }
 
-    /// Whether it keeps the limits of messages. Other replicas would refuse anything else.
+    /// Whether the item is within the message limits. Other replicas would reject anything else.
     fn is_valid(&self) -> bool {
         match *self {
             Item::Entry { key, .. } | Item::Range(Some(key)) | Item::Intent(_, key, _) => key.0.len() <= KEY_MAX,
@@ -124,7 +126,7 @@ impl<'a> Item<'a> {
 }
 
 impl<'a> Content<'a> {
-    /// The value, `age` after it was written.
+    /// The value, with its TTL reduced by `age`.
     pub fn stored(self, stamp: u64, ttl_ms: Option<u64>, age: Duration) -> Stored<'a> {
         let (value, owner) = match self {
             Content::Bytes(bytes) => (Raw::Bytes(bytes.0), None),

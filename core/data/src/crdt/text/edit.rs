@@ -1,7 +1,7 @@
-//! Edits of a replica's text: own ones become writes, and the writes of others become edits.
+//! Text edits: local edits become writes, and remote writes become edits.
 //!
-//! The text is kept beside the entries, and follows from them. Until a delta is made, own edits change only the text: the entries
-//! have a dot for each span that changes, and get the spans' values when the delta is made. So typing costs little.
+//! The text is derived from the entries and kept beside them. Until a delta is built, local edits change only the text:
+//! each changed span gets a dot in the entries, and its value is filled in with the delta. This keeps typing cheap.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -17,14 +17,14 @@ use bruit_base::error::{Code, Error, Result};
 use bruit_base::time::Now;
 
 impl Replica {
-    /// The text of a collection of that kind. `E_UNSUPPORTED` for others.
+    /// The collection's text, or `E_UNSUPPORTED` for another kind of collection.
     pub fn text(&self) -> Result<&Text> {
         self.must_be(Kind::Text, "characters").map(|()| &self.text)
     }
 
-    /// Inserts characters after the first `at` ones. Returns the number of the last write, for [`Replica::wait`].
+    /// Inserts characters at index `at`. Returns the number of the last write, for [`Replica::wait`].
     ///
-    /// `E_INVALID`: the text is shorter; `E_LIMIT`; `E_UNSUPPORTED`. Nothing changed then.
+    /// Returns `E_INVALID` if `at` is out of range, `E_LIMIT` or `E_UNSUPPORTED`. On error, nothing changes.
     pub fn insert_text(&mut self, now: Now, at: usize, text: &str) -> Result<u64> {
         self.must_be(Kind::Text, "characters")?;
         self.must_reach(at, "at")?;
@@ -36,7 +36,7 @@ impl Replica {
         Ok(self.last_write())
     }
 
-    /// Deletes characters. What others insert between them at the same time stays.
+    /// Deletes characters. Concurrent insertions within the range survive.
     pub fn delete_text(&mut self, now: Now, range: Range<usize>) -> Result<u64> {
         self.must_be(Kind::Text, "characters")?;
         if range.start > range.end {
@@ -50,7 +50,7 @@ impl Replica {
         Ok(self.last_write())
     }
 
-    /// Names a place in the text, as [`Text::anchor`]. `E_INVALID`: the text is shorter.
+    /// Returns a stable reference to a position; see [`Text::anchor`]. `E_INVALID` if `at` is out of range.
     pub fn anchor(&self, at: usize) -> Result<Anchor> {
         self.must_be(Kind::Text, "characters")?;
         self.must_reach(at, "at")?;
@@ -63,8 +63,8 @@ impl Replica {
         self.text()?.position(anchor).ok_or_else(|| Error::new(Code::NotFound, text))
     }
 
-    /// The `count` characters that end with the anchored one. If that is deleted, the range is empty for one character, and
-    /// `E_CHANGED` for more. `E_INVALID` if there are too few.
+    /// The `count` characters that end with the anchored one. If that is deleted, the range is empty for one character,
+    /// and `E_CHANGED` for more. `E_INVALID` if there are too few.
     pub fn range_before(&self, anchor: Anchor, count: usize) -> Result<Range<usize>> {
         let end = self.resolve(anchor)?;
         match (self.text.anchor(end) == anchor, end.checked_sub(count)) {
@@ -89,14 +89,14 @@ impl Replica {
         Err(Error::new(Code::Invalid, text))
     }
 
-    /// Each span that has changed gets a write, unless it has one that nobody else has seen.
+    /// Allocates a write for each changed span, unless it already has an unsealed one.
     fn write_spans(&mut self, now: Now, known: usize) {
         for n in known..self.text.touched().len() {
             let number = self.text.touched()[n];
             let span = self.text.span(number);
             if span.written < self.sealed {
                 let key = span.key.clone();
-                // Its value follows with the delta.
+                // A placeholder. The value is filled in when the delta is built.
                 let value = Value::Bytes(self.text.span(0).key.clone());
                 let written = self.write(now, &key, Replaced::All, Some((FOREVER, value)));
                 self.text.span_mut(number).written = written;
@@ -104,7 +104,7 @@ impl Replica {
         }
     }
 
-    /// Brings the entries up to date. Called before a delta is made, and before others' writes are applied.
+    /// Copies the edited spans into the entries. Called before a delta is built, and before remote writes are applied.
     pub(in crate::crdt) fn write_text(&mut self) {
         for number in self.text.take_touched() {
             let span = self.text.span(number);
@@ -127,7 +127,7 @@ impl Replica {
         }
     }
 
-    /// Makes the text from all entries.
+    /// Rebuilds the text from all entries.
     pub(in crate::crdt) fn load_text(&mut self) {
         for entry in self.entries.after(None) {
             self.counts.malformed +=
@@ -136,7 +136,7 @@ impl Replica {
     }
 }
 
-/// Returns false if the entry is damaged. It is no part of the text then.
+/// Merges an entry into the text. Returns `false`, and ignores the entry, if it is malformed.
 fn take_in(text: &mut Text, own: Option<Writer>, entry: &Entry, edits: &mut Vec<Edit>) -> bool {
     let contents = entry.siblings().filter_map(|sibling| match &sibling.value {
         Value::Bytes(bytes) => Content::read(bytes).ok(),

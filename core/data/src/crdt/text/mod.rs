@@ -1,4 +1,4 @@
-//! A text that members edit together.
+//! Collaborative text.
 //!
 //! | file | |
 //! |---|---|

@@ -1,22 +1,23 @@
-//! The order of all characters, deleted ones included. The text is what is left of them.
+//! The order of all characters, including deleted ones (tombstones). The text consists of the visible ones.
 //!
-//! Fugue: Weidner and Kleppmann, *The Art of the Fugue: Minimizing Interleaving in Collaborative Text Editing* (2023). The
-//! characters are a tree. A character is written either after the one on its left, or before the one on its right if that one is
-//! written after the left one already. What two members type at the same place at the same time are two branches, so their words
-//! are never mixed.
+//! Fugue: Weidner and Kleppmann, *The Art of the Fugue: Minimizing Interleaving in Collaborative Text Editing* (2023).
+//! The characters form a tree. A new character is attached after its left neighbour, or before its right neighbour if
+//! that one already descends from the left one. Concurrent insertions at the same position form separate branches, so
+//! they never interleave.
 //!
-//! A span is a branch without forks: each character is written after the one before it. Other spans are written beside one of its
-//! characters. They stand in this order:
+//! A span is a branch without forks: each character is attached after the previous one. Other spans are attached before
+//! or after one of its characters, in this order:
 //!
 //! ```text
 //! [before 0] 0 [before 1] 1 … [before n] n [after n] … [after 1] [after 0]
 //! ```
 //!
-//! Spans at the same place stand in the order of their names. So the order follows from the keys of the entries alone, and does not
-//! depend on when they arrived. A span whose neighbour has not arrived yet waits for it.
+//! Spans at the same position are ordered by id. The order therefore depends only on the entries' keys, not on when
+//! they arrive. A span whose parent character has not arrived yet waits for it.
 //!
-//! Spans are never removed, so a writer refills its emptied ones. A long insertion is a *chain* of spans, each written after the
-//! previous one. A later insertion follows one chain, and never starts inside another writer's, so two of them do not interleave.
+//! Spans are never removed, so a writer refills its emptied ones. A long insertion is a *chain* of spans, each attached
+//! after the previous one. A later insertion follows one chain, and never starts inside another writer's, so two of
+//! them do not interleave.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -30,7 +31,7 @@ use super::span::{Anchor, Content, Head, SPAN_MAX, Side, SpanId};
 use crate::replication::version_vector::Writer;
 use bruit_base::blob::Blob;
 
-/// How many pieces without text are looked at, to find the end of an own span there. A long insertion looks at one more per byte.
+/// How many fully deleted pieces are scanned for the end of a local span. A long insertion scans one more per byte.
 const DEAD_MAX: usize = 8;
 
 /// A change to a text: replaces `deleted` characters, starting at index `at`.
@@ -53,15 +54,15 @@ impl Edit {
 pub struct Span {
     pub key: Blob,
     pub content: Content,
-    /// The own write that its entry has, if no other member has written it since.
+    /// The number of the local write in its entry, or 0 if another member has written it since.
     pub written: u64,
     is_touched: bool,
     id: SpanId,
-    /// In their order.
+    /// In text order.
     pieces: Vec<Piece>,
 }
 
-/// The place beside a character of a span. Places after characters follow those before, and come in reverse.
+/// An attachment point beside a span's character. `After` slots sort behind all `Before` slots, by descending offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Slot(u64);
 
@@ -82,17 +83,17 @@ impl Slot {
 
 #[derive(Debug)]
 pub struct Text {
-    /// The first one is the beginning.
+    /// The first span is the root, which marks the start of the text.
     spans: Vec<Span>,
     numbers: BTreeMap<SpanId, u32>,
-    /// The spans beside the characters of each span.
+    /// The child spans attached to each span's characters.
     beside: BTreeMap<(u32, Slot, SpanId), u32>,
     sequence: Sequence,
-    /// Spans by the character that they stand beside, which has not arrived yet.
+    /// Spans whose parent character has not arrived yet, keyed by that character.
     waiting: BTreeMap<(Anchor, Blob), Content>,
-    /// Spans that own edits have changed since they were taken.
+    /// Spans changed by local edits since the last `take_touched`.
     touched: Vec<u32>,
-    /// How many spans this member has begun.
+    /// The number of spans that this writer has created.
     begun: u32,
 }
 
@@ -121,7 +122,7 @@ impl Default for Text {
 }
 
 impl Text {
-    /// How many characters it has.
+    /// The number of visible characters.
     pub fn len(&self) -> usize {
         self.sequence.left_in_all()
     }
@@ -130,7 +131,7 @@ impl Text {
         self.len() == 0
     }
 
-    /// Some of its characters.
+    /// The visible characters in a range.
     pub fn read(&self, range: Range<usize>) -> String {
         let mut text = String::new();
         let Some((mut piece, mut from)) = self.sequence.find(range.start) else { return text };
@@ -149,15 +150,15 @@ impl Text {
         text
     }
 
-    // --- places ---
+    // --- anchors ---
 
-    /// The last character before a position. It keeps naming the place, also when it is deleted.
+    /// An anchor to the character before position `at`. It stays valid after that character is deleted.
     pub fn anchor(&self, at: usize) -> Anchor {
         let (span, offset) = self.character_before(at);
         Anchor { span: self.spans[span as usize].id, offset }
     }
 
-    /// How many characters stand before the place now. `None`: it has not arrived here.
+    /// An anchor's current position, or `None` if its character has not arrived.
     pub fn position(&self, anchor: Anchor) -> Option<usize> {
         let span = &self.spans[*self.numbers.get(&anchor.span)? as usize];
         if anchor.offset >= span.content.had() {
@@ -177,14 +178,14 @@ impl Text {
         (part.span, content.offset(content.left_before(part.from) + nth))
     }
 
-    /// Which piece of a span has the character.
+    /// The index of the span's piece that contains the character.
     fn piece_at(&self, span: &Span, offset: u32) -> usize {
         span.pieces.partition_point(|&piece| self.sequence.part(piece).from <= offset) - 1
     }
 
-    // --- own edits ---
+    // --- local edits ---
 
-    /// Inserts characters. `at` is not beyond the end.
+    /// Inserts characters. `at` must not exceed the length.
     pub fn insert(&mut self, writer: Writer, at: usize, text: &str) {
         let (mut span, mut offset) = self.character_before(at);
         let mut rest = text;
@@ -203,7 +204,7 @@ impl Text {
         }
     }
 
-    /// This member has inherited a writer id, and with it that writer's spans.
+    /// Adopts an inherited writer id, and with it that writer's spans.
     pub fn continue_as(&mut self, writer: Writer) {
         let placed = self.numbers.range(..=SpanId::new(writer, u32::MAX)).next_back().map(|(&id, _)| id);
         let waiting = self.waiting.keys().filter_map(|(_, key)| Some(Head::read(key).ok()?.id));
@@ -211,7 +212,8 @@ impl Text {
         self.begun = own.map(|id| id.number.saturating_add(1)).max().unwrap_or(0);
     }
 
-    /// An own span that ends between a character and the next one that is left. An insertion of `len` bytes can go on there.
+    /// Finds a local span that ends between a character and the next visible one, and that an insertion of `len` bytes
+    /// can extend.
     fn own_end(&self, writer: Writer, (span, offset): (u32, u32), len: usize) -> Option<u32> {
         let of = &self.spans[span as usize];
         let (mut piece, mut from) = (of.pieces[self.piece_at(of, offset)], offset + 1);
@@ -248,7 +250,7 @@ impl Text {
         self.beside.range(after).find(|((.., id), _)| id.writer == writer).map(|(_, &next)| next)
     }
 
-    /// The same, if no character is left up to its end.
+    /// The next span of a chain, if no visible character lies between the two spans' ends.
     fn empty_successor(&self, number: u32) -> Option<u32> {
         let end = |number: u32| {
             let &last = self.spans[number as usize].pieces.last().expect("each span has a piece");
@@ -257,7 +259,7 @@ impl Text {
         self.successor(number).filter(|&next| end(next) == end(number))
     }
 
-    /// Adds as much of the text as a span can take, and returns the rest.
+    /// Appends as much of the text as fits in the span, and returns the rest.
     fn extend<'a>(&mut self, number: u32, text: &'a str) -> &'a str {
         let span = &mut self.spans[number as usize];
         let (now, rest) = text.split_at(boundary(text, span.content.spare_bytes()));
@@ -272,7 +274,7 @@ impl Text {
         rest
     }
 
-    /// Begins an own span after a character. It has no characters yet.
+    /// Creates an empty local span after a character.
     fn begin(&mut self, writer: Writer, span: u32, offset: u32) -> u32 {
         let of = &self.spans[span as usize];
         let piece = of.pieces[self.piece_at(of, offset)];
@@ -294,7 +296,7 @@ impl Text {
         self.place(key, id, self.numbers[&beside.span], Slot::new(beside.offset, side))
     }
 
-    /// Deletes characters. They are not beyond the end.
+    /// Deletes characters. The range must be within the text.
     pub fn delete(&mut self, at: usize, count: usize) {
         let mut rest = count;
         while rest > 0 {
@@ -303,7 +305,7 @@ impl Text {
             let now = usize::min(rest, (left - nth) as usize) as u32;
             let content = &mut self.spans[part.span as usize].content;
             let first = content.left_before(part.from) + nth;
-            // What was deleted between them stays so.
+            // The range may include characters that are already deleted.
             content.delete(content.offset(first)..content.offset(first + now - 1) + 1);
             self.sequence.set(piece, part.from..part.to, left - now);
             self.touch(part.span);
@@ -318,7 +320,7 @@ impl Text {
         }
     }
 
-    /// The spans that own edits have changed since the last call of [`Text::take_touched`].
+    /// The spans that local edits have changed since the last call of [`Text::take_touched`].
     pub fn touched(&self) -> &[u32] {
         &self.touched
     }
@@ -337,10 +339,10 @@ impl Text {
         &mut self.spans[number as usize]
     }
 
-    // --- what others write ---
+    // --- remote edits ---
 
-    /// Takes in an entry. Returns false if the text has its span under another key, or if it is an own span (`own`: this member) that
-    /// was never begun: then somebody has made it up, and it is ignored.
+    /// Merges an entry. Returns `false`, and ignores it as forged, if its span exists under another key, or if it
+    /// claims to be a span of this member (`own`) that was never created.
     pub fn take_in(
         &mut self,
         own: Option<Writer>,
@@ -401,7 +403,7 @@ impl Text {
         }
     }
 
-    /// Gives a new span its place. It has no characters yet.
+    /// Inserts a new, empty span into the tree.
     fn place(&mut self, key: Blob, id: SpanId, beside: u32, slot: Slot) -> u32 {
         let number = self.spans.len() as u32;
         let next = self.beside.range((Excluded((beside, slot, id)), Unbounded)).next();
@@ -422,7 +424,7 @@ impl Text {
         number
     }
 
-    /// The piece that begins with a character.
+    /// Returns the piece that starts at a character, splitting one if necessary.
     fn split(&mut self, number: u32, offset: u32) -> Piece {
         let span = &self.spans[number as usize];
         let at = self.piece_at(span, offset);
@@ -439,7 +441,7 @@ impl Text {
         new
     }
 
-    /// Where a span begins, with what is written before it.
+    /// The first piece of a span's subtree.
     fn first_piece(&self, number: u32) -> Piece {
         let mut number = number;
         loop {
@@ -453,7 +455,7 @@ impl Text {
         }
     }
 
-    /// Where a span ends, with what is written after it.
+    /// The last piece of a span's subtree.
     fn last_piece(&self, number: u32) -> Piece {
         let mut number = number;
         loop {
@@ -466,12 +468,12 @@ impl Text {
     }
 }
 
-/// How many bytes whole characters take, at most so many.
+/// The last character boundary at or below `bytes`.
 fn boundary(text: &str, bytes: usize) -> usize {
     (0..=bytes.min(text.len())).rev().find(|&at| text.is_char_boundary(at)).unwrap_or(0)
 }
 
-/// What has changed between two texts, if anything.
+/// The edit that turns `old` into `new`, if they differ.
 fn difference(old: &str, new: &str) -> Option<Edit> {
     if old == new {
         return None;

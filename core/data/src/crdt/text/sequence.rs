@@ -1,14 +1,14 @@
-//! The pieces of a text in their order, and how many characters stand before each.
+//! The pieces of a text in order, indexed by character position.
 //!
-//! A balanced tree (a treap: Seidel and Aragon, *Randomized search trees*, 1996). Each piece knows how many characters are left in
-//! the pieces below it. Pieces keep their numbers, and are never removed.
+//! An order-statistic tree (a treap: Seidel and Aragon, *Randomized search trees*, 1996). Each node counts the visible
+//! characters in its subtree. Pieces keep their indexes, and are never removed.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use bruit_base::rng::mix;
 
-/// The number of a piece.
+/// The index of a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Piece(u32);
 
@@ -24,12 +24,12 @@ impl Piece {
     }
 }
 
-/// Neighbouring characters of one span, with nothing between them.
+/// A contiguous run of one span's characters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// The number of the span.
+    /// The index of the span.
     pub span: u32,
-    /// Which of its characters.
+    /// The range of offsets within the span.
     pub from: u32,
     pub to: u32,
 }
@@ -37,11 +37,11 @@ pub struct Part {
 #[derive(Debug)]
 struct Node {
     up: Piece,
-    /// The pieces below it, before and after it.
+    /// The left and right children.
     below: [Piece; 2],
-    /// How many of its characters are left.
+    /// The number of visible characters in this piece.
     left: u32,
-    /// The same for all pieces below it, and itself.
+    /// The number of visible characters in this subtree.
     sum: usize,
     part: Part,
 }
@@ -78,7 +78,7 @@ impl Sequence {
         piece.some().map_or(0, |piece| self.node(piece).sum)
     }
 
-    /// How many characters are left in all.
+    /// The total number of visible characters.
     pub fn left_in_all(&self) -> usize {
         self.sum(self.top)
     }
@@ -87,12 +87,12 @@ impl Sequence {
         &self.node(piece).part
     }
 
-    /// How many of its characters are left.
+    /// The number of visible characters in a piece.
     pub fn left(&self, piece: Piece) -> u32 {
         self.node(piece).left
     }
 
-    /// The piece has other characters from now on.
+    /// Sets a piece's character range and visible count.
     pub fn set(&mut self, piece: Piece, chars: Range<u32>, left: u32) {
         let node = self.node_mut(piece);
         let before = core::mem::replace(&mut node.left, left);
@@ -132,7 +132,7 @@ impl Sequence {
         new
     }
 
-    /// The piece changes places with the one above it.
+    /// Rotates a piece above its parent.
     fn raise(&mut self, piece: Piece) {
         let up = self.node(piece).up;
         let (over, side) = (self.node(up).up, usize::from(self.node(up).below[AFTER] == piece));
@@ -155,7 +155,7 @@ impl Sequence {
         self.node_mut(up).sum = self.sum(before) + self.sum(after) + self.node(up).left as usize;
     }
 
-    /// The first or the last piece below one, or itself.
+    /// The first or last piece of a subtree.
     fn end(&self, piece: Piece, side: usize) -> Piece {
         let mut piece = piece;
         while let Some(below) = self.node(piece).below[side].some() {
@@ -179,7 +179,7 @@ impl Sequence {
         None
     }
 
-    /// The piece with the character that has so many before it, and how many of these are in the same piece.
+    /// The piece that contains the visible character at index `at`, and the character's index within it.
     pub fn find(&self, at: usize) -> Option<(Piece, u32)> {
         let (mut piece, mut at) = (self.top, at);
         while piece != NONE {
@@ -197,7 +197,7 @@ impl Sequence {
         None
     }
 
-    /// How many characters stand before a piece.
+    /// The number of visible characters before a piece.
     pub fn before(&self, piece: Piece) -> usize {
         let mut sum = self.sum(self.node(piece).below[BEFORE]);
         let mut piece = piece;

@@ -1,8 +1,8 @@
-//! Spans: characters that one member typed one after another. Each span is one entry of the collection.
+//! Spans: runs of characters that one member typed consecutively. Each span is one entry of the collection.
 //!
-//! The key says which span it is and where it begins, so both never change. The value says which characters the span has had, and
-//! which of them are left. Only the member that began a span adds characters to it, and only at its end. Every member may delete
-//! some. So two values of a span can always be joined: it has the characters of the longer one, without those that either lacks.
+//! The key holds the span's id and attachment point, so both are immutable. The value holds its length and the
+//! characters that are not deleted. Only its creator adds characters, and only at the end, but any member may delete
+//! them. Two values of a span can therefore always be joined: the result is the longer one, with the deletions of both.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,16 +11,17 @@ use core::ops::Range;
 use crate::replication::version_vector::Writer;
 use bruit_base::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
 
-/// How many bytes of text a span has at most. Each edit sends its span again, so spans are short. All replicas have the same limit.
+/// The maximum size of a span's text, in bytes. Spans are short because each edit resends its span. All replicas have
+/// the same limit.
 pub const SPAN_MAX: usize = 256;
 
-/// How many characters a span may have had.
+/// The maximum number of characters in a span, including deleted ones.
 const LEN_MAX: u32 = 1 << 30;
 
-/// Names a span: the member that began it, and how many it had begun before.
+/// Identifies a span by its creator, and by the number of spans that this writer had created before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SpanId {
-    /// 0: the beginning of the text, which every replica has.
+    /// 0 for the root span, which marks the start of the text on every replica.
     pub writer: u64,
     pub number: u32,
 }
@@ -63,11 +64,11 @@ pub enum Side {
     After,
 }
 
-/// What the key of an entry says.
+/// The decoded key of a span's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     pub id: SpanId,
-    /// The span was typed beside this character.
+    /// The character to which the span is attached.
     pub beside: Anchor,
     pub side: Side,
 }
@@ -113,7 +114,7 @@ impl Head {
         let offset = u32::try_from(at >> 1).map_err(|_| Malformed)?;
         let side = if at & 1 == 0 { Side::Before } else { Side::After };
         let head = Head { id, beside: Anchor { span, offset }, side };
-        // Only one key means the same.
+        // Accept only the canonical encoding.
         if *head.to_key() == *key { Ok(head) } else { Err(Malformed) }
     }
 }
@@ -123,58 +124,58 @@ fn read_writer(r: &mut Reader<'_>) -> Read<u64> {
     if writer == 0 { Err(Malformed) } else { Ok(writer) }
 }
 
-/// What the value of an entry says.
+/// The decoded value of a span's entry.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Content {
-    /// The characters that are left.
+    /// The visible characters.
     text: String,
-    /// How many characters the span has had.
+    /// The number of characters, including deleted ones.
     len: u32,
     left: u32,
-    /// Which ones were deleted: ranges in order, with characters between them.
+    /// The deleted ranges: sorted, disjoint and not adjacent.
     gone: Vec<Range<u32>>,
 }
 
 impl Content {
-    /// Has had one character, which nobody sees.
+    /// The content of the root span: one deleted character.
     pub fn beginning() -> Content {
         Content { text: String::new(), len: 1, left: 0, gone: Vec::from_iter(Some(0..1)) }
     }
 
-    /// How many characters it has had.
+    /// The number of characters, including deleted ones.
     pub fn had(&self) -> u32 {
         self.len
     }
 
-    /// How many are left.
+    /// The number of visible characters.
     pub fn left(&self) -> u32 {
         self.left
     }
 
-    /// Of the characters that are left, in bytes.
+    /// The size of the visible characters, in bytes.
     pub fn bytes(&self) -> usize {
         self.text.len()
     }
 
-    /// How many characters before this one are left.
+    /// The number of visible characters before `offset`.
     pub fn left_before(&self, offset: u32) -> u32 {
         let gone = self.gone.iter().take_while(|gone| gone.start < offset);
         offset - gone.map(|gone| gone.end.min(offset) - gone.start).sum::<u32>()
     }
 
-    /// Where the character is that has `nth` others before it, of those that are left.
+    /// The offset of the `nth` visible character, counting from 0.
     pub fn offset(&self, nth: u32) -> u32 {
         let skip =
             |offset, gone: &Range<u32>| if gone.start <= offset { offset + gone.end - gone.start } else { offset };
         self.gone.iter().fold(nth, skip)
     }
 
-    /// What is left of these characters.
+    /// The visible characters in a range of offsets.
     pub fn text(&self, range: Range<u32>) -> &str {
         self.nth(self.left_before(range.start)..self.left_before(range.end))
     }
 
-    /// Some of the characters that are left.
+    /// A range of the visible characters, by visible index.
     pub fn nth(&self, range: Range<u32>) -> &str {
         &self.text[self.byte(range.start)..self.byte(range.end)]
     }
@@ -186,13 +187,13 @@ impl Content {
         self.text.char_indices().nth(nth as usize).map_or(self.text.len(), |(at, _)| at)
     }
 
-    /// Adds characters at the end.
+    /// Appends characters.
     pub fn push(&mut self, text: &str, chars: u32) {
         self.text.push_str(text);
         (self.len, self.left) = (self.len + chars, self.left + chars);
     }
 
-    /// How many bytes may be added.
+    /// The remaining capacity, in bytes.
     pub fn spare_bytes(&self) -> usize {
         if self.len < LEN_MAX - SPAN_MAX as u32 { SPAN_MAX - self.text.len() } else { 0 }
     }
@@ -205,7 +206,7 @@ impl Content {
         let (first, end) = (self.left_before(range.start), self.left_before(range.end));
         self.text.replace_range(self.byte(first)..self.byte(end), "");
         self.left -= end - first;
-        // Ranges that it touches become one with it.
+        // Merge adjacent and overlapping ranges.
         let at = self.gone.partition_point(|gone| gone.end < range.start);
         let past = self.gone.partition_point(|gone| gone.start <= range.end);
         let start = self.gone[at..past].first().map_or(range.start, |gone| gone.start.min(range.start));
@@ -213,7 +214,7 @@ impl Content {
         self.gone.splice(at..past, Some(start..end));
     }
 
-    /// Takes in what another replica has made of the same span.
+    /// Merges another replica's value of the same span.
     pub fn join(&mut self, mut other: Content) {
         if other.len > self.len {
             core::mem::swap(self, &mut other);
@@ -221,7 +222,7 @@ impl Content {
         other.gone.into_iter().for_each(|gone| self.delete(gone));
     }
 
-    /// How many were deleted, then those that are left, and so on.
+    /// Encodes the content as pairs of a deleted count and a run of visible text.
     pub fn write(&self, value: &mut Vec<u8>) {
         let mut w = Bytes(value);
         let (mut from, mut gone_here) = (0, 0);
@@ -250,7 +251,7 @@ impl Content {
                 return Err(Malformed);
             }
             if gone > 0 {
-                // Two ranges without characters between them are one.
+                // Merge adjacent ranges.
                 match content.gone.last_mut().filter(|last| last.end == content.len) {
                     Some(last) => last.end = end,
                     None => content.gone.push(content.len..end),

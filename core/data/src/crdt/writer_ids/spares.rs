@@ -1,6 +1,7 @@
 //! The writer ids that a replica keeps for later openings, and the messages that move them.
 //!
-//! A sender forgets an id as it sends it, and never offers it to anyone else: a lost id costs a few bytes, but a duplicated one corrupts the data.
+//! A sender forgets an id as it sends it, and never offers it to anyone else: a lost id costs a few bytes, but a
+//! duplicated one corrupts the data.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,10 +15,10 @@ use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use bruit_base::id::RunId;
 use bruit_base::time::Instant;
 
-/// How many of the oldest replicas a writer asks. Hand-overs go to the oldest too. Chosen.
+/// The number of oldest replicas that a writer asks for an id. Hand-overs also go to the oldest. Not derived.
 const KEEPERS: usize = 8;
 
-/// How many different ids one opening accepts. It drops further ones. Chosen.
+/// The maximum number of distinct ids that one opening accepts. It drops further ones. Not derived.
 const IDS_MAX: usize = 4096;
 
 /// The body of SUCCESSION. It names openings, because a late message for a run's previous opening must have no effect.
@@ -35,7 +36,7 @@ enum Subject {
     Deposit(Spare),
 }
 
-/// Each transfer of an id is greater than the one before, which exposes duplicated messages.
+/// Each transfer of an id compares greater than the previous one, which exposes duplicated messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Spare {
     last: Dot,
@@ -48,9 +49,9 @@ pub(super) struct Spares {
     opening: Writer,
     kept: Vec<Spare>,
     received: BTreeMap<Writer, Spare>,
-    /// The replicas that have not answered this opening's claim, and until when they may.
+    /// The replicas that have not answered this opening's claim, and the deadline.
     claim: Option<(Vec<RunId>, Instant)>,
-    /// The same once one of them has answered. If none does, the delay is more likely on this side.
+    /// The shorter deadline that applies once one replica has answered. If none does, the delay is more likely local.
     soon: Instant,
 }
 
@@ -84,7 +85,7 @@ impl Spares {
 
     pub fn give_all(&mut self, heir: &ReplicaPeer, outgoing: &mut Vec<Outgoing>) {
         for spare in core::mem::take(&mut self.kept) {
-            // A node that stops has no time for a connection.
+            // Also send a datagram, because a stopping node has no time to open a connection.
             let deposit = self.message(heir.run, heir.writer, Subject::Deposit(spare));
             outgoing.extend([Outgoing { may_be_lost: true, ..deposit.clone() }, deposit]);
         }

@@ -1,7 +1,8 @@
 //! The tail: a writer's latest deltas, kept in its [`Locker`](super::Locker) until its journal has them.
 //!
-//! A writer can be killed after it has numbered a write, and before any replica or its disk has it. Its heir cannot tell such a write
-//! from one that is still under way, and would have to take a new id. Instead it replays the tail, as if those deltas had arrived late.
+//! A writer can be killed after it has numbered a write, and before any replica or its disk has it. Its heir cannot
+//! tell such a write from one that is still in flight, and would have to take a new id. Instead it replays the tail, as
+//! if those deltas had arrived late.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -33,7 +34,7 @@ pub struct Tail {
     current: usize,
     /// The last dot in each list.
     ends: [Option<Dot>; 2],
-    /// The predecessors' deltas that are not applied yet, the first one last.
+    /// The predecessors' unapplied deltas, in reverse order.
     found: Vec<Vec<u8>>,
 }
 
@@ -51,7 +52,7 @@ impl Tail {
         Tail { buffers, current: usize::from(ends[0] < ends[1]), ends, found }
     }
 
-    /// Erases what the journal has.
+    /// Clears the lists whose deltas the journal has synced.
     pub fn trim(&mut self, synced: &VersionVector) {
         for list in 0..2 {
             if self.ends[list].take_if(|end| synced.covers(*end)).is_some() {
@@ -77,7 +78,7 @@ impl Tail {
 }
 
 impl Replica {
-    /// The writes that are about to be sealed, as deltas with their last dots. None if there is no tail.
+    /// The writes that are about to be sealed, as deltas with their last dots. Empty if there is no tail.
     #[inline]
     pub(in crate::crdt) fn tail_deltas(&mut self, now: Instant) -> Vec<(Vec<u8>, Dot)> {
         let (mut deltas, mut next) = (Vec::new(), self.sealed);
@@ -90,7 +91,7 @@ impl Replica {
         deltas
     }
 
-    /// Applies the predecessors' deltas as soon as all that precedes them has arrived.
+    /// Applies the predecessors' deltas as soon as their causal dependencies have arrived.
     #[inline]
     pub(in crate::crdt) fn replay_tail(&mut self, now: Now, out: &mut Outcome) {
         let Some(mut tail) = self.succession.tail.take_if(|tail| !tail.found.is_empty()) else { return };

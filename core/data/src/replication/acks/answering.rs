@@ -1,4 +1,4 @@
-//! The replica that is asked: it answers at once, or when the write has arrived or is fsynced.
+//! Answers acknowledgement requests: immediately, or once the write has arrived or is fsynced.
 
 use alloc::vec::Vec;
 
@@ -11,13 +11,13 @@ use super::Acks;
 use bruit_base::id::RunId;
 use bruit_base::time::Now;
 
-/// How many questions are kept until their writes have come. Beyond that all are dropped, and live writers ask again.
+/// The maximum number of questions that wait for their writes. Beyond it all are dropped, and live writers retry.
 const ASKED_MAX: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Asker {
     run: RunId,
-    /// Of its replica set. `None` for an earlier release.
+    /// The digest of the asker's replica set. `None` for an earlier release.
     digest: Option<u64>,
     is_durable: bool,
 }
@@ -28,7 +28,7 @@ pub(super) struct Disk {
     pub synced: VersionVector,
     /// A durable wait needs a flush.
     pub is_wanted: bool,
-    /// There has been such a wait.
+    /// A durable wait has occurred since the opening.
     pub is_watched: bool,
 }
 
@@ -39,7 +39,7 @@ impl Disk {
 }
 
 impl Acks {
-    /// The replica has a journal, whose flushes the driver reports.
+    /// Declares that the replica has a journal, whose flushes the driver reports.
     pub fn expect_syncs(&mut self) {
         self.disk = Some(Disk::default());
     }
@@ -58,7 +58,7 @@ impl Acks {
         self.disk.as_mut().is_some_and(|disk| core::mem::take(&mut disk.is_wanted))
     }
 
-    /// These writes survive a power cut. Returns the waits that are over.
+    /// Records the writes that are fsynced. Returns the completed waits.
     pub fn on_synced(
         &mut self,
         synced: VersionVector,
@@ -127,7 +127,7 @@ impl Acks {
         false
     }
 
-    /// Answers those that have asked. `known`: the last of a writer's writes that this member has now.
+    /// Answers the pending questions about one writer. `known` is the last of its writes that this replica has.
     pub fn answer(&mut self, known: Dot, outgoing: &mut Vec<Outgoing>) {
         let Some(mut asked) = self.asked.remove(&known.writer) else { return };
         let held = |by| Dot { seq: self.synced_for(by).map_or(known.seq, |synced| synced.get(known.writer)), ..known };
@@ -144,13 +144,13 @@ impl Acks {
         }
     }
 
-    /// The same for all writers with pending questions.
+    /// Answers the pending questions about all writers.
     pub fn answer_all(&mut self, known: impl Fn(Writer) -> u64, outgoing: &mut Vec<Outgoing>) {
         let writers: Vec<Writer> = self.asked.keys().copied().collect();
         writers.into_iter().for_each(|writer| self.answer(Dot { writer, seq: known(writer) }, outgoing));
     }
 
-    /// `None` if a copy in memory will do.
+    /// The fsynced writes if the asker needs durability, or `None` if an in-memory copy suffices.
     fn synced_for(&self, asker: Asker) -> Option<&VersionVector> {
         let disk = self.disk.as_ref().filter(|_| asker.is_durable && !self.replicas.rules.lack(Mutant::AcksUnsynced));
         disk.map(|disk| &disk.synced)

@@ -1,4 +1,4 @@
-//! Runs a [`HandOver`]: chooses the replicas to ask, and judges their answers.
+//! Runs a [`HandOver`]: chooses the replicas to ask, and evaluates their answers.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -15,25 +15,27 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::sort_by_key;
 use bruit_base::time::{Duration, Instant, Now};
 
-/// How many replicas one round of a hand-over asks. Chosen.
+/// The number of replicas asked in one round of a hand-over. Not derived.
 const HEIRS: usize = 3;
 
-/// From this round of a hand-over on, a COMPARE goes with the question: only that makes an earlier release fetch what it lacks.
+/// From this round of a hand-over on, a COMPARE goes with the question: only that makes an earlier release fetch what
+/// it lacks.
 const COMPARE_FROM_ROUND: u32 = 3;
 
-/// How many members without the collection a last replica asks whether they have just opened it. Chosen.
+/// How many members without the collection a last replica asks whether they have just opened it. Not derived.
 const CANVASSED_MAX: usize = 32;
 
-/// How long they may take to answer, in units of `patience`: usually, and while nobody else offers to park the data. Both chosen.
+/// How long they may take to answer, in units of `patience`: normally, and while no member offers to park the data. Not
+/// derived.
 const CANVASS_TIME: u32 = 2;
 const CANVASS_TIME_MAX: u32 = 10;
 
-/// Replicas that answer nothing for this long are reported as down, whatever the failure detector says. Chosen.
+/// Replicas that answer nothing for this long are reported as down, whatever the failure detector says. Not derived.
 const SILENCE_MIN: Duration = Duration::from_millis(800);
 
 impl Acks {
-    /// From now on this replica counts as no copy, and looks for one that has `known` and the own writes up to `own`.
-    /// [`Acks::verdict`] has the result at `until` at the latest. A second call only replaces `until`.
+    /// Starts a hand-over: this replica no longer counts as a copy, and looks for one that has `known` and the local
+    /// writes up to `own`. [`Acks::verdict`] has the result by `until`. A second call only replaces `until`.
     pub fn hand_over(&mut self, now: Now, until: Instant, own: u64, known: &VersionVector) {
         self.replicas.stop_saving();
         self.parking.take_if(|_| self.replicas.rules.lack(Mutant::NeverParks));
@@ -59,7 +61,7 @@ impl Acks {
         self.is_handing_over() && self.replicas.live().next().is_none()
     }
 
-    /// The middle of a running hand-over. Whatever delays the own writes must end by then.
+    /// The midpoint of a running hand-over. Anything that delays local writes must end by then.
     pub fn half_time(&self) -> Option<Instant> {
         let hand_over = self.hand_over.as_ref().filter(|hand_over| hand_over.verdict.is_none())?;
         Some(hand_over.began + hand_over.until.since(hand_over.began) / 2)
@@ -71,18 +73,18 @@ impl Acks {
         self.replicas.peers().iter().find(|peer| self.holder(peer).is_some_and(|holder| holder.has_all))
     }
 
-    /// The same, even if that replica has gone since.
+    /// Whether any replica has confirmed the hand-over, even if it has since gone.
     pub fn has_had_heir(&self) -> bool {
         self.hand_over.as_ref().is_some_and(|hand_over| hand_over.is_confirmed)
     }
 
-    /// Whether the hand-over includes own writes that no other replica has ever confirmed.
+    /// Whether the hand-over includes local writes that no other replica has ever confirmed.
     pub fn has_unconfirmed_writes(&self) -> bool {
         let own = self.hand_over.as_ref().map_or(0, |hand_over| hand_over.own);
         self.extended(own).is_none_or(|own| own > self.confirmed_upto)
     }
 
-    /// The verdict, once.
+    /// Returns the verdict on the first call after it is reached.
     pub fn take_verdict(&mut self) -> Option<Verdict> {
         let hand_over = self.hand_over.as_mut()?;
         hand_over.verdict.filter(|_| !core::mem::replace(&mut hand_over.is_reported, true))
@@ -103,7 +105,7 @@ impl Acks {
         is_heirless && (is_last || self.replicas.live().any(|peer| self.is_peer_leaving(peer)))
     }
 
-    /// This replica stays after all, as a parked copy.
+    /// Cancels the hand-over, because this replica stays as a parked copy.
     pub fn cancel_hand_over(&mut self) {
         (self.hand_over, self.parking) = (None, None);
         self.replicas.resume_saving();
@@ -135,13 +137,13 @@ impl Acks {
             && (may_keep || self.wanted_redial().is_some())
     }
 
-    /// Whether a replica that stays has confirmed the hand-over: any, or one of an audience.
+    /// Whether a remaining replica has confirmed the hand-over, counting only the audience if one is given.
     pub(super) fn is_handed_over(&self, audience: Option<&Audience>) -> bool {
         let has_all = |peer: &&ReplicaPeer| self.holder(peer).is_some_and(|holder| holder.has_all);
         self.replicas.peers().iter().filter(has_all).any(|peer| audience.is_none_or(|one| one.has(&peer.name)))
     }
 
-    /// Whether that holds for every audience.
+    /// Whether the hand-over is confirmed overall and for every audience.
     pub(super) fn is_placed(&self) -> bool {
         self.is_handed_over(None) && self.audiences.keys().all(|audience| self.is_handed_over(Some(audience)))
     }
@@ -159,7 +161,8 @@ impl Acks {
             || self.audiences.keys().any(|one| one.has(name) && !self.is_handed_over(Some(one)))
     }
 
-    /// A hand-over does not wait for a member that has refused a connection since it began, although that member is not dead yet.
+    /// A hand-over does not wait for a member that has refused a connection since it began, although that member is not
+    /// dead yet.
     fn may_answer(&self, listed: &Listed) -> bool {
         self.hand_over.as_ref().is_none_or(|hand_over| !listed.has_refused_since(hand_over.began))
             || self.replicas.rules.lack(Mutant::IgnoresRefusals)
@@ -169,9 +172,9 @@ impl Acks {
         self.replicas.awaits_metadata(&|listed| self.may_answer(listed))
     }
 
-    /// The live members that are not listed as replicas, and have not yet told this hand-over whether they are one. An opening
-    /// takes a moment to reach the member table, and a replacement often opens just before its predecessor leaves.
-    /// A member whose replica is closing counts too, because it can park the collection.
+    /// The live members that are not listed as replicas, and have not yet told this hand-over whether they are one. An
+    /// opening takes a moment to reach the member table, and a replacement often opens just before its predecessor
+    /// leaves. A member whose replica is closing counts too, because it can park the collection.
     fn bystanders(&self, now: Instant) -> Vec<RunId> {
         let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
         let (peers, asks_closing) =
@@ -190,7 +193,7 @@ impl Acks {
         runs.filter(|run| !hand_over.canvassed.contains(run)).take(CANVASSED_MAX).collect()
     }
 
-    /// The live replicas that stay and are still needed, as far as this one knows. The oldest come first.
+    /// The live replicas that are still needed and not known to be leaving, oldest first.
     fn heirs(&self, since: Instant) -> impl Iterator<Item = &ReplicaPeer> + Clone {
         let refuses = move |peer: &ReplicaPeer| {
             let listed = self.replicas.census().and_then(|census| census.get(&peer.name));
@@ -246,7 +249,7 @@ impl Acks {
             .is_some_and(|(parking, census)| parking.has_hope(now, self.patience, census))
     }
 
-    /// Ends the hand-over if nobody is left to wait for, or if its time is over.
+    /// Ends the hand-over if no replica is left to wait for, or if it has timed out.
     pub(super) fn judge(&mut self, now: Instant) {
         let Some(&HandOver { own, began, until, heirless_since, is_answered, verdict: None, .. }) =
             self.hand_over.as_ref()
@@ -287,7 +290,8 @@ impl Acks {
             }
             (false, false) if self.expects_keeper(now) => return,
             (false, _) if is_truncated() => Verdict::Truncated,
-            // What it has came from others or from its store. Their writers may have relied on this copy.
+            // This replica's data came from other members or from its store. Their writers may have relied on this
+            // copy.
             (false, false) if own == 0 && self.replicas.peers().iter().any(fell_silent) => return,
             (false, _) if own == 0 && self.replicas.rules.lack(Mutant::ReaderLeavesSilently) => Verdict::Done,
             (false, _) if own == 0 && self.replicas.names().any(|name| !is_leaving(name) && self.is_needed(name)) => {

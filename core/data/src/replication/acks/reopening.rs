@@ -1,6 +1,7 @@
 //! A wait for all of a node's events covers those of its earlier openings, which had other writer ids.
 //!
-//! A log that may remove unconfirmed events stores these ids with its [holes](super::super::holes), and asks about each.
+//! A log that may remove unconfirmed events stores these ids with its [holes](super::super::holes), and asks about
+//! each.
 
 use alloc::vec::Vec;
 
@@ -19,11 +20,11 @@ const OPENINGS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Openings {
-    /// Those with unconfirmed events, oldest first.
+    /// The earlier openings with unconfirmed events, oldest first.
     pub earlier: Vec<Opening>,
-    /// The last own event when a wait reported their loss. Only retries of that wait still cover them.
+    /// The last local event when a wait reported the loss of their events. Only retries of that wait still cover them.
     pub failed_at: Option<u64>,
-    /// How far the store has the current opening as settled.
+    /// The current opening's last settled event, as recorded in the store.
     saved: Option<u64>,
 }
 
@@ -33,7 +34,7 @@ pub(super) struct Opening {
     pub settled: Dot,
     pub last: u64,
     pub retention: Retention,
-    /// From the replicas that have passed `last`.
+    /// The missing events of each replica that has passed `last`.
     pub answers: SortedMap<RunId, Missing>,
 }
 
@@ -48,8 +49,8 @@ impl Acks {
         self.openings.earlier = self.holes.unsettled.iter().filter_map(open).collect();
     }
 
-    /// Call it before the holes are saved, once this opening has an event. Progress is only saved at the close, or along with
-    /// another change.
+    /// Call it before the holes are saved, once this opening has an event. Progress is only saved at the close, or
+    /// along with another change.
     pub fn note_opening(&mut self) {
         let settled = self.settled_before(u64::MAX);
         let is_due = match self.openings.saved {

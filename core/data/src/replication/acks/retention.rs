@@ -1,7 +1,8 @@
-//! Waits among replicas that keep different events: a gap or an expired event is no copy.
+//! Waits among replicas with different retention: a gap or an expired event does not count as a copy.
 //!
-//! Each copy must have the awaited event itself, and the rest of its batch. The writer's earlier events must be stored somewhere too, unless a wait has
-//! confirmed them or has reported their loss. Events that no replica of the set would have kept are not missed.
+//! Each copy must have the awaited event itself, and the rest of its batch. The writer's earlier events must be stored
+//! somewhere too, unless a wait has confirmed them or has reported their loss. Events that no replica of the set would
+//! have kept do not count as missing.
 
 use alloc::vec::Vec;
 
@@ -14,21 +15,21 @@ use super::{Acks, Goal};
 /// A wait for an older batch checks only its last event. Not derived.
 const BATCHES_MAX: usize = 1024;
 
-/// The last event of a writer that a replica has passed, and those of which it has no copy. `None` before its answer.
+/// The last event of a writer that a replica has passed, and the events that it lacks. `None` until it answers.
 type Passed<'a> = Option<(u64, Option<&'a Missing>)>;
 
-/// Which own events later waits need not cover.
+/// The local events that later waits need not cover.
 #[derive(Debug, Default)]
 pub(super) struct Settled {
     upto: u64,
-    /// The last own event when a wait last failed. Waits for later events start there.
+    /// The last local event when a wait last failed. Waits for later events start there.
     failed_at: u64,
     /// `upto` at that time, so that a retry of the failed wait fails again.
     before_failure: u64,
 }
 
 impl Acks {
-    /// This node has appended `count` events atomically, up to `last`.
+    /// Records an atomic batch of `count` local events that ends at `last`.
     pub fn note_batch(&mut self, last: u64, count: u64) {
         if count > 1 {
             if self.batches.len() == BATCHES_MAX {
@@ -42,7 +43,7 @@ impl Acks {
         self.batches.binary_search_by_key(&last, |&(last, _)| last).map_or(last, |at| self.batches[at].1)
     }
 
-    /// Another replica has confirmed the goal.
+    /// Records that another replica has confirmed the goal.
     pub(super) fn settle(&mut self, goal: Goal) {
         self.settled.upto = self.settled.upto.max(goal.seq);
         if !self.openings_of(goal).is_empty() {
@@ -58,7 +59,7 @@ impl Acks {
         }
     }
 
-    /// `stored` without the own events that retention must spare. `None` unless the application waits.
+    /// `stored` without the local events that retention must keep for a pending wait. `None` if there is no such wait.
     pub fn without_awaited(&self, stored: &VersionVector) -> Option<VersionVector> {
         let goals = self.waits.values().filter(|goal| goal.needs_events);
         let (seq, mut rest) = (goals.clone().map(|goal| self.settled_before(goal.seq)).min()?, stored.clone());
@@ -79,7 +80,7 @@ impl Acks {
         failed
     }
 
-    /// The application hears that this goal is [hopeless](Acks::is_hopeless).
+    /// Records that the application was told that this goal is [hopeless](Acks::is_hopeless).
     pub fn on_failure(&mut self, goal: Goal, last: u64) {
         if goal.seq > self.settled.failed_at && !self.has_earlier(Goal { is_total: false, ..goal }) {
             (self.settled.failed_at, self.settled.before_failure) = (last, self.settled.upto);
@@ -102,7 +103,8 @@ impl Acks {
                 || self.is_short_of_events(goal) && have_all_answered())
     }
 
-    /// Whether this node still has the events of a hopeless goal, so that a replica that retains more could yet confirm it.
+    /// Whether this node still has the events of a hopeless goal, so that a replica that retains more could yet confirm
+    /// it.
     pub fn has_kept(&self, goal: Goal) -> bool {
         !goal.is_for_all
             && self.has_earlier(goal)
@@ -139,7 +141,7 @@ impl Acks {
         !self.missing.is_empty() || !self.openings.earlier.is_empty()
     }
 
-    /// Whether each event of one writer, after `stored` and up to `last`, is at some live replica.
+    /// Whether some live replica stores each of a writer's events after `stored`, up to `last`.
     fn are_stored<'a>(&self, mut stored: u64, last: u64, answer: &dyn Fn(&ReplicaPeer) -> Passed<'a>) -> bool {
         // The last of the consecutive events that a replica has from `first` on.
         let run_from = |first: u64, peer: &ReplicaPeer| {

@@ -1,7 +1,8 @@
 //! Which members may have data that this replica lacks.
 //!
-//! A *holder* has left the replica set with a stored copy. It blocks the founding of a new set and the skipping of events, but not
-//! reads, writes or an established majority. So a graceful restart is as safe as a crash, which keeps the member in the set.
+//! A *holder* has left the replica set with a stored copy. It blocks the founding of a new set and the skipping of
+//! events, but not reads, writes or an established majority. So a graceful restart is as safe as a crash, which keeps
+//! the member in the set.
 
 use alloc::vec::Vec;
 
@@ -18,8 +19,9 @@ impl Enrollment {
         &self.holders
     }
 
-    /// The holders that are not running, other than those that a live replica is about to replace. That includes a member of
-    /// the set that went down with the only stored copy: the copies that have appeared since may be stale or empty.
+    /// The holders that are not running, other than those that a live replica is about to replace. That includes a
+    /// member of the set that went down with the only stored copy: the copies that have appeared since may be stale or
+    /// empty.
     pub fn holders_down(&self) -> impl Iterator<Item = &NodeName> {
         let is_live = |name| self.census().and_then(|census| census.get(name)).is_some_and(|listed| listed.is_live());
         let live = self.live().filter_map(|peer| self.set.retention(&peer.name)).filter(|it| it.is_durable());
@@ -30,8 +32,8 @@ impl Enrollment {
         self.holders.iter().filter(move |&name| !is_replaced(name)).chain(seated).filter(move |&name| !is_live(name))
     }
 
-    /// This opening has settled without a complete replica. If it began before a store's crash was detected, other members have
-    /// taken it for a second copy, and do not report that store.
+    /// Records the missing stores when this opening settles without a complete replica. If it began before a store's
+    /// crash was detected, other members have counted it as a second copy, and do not report that store.
     pub(in crate::replication) fn note_unheard(&mut self) {
         let is_stored =
             |name| self.census().and_then(|census| census.get(name)?.holdings.state_of(self.store_key)).is_some();
@@ -43,12 +45,13 @@ impl Enrollment {
         self.missing.iter().chain(&self.holders)
     }
 
-    /// Whether a holder keeps this replica from founding a set. One with a stored copy may be that holder under a new name.
+    /// Whether a holder keeps this replica from founding a set. One with a stored copy may be that holder under a new
+    /// name.
     pub fn awaits_holder(&self) -> bool {
         self.awaited_holders().next().is_some()
     }
 
-    /// Those holders. One that has opened its copy since counts until it answers.
+    /// The holders that prevent founding. One that has since opened its copy counts until it answers.
     pub fn awaited_holders(&self) -> impl Iterator<Item = &NodeName> {
         let founding = self.founding().zip(self.census());
         let is_blind = self.rules.lack(Mutant::ForgetsHolders) || self.rules.lack(Mutant::IgnoresClosedStores);
@@ -64,7 +67,7 @@ impl Enrollment {
     }
 
     pub fn copy_state(&self) -> CopyState {
-        // It may crash before it hears of a holder. Only a node that is alone by intent has no notes.
+        // It may crash before it hears of a holder. Only a node that is deliberately standalone has no notes.
         let may_wait = self.founding().is_some() && self.notes_version > 0;
         match may_wait && self.is_new() && !self.rules.lack(Mutant::HidesProvisionalCopy) {
             true => CopyState::Provisional,
@@ -72,13 +75,13 @@ impl Enrollment {
         }
     }
 
-    /// Whether that state has changed since the last call.
+    /// Whether the copy's state has changed since the last call.
     pub fn take_state_change(&mut self) -> bool {
         let state = self.copy_state();
         core::mem::replace(&mut self.published, state) != state
     }
 
-    /// What other newcomers must hear. This member's own name is exempt only for itself.
+    /// The notes to send to other newcomers. This member's own name is exempt only locally.
     pub(super) fn notes(&self) -> impl Iterator<Item = Record> {
         let founding = self.founding().zip(self.census()).into_iter();
         founding.flat_map(|(founding, census)| founding.awaited.notes().filter(|note| note.name() != &*census.me.name))
@@ -89,7 +92,8 @@ impl Enrollment {
         self.notes().next().is_some()
     }
 
-    /// A member that has closed the last copy has left an empty set, so it does not prevent founding. But it has the earlier data.
+    /// The members that have closed a stored copy. One that closed the last copy left an empty set, so it does not
+    /// prevent founding, but it has the earlier data.
     fn closers(&self) -> impl Iterator<Item = &Listed> {
         let is_new =
             (self.founding().is_some() || self.has_founded && self.retention.is_none()) && !self.has_own_copy();
@@ -107,7 +111,7 @@ impl Enrollment {
         }
     }
 
-    /// Takes the notes among another newcomer's records.
+    /// Merges the notes among another newcomer's records.
     pub(super) fn merge_notes(&mut self, records: &[Record]) {
         let may_await = self.is_new() && !self.rules.lack(Mutant::IgnoresOtherNewcomers);
         if let Stage::Newcomer(founding) = &mut self.stage {
@@ -170,7 +174,8 @@ impl Enrollment {
         self.census().is_some_and(|census| census.me.name == *name)
     }
 
-    /// The running members that have closed their stored copies of this collection. Only its founder lists them as holders.
+    /// The running members that have closed their stored copies of this collection. Only its founder lists them as
+    /// holders.
     pub fn unseated_closers(&self) -> impl Iterator<Item = &NodeName> {
         let members = self.census().filter(|_| self.retention.is_none()).into_iter().flat_map(|census| &census.members);
         members.filter(|one| one.has_closed(self.store_key, self.peers())).map(|one| &one.name)
@@ -180,23 +185,23 @@ impl Enrollment {
         self.set.retention(name).is_some_and(|it| it.is_durable())
     }
 
-    /// Whether the live replicas have said who is absent.
+    /// Whether the live replicas have reported which members are absent.
     pub fn knows_absent(&self) -> bool {
         self.others().is_some() || self.has_peers() && self.have_peers_answered()
     }
 
-    /// Whether this replica keeps events that this member has removed.
+    /// Whether this replica may retain events that the named member has removed.
     pub fn outlasts(&self, name: &NodeName) -> bool {
         exceeds(self.retention, self.set.retention(name))
     }
 
-    /// The same for compaction alone.
+    /// Like `outlasts`, for compaction only.
     pub fn compacts_less_than(&self, name: &NodeName) -> bool {
         self.retention.zip(self.set.retention(name)).is_some_and(|(own, other)| own.compacts_less(other))
     }
 
-    /// Whether events would be lost if only that member took over this in-memory copy. The limits of a durable member are
-    /// what the application wants to keep, unless another durable one retains more.
+    /// Whether events would be lost if only that member took over this in-memory copy. The limits of a durable member
+    /// are what the application wants to keep, unless another durable one retains more.
     pub fn would_truncate(&self, name: &NodeName) -> bool {
         let is_policy = |kept: Retention| {
             kept.is_durable() && !self.retentions().any(|other| other.is_durable() && other.exceeds(kept))
@@ -216,12 +221,12 @@ impl Enrollment {
         })
     }
 
-    /// Whether any replica or holder keeps more than that member.
+    /// Whether any replica or holder retains more than that member.
     pub fn is_exceeded(&self, name: &NodeName) -> bool {
         self.retentions().chain(self.retention).any(|other| exceeds(Some(other), self.set.retention(name)))
     }
 
-    /// The same for this replica.
+    /// Whether any other replica or holder retains more than this replica.
     pub fn has_wider_seat(&self) -> bool {
         self.retention.is_some_and(|own| self.has_seat_beyond(own))
     }
@@ -235,7 +240,8 @@ impl Enrollment {
         self.retention.is_some_and(|own| self.retentions().any(|other| other.compacts_less(own)))
     }
 
-    /// The holders whose copies this replica replaces once it is up to date. One that outlived its last opening may have more.
+    /// The holders whose copies this replica replaces once it is up to date. One that outlived its last opening may
+    /// have more.
     pub fn replaceable(&self) -> impl Iterator<Item = &NodeName> {
         let own = self.retention.filter(|own| own.is_durable());
         self.holders
@@ -249,7 +255,7 @@ impl Enrollment {
         self.refresh(now);
     }
 
-    /// A newcomer has no set yet, so it goes by what members have published.
+    /// A newcomer has no set yet, so it relies on what members have published.
     pub(super) fn find_holders(&self) -> Vec<NodeName> {
         let founding = self.founding().zip(self.census()).filter(|_| !self.has_own_copy());
         let published = founding.into_iter().flat_map(|(founding, census)| founding.holders(census, self.store_key));
