@@ -1,4 +1,4 @@
-//! Broadcasts: the overlay, and the tree along its links.
+//! Broadcasts: the HyParView overlay, and the Plumtree broadcast tree over its links.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -26,8 +26,8 @@ use bruit_gossip::plumtree::flow::limit;
 use bruit_gossip::plumtree::large;
 use bruit_gossip::plumtree::{Counts, LINKS_MAX, Lost, Plumtree};
 
-/// A broadcast that the applications of some members do not get. `E_INVALID`: a name cannot be one. `E_TOO_BIG`: the names
-/// have more than 16 KiB.
+/// Returns a broadcast body that is not delivered to the named members' applications. Returns `E_INVALID` for an
+/// invalid name, and `E_TOO_BIG` if the names exceed 16 KiB.
 pub fn except(body: &Body, names: &[&str]) -> Result<Body> {
     let (mut texts, mut terms) = (Vec::new(), body.terms().to_vec());
     for name in names {
@@ -46,7 +46,7 @@ pub fn except(body: &Body, names: &[&str]) -> Result<Body> {
 
 const _: () = assert!(NEIGHBOURS_MAX == LINKS_MAX, "every neighbour has a place in the tree");
 
-/// How many members a waking member wakes for certain.
+/// How many ring successors a member wakes when its overlay starts.
 const WOKEN: usize = 2;
 
 /// The state of broadcasting: the HyParView overlay, and Plumtree on top of it.
@@ -65,12 +65,12 @@ pub(super) struct Broadcasts {
 impl Engine {
     /// Sends a broadcast to all members. Returns its sequence number.
     ///
-    /// `E_STATE` unless the node is a member; `E_TOO_BIG` beyond `max_broadcast`; `E_BUSY` while too much is on its
-    /// way. That is more than a quarter of `link_queue`, or half of `broadcast_window`, that a neighbour has yet to
-    /// confirm, or (`broadcast = rumor`) that was sent to no member yet. For a broadcast that travels in parts it is also
-    /// an earlier one whose parts are not all sent.
-    /// [`Completion::Writable`](bruit_base::outbox::Completion) for this node itself reports when that is over. After an
-    /// error nothing was sent.
+    /// Returns `E_STATE` unless the node is a member, `E_TOO_BIG` beyond `max_broadcast`, and `E_BUSY` under
+    /// backpressure. Backpressure applies when more than a quarter of `link_queue`, or half of `broadcast_window`, is
+    /// unacknowledged by a neighbour or, with `broadcast = rumor`, not yet sent to any member. A multipart broadcast
+    /// also gets `E_BUSY` while an earlier one has unsent parts. A
+    /// [`Completion::Writable`](bruit_base::outbox::Completion) for this node signals when to retry. On error, nothing
+    /// is sent.
     pub fn broadcast(&mut self, now: Now, body: Body, how: ToAll, out: &mut Outbox) -> Result<u64> {
         // Writes that were accepted before a leave began are still sent.
         self.must_be_member().or_else(|e| if body.is_under(DATA_TOPIC) { self.must_be_there() } else { Err(e) })?;
@@ -83,10 +83,9 @@ impl Engine {
         Ok(seq)
     }
 
-    /// Sends several broadcasts, or none of them if there is an error. Returns their sequence numbers.
+    /// Sends several broadcasts, all or none. Returns their sequence numbers.
     ///
-    /// The errors are those of [`Engine::broadcast`]; `E_TOO_BIG` also if the broadcasts are so long together that they
-    /// could never be sent at once.
+    /// Fails like [`Engine::broadcast`], and with `E_TOO_BIG` if the batch could never be in flight at once.
     pub fn broadcast_many(&mut self, now: Now, bodies: Vec<Body>, how: ToAll, out: &mut Outbox) -> Result<Vec<u64>> {
         self.must_be_member()?;
         self.require(Role::Member, "broadcast")?;
@@ -113,10 +112,10 @@ impl Engine {
     }
 
     fn check_broadcast_size(&self, body: &Body) -> Result<()> {
-        // Of what the body carries besides, only the terms of a query count as the application's bytes.
+        // Terms count toward the size limit only for a query.
         let is_plain = !body.terms().is_empty() && Terms::read(body.terms()).is_err();
         let len = body.len() - if is_plain { body.terms().len() } else { 0 };
-        // Replicas have a limit of their own, the same everywhere.
+        // Replication traffic has its own limit, which is the same on every member.
         if len > self.config.max_broadcast && !body.is_under(DATA_TOPIC) {
             let text = alloc::format!(
                 "topic and data of {len} bytes: expected at most max_broadcast = {}; nothing was sent",
@@ -138,7 +137,7 @@ impl Engine {
         Ok(())
     }
 
-    /// One large broadcast leaves after the other, and this node keeps only the next one.
+    /// Large broadcasts are sent one at a time: returns `E_BUSY` while an earlier one has unsent parts.
     fn must_have_sent_parts(&mut self, is_large: bool) -> Result<()> {
         if !is_large || !self.broadcasts.tree.has_parts_to_send() {
             return Ok(());
@@ -155,7 +154,7 @@ impl Engine {
         }
     }
 
-    /// `most`: how many bytes may be on their way.
+    /// `most` is the limit on bytes in flight.
     fn must_not_be_busy(&mut self, now: Now, most: usize, topic: &str) -> Result<()> {
         if !self.is_busy(now, most) {
             return Ok(());
@@ -182,7 +181,8 @@ impl Engine {
         seq
     }
 
-    /// Whether a broadcast of this node travels by the ring. That needs a table on which all members most likely agree.
+    /// Whether to send this node's broadcast over the ring. That requires a stable member table, on which all members
+    /// probably agree.
     fn takes_ring(&mut self, now: Now, body: &Body, out: &mut Outbox) -> bool {
         if self.broadcasts.overlay.is_awake() && !self.broadcasts.tree.ring.is_used(now.mono)
             || self.config.lazy_push.0 > 0
@@ -199,15 +199,15 @@ impl Engine {
         takes
     }
 
-    /// The broadcasts under a topic that this node keeps, also its own; with `"*"` those of all topics.
-    /// They count as delivered, so the application has to read them.
+    /// Returns the retained broadcasts under a topic, including this node's own; `"*"` matches all topics. They count
+    /// as delivered, so the application must read them.
     pub fn kept(&mut self, now: Now, topic: &str) -> Vec<Delivery> {
         self.broadcasts.tree.kept(now, &self.members, topic)
     }
 
-    /// A new listener wants the broadcasts under a topic that the cluster still keeps. They come as messages for this
-    /// listener only. Their [end](Delivery::is_end_of_history) follows: broadcasts before it are not for the listener,
-    /// and all later ones are.
+    /// Replays to a new listener the broadcasts under a topic that the cluster still retains. They arrive as messages
+    /// for this listener only, followed by an [end marker](Delivery::is_end_of_history). The listener gets only the
+    /// live broadcasts that follow the marker.
     pub fn add_late_listener(&mut self, now: Now, listener: Listener, topic: &str, out: &mut Outbox) {
         self.broadcasts.tree.add_late_listener(now, listener, topic);
         self.history_tick(now, out);
@@ -226,7 +226,7 @@ impl Engine {
         self.history_tick(now, out);
     }
 
-    /// Gives late listeners their history, if it is complete.
+    /// Delivers the history to late listeners once it is complete.
     fn history_tick(&mut self, now: Now, out: &mut Outbox) {
         if !matches!(self.life, Life::Member) || self.broadcasts.tree.history_deadline().is_none_or(|at| at > now.mono)
         {
@@ -239,9 +239,9 @@ impl Engine {
         }
     }
 
-    /// From now on the application validates broadcasts of others under these topics. Such a broadcast goes nowhere
-    /// before [`Engine::validated`]; [`Outbox::questions`] has the ones to validate. The topics replace the earlier
-    /// ones, and waiting broadcasts under other topics are accepted.
+    /// Sets the topics whose incoming broadcasts the application validates. Such a broadcast appears in
+    /// [`Outbox::questions`], and is neither delivered nor forwarded before [`Engine::validated`]. Broadcasts that are
+    /// pending under a topic no longer in the set are accepted.
     pub fn validate(&mut self, now: Now, topics: BTreeSet<String>, out: &mut Outbox) {
         self.broadcasts.tree.validate_topics(cx!(self, now, out), topics.into_iter().collect());
         self.finish(now, out);
@@ -253,7 +253,7 @@ impl Engine {
         self.end_validation(now, origin, seq, result, out);
     }
 
-    /// The same, with a third possibility: the broadcast is for this application only.
+    /// Like [`Engine::validated`], with a third result: deliver locally without forwarding.
     pub fn end_validation(&mut self, now: Now, origin: RunId, seq: u64, result: ValidationResult, out: &mut Outbox) {
         if let Some(rejected) = self.broadcasts.tree.on_verdict(cx!(self, now, out), origin, seq, result) {
             self.confirm(now, &rejected, Some(Code::Refused), out);
@@ -265,7 +265,8 @@ impl Engine {
         self.members.live_len() > 1 && self.broadcasts.tree.is_busy(now.mono, &self.config, &self.members, most)
     }
 
-    /// HyParView §4.4: exchanges a sample of the views now, and starts the overlay if it is asleep. `E_STATE` if there is none.
+    /// HyParView §4.4: shuffles now, and starts the overlay if it is dormant. Returns `E_STATE` if the configuration
+    /// has no overlay.
     pub fn shuffle(&mut self, now: Now, out: &mut Outbox) -> Result<()> {
         self.must_be_member()?;
         if self.config.broadcast == Broadcast::Rumor && self.config.membership == Membership::Full {
@@ -281,32 +282,32 @@ impl Engine {
         Ok(())
     }
 
-    /// This node's neighbours in the overlay.
+    /// The active view: this node's neighbours in the overlay.
     pub fn neighbours(&self) -> &[RunId] {
         self.broadcasts.overlay.neighbours()
     }
 
-    /// Nodes that this node remembers as possible neighbours.
+    /// The passive view: this node's neighbour candidates.
     pub fn remembered(&self) -> impl Iterator<Item = RunId> + '_ {
         self.broadcasts.overlay.remembered()
     }
 
-    /// Whether [`Input::Severed`](super::Input) of that run would change anything.
+    /// Whether [`Input::Severed`](super::Input) for this run would have any effect.
     pub fn minds_link(&self, run: RunId) -> bool {
         self.broadcasts.overlay.is_neighbour(run) || self.messaging.lanes.waiting(run) > 0
     }
 
-    /// Where those nodes are.
+    /// The addresses of the passive view.
     pub fn passive_view(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.broadcasts.overlay.passive_view().map(|node| node.addr)
     }
 
-    /// How many hops a kept broadcast has come.
+    /// The hop count of a retained broadcast.
     pub fn hops(&self, origin: RunId, seq: u64) -> Option<u32> {
         self.broadcasts.tree.hops(origin, seq)
     }
 
-    /// A frame of the overlay or of a tree, from a live member at its listed address.
+    /// Handles an overlay or tree frame from a live member at its listed address.
     pub(super) fn on_broadcast_frame(
         &mut self,
         now: Now,
@@ -345,7 +346,7 @@ impl Engine {
         self.relink(now, change, None, out);
     }
 
-    /// Every frame of the overlay or of a tree wakes the overlay, unless broadcasts travel by the ring.
+    /// Any overlay or tree frame wakes the overlay, unless broadcasts are using the ring.
     fn wake_overlay_for(&mut self, now: Now, frame: &Frame<'_>, out: &mut Outbox) {
         match frame {
             Frame::Gossip(gossip) if self.broadcasts.tree.stays_on_ring(&self.config, gossip) => {
@@ -361,8 +362,8 @@ impl Engine {
         self.wake_overlay(now, true, out);
     }
 
-    /// Wakes the overlay. Random links soon wake nearly all members. For the others, each member that wakes also wakes
-    /// the next ones on the ring.
+    /// Wakes the overlay. Random links soon wake nearly all members. To reach the rest, each member also wakes its
+    /// successors on the ring.
     #[inline]
     fn wake_overlay(&mut self, now: Now, called: bool, out: &mut Outbox) {
         if !self.broadcasts.overlay.wake(cx!(self, now, out), &self.members, called) {
@@ -413,8 +414,8 @@ impl Engine {
         }
     }
 
-    /// Applies a change of neighbours to the tree, because every link of the overlay is one of the tree. `met`: the new
-    /// neighbour's record, if it has sent one.
+    /// Applies a change of neighbours to the tree, which uses every overlay link. `met` is the new neighbour's record,
+    /// if it sent one.
     pub(super) fn relink(&mut self, now: Now, change: Change, met: Option<(&Sender, Record<'_>)>, out: &mut Outbox) {
         if let Some(run) = change.down {
             self.counters.neighbours_lost += 1;
@@ -477,7 +478,8 @@ impl Engine {
             self.report_gap(lost, out);
         }
         if self.broadcasts.tree.compares(cx!(self, now, out), &self.members) {
-            // A neighbour, or any member: parts of an overlay without a link between them have members in common.
+            // Pick a neighbour or a random member, so that anti-entropy also spans disconnected components of the
+            // overlay.
             let one = self.rng.index(2 * self.broadcasts.overlay.neighbours().len());
             let neighbour =
                 self.broadcasts.overlay.neighbours().get(one).and_then(|&run| self.route_to(run, Via::Stream));
@@ -500,8 +502,8 @@ impl Engine {
         out.events.push(event.text(alloc::format!("{of} {} to {}", lost.first, lost.last)));
     }
 
-    /// Delivers broadcasts while the application's inbox has capacity. If a broadcast of this node was refused, it may be tried
-    /// again once there is credit.
+    /// Delivers broadcasts while the application's inbox has capacity, and notifies blocked broadcasters once there is
+    /// credit.
     #[inline]
     pub(super) fn deliver_broadcasts(&mut self, now: Now, out: &mut Outbox) {
         if self.broadcasts.tree.has_deliveries() {
@@ -534,7 +536,7 @@ impl Engine {
         self.broadcasts.tree.waiting_bytes() > 0
     }
 
-    /// The most bytes of unread broadcasts that the node may keep.
+    /// The memory limit for unread broadcasts, in bytes.
     pub fn broadcast_budget(&self) -> usize {
         self.config.inbox_bytes.saturating_add(self.config.broadcast_window)
     }
@@ -547,7 +549,8 @@ impl Engine {
         before.saturating_sub(self.broadcasts.tree.waiting_bytes())
     }
 
-    /// Reports the broadcasts, by origin and number, that such a driver has dropped. `topic` is that of one of them.
+    /// Reports the broadcasts, by origin and sequence number, that the driver dropped after
+    /// [`Engine::deliver_beyond_quota`]. `topic` is the topic of any one of them.
     pub fn report_shed(&mut self, now: Now, topic: &str, broadcasts: &[(RunId, u64)], out: &mut Outbox) {
         for lost in self.broadcasts.tree.on_shed(broadcasts) {
             self.report_gap(lost, out);
@@ -602,7 +605,7 @@ impl Broadcasts {
         Earliest::NONE.or(self.overlay.deadline()).or(self.tree.deadline(config.broadcast_keep)).get()
     }
 
-    /// Adds what the overlay and the trees count.
+    /// Adds the overlay's and the tree's counters.
     pub(super) fn add_counters(&self, config: &Config, counters: Counters) -> Counters {
         let Counts { delivered, copies, pushed, repaired, answered, .. } = self.tree.counts;
         let Counts { grafts, prunes, shortcuts, gone, lost, .. } = self.tree.counts;

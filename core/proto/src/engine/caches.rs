@@ -1,7 +1,8 @@
-//! Runs the open [caches](bruit_cache): gives them the member table, carries their packets, and ends them after their hand-over.
+//! Runs the open [caches](bruit_cache): gives them the member table, carries their packets, and ends them after their
+//! hand-over.
 //!
-//! A cache is announced like a collection, so only members that know caches are ever sent its packets. When its last member leaves, a few
-//! others *park* it: they open it without an application, for `park_time`.
+//! A cache is announced like a collection, so only members that know caches are ever sent its packets. When its last
+//! member leaves, a few others *park* it: they open it without an application, for `park_time`.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -25,10 +26,11 @@ use bruit_data::crdt::messages::CollectionId;
 use bruit_data::replication::version_vector::Writer;
 use bruit_gossip::membership::table::Entry;
 
-/// The unfinished operations of one cache. Further calls fail with `E_LIMIT`. Chosen.
+/// The maximum number of pending operations per cache. Further calls fail with `E_LIMIT`. Not derived.
 const IN_FLIGHT_MAX: usize = 1 << 20;
 
-/// How many members are asked to park a cache, how long they have to respond, and how many caches one parks. Chosen.
+/// How many members are asked to park a cache, how long they have to respond, and how many caches a member parks. Not
+/// derived.
 const PARKERS: usize = 3;
 const PARKING_WAIT: Duration = Duration::from_secs(1);
 const PARKED_MAX: usize = 8;
@@ -37,7 +39,7 @@ const PARKED_MAX: usize = 8;
 pub(super) struct Caches {
     open: BTreeMap<CollectionId, OpenCache>,
     out: Output,
-    /// The last number of an opening or an operation.
+    /// The last ID given to an opening or an operation.
     last_id: u64,
     /// The [`Engine::replicas_version`] that the caches have seen.
     version: Option<u64>,
@@ -50,7 +52,7 @@ struct OpenCache {
     name: String,
     handles: usize,
     parked_until: Option<Instant>,
-    /// Until when it waits for a member that parks it.
+    /// The deadline for another member to park it.
     offered_until: Option<Instant>,
 }
 
@@ -80,7 +82,8 @@ impl Service for CacheService {
 }
 
 impl Engine {
-    /// Opens a cache, or adds a handle to it. `E_STATE` if it is open with other settings; otherwise the errors of a collection.
+    /// Opens a cache, or adds a handle to it. Fails like opening a collection, and with `E_STATE` if it is open with
+    /// other settings.
     pub fn open_cache(
         &mut self,
         now: Now,
@@ -137,7 +140,7 @@ impl Engine {
         self.caches.open.values_mut().for_each(|open| open.cache.set_rules(rules));
     }
 
-    /// Begins operations, or with `None` clears the cache. Returns the number of the [`Completion::Cached`] that follows.
+    /// Starts operations, or clears the cache for `None`. Returns the ID of the [`Completion::Cached`] that follows.
     pub fn call_cache(
         &mut self,
         now: Now,
@@ -230,7 +233,7 @@ impl Engine {
             self.caches.open.values().map(|open| open.cache.deadline()).chain(is_freeing.then_some(now.mono)).min();
     }
 
-    /// The node stops serving, whether or not its entries have been handed over.
+    /// Closes all caches, whether or not their entries have been handed over.
     fn end_caches(&mut self, now: Now, out: &mut Outbox) {
         while let Some(&id) = self.caches.open.keys().next() {
             self.end_cache(now, id, out);
@@ -257,11 +260,11 @@ impl Engine {
         cache.end(&mut self.caches.out);
         self.report_cache_losses(now, &name, out);
         self.deliver_cache_output(now, id, out);
-        // A node that has left need not tell other members; then this fails.
+        // This fails only after the node has left, when no announcement is needed.
         let _ = self.announce_caches(now);
     }
 
-    /// Asks members to park a cache that all are leaving. Returns whether one may still do so.
+    /// Asks other members to park a cache that has no owners left. Returns whether to keep waiting for one.
     fn offer_cache(&mut self, now: Now, id: CollectionId) -> bool {
         let OpenCache { cache, parked_until, offered_until, .. } = &self.caches.open[&id];
         if cache.stats().entries == 0 || self.config.park_bytes == 0 || parked_until.is_some_and(|at| at <= now.mono) {
@@ -274,7 +277,7 @@ impl Engine {
         let is_free = |it: Listing| it.is_live && it.can_answer && it.opening.is_none();
         let free =
             self.members.live().filter(|(_, entry)| is_free(self.cache_listing(id, entry)) && !is_minimal(entry));
-        // In a rolling restart, the youngest members stay.
+        // Prefer the youngest members, which outlast a rolling restart.
         let by_age = SortedMap::from_iter(free.map(|(_, entry)| ((entry.epoch, entry.run), entry.run)));
         by_age.values().rev().take(PARKERS).for_each(|&run| self.caches.out.send(run, request.clone(), false));
         self.caches.open.entry(id).and_modify(|open| open.offered_until = Some(now.mono + PARKING_WAIT));

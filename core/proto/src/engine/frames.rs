@@ -1,4 +1,4 @@
-//! What each frame does.
+//! Validates each incoming packet, and dispatches its frames to their protocols.
 
 use alloc::format;
 use core::net::SocketAddr;
@@ -20,7 +20,7 @@ use bruit_gossip::membership::name_conflict::{HolderStatus, holder_patience};
 use bruit_gossip::membership::suspicion::DurationInputs;
 use bruit_gossip::membership::table::Arrival;
 
-/// Why a joiner is refused. These numbers never change.
+/// Reasons for refusing a joiner. The values are part of the wire format, and never change.
 pub const REFUSED_PROTOCOL: u32 = 1;
 pub const REFUSED_APP_VERSION: u32 = 2;
 pub const REFUSED_NAME: u32 = 3;
@@ -29,14 +29,14 @@ pub const REFUSED_MEMBERSHIP: u32 = 5;
 pub const REFUSED_APPLICATION: u32 = 6;
 pub const REFUSED_IDENTITY: u32 = 7;
 
-/// How many answers one packet can get, because each may search the whole table.
+/// The scan budget for answering one packet, because each answer may scan the whole member table.
 const SCANS_MAX: u32 = 64;
 
-/// How many pulls of metadata are remembered as under way. Beyond that the same metadata may be requested twice.
+/// The maximum number of tracked metadata pulls. Beyond that, the same metadata may be requested twice.
 pub(super) const PULLS_MAX: usize = 1024;
 
-/// How many frames of a packet are stored when the packet is checked. Further ones are decoded a second time. A
-/// datagram has about 25 records, and those take the longest.
+/// How many decoded frames are cached while a packet is validated. Further ones are decoded twice. A datagram holds
+/// about 25 records, which are the slowest frames to decode.
 const KEPT_MAX: usize = 32;
 
 /// The sender of a packet.
@@ -44,16 +44,16 @@ const KEPT_MAX: usize = 32;
 pub(super) struct Sender {
     pub run: RunId,
     pub from: SocketAddr,
-    /// Where the answer to the packet goes: back the way it came.
+    /// The reply path: the packet's source address and transport.
     pub back: Destination,
-    /// The address that the member proved when it joined, which may get more than the direct answer. `None` unless the sender
-    /// is a live member.
+    /// The address that the member proved when it joined. Only this address may get more than the direct reply. `None`
+    /// unless the sender is a live member.
     pub route: Option<Destination>,
 }
 
-/// How much one packet can make this node send. The answer that exceeds `bytes` is still sent, and no further one: the
-/// sender asks for the rest again. Without this bound one packet could make the node send or search ten thousand times
-/// its size.
+/// The amplification limit for one packet. The answer that exceeds `bytes` is the last one sent, and the sender
+/// requests the rest again. Without this limit, one packet could make the node send or scan ten thousand times its
+/// size.
 struct Allowance {
     bytes: usize,
     scans: u32,
@@ -97,7 +97,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Apart, so that other packets have no stack frame with the array.
+    /// A separate function, so that short packets do not pay for the array on the stack.
     #[inline(never)]
     fn on_long_packet<'a>(
         &mut self,
@@ -113,7 +113,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Acts on the frames of a packet, all of which are valid.
+    /// Handles the frames of a validated packet.
     fn on_frames(
         &mut self,
         now: Now,
@@ -145,8 +145,8 @@ impl Engine {
                 continue;
             }
             if matches!(frame, Frame::Ping { .. } | Frame::Heartbeats { .. }) {
-                // A stranger gets an answer to one ping. The answers to many short ones would be larger than the
-                // packet.
+                // Answer only one ping per packet from a non-member. The ACKs to many short pings would be larger than
+                // the packet.
                 if pinged && sender.route.is_none() {
                     self.counters.unexpected += 1;
                     continue;
@@ -159,14 +159,15 @@ impl Engine {
             if packet.via == Via::Datagram {
                 self.on_called(now, &sender, out);
             }
-            // Most pings arrive alone and from live members, and need no further work. Another frame may be the sender's LEFT.
+            // Most pings arrive alone and from live members, and need no further work. Another frame may be the
+            // sender's LEFT.
             if first.len() > 1 || sender.route.is_none() || self.config.membership == Membership::Partial {
                 self.answer_unlisted(now, &sender, out);
             }
         }
     }
 
-    /// Notes that its sender is there. Returns where to send to it, if it is a live member.
+    /// Records that the sender was heard from. Returns its route if it is a live member.
     fn note_arrival(&mut self, now: Now, packet: &Inbound<'_>) -> Option<Destination> {
         let peer = self.members.find(packet.run)?;
         let watches = self.watches();
@@ -181,7 +182,7 @@ impl Engine {
         Some(Destination { via: packet.via, ..entry.to() })
     }
 
-    /// Where to send to a live member.
+    /// The route to a live member.
     pub(super) fn route_to(&self, run: RunId, via: Via) -> Option<Destination> {
         let entry = self.members.get(self.members.find(run)?)?;
         entry.is_live().then_some(Destination { addr: entry.addr(), run: Some(run), via })
@@ -215,7 +216,7 @@ impl Engine {
                 }
             }
             Frame::Join { cookie, record, seeks } => {
-                // A large JOIN arrives by TCP, possibly from another of the joiner's IP addresses than its HELLO.
+                // A large JOIN arrives over TCP, possibly from a different IP address than the joiner's HELLO.
                 let is_for = |addr| self.joining.cookies.accepts(now, addr, by.run, &cookie);
                 if (is_for(by.from) || via == Via::Stream && is_for(record.addr)) && record.run == by.run {
                     self.on_join(now, by, self.credible(record), seeks, out);
@@ -266,7 +267,7 @@ impl Engine {
                 self.dissemination.anti_entropy.on_fingerprint(cx!(self, now, out), &self.members, route, fingerprint);
             }
 
-            // News of members.
+            // Membership updates.
             Frame::Record(record) => self.check_record(now, by, record, out),
             Frame::Alive { run, incarnation } => {
                 self.check_status(now, by, (run, MemberState::Alive, incarnation, 0), core::iter::empty(), out);
@@ -316,13 +317,13 @@ impl Engine {
             Frame::Relay { to, packet } => self.pass_on(by, to, packet, out),
             Frame::Relayed { packet } if by.route.is_some() => out.relayed.push(packet.into()),
 
-            // Tools connect, because a datagram may be lost.
+            // Tools must use a stream, because a datagram may be lost.
             Frame::Tool { body } if via == Via::Stream => {
                 out.tools.push(ToolNews::Frame { from: by.back, is_member: by.route.is_some(), body: body.into() });
             }
             Frame::Tool { .. } => self.counters.unexpected += 1,
 
-            // The driver has unpacked what was packed once. Nothing is packed twice.
+            // The driver has already decompressed the packet, and compression is never nested.
             Frame::Packed { .. } => self.counters.unexpected += 1,
 
             // The overlay and the broadcast trees.
@@ -343,7 +344,8 @@ impl Engine {
                 Some(route) => self.on_broadcast_frame(now, by, route, *frame, out),
             },
 
-            // These get answers that are larger than themselves. Only members get one, at their listed address.
+            // These frames get replies larger than themselves. To prevent amplification, only members get one, at their
+            // listed address.
             frame => match by.route {
                 None => self.counters.unexpected += 1,
                 Some(_) if !allowance.has(out) => self.counters.answers_cut += 1,
@@ -415,7 +417,7 @@ impl Engine {
         }
     }
 
-    /// HELLO of a stranger. Nothing is stored for it. It first has to prove that it receives packets at its address.
+    /// Handles HELLO statelessly: the sender must first prove, with a cookie, that it receives packets at its address.
     fn on_hello(&mut self, now: Now, by: &Sender, protocol: (u32, u32), app: (u32, u32), out: &mut Outbox) {
         if let Some((reason, text)) = self.incompatible(protocol, app) {
             self.counters.joins_refused += 1;
@@ -442,8 +444,8 @@ impl Engine {
         None
     }
 
-    /// JOIN. The joiner has proven its address. It is accepted unless a live member has its name at another address, or
-    /// the application refuses it.
+    /// Handles JOIN from a joiner that has proven its address. It is accepted unless a live member has its name at
+    /// another address, or the application refuses it.
     pub(super) fn on_join(&mut self, now: Now, by: &Sender, record: Record<'_>, seeks: Option<u32>, out: &mut Outbox) {
         if let Some(text) = self.other_membership(seeks) {
             self.counters.joins_refused += 1;
@@ -454,14 +456,15 @@ impl Engine {
             return self.refuse_name(now, by, self.members.me(), out);
         }
         let mut known = Epoch(0);
-        // With `membership = partial`, a member that looks for no neighbours only wants a WELCOME, to compare islands.
+        // With `membership = partial`, a member that seeks no neighbours only wants a WELCOME, to compare component
+        // roots.
         let mut joins = seeks != Some(0);
         let listed = self.members.find_name(record.name);
         if let Some((peer, entry)) = listed.and_then(|peer| Some((peer, self.members.get(peer)?))) {
             let elsewhere = entry.is_live() && !entry.is_at(record.addr);
             if entry.run == record.run {
-                // The joiner asks again, because our answer was lost: it may have been given a higher epoch meanwhile.
-                // Or it was away.
+                // The joiner is returning, or retries because our answer was lost. The first attempt may have assigned
+                // it a higher epoch.
                 known = Epoch(entry.epoch.0.saturating_sub(1));
                 joins = false;
             } else if !elsewhere {
@@ -485,14 +488,14 @@ impl Engine {
             return;
         }
         self.counters.joins_accepted += 1;
-        // The joiner's clock may have gone back. WELCOME tells it the known epoch, and it takes the next one. The table
-        // has that one at once.
+        // The joiner's clock may have gone backwards. WELCOME tells it the known epoch, and it adopts the next one,
+        // which the table records now.
         let epoch = if record.epoch <= known { known.next() } else { record.epoch };
         self.let_in(now, by, Record { epoch, age: 0, ..record }, known, seeks, out);
     }
 
-    /// Finds out whether the holder of a name is there. It is pinged by datagram and by stream, and probed through
-    /// relays like any member, because a few lost packets must not cost it its name.
+    /// Checks whether the holder of a name is alive. It is pinged by datagram and by stream, and probed indirectly like
+    /// any member, because a few lost packets must not cost it its name.
     pub(super) fn dispute_name(
         &mut self,
         now: Now,
@@ -515,8 +518,8 @@ impl Engine {
         status
     }
 
-    /// A member has answered, so this node is in touch with the cluster. Returns whether that ended a silence, after
-    /// which the suspects are pinged.
+    /// Records that a member has answered, so this node is not isolated. If that ends a silence, pings the suspects and
+    /// returns `true`.
     pub(super) fn on_contact(&mut self, now: Now, out: &mut Outbox) -> bool {
         let long = self.is_out_of_touch(now);
         self.entry_frames.touch(now.mono, long);
@@ -528,8 +531,8 @@ impl Engine {
         silent
     }
 
-    /// The holder's record goes along. If the sender takes part elsewhere under that name, it may be the run that has
-    /// lost it.
+    /// Refuses a joiner whose name is in use, and sends it the holder's record. The joiner may be a member elsewhere
+    /// that does not know yet that it has lost the name.
     fn refuse_name(&mut self, now: Now, by: &Sender, holder: Peer, out: &mut Outbox) {
         self.counters.joins_refused += 1;
         let Some(holder) = self.members.get(holder) else { return };
@@ -554,8 +557,8 @@ impl Engine {
         self.on_farewell_answer(answer.run, seq);
         let Some(peer) = self.members.find(answer.run) else { return };
         self.detection.reprobes.end(peer);
-        // An ACK through a relay counts for a listed member. A run with this node's own name is not listed, and has to
-        // answer itself.
+        // An indirect ACK counts for a listed member. A run with this node's own name is not listed, and must answer
+        // directly.
         self.joining.name_conflicts.on_answer(answer.run);
         if self.is(Mutant::Nervous) && seq.is_multiple_of(32) {
             self.suspect(now, peer, out);
@@ -570,8 +573,8 @@ impl Engine {
         let Some(entry) = self.members.get(peer) else { return };
         let itself = by.run == answer.run && self.config.buddy && !self.imitates_memberlist();
         if entry.status == MemberState::Suspect && itself {
-            // It has answered directly, and our ping has told it of the suspicion, so it gets its whole time again.
-            // What other members know better they will report.
+            // The suspect answered directly, and our ping told it of the suspicion, so restart its timeout. Other
+            // members will report anything newer.
             let clock = self.detection.clock.time(now.mono, self.pace());
             let live = self.members.live_len();
             let inputs =
@@ -583,8 +586,7 @@ impl Engine {
             let text = format!("{} answers by TCP and not by UDP: datagrams are lost on the way", entry.name);
             self.views.warn(now, Warning::UdpBlocked, || text, out);
         } else if answer.late && !reminded && entry.status == MemberState::Suspect && self.config.buddy {
-            // The member is slow, and not dead. This ping carries the suspicion, so its next answer carries the
-            // refutation.
+            // The member is slow, not dead. This ping carries the suspicion, so its next answer carries the refutation.
             self.detection.probe.send_ping(cx!(self, now, out), &self.members, entry.to());
         }
         if by.run == answer.run && !self.is(Mutant::Incurious) {
@@ -592,7 +594,7 @@ impl Engine {
         }
     }
 
-    /// A member's heartbeat count, from itself or passed on.
+    /// Handles a member's heartbeat count, received directly or by gossip.
     fn on_heartbeat(&mut self, now: Now, run: RunId, count: u64, allowance: &mut Allowance, out: &mut Outbox) {
         let me = self.members.me();
         let Some(peer) = self.members.find(run).filter(|&peer| peer != me) else { return };
@@ -609,8 +611,8 @@ impl Engine {
         }
     }
 
-    /// A ping or heartbeats came from a run that is no live member in our table. An unknown run is asked for its
-    /// record. A dead member is told that it is considered dead, and refutes that.
+    /// Answers a ping or heartbeats from a run that is not listed as live. An unknown run is asked for its record. A
+    /// dead member is told that it is considered dead, so that it can refute.
     fn answer_unlisted(&mut self, now: Now, by: &Sender, out: &mut Outbox) {
         if matches!(self.life, Life::Leaving { .. }) || self.answer_non_neighbour(now, by, out) {
             return;
@@ -625,9 +627,9 @@ impl Engine {
         }
     }
 
-    /// Answers outdated news about a run that is dead or has left. If such news were dropped silently, a node could
-    /// stay dead for ever (memberlist's issue 345). The answer goes to members, and to the run itself at the address
-    /// that it proved when it joined.
+    /// Corrects a stale update about a run that is dead or has left. If such updates were dropped silently, a node
+    /// could stay dead forever (memberlist's issue 345). The correction goes only to a member, or to the run itself at
+    /// the address that it proved when it joined.
     pub(super) fn send_its_status(&mut self, now: Now, peer: Peer, by: &Sender, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer).filter(|e| !e.is_live() && !self.imitates_memberlist()) else {
             return;
@@ -646,7 +648,7 @@ impl Engine {
         self.dissemination.anti_entropy.exchange(cx!(self, now, out), &self.members, with);
     }
 
-    /// An earlier run with our name had an epoch at least as high as ours.
+    /// Takes an epoch above `known`, that of an earlier run with our name, unless ours is already higher.
     pub(super) fn raise_epoch_above(&mut self, now: Now, known: Epoch) {
         let me = self.members.me();
         if known < self.members.local().epoch {

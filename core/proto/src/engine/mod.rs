@@ -1,7 +1,8 @@
 //! The engine: the only place where protocols meet.
 //!
-//! Packets, timers and link changes arrive through [`Engine::handle`], which cannot fail. The application calls methods, which
-//! can. A protocol returns its conclusions, and the engine passes them directly to the others, without queues or internal events.
+//! Packets, timers and link changes arrive through [`Engine::handle`], which cannot fail. The application calls
+//! methods, which can. A protocol returns its conclusions, and the engine passes them directly to the others, without
+//! queues or internal events.
 //!
 //! | module | subject |
 //! |---|---|
@@ -76,7 +77,7 @@ pub struct Identity {
     pub name: NodeName,
     pub epoch: Epoch,
     pub run: RunId,
-    /// Where others reach us: UDP and TCP.
+    /// The advertised address, for both UDP and TCP.
     pub address: SocketAddr,
 }
 
@@ -85,13 +86,13 @@ pub struct Identity {
 pub enum Input<'a> {
     /// The frames of one sealed packet, opened and verified.
     Packet(Inbound<'a>),
-    /// The system reports that no process listens there: ICMP port unreachable, or a refused connection.
+    /// Nothing listens at this address: ICMP port unreachable, or a refused connection.
     Unreachable { addr: SocketAddr, via: Via },
-    /// A link to that run has ended, and packets on it may be lost. `last`: no other link leads there.
+    /// A link to this run has closed, and its packets may be lost. `last` means that it was the run's only link.
     Severed { run: RunId, last: bool },
     /// The answer to `Outbox::resolve`. Empty if the name does not resolve.
     Resolved { seed: usize, addrs: &'a [SocketAddr] },
-    /// The answer to `Outbox::interfaces`: the addresses at which this node's sockets can be reached on this machine.
+    /// The answer to `Outbox::interfaces`: the local addresses at which this node's sockets are reachable.
     Interfaces { addrs: &'a [IpAddr] },
     /// The deadline has passed.
     Tick,
@@ -102,7 +103,7 @@ pub struct Inbound<'a> {
     pub from: SocketAddr,
     /// The run that sent the packet, as the envelope has verified.
     pub run: RunId,
-    /// The packet was sealed for no particular run: only HELLO may be in it.
+    /// The packet is not addressed to a particular run, so it may contain only HELLO.
     pub stranger: bool,
     pub via: Via,
     pub frames: &'a [u8],
@@ -171,7 +172,7 @@ macro_rules! cx {
 use cx;
 
 impl Engine {
-    /// `seed` decides every random choice, and is the key of the cookies. It must be unpredictable outside tests.
+    /// `seed` determines every random choice, and is the cookie key. It must be unpredictable outside tests.
     pub fn new(config: Arc<Config>, me: Identity, now: Now, seed: [u8; 32]) -> Engine {
         let mut engine = Engine::minimal(config, me, now, seed);
         engine.attach_services(now);
@@ -242,8 +243,8 @@ impl Engine {
         if matches!(self.life, Life::New | Life::Silent) {
             return;
         }
-        // An input can make a deadline due at once. The engine still waits for the next tick to act on it, because
-        // before a tick the driver reports how late it is (`stalled`).
+        // An input can make a timer due immediately. It still fires only at the next tick, because the driver first
+        // reports any stall (`stalled`).
         match input {
             Input::Packet(packet) => self.packet(now, packet, out),
             Input::Unreachable { addr, via } => {
@@ -308,7 +309,7 @@ impl Engine {
         self.avoid_datagrams(out);
     }
 
-    /// When the driver has to pass [`Input::Tick`].
+    /// When the driver must next pass [`Input::Tick`].
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         match &self.life {
             Life::New | Life::Silent => return None,
@@ -367,7 +368,7 @@ impl Engine {
         self.detection.probe.worsen_health(1, &self.config);
     }
 
-    /// How long the messages that arrive now may have waited in the sockets because of a stall.
+    /// How long incoming messages may have waited in the socket buffers because of a stall.
     pub fn recent_stall(&self, now: Instant) -> bruit_base::time::Duration {
         self.stall.delay(now, &self.config)
     }
@@ -378,7 +379,7 @@ impl Engine {
         self.joining.name_conflicts.give_back(lost);
     }
 
-    /// How fast time runs for suspected members.
+    /// The rate of the suspicion clock.
     fn pace(&self) -> Pace {
         match self.imitates_memberlist() {
             true => Pace::plain(),
@@ -409,18 +410,18 @@ impl Engine {
         (messages_received + self.broadcasts.tree.counts.delivered, messages_sent + requests + broadcasts)
     }
 
-    /// Lifeguard's local health: 0 is healthy.
+    /// Lifeguard's local health score; 0 is healthy.
     pub fn health(&self) -> u32 {
         self.detection.probe.health()
     }
 
-    /// φ of a member's silence. `None` unless `detector = phi`, and the member is live.
+    /// A member's φ accrual suspicion level. Returns `None` unless `detector = phi` and the member is live.
     pub fn phi(&self, now: Now, name: &str) -> Option<f64> {
         let peer = self.members.find_name(name).filter(|_| self.watches())?;
         self.detection.heartbeats.phi(now.mono, peer)
     }
 
-    /// Whether heartbeats decide which members are silent. Otherwise probes do.
+    /// Whether failure detection uses heartbeats rather than probes.
     fn watches(&self) -> bool {
         self.config.detector == Detector::Phi
     }
@@ -435,12 +436,13 @@ impl Engine {
         self.detection.suspicions.len()
     }
 
-    /// The fingerprint of the live members. Nodes that list the same have the same one.
+    /// A hash of the live members, equal on nodes that list the same ones.
     pub fn fingerprint(&self) -> u64 {
         self.members.fingerprint()
     }
 
-    /// The heap addresses that a packet from `sender`, or else the next tick, reads first. The simulator prefetches them.
+    /// The heap addresses that a packet from `sender`, or else the next tick, reads first. The simulator prefetches
+    /// them.
     pub fn first_reads(&self, sender: Option<RunId>) -> [*const u8; 4] {
         let (flights, next) = self.detection.probe.first_reads(&self.members);
         let local = self.members.slot(self.members.me().slot).map_or(flights, |local| (&raw const *local).cast());

@@ -1,8 +1,9 @@
 //! The optional services of an engine.
 //!
-//! Packets, timers and a leave reach consensus and the caches only through [`Service`], and only [`Engine::attach_services`] names
-//! them. A program that never calls it does not link their code. Its engine is a *minimal member*: it forwards the broadcasts of
-//! replicas, and answers their questions about the member table, but it keeps no data and does not vote.
+//! Packets, timers and a leave reach consensus and the caches only through [`Service`], and only
+//! [`Engine::attach_services`] names them. A program that never calls it does not link their code. Its engine is a
+//! *minimal member*: it forwards the broadcasts of replicas, and answers their questions about the member table, but it
+//! keeps no data and does not vote.
 
 use alloc::format;
 
@@ -21,20 +22,21 @@ use bruit_gossip::membership::table::Entry;
 /// The feature's name for [`unsupported`].
 pub const CONSENSUS: &str = "locks, elections, agreed keys or voters";
 
-/// What reaches the services from the network.
+/// A network message for a service.
 pub(super) enum Incoming<'a> {
     Consensus { by: &'a Sender, frame: Frame<'a> },
     Cache { from: RunId, id: CollectionId, packet: Packet, rest: &'a [u8] },
 }
 
-/// The calls from the engine to a service. The service's state is a field of the engine, which is empty until it is used.
+/// The calls from the engine to a service. The service's state is a field of the engine, which is empty until it is
+/// used.
 pub(super) trait Service: Sync {
     /// A service may take a message that is meant for it, and ignores the others.
     fn on_message(&self, engine: &mut Engine, now: Now, message: &mut Option<Incoming<'_>>, out: &mut Outbox);
 
     fn on_tick(&self, _: &mut Engine, _: Now, _: &mut Outbox) {}
 
-    /// Ends each turn, unless [`Engine::are_services_idle`]. The member table may have changed.
+    /// Called at the end of each turn, unless [`Engine::are_services_idle`]. The member table may have changed.
     fn on_turn(&self, engine: &mut Engine, now: Now, out: &mut Outbox);
 
     /// The process of that run has exited.

@@ -1,4 +1,4 @@
-//! What an application can ask for. A refused call changes nothing.
+//! The application's calls into the engine. A call that fails changes nothing.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -19,7 +19,7 @@ use bruit_gossip::membership::table;
 use bruit_gossip::plumtree::Plumtree;
 
 impl Engine {
-    /// Starts to be a member: calls the seeds, and never stops trying.
+    /// Starts the member: contacts the seeds, and retries indefinitely.
     pub fn start(&mut self, now: Now, out: &mut Outbox) {
         if matches!(self.life, Life::New) {
             self.life = Life::Member;
@@ -35,12 +35,12 @@ impl Engine {
         }
     }
 
-    /// Lists members from the start, as after a restart, or for a cluster with which a simulation begins. They count as
-    /// alive until probes show otherwise. No rumor spreads about them, and no event reports them. An entry with the
-    /// same run or name stays as it is, and `max_members` still holds. Returns how many members are new.
+    /// Preloads the member table, after a restart or for a simulation's initial cluster. The members count as alive
+    /// until probes show otherwise, and cause no rumors or events. Existing entries with the same run or name are kept,
+    /// and `max_members` applies. Returns the number of members added.
     ///
-    /// A table that is filled at once takes no more memory than it needs, if the iterator knows its length. With
-    /// `membership = partial` no member is listed: the records are candidates for neighbours.
+    /// If the iterator knows its length, the table allocates exactly what it needs. With `membership = partial` the
+    /// records only become neighbour candidates.
     pub fn acquaint<'a>(&mut self, now: Now, records: impl Iterator<Item = Record<'a>>) -> usize {
         if self.config.membership == Membership::Partial {
             return self.suggest_neighbours(now, records);
@@ -61,9 +61,9 @@ impl Engine {
         listed
     }
 
-    /// Calls all addresses of all names in parallel. Returns the number of the
-    /// [`Completion::Joined`](bruit_base::outbox::Completion) that follows within `join_timeout`. `E_STATE` unless the node
-    /// is a member.
+    /// Contacts all addresses of all names in parallel. Returns the ID of the
+    /// [`Completion::Joined`](bruit_base::outbox::Completion) that follows within `join_timeout`, or `E_STATE` unless
+    /// the node is a member.
     pub fn join(&mut self, now: Now, names: &[Vec<SocketAddr>], out: &mut Outbox) -> Result<u64> {
         self.must_stay()?;
         let id = self.joining.contacts.join(cx!(self, now, out), &self.members, names);
@@ -72,13 +72,14 @@ impl Engine {
         Ok(id)
     }
 
-    /// The result so far of a join that has not ended, for a caller that stops waiting.
+    /// Returns the partial result of a pending join, for a caller that stops waiting.
     pub fn joined(&self, id: u64) -> Option<Completion> {
         self.joining.contacts.outcome(id)
     }
 
-    /// Whether the first view is complete ([`EventKind::Settled`](bruit_base::view::EventKind::Settled)). `None`: not yet.
-    /// `E_REFUSED`: members refuse this node, and [`Engine::refusal`] says why. `E_CANCELED`: the node has left before.
+    /// Whether the initial member list is complete ([`EventKind::Settled`](bruit_base::view::EventKind::Settled)), or
+    /// `None` while it is pending. Returns `E_REFUSED` if members refuse this node ([`Engine::refusal`] says why), and
+    /// `E_CANCELED` if the node has left.
     pub fn settled(&self) -> Option<Result<()>> {
         match (&self.life, &self.joining.refusal) {
             (Life::New, _) => None,
@@ -98,7 +99,7 @@ impl Engine {
         self.joining.refusal.as_deref()
     }
 
-    /// Changes keys of this node's metadata, all at once; `None` deletes a key. A key that would have expired stays now.
+    /// Updates keys of this node's metadata atomically, and clears their TTLs; `None` deletes a key. Returns
     /// `E_TOO_BIG` beyond `meta_max`.
     pub fn set_meta(&mut self, now: Now, changes: &[(&str, Option<&[u8]>)], out: &mut Outbox) -> Result<()> {
         if matches!(self.life, Life::Leaving { .. } | Life::Silent) {
@@ -118,9 +119,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Takes a whole new configuration: the live options, the seeds and the metadata. Metadata changes in one update.
-    /// Keys that neither the old nor the new configuration names stay. Options that are not live must have their old
-    /// values. `E_TOO_BIG` beyond `meta_max`; `E_STATE` if the node has left.
+    /// Applies a new configuration: the live options, the seeds and the metadata. Metadata changes atomically, and keys
+    /// that neither configuration names are kept. Options that are not live must be unchanged. Returns `E_TOO_BIG`
+    /// beyond `meta_max`, and `E_STATE` if the node has left.
     pub fn configure(&mut self, now: Now, config: Arc<Config>, out: &mut Outbox) -> Result<()> {
         let old = self.config.clone();
         let gone = old.meta.iter().filter(|(key, _)| !config.meta.iter().any(|(k, _)| k == key));
@@ -131,7 +132,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Takes new values of the live options, and new seeds.
+    /// Applies new live options and seeds.
     pub fn reconfigure(&mut self, now: Instant, config: Arc<Config>) {
         if config.seeds != self.config.seeds {
             self.joining.contacts.change_seeds(now, &self.config.seeds, &config.seeds);
@@ -141,27 +142,27 @@ impl Engine {
         self.departed.next_sweep = Some(now);
     }
 
-    /// The seeds. Their numbers in [`Outbox::resolve`] and [`Input::Resolved`](crate::engine::Input::Resolved) are indexes into
-    /// this list.
+    /// The seeds. Their numbers in [`Outbox::resolve`] and [`Input::Resolved`](crate::engine::Input::Resolved) are
+    /// indexes into this list.
     pub fn seeds(&self) -> &[String] {
         &self.config.seeds
     }
 
-    /// Sends this node's record to all members, although its incarnation is the same.
+    /// Gossips this node's record again, without a new incarnation.
     pub(in crate::engine) fn announce(&mut self, now: Now) {
         let me = self.members.me();
         self.views.invalidate();
         self.spread(now, me, Aspect::Record);
     }
 
-    /// Sets the metadata of the configuration.
+    /// Applies the option `meta`.
     pub(in crate::engine) fn set_configured_metadata(&mut self, now: Instant) {
         let config = self.config.clone();
         let changes: Vec<(&str, Option<&[u8]>)> =
             config.meta.iter().map(|(k, v)| (k.as_str(), Some(v.as_slice()))).collect();
         let me = self.members.me();
         self.change(me, |e| {
-            // `Config::validate` has checked it. If it is too large all the same, none of it is set.
+            // `Config::validate` has checked the size. If it is too large anyway, nothing is set.
             let _ = e.metadata.set(now, &changes, config.meta_max);
         });
     }

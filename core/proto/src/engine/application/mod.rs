@@ -1,4 +1,4 @@
-//! The application's side of the engine: its `calls`, and the `view` of members and events that it gets.
+//! The application's side of the engine: its `calls`, and its `view` of members and events.
 
 mod calls;
 pub(super) mod view;

@@ -18,7 +18,6 @@ use bruit_gossip::membership::table::{self, Entry, Members};
 /// The minimum interval between warnings of one kind, which report conditions rather than events.
 const WARN_AGAIN: Duration = Duration::from_secs(60);
 
-/// The kinds of warnings.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) enum Warning {
     UdpBlocked,
@@ -39,25 +38,25 @@ pub(in crate::engine) enum Warning {
     Reset,
     /// A reader has lost broadcasts.
     SlowReader,
-    /// Claims were left to their lease.
+    /// Claims were not released, and will expire with their lease.
     Claims,
-    /// Ephemeral keys have ended with the lease.
+    /// Ephemeral keys have expired with the lease.
     Ephemerals,
     /// The voters have started a new generation.
     Recovered,
-    /// A voter is too old for their state.
+    /// A voter's release is too old for the replicated state.
     Outgrown,
     /// This voter cannot write its store.
     VoterStore,
-    /// Its store has gone back.
+    /// This voter's store was rolled back.
     RolledBack,
-    /// It withholds its vote to protect its store.
+    /// This member withholds its vote to protect its store.
     Abstention,
-    /// It is volatile among durable voters.
+    /// This voter has no store, but other voters do.
     NoStore,
     /// A join handler has not seen all metadata.
     Admission,
-    /// They wait for `reset_voters`.
+    /// The voters are waiting for `reset_voters`.
     NeedsReset,
 }
 
@@ -156,8 +155,8 @@ impl Engine {
         view
     }
 
-    /// The local member. A view caches a snapshot of every member, so a process with thousands of nodes should use this,
-    /// [`Engine::state`] and [`Engine::live`] instead.
+    /// The local member. A view caches a snapshot of every member, so a process with thousands of nodes should use
+    /// this, [`Engine::state`] and [`Engine::live`] instead.
     pub fn local(&self) -> Member {
         snapshot_of(self.members.local(), Relation::Local, &self.views.snapshots.no_meta)
     }
@@ -176,7 +175,7 @@ impl Engine {
     fn survey(&mut self, now: Now) -> Arc<View> {
         let (members, snapshots, overlay) = (&self.members, &mut self.views.snapshots, &self.broadcasts.overlay);
         snapshots.keep(members.slots());
-        // A vector that grew between the snapshots would leave holes in the heap.
+        // Preallocate: growing the vector between snapshot allocations would fragment the heap.
         let mut rows: Vec<(Arc<Member>, Duration)> = Vec::with_capacity(members.slots());
         for (peer, entry) in members.iter() {
             rows.push((snapshots.of(peer, entry, Relation::of(members, overlay, entry)), entry.rtt.mean()));
@@ -194,14 +193,14 @@ impl Engine {
         Some(self.views.snapshots.of(peer, entry, Relation::of(&self.members, &self.broadcasts.overlay, entry)))
     }
 
-    /// Whether that run is a live member with this node's compressor.
+    /// Whether the run is a live member that uses the same compressor as this node.
     pub fn unpacks(&self, run: RunId) -> bool {
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
         let own = self.members.local().traits().flags & COMPRESSOR;
         own != 0 && entry.is_some_and(|entry| entry.is_live() && entry.traits().flags & COMPRESSOR == own)
     }
 
-    /// Changes an entry in a field that its snapshot shows.
+    /// Updates a member's entry and invalidates its snapshot. Use it for any field that the snapshot exposes.
     pub(in crate::engine) fn change<T>(&mut self, peer: Peer, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         self.views.snapshots.forget(peer);
         let result = self.members.update(peer, change);

@@ -1,8 +1,8 @@
 //! Proof that a holder's process has exited, which ends its claims before its lease does.
 //!
-//! Each member publishes where its process can be found. A voter asks the driver for a handle on the process of every run that has
-//! a session. The driver gets one only on the same machine, and only while that process is alive. When the kernel reports the exit
-//! through that handle, the voter tells the leader.
+//! Each member publishes where its process can be found. A voter asks the driver for a handle on the process of every
+//! run that has a session. The driver gets one only on the same machine, and only while that process is alive. When the
+//! kernel reports the exit through that handle, the voter tells the leader.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -15,12 +15,13 @@ use bruit_base::wire::announcement::Process;
 use bruit_consensus::mutants::Mutant;
 
 impl Engine {
-    /// Where voters and replicas on this machine find this node's process. Without it, a crash of this node costs a whole lease.
+    /// Sets how voters and replicas on this machine find this node's process. Without it, they notice a crash only when
+    /// the lease expires.
     pub fn set_process(&mut self, process: Process) {
         (self.agreement.process, self.open.process) = (Some(process), Some(process));
     }
 
-    /// The kernel has reported the exit of a process for which an [`Agreed::Witness`] had asked.
+    /// Handles the exit of a process that an [`Agreed::Witness`] asked the driver to watch.
     pub fn on_exit(&mut self, now: Now, run: RunId, out: &mut Outbox) {
         if self.must_be_there().is_ok() {
             self.counters.exits_witnessed += 1;
@@ -51,7 +52,8 @@ impl Engine {
         self.agreement.witnessed = witnessed;
     }
 
-    /// A firewall, a proxy or a port forwarder refuses connections for processes that are alive, so this ends no lease.
+    /// A refused connection does not end a lease: a firewall, a proxy or a port forwarder can refuse it while the
+    /// process is alive.
     pub(in crate::engine) fn on_refused_connection(&mut self, now: Now, addr: SocketAddr, out: &mut Outbox) {
         if self.agreement.rules.lack(Mutant::TrustsRefusals) {
             let runs: Vec<RunId> = self.members.live().filter(|(_, e)| e.is_at(addr)).map(|(_, e)| e.run).collect();

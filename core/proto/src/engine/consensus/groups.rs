@@ -1,9 +1,9 @@
-//! One group per cluster: feeds the [arbiter](bruit_consensus::split_brain) from the member table, acts on its verdict, and
-//! publishes this member's own [`Announcement`].
+//! One group per cluster: feeds the [arbiter](bruit_consensus::split_brain) from the member table, acts on its verdict,
+//! and publishes this member's own [`Announcement`].
 //!
-//! A voter whose group loses is *suspended*, like a stopped process: it keeps its log and its vote, and handles no message. The
-//! member takes part in the winning group with a fresh voter. Raft stays safe if the abandoned group turns out to win after all,
-//! because the suspended voter then resumes with everything that it has promised.
+//! A voter whose group loses is *suspended*, like a stopped process: it keeps its log and its vote, and handles no
+//! message. The member takes part in the winning group with a fresh voter. Raft stays safe if the abandoned group turns
+//! out to win after all, because the suspended voter then resumes with everything that it has promised.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -31,19 +31,19 @@ use bruit_consensus::split_brain::{Evidence, Seat, Sighting};
 use bruit_gossip::membership::rumor::Aspect;
 use bruit_gossip::membership::table::Entry;
 
-/// For how many election timeouts a group without a leader keeps its voters, although another group works: 10 s by default.
-/// Chosen: several failed elections, and the time that gossip needs to find the other voters after a partition.
+/// How long a leaderless group keeps its voters while another group is working, in election timeouts: 10 s by default.
+/// Not derived: allows for several failed elections, and for gossip to find the other voters after a partition.
 const PATIENCE: u32 = 20;
 
-/// How many suspended voters keep their logs. Chosen.
+/// The maximum number of suspended voters that keep their logs. Not derived.
 const SUSPENDED_MAX: usize = 2;
 
-/// How many lineages are remembered in which this run has lost its log. Chosen.
+/// The maximum length of [`Groups::forsaken`]. Not derived.
 const FORSAKEN_MAX: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct Groups {
-    /// The other members that publish a roster, as of this version of what members publish.
+    /// The other members that publish a roster, and the `rosters_version` at which they were collected.
     announcers: (Vec<Peer>, u64),
     pub suspended: Vec<Group>,
     /// This run has voted in these lineages and no longer has the log, so it must count as crashed there.
@@ -54,7 +54,7 @@ pub(super) struct Groups {
     role: Role,
     pub is_any_working: bool,
     pub is_holding_out: bool,
-    /// A replaced generation is serving. Its voters may hear of the successor only from a client.
+    /// A superseded generation is still serving. Its voters may learn of the successor only from a client.
     is_ancestor_working: bool,
     /// Marks the store of a suspended voter, so that a restart does not revive its group.
     pub defeat: Option<Box<Flush>>,
@@ -68,7 +68,7 @@ fn announcement(entry: &Entry) -> Option<Announcement> {
 }
 
 impl Engine {
-    /// `None`: that run is no member, or belongs to a release that publishes no status.
+    /// Returns `None` if the run is not a member, or its release publishes no status.
     pub(super) fn published_status(&self, run: RunId) -> Option<Status> {
         announcement(self.members.get(self.members.find(run)?)?)?.status
     }
@@ -128,7 +128,7 @@ impl Engine {
         self.review_option(now, &before, out);
     }
 
-    /// After `set_voters`, this member can be all that is left of a durable group.
+    /// After `set_voters`, this volatile voter can be the only survivor of a durable group.
     fn warn_of_no_store(&mut self, now: Now, others: &[Sighting], out: &mut Outbox) {
         let Agreement { group, groups, is_durable, .. } = &mut self.agreement;
         let has_store = |other: &Sighting| other.status.is_some_and(|status| status.store.is_some());
@@ -161,7 +161,7 @@ impl Engine {
         announcers.filter(|entry| self.role_in(entry) >= certificate::Role::Voter).filter_map(sighting).collect()
     }
 
-    /// A member founds a group only after it has heard from its seeds, and only if it knows of no working one.
+    /// A member bootstraps a group only after it has heard from its seeds, and only if it knows of no working group.
     pub(super) fn may_found(&self) -> MayFound {
         let has_joined = (self.joining.settled || self.joining.contacts.is_first_round_over())
             && !self.joining.contacts.is_entering();
@@ -224,13 +224,13 @@ fn rival_warning(abandoned: Option<&Roster>, followed: &Roster) -> String {
 }
 
 impl Agreement {
-    /// This member's part in the group that it follows.
+    /// This member's role in the group that it follows.
     fn role(&self) -> Role {
         let group = self.group.as_ref().filter(|group| group.raft().group() == self.arbiter.roster().group);
         group.map_or(Role::Observer, |group| group.role())
     }
 
-    /// Whether this member's own voter, or the time, may have changed the arbiter's verdict.
+    /// Whether a change in the local voter, or a deadline, may have changed the arbiter's verdict.
     pub(in crate::engine) fn needs_review(&self, now: Now) -> bool {
         self.has_changed_seats()
             || self.role() != self.groups.role
@@ -247,7 +247,7 @@ impl Agreement {
         self.groups.voted_in = new;
     }
 
-    /// Makes the active voter one of that roster's lineage.
+    /// Switches to the roster's lineage: suspends a voter of another lineage, and resumes a matching one.
     fn follow(&mut self, roster: &Roster, events: &mut Vec<Agreed>) {
         let lineage = |group: &Group| group.raft().group();
         let is_foreign = |group: &Group| {

@@ -15,8 +15,8 @@ use bruit_base::wire::certificate::Role;
 use bruit_consensus::client::QUEUED_MAX;
 
 impl Engine {
-    /// Writes keys, all or none. An `Agreed::Done` with the returned number follows. The errors are those of
-    /// [`Engine::claim`]; `E_TOO_BIG` if all keys and values exceed `quorum_max_write`.
+    /// Writes keys atomically. Returns the ID of the `Agreed::Done` that follows. Fails like [`Engine::claim`], and
+    /// with `E_TOO_BIG` if the keys and values together exceed `quorum_max_write`.
     pub fn write_agreed(&mut self, now: Now, writes: Vec<Write>, out: &mut Outbox) -> Result<u64> {
         self.transact(now, Vec::new(), writes, out)
     }
@@ -59,7 +59,7 @@ impl Engine {
 
     fn check_write_size(&self, conditions: &[Condition], writes: &[Write]) -> Result<()> {
         let (size, most) = (size_of_write(conditions, writes), self.config.quorum_max_write);
-        // So that a value can have the whole size.
+        // Exclude the first key, so that a single value can use the whole limit.
         let first_key = writes.first().filter(|_| most > WRITE_MAX_V2).map_or(0, |write| write.key.len());
         if size - first_key > most {
             let text = format!(
@@ -76,12 +76,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Stops tracking the result of an act. The act may still be applied.
+    /// Stops tracking the result of an operation, which may still be applied.
     pub fn forget_act(&mut self, number: u64) {
         self.agreement.client.forget(number);
     }
 
-    /// Starts a linearizable read. An `Agreed::Found` with the returned number follows. `E_LIMIT` for too many feeds.
+    /// Starts a linearizable read. Returns the ID of the `Agreed::Found` that follows, or `E_LIMIT` for too many feeds.
     pub fn look_up(&mut self, now: Now, lookup: Lookup, out: &mut Outbox) -> Result<u64> {
         self.must_agree(&[lookup.key()])?;
         if lookup.is_feed() && self.agreement.client.feeds() >= FEEDS_MAX {
@@ -97,7 +97,8 @@ impl Engine {
         self.agreement.client.forget_lookup(number);
     }
 
-    /// Keeps a copy of all keys with that prefix. Each change is an `Agreed::Changed`. `E_LIMIT` for too many prefixes.
+    /// Keeps a local copy of all keys with this prefix, and reports each change as an `Agreed::Changed`. Returns
+    /// `E_LIMIT` for too many prefixes.
     pub fn watch_agreed(&mut self, now: Now, prefix: &Bytes, out: &mut Outbox) -> Result<()> {
         self.must_agree(&[prefix])?;
         let most = if self.agreement.has_old_voter() { WATCHES_MAX_V2 } else { WATCHES_MAX };
@@ -115,17 +116,17 @@ impl Engine {
         self.agreement.client.unwatch(prefix);
     }
 
-    /// Brings the copies up to date. An `Agreed::Current` says that they contain everything that was agreed on before `now`.
+    /// Refreshes the watched keys. An `Agreed::Current` follows once they reflect everything committed before `now`.
     pub fn refresh_agreed(&mut self, now: Now, out: &mut Outbox) {
         self.agree(now, out, |agreement, cx, _| agreement.client.refresh(cx.now));
     }
 
-    /// The watched keys with that prefix, as they were at some time.
+    /// Returns the local copy of the watched keys with this prefix. It may be stale.
     pub fn agreed(&self, prefix: &Bytes) -> impl Iterator<Item = &Entry> {
         self.agreement.client.entries(prefix)
     }
 
-    /// The same, from the key `first` on, in key order.
+    /// Like [`Engine::agreed`], in key order starting at `first`.
     pub fn agreed_from(&self, prefix: &Bytes, first: &[u8]) -> impl Iterator<Item = &Entry> {
         self.agreement.client.entries_from(prefix, first)
     }

@@ -61,43 +61,43 @@ use bruit_consensus::mutants::{Mutant, Rules};
 use bruit_consensus::raft::Timing;
 use bruit_consensus::split_brain::Arbiter;
 
-/// The election timeout in heartbeats: a few may be lost, and a leader that is gone is missed soon. Chosen.
+/// The election timeout in heartbeats: tolerates a few lost ones, yet detects a failed leader quickly. Not derived.
 const ELECTION: u32 = 5;
 
-/// The first second of 2025, in seconds since 1970.
+/// The start of 2025, in Unix time.
 const FIRST_SECOND: u64 = 1_735_689_600;
 
 type Step<'a> = dyn FnMut(&mut Agreement, &mut GroupCx<'_>, &mut Vec<Agreed>) + 'a;
 
-/// What this node knows of the quorum group, and its part in it.
+/// This node's consensus state: its view of the Raft group, its client, and its voter if it has one.
 pub(super) struct Agreement {
-    /// Knows the group that this node follows, and its seats.
+    /// Tracks the group that this node follows, and its seats.
     pub arbiter: Arbiter,
     groups: Groups,
     option: QuorumOption,
     reset: Reset,
     outage: Option<Outage>,
-    /// Only if this node has a seat, had one, or is about to get one.
+    /// The local voter. Present only if this node has a seat, had one, or is about to get one.
     pub group: Option<Box<Group>>,
     pub client: Client,
     sequencers: Sequencers,
-    /// The runs that hold the seats, and their addresses. They stay when the member table forgets them.
+    /// The runs that hold the seats, and their addresses. They outlive their entries in the member table.
     pub holders: Vec<(Voter, SocketAddr)>,
-    /// The versions of the member table, and of what members say of the seats, when the holders were looked up.
+    /// The versions of the member table and of the published rosters when the holders were looked up.
     pub versions: (u64, u64),
     /// The seats whose holders were looked up.
     pub sought: Vec<NodeName>,
     /// Where voters on this machine find this node's process.
     process: Option<Process>,
-    /// The runs with a session whose processes the driver was asked to watch, and the versions of the sessions and of what members
-    /// publish when that was checked.
+    /// The runs with a session whose processes the driver was asked to watch, and the versions of the sessions and of
+    /// the published rosters at that check.
     witnessed: SortedSet<RunId>,
     witnessed_versions: (u64, u64),
-    /// This node leaves, and has ended its claims.
+    /// This node is leaving, and has ended its claims.
     is_retired: bool,
-    /// This node led the voters after the last turn.
+    /// This node was the Raft leader after the last turn.
     leads: bool,
-    /// The leader after that turn, and when it became the leader.
+    /// The leader after the last turn, and since when.
     pub leader: (Option<RunId>, Instant),
     /// This run as a voter, and the settings that it would propose.
     me: Voter,
@@ -106,7 +106,7 @@ pub(super) struct Agreement {
     is_durable: bool,
     /// While it is set, this member has no voter.
     abstention: Option<Abstention>,
-    /// What the engine itself has to keep.
+    /// The rules that the engine itself enforces, which mutation tests can disable.
     pub rules: Rules,
 }
 
@@ -160,7 +160,7 @@ impl Agreement {
         }
     }
 
-    /// Takes part in the group, if it does not yet. It votes when the others have agreed on that.
+    /// Returns the local voter, and creates it if needed. It votes only once the group has admitted it.
     pub fn join(&mut self, cx: &mut GroupCx<'_>) -> &mut Group {
         assert!(self.abstention.is_none(), "a member that abstains has no voter");
         self.group.get_or_insert_with(|| {
@@ -184,7 +184,7 @@ impl Agreement {
         self.groups.is_any_working
     }
 
-    /// Neither the options nor any member name voters, and no reset is under way.
+    /// Neither the options nor any member name voters, and no reset is in progress.
     #[inline]
     pub fn is_unused(&self) -> bool {
         self.arbiter.roster().seats.is_empty() && self.group.is_none() && !matches!(self.reset, Reset::Asking { .. })
@@ -229,7 +229,7 @@ pub(super) fn timing(config: &Config) -> Timing {
     Timing { heartbeat: config.quorum_heartbeat, election: config.quorum_heartbeat * ELECTION }
 }
 
-/// Seconds since 2025, for the numbers of generations.
+/// Seconds since 2025, for generation numbers.
 fn clock(now: Now) -> u32 {
     u32::try_from((now.wall.0 / 1000).saturating_sub(FIRST_SECOND)).unwrap_or(u32::MAX)
 }
@@ -271,18 +271,19 @@ impl Engine {
         }
     }
 
-    // --- what the application asks for ---
+    // --- application calls ---
 
-    /// Claims a key. The result is the claim's number in each [`Agreed`] about it.
+    /// Claims a key. Returns the ID that identifies the claim in each [`Agreed`] event.
     ///
-    /// `E_STATE` unless the node is a member, and if no seats are configured; `E_UNSUPPORTED` with `membership = partial`;
-    /// `E_INVALID` for no permits; `E_TOO_BIG` for a key of more than 1 KiB; `E_LIMIT` for too many
-    /// claims of this node. Nothing was claimed then.
+    /// Returns `E_STATE` if the node is not a member or no voters are configured, `E_UNSUPPORTED` with
+    /// `membership = partial`, `E_INVALID` for zero permits, `E_TOO_BIG` for a key above 1 KiB, and `E_LIMIT` if this
+    /// node has too many claims. On error, nothing is claimed.
     pub fn claim(&mut self, now: Now, key: &Bytes, claim: Claim, out: &mut Outbox) -> Result<u64> {
         self.claim_with_delay(now, key, claim, 0, out)
     }
 
-    /// The same with a lock delay: the permit stays blocked that long if this node's lease ends while it holds it.
+    /// Like [`Engine::claim`], with a lock delay: if this node's lease expires while it holds the permit, the permit
+    /// stays blocked for `delay_ms`.
     pub fn claim_with_delay(
         &mut self,
         now: Now,
@@ -305,13 +306,15 @@ impl Engine {
         Ok(self.agree(now, out, |agreement, cx, _| agreement.client.submit_claim(cx.now, claim)))
     }
 
-    /// Ends a claim. `Some`: an [`Agreed::Done`] with that number says when it is over for all. `None`: it held nothing.
+    /// Releases a claim. Returns the ID of the [`Agreed::Done`] that confirms the release, or `None` if the claim held
+    /// nothing.
     pub fn release(&mut self, now: Now, claim: u64, out: &mut Outbox) -> Option<u64> {
         self.agree(now, out, |agreement, cx, _| agreement.client.release(cx.now, claim))
     }
 
-    /// Another process works under these claims until the returned time, the end of the lease. Nothing releases them earlier. One of
-    /// them has to be of [`DELEGATION_KEY`](bruit_base::wire::agreement::DELEGATION_KEY). `E_LOST` unless all hold their keys.
+    /// Delegates claims to another process until the lease ends, and returns that time. Nothing releases them earlier.
+    /// One of them must be a claim on [`DELEGATION_KEY`](bruit_base::wire::agreement::DELEGATION_KEY). Returns `E_LOST`
+    /// unless all are held.
     pub fn delegate(&mut self, now: Now, claims: &[u64]) -> Result<Instant> {
         let client = &mut self.agreement.client;
         let until =
@@ -321,13 +324,14 @@ impl Engine {
         Ok(until)
     }
 
-    /// The other process has finished its work.
+    /// Ends a delegation, once the other process has finished its work.
     pub fn end_delegation(&mut self, claims: &[u64]) {
         claims.iter().for_each(|&claim| self.agreement.client.delegate(claim, Instant::ZERO));
     }
 
-    /// Gives the key that a claim holds to a member that waits for it. An [`Agreed::Done`] with the returned number follows.
-    /// `E_LOST` if the claim holds nothing; `E_BUSY` if it is being handed over already; `E_INVALID` for what is no name.
+    /// Transfers a held key to a member that is waiting for it. Returns the ID of the [`Agreed::Done`] that follows.
+    /// Returns `E_LOST` if the claim holds nothing, `E_BUSY` if a transfer is in progress, and `E_INVALID` for an
+    /// invalid name.
     pub fn hand_over(&mut self, now: Now, claim: u64, to: &str, out: &mut Outbox) -> Result<u64> {
         let to = NodeName::new(to)?;
         if self.agreement.client.is_moving(claim) {
@@ -337,30 +341,30 @@ impl Engine {
         number.ok_or_else(|| Error::new(Code::Lost, "the claim holds nothing; nothing changed"))
     }
 
-    /// The fence of a claim that is not known to be lost.
+    /// The fencing token of a claim that is not known to be lost.
     pub fn fence(&self, now: Now, claim: u64) -> Option<u64> {
         self.agreement.client.check(now.mono, claim)
     }
 
-    /// Until when this node's claims are valid, if it hears nothing more.
+    /// When this node's lease expires, unless it is renewed.
     pub fn claims_valid_until(&self) -> Option<Instant> {
         self.agreement.client.valid_until()
     }
 
-    /// Whether a majority of the voters has answered this node a short while ago.
+    /// Whether a quorum has answered this node recently.
     pub fn reaches_quorum(&self, now: Instant) -> bool {
         self.agreement.client.reaches_quorum(now)
     }
 
-    /// A call has got no answer in time. True: because no majority of the voters can be reached.
+    /// Call it after a timeout. Returns whether the quorum is unreachable, and counts that case.
     pub fn lacks_quorum(&mut self, now: Instant) -> bool {
         let is_missing = !self.reaches_quorum(now);
         self.counters.quorum_missing += u64::from(is_missing);
         is_missing
     }
 
-    /// Whether this node has a seat, is a voter by the agreement of the others, and has their state. A rolling deployment waits for
-    /// it before it restarts the next one.
+    /// Whether this node is an admitted voter that has caught up, and its store works. A rolling deployment waits for
+    /// this before it restarts the next voter.
     pub fn is_ready_voter(&self) -> bool {
         self.agreement.group.as_ref().is_some_and(|group| group.raft().is_ready() && !group.is_store_failing())
     }
@@ -375,7 +379,7 @@ impl Engine {
         Ok(())
     }
 
-    /// From now on this engine breaks that rule of the `engine`.
+    /// Enables a consensus mutant, which breaks one rule.
     #[cfg(feature = "testing")]
     pub fn break_agreement(&mut self, mutant: Option<Mutant>) {
         self.agreement.rules = Rules::without(mutant);
@@ -436,15 +440,15 @@ impl Engine {
         }
     }
 
-    /// The loads of this node's part in the group.
+    /// The sizes and limits of the local voter's bounded state.
     pub(super) fn agreement_loads(&self) -> [(&'static str, usize, usize); 4] {
         self.agreement.group.as_deref().map_or([("no voter", 0, 0); 4], Group::loads)
     }
 
     // --- leaving ---
 
-    /// Invalidates this node's claims, releases them, and hands over if it leads the voters. With `is_working` the application may
-    /// still rely on the claims, so they are left to their lease.
+    /// Invalidates and releases this node's claims, and transfers Raft leadership if it is the leader. With
+    /// `is_working` the application may still rely on the claims, so they are left to expire with the lease.
     fn retire(&mut self, now: Now, is_working: bool, out: &mut Outbox) {
         if self.agreement.is_unused() || core::mem::replace(&mut self.agreement.is_retired, true) {
             return;
@@ -456,7 +460,7 @@ impl Engine {
             self.views.warn(now, Warning::Claims, || text.into(), out);
         }
         self.agree(now, out, |agreement, cx, events| agreement.client.end_all(cx.now, !is_working, events));
-        // In a turn of its own, because a leader that is handing over would refuse the releases.
+        // Use a separate turn, because a leader refuses the releases during a leadership transfer.
         self.agree(now, out, |agreement, cx, _| agreement.group.iter_mut().for_each(|group| _ = group.hand_over(cx)));
     }
 
@@ -509,7 +513,7 @@ impl Engine {
         act(agreement, &mut cx, &mut events);
         let reset_refusal = agreement.continue_reset(&mut cx, reset_obstacle, &mut events);
         agreement.client.flush(&mut cx, &mut events);
-        // Messages of this node to itself are handled at once.
+        // Handle messages to this node immediately.
         let (mut to_us, mut to_others) = (VecDeque::new(), Vec::new());
         loop {
             for (to, say) in cx.out.drain(..) {
@@ -600,7 +604,7 @@ impl Agreement {
             (Say::Reply(reply), _) if reply.client == self.client.run() => self.client.on_reply(cx.now, reply, events),
             (Say::Reply(reply), Some(group)) => group.on_reply(cx, from, reply),
             (Say::Request(request), Some(group)) => group.on_request(cx, from, request),
-            // Without a group yet, this node is about to get a seat.
+            // A Raft message for a node without a voter means that it is about to get a seat.
             (Say::Raft(message), _) => self.join(cx).on_message(cx, from, message),
             (_, None) => {}
         }

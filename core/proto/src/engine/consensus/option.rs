@@ -1,8 +1,8 @@
-//! The option `quorum`, where it differs from the voters.
+//! Reconciles the option `quorum` with the actual voters.
 //!
-//! Volatile voters adopt an edited option when all restart. Durable voters would ignore it forever, so each stores the option that it
-//! had when the seats last changed. Once a majority publishes the same edit, the leader makes it a change of the voters. One member's
-//! mistake, or an option that `set_voters` has outdated, changes nothing.
+//! Volatile voters adopt an edited option when all restart. Durable voters would ignore it forever, so each stores the
+//! option that it had when the seats last changed. Once a majority publishes the same edit, the leader proposes it as a
+//! reconfiguration. One misconfigured member, or an option that `set_voters` has superseded, changes nothing.
 
 use alloc::format;
 use alloc::string::String;

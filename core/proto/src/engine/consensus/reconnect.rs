@@ -1,7 +1,7 @@
 //! Finds the voters again after they have restarted.
 //!
-//! A restarted voter knows only its seeds, and ignores requests from other members. Partition healing would take longer than a lease, so
-//! a member that needs a Raft leader and has none contacts the voters' last addresses itself.
+//! A restarted voter knows only its seeds, and ignores requests from other members. Partition healing would take longer
+//! than a lease, so a member that needs a Raft leader and has none contacts the voters' last addresses itself.
 
 use super::{Agreement, timing};
 use crate::engine::{Engine, Life, cx};
@@ -36,14 +36,14 @@ impl Engine {
         }
         let elapsed = now.mono.since(outage.since);
         outage.next_attempt = now.mono + (elapsed / BACKOFF).clamp(election / 2, election * PAUSE_MAX);
-        // Further calls would prolong the first round.
+        // More attempts would prolong the first round of joining.
         if !self.joining.settled {
             return;
         }
         for (voter, addr) in &self.agreement.holders {
             self.joining.contacts.reconnect(cx!(self, now, out), &self.members, *addr, voter.run);
         }
-        // This is more than an election, so the voters may have new addresses.
+        // The outage has outlasted an election, so the voters may have new addresses.
         if elapsed >= election * 2 {
             self.joining.contacts.call_any_seed(cx!(self, now, out));
         }

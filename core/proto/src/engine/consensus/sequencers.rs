@@ -1,7 +1,8 @@
 //! Runs the requests of the logs' [sequencers](bruit_log::sequencer) against the voters.
 //!
-//! The answers stay here, and set [`Outbox::wake`]. So a sequencer polls a [`Status`] outside the engine's lock, and no driver has
-//! to route completions to it. All releases use the same agreed keys: `lock/NAME` and `cut/NAME` under the name `bruit/log`.
+//! The answers stay here, and set [`Outbox::wake`]. So a sequencer polls a [`Status`] outside the engine's lock, and no
+//! driver has to route completions to it. All releases use the same agreed keys: `lock/NAME` and `cut/NAME` under the
+//! name `bruit/log`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,10 +19,10 @@ use bruit_log::sequencer::{Commit, Lock, Request, Status};
 const LOCKS: &[u8] = b"\x09bruit/loglock/";
 const CUTS: &[u8] = b"\x09bruit/logcut/";
 
-/// The opening of a log, and the name of the lock: that of the log, or of one of its consumer groups.
+/// The opening of a log, and the lock's name, which is the log's or a consumer group's.
 type SeatId = (Writer, String);
 
-/// The sequencers and the coordinators of groups that have a claim.
+/// The sequencers and consumer group coordinators that have a claim.
 #[derive(Default)]
 pub(super) struct Sequencers(SortedMap<SeatId, Seat>);
 
@@ -29,11 +30,11 @@ struct Seat {
     /// `None` once the claim has ended.
     claim: Option<u64>,
     is_granted: bool,
-    /// It uses this node's copy of the cuts.
+    /// Whether it watches the cuts.
     is_watching: bool,
-    /// Since when it has been waiting for that copy.
+    /// When its pending refresh of the cuts began.
     refreshing: Option<Instant>,
-    /// The number of its last write, and the result.
+    /// The ID and the result of its last write.
     commit: Option<(u64, Commit)>,
 }
 
@@ -68,7 +69,7 @@ impl Engine {
         status
     }
 
-    /// A request that fails shows in the next [`Engine::sequencer_status`]. One of a log that is no longer open is ignored.
+    /// Failures show in the next [`Engine::sequencer_status`]. Requests for a closed log are ignored.
     pub fn sequencer_request(&mut self, now: Now, opening: Writer, log: &str, request: Request, out: &mut Outbox) {
         let (completions, id) = (out.completions.len(), &(opening, String::from(log)));
         match request {
@@ -98,7 +99,7 @@ impl Engine {
             Request::Commit { .. } => {}
             Request::Resign => self.resign(now, id, out),
         }
-        // A lone voter answers within the call, before the seat has the number of its request.
+        // A sole voter answers synchronously, before the seat has recorded the request's ID.
         for completion in &out.completions[completions..] {
             if let Completion::Agreed(event) = completion {
                 self.agreement.sequencers.observe(event);

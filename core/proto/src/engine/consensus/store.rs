@@ -23,11 +23,12 @@ use bruit_consensus::group::{Cx, Group};
 use bruit_consensus::machine::Machine;
 use bruit_consensus::mutants::Mutant;
 
-/// Why a member neither votes nor founds a group: an empty voter in its place could displace what it has stored.
+/// Why a member neither votes nor bootstraps a group: an empty voter in its place could displace its stored state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Abstention {
     UnusableStore,
-    /// Its stored group has lost to one in which it has a seat too, as of this generation and change of the voters.
+    /// Its stored group has lost to another in which it also has a seat. The fields are the winner's generation and
+    /// configuration number.
     Defeated(Generation, u64),
 }
 
@@ -48,13 +49,14 @@ impl Engine {
         )))
     }
 
-    /// Whether this member's store has the keys of a former name, and the cluster's voters have started without them.
+    /// Whether this member's store has keys written under a former name, and the cluster's voters have started without
+    /// them.
     pub fn has_stranded_keys(&self) -> bool {
         let agreement = &self.agreement;
         agreement.group.is_none() && !agreement.has_seat() && agreement.groups.suspended.iter().any(Group::is_renamed)
     }
 
-    /// Those obstacles that a reset must not override.
+    /// The obstacles that a reset must not override.
     pub(super) fn withheld_vote(&self) -> Option<(&'static str, &'static str)> {
         Some(match self.agreement.abstention {
             Some(Abstention::UnusableStore) => (
@@ -73,8 +75,8 @@ impl Engine {
         })
     }
 
-    /// Makes this member a durable voter whenever it has a seat. Call it before the engine has had any input. Returns the text of a
-    /// WARNING if the store cannot be trusted, or was restored from a snapshot.
+    /// Makes this member a durable voter whenever it has a seat. Call it before the engine has had any input. Returns
+    /// the text of a WARNING if the store cannot be trusted, or was restored from a snapshot.
     pub fn attach_voter_store(&mut self, now: Now, recovery: Recovery) -> Option<String> {
         let (agreement, fault) = (&mut self.agreement, recovery.fault.clone());
         agreement.is_durable = true;
@@ -144,8 +146,8 @@ impl Engine {
         ))
     }
 
-    /// Returns what the voter's store lacks. Call it after an [`Agreed::Flush`](bruit_base::outbox::Agreed::Flush), and once more when the
-    /// node stops.
+    /// Returns the voter's unwritten state. Call it after an [`Agreed::Flush`](bruit_base::outbox::Agreed::Flush), and
+    /// once more when the node stops.
     pub fn take_voter_flush(&mut self) -> Option<Flush> {
         let (defeat, option) = (self.agreement.groups.defeat.take(), self.agreement.option.baseline);
         // The first flush of the next voter replaces the store anyway.
@@ -180,7 +182,7 @@ impl Engine {
         (group.machine().last() >= revision).then(|| group.machine().clone())
     }
 
-    /// Whether this member's voter has failed to write, and has not succeeded since.
+    /// Whether the local voter's last write to its store failed.
     pub fn is_voter_store_failing(&self) -> bool {
         self.agreement.group.as_ref().is_some_and(|group| group.is_store_failing())
     }

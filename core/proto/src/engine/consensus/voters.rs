@@ -1,7 +1,8 @@
 //! The Raft configuration: the members that the option `quorum` names, until the application changes them.
 //!
-//! The voters commit each change through their log. All other members need it too, to address their requests and to override an
-//! outdated option after a restart. So each present or past voter publishes the seats in its metadata (`groups.rs`).
+//! The voters commit each change through their log. All other members need it too, to address their requests and to
+//! override an outdated option after a restart. So each present or past voter publishes the seats in its metadata
+//! (`groups.rs`).
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -22,11 +23,12 @@ use bruit_consensus::group::Cx;
 use bruit_consensus::machine::write_voters;
 use bruit_consensus::mutants::Mutant;
 
-/// For how many election timeouts a reset asks the voters: 2 s by default. Chosen: enough to try five voters, or for two elections.
+/// How long a reset probes the old voters, in election timeouts: 2 s by default. Not derived: enough to try five
+/// voters, or for two elections.
 const ASKING: u32 = 4;
 
-/// For how many election timeouts it waits while gossip reports a working group that this node cannot reach: 15 s. Chosen:
-/// by then dead voters are suspected.
+/// How long a reset waits while gossip reports a working group that this node cannot reach, in election timeouts: 15 s.
+/// Not derived: dead voters are suspected by then.
 const ASKING_MAX: u32 = 30;
 
 const MAJORITY_LIVES: &str = "the voters still have a quorum; use set_voters instead; nothing changed";
@@ -38,16 +40,16 @@ const UNUSABLE_STORE: &str = "a running voter cannot use its data_dir, which may
 /// The application's last call of [`Engine::reset_voters`].
 #[derive(Debug, Default)]
 pub(super) enum Reset {
-    /// There was none, or it is done.
+    /// No reset was requested, or it is complete.
     #[default]
     Idle,
-    /// The voters have been asked `since` then. `next`: when their silence is judged.
+    /// Probing the old voters, starting at `since`. `next` is when to check whether they have stayed silent.
     Asking {
         seats: Vec<NodeName>,
         since: Instant,
         next: Instant,
     },
-    /// The new voters are founding a generation in the place of `replaced`.
+    /// The new voters are bootstrapping a generation that supersedes `replaced`.
     Founding {
         seats: Vec<NodeName>,
         replaced: Generation,
@@ -65,11 +67,12 @@ impl Reset {
 }
 
 impl Engine {
-    /// Replaces the voters with these members. An [`Agreed::Done`] with the returned number follows when the voters know it.
-    /// The change is done when all newcomers are up to date, and [`Engine::roster`] has that number or a higher one.
+    /// Replaces the voters with these members. Returns the ID of the [`Agreed::Done`] that follows once the request is
+    /// committed. The change is complete when all new voters have caught up, and [`Engine::roster`] has reached its
+    /// change number.
     ///
-    /// `E_INVALID` unless there are 1 to 9 different names; `E_NOT_FOUND` if a newcomer or half of them are no live members; and the errors of
-    /// [`Engine::claim`]. Nothing changed then.
+    /// Returns `E_INVALID` unless there are 1 to 9 distinct names, `E_NOT_FOUND` if a new voter or at least half of the
+    /// names are not live members, and the errors of [`Engine::claim`]. On error, nothing changes.
     pub fn set_voters(&mut self, now: Now, names: &[&str], out: &mut Outbox) -> Result<u64> {
         let seats = self.seats(names)?;
         let down = Vec::from_iter(
@@ -86,12 +89,12 @@ impl Engine {
         self.write_agreed(now, [write].into(), out)
     }
 
-    /// Begins a new generation in which these members vote, this node among them. It is for the case that a majority of the voters is
-    /// lost for good. The old voters are asked first: if a majority answers, an [`Agreed::Voters`] follows and
-    /// [`Engine::reset_refusal`] says so. Otherwise all new voters have to agree, which is given up after a minute.
+    /// Starts a new generation with these voters, which must include this node. Use it after a majority of the voters
+    /// is permanently lost. The old voters are probed first: if a majority answers, an [`Agreed::Voters`] follows and
+    /// [`Engine::reset_refusal`] returns the error. Otherwise all new voters must agree within a minute.
     ///
-    /// `E_STATE` if the voters are known to work; `E_INVALID` and `E_NOT_FOUND` as for [`Engine::set_voters`], and `E_INVALID` if this node is
-    /// not among them. Nothing changed then.
+    /// Returns `E_STATE` if the voters are known to have a quorum, `E_INVALID` and `E_NOT_FOUND` like
+    /// [`Engine::set_voters`], and `E_INVALID` if this node is not named. On error, nothing changes.
     pub fn reset_voters(&mut self, now: Now, names: &[&str], out: &mut Outbox) -> Result<()> {
         self.must_be_able_to_agree()?;
         let seats = self.seats(names)?;
@@ -116,20 +119,23 @@ impl Engine {
         Ok(())
     }
 
-    /// The caller of [`Engine::reset_voters`] waits no longer. If gossip reports a working majority, the reset is refused now.
+    /// Call it when the caller of [`Engine::reset_voters`] stops waiting. Refuses the reset if gossip reports an
+    /// obstacle, such as a working majority.
     pub fn end_reset_wait(&mut self) {
         if let Some(cause) = self.reset_obstacle() {
             self.agreement.reset = Reset::Refused(cause);
         }
     }
 
-    /// `E_STATE` if a majority of the voters has answered since the last [`Engine::reset_voters`], which therefore changed nothing.
+    /// Returns `E_STATE` if the last [`Engine::reset_voters`] was refused, for example because a majority answered. It
+    /// then changed nothing.
     pub fn reset_refusal(&self) -> Option<Error> {
         let Reset::Refused(cause) = self.agreement.reset else { return None };
         Some(Error::new(Code::State, cause))
     }
 
-    /// What gossip says against a reset that is asking the voters. It may be stale, so the reset waits before it gives up.
+    /// Why a reset that is probing the voters should be refused, according to gossip. Gossip may be stale, so the reset
+    /// waits before it gives up.
     pub(super) fn reset_obstacle(&self) -> Option<&'static str> {
         let Reset::Asking { seats, .. } = &self.agreement.reset else { return None };
         let published = |seat: &NodeName| {
@@ -140,7 +146,8 @@ impl Engine {
         let has_log = |seat: &NodeName| status(seat).is_some_and(|status| status.role >= announcement::Role::Voter);
         // A renamed voter has a store, but neither a seat nor a vote.
         let has_store = |name: &NodeName| status(name).is_some_and(|status| status.store.is_some());
-        // A member whose option names it has a store too, even if that is empty. A renamed sole voter publishes no grants.
+        // A member whose option names it has a store too, even if that is empty. A renamed sole voter publishes no
+        // grants.
         let is_renamed = |name: &NodeName| published(name).is_some_and(|status| status.is_renamed);
         let omits = |has_keys: &dyn Fn(&NodeName) -> bool| {
             let names = self.members.live().map(|(_, entry)| &entry.name);
@@ -200,7 +207,7 @@ impl Engine {
         Ok(seats)
     }
 
-    /// Called in each turn: another run may hold a seat, or other seats count.
+    /// Called in each turn, because the seats or the runs that hold them may have changed.
     pub(super) fn look_for_voters(&mut self, now: Now, out: &mut Outbox) {
         if self.agreement.is_unused() && self.members.rosters_version() == 0 {
             return;
@@ -253,7 +260,8 @@ impl Engine {
 }
 
 impl Agreement {
-    /// Begins the new generation once the old voters have been silent for long enough. Returns the cause of a new refusal.
+    /// Begins the new generation once the old voters have been silent for long enough. Returns the cause of a new
+    /// refusal.
     pub fn continue_reset(
         &mut self,
         cx: &mut Cx<'_>,
@@ -262,7 +270,7 @@ impl Agreement {
     ) -> Option<&'static str> {
         let is_any_working = self.is_any_working() && !self.rules.lack(Mutant::ResetsUnasked);
         if is_any_working {
-            // An order must not wait for the working group's next failure.
+            // Cancel a pending reset order, or it would take effect at the working group's next failure.
             self.group.iter_mut().for_each(|group| group.cancel_order());
         }
         let roster = self.arbiter.roster();

@@ -1,5 +1,5 @@
-//! Lets the simulator reproduce measurements of memberlist, above all the anomaly of Lifeguard §V: a prober that hangs in a send.
-//! The imitation of memberlist's rules is compiled only with the feature `testing`.
+//! Lets the simulator reproduce measurements of memberlist, in particular the anomaly of Lifeguard §V: a prober that
+//! blocks in a send. The emulation of memberlist is compiled only with the feature `testing`.
 
 use crate::engine::{Engine, cx};
 use bruit_base::cx::Cx;
@@ -15,8 +15,8 @@ impl Engine {
         return false;
     }
 
-    /// From now on, as in memberlist, rumors wait for the next multiple of `gossip_interval`, outdated ones are dropped silently,
-    /// and a verdict is believed at once.
+    /// Emulates memberlist: rumors wait for the next multiple of `gossip_interval`, stale ones are dropped silently,
+    /// and a declaration of death is accepted immediately.
     #[cfg(feature = "testing")]
     pub fn imitate_memberlist(&mut self) {
         use bruit_base::time::{Duration, nanos};

@@ -1,4 +1,4 @@
-//! The mutants of the engine, which the invariants of `sim` have to catch.
+//! The engine's mutants: deliberate bugs that the invariants of `sim` must catch.
 
 use crate::engine::Engine;
 use bruit_base::id::Incarnation;
@@ -44,7 +44,7 @@ mutants! {
 }
 
 impl Engine {
-    /// From now on this engine breaks that rule.
+    /// Enables a mutant, which breaks one rule.
     #[cfg(feature = "testing")]
     pub fn mutate(&mut self, mutant: Option<Mutant>) {
         self.rules = Rules::without(mutant);

@@ -1,7 +1,7 @@
 //! Access control under an authority: every incoming frame passes [`Engine::permits`], whoever opened the connection.
 //!
-//! A run has the role in its certificate while it is listed, and only a verified record gets listed. The application's own calls are
-//! checked too, so that they fail at once instead of being ignored by the others.
+//! A run has the role in its certificate while it is listed, and only a verified record gets listed. The application's
+//! own calls are checked too, so that they fail at once instead of being ignored by the others.
 
 use alloc::vec::Vec;
 
@@ -22,7 +22,7 @@ use bruit_consensus::machine::VOTERS_KEY;
 use bruit_gossip::membership::table::Entry;
 
 impl Engine {
-    /// Sets the authorities, before the start. The driver's `Verifier` must have the same.
+    /// Sets the trusted authorities, before the start. The driver's `Verifier` must use the same ones.
     pub fn trust(&mut self, authorities: Vec<PublicKey>) {
         self.identities.authorities = authorities;
     }
@@ -46,7 +46,7 @@ impl Engine {
         !self.authorities().is_empty() && certified_role(self.members.local()) == Role::ReadOnly
     }
 
-    /// `E_REFUSED` unless this node has that role.
+    /// Returns `E_REFUSED` unless this node has at least this role.
     #[inline]
     pub fn require(&self, role: Role, action: &str) -> Result<()> {
         if self.authorities().is_empty() {
@@ -78,7 +78,7 @@ impl Engine {
         Some(Credential::issue(self.identities.own()?, &self.config.cluster, &me.name, &self.run_key(me.run)?, tool))
     }
 
-    /// Whether a frame counts. `role` is that of its sender, or `None` if that has shown no valid certificate.
+    /// Whether the sender may send this frame. `role` is `None` if it has shown no valid certificate.
     pub(super) fn permits(&self, from: RunId, role: Option<Role>, frame: &Frame<'_>) -> bool {
         let Some(role) = role else { return self.permits_unknown(from, frame) };
         match *frame {
@@ -89,7 +89,7 @@ impl Engine {
                 (request.client == from || role >= Role::Voter) && self.permits_request(&request)
             }),
             Frame::Gossip(gossip) => self.role_of(gossip.origin) != Some(Role::ReadOnly),
-            // `permitted_message` checks the rest, which may come in parts.
+            // `permitted_message` checks the other kinds after reassembly.
             Frame::Item(item) => role > Role::ReadOnly || item.kind != ItemKind::STREAM_OPEN,
             _ => true,
         }
@@ -100,9 +100,10 @@ impl Engine {
         match frame {
             Frame::Hello { .. } | Frame::Cookie { .. } | Frame::Refused { .. } | Frame::Tool { .. } => true,
             Frame::Record(record) => *record.name == *self.members.local().name,
-            // Raft outlasts the member table's entry.
+            // A voter's Raft address outlives its entry in the member table.
             Frame::Raft { .. } | Frame::Agreed { .. } => self.agreement.address(from).is_some(),
-            // Most members of a partial view are unlisted. The overlay takes only addresses from them, and answers with DISCONNECT.
+            // Most members of a partial view are unlisted. The overlay takes only addresses from them, and answers with
+            // DISCONNECT.
             Frame::Welcome { .. } | Frame::Ping { .. } | Frame::Ack { .. } | Frame::Vector { .. } => is_partial,
             _ => is_partial && frame.is_of_overlay(),
         }
@@ -121,7 +122,7 @@ impl Engine {
             && request.acts.iter().all(|(_, act)| role >= needed(act))
     }
 
-    /// What counts of a direct message or request. A read-only member can only ask for shared data.
+    /// Filters a direct message or request by its sender's role. A read-only member can only request replicated data.
     #[cold]
     pub(in crate::engine) fn permitted_message(&mut self, from: RunId, body: Body) -> Option<Body> {
         if self.role_of(from) != Some(Role::ReadOnly) {

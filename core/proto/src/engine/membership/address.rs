@@ -1,6 +1,6 @@
-//! The address at which others reach this node.
-//! [`AdvertisedAddress`](bruit_gossip::membership::join::advertised_address::AdvertisedAddress) decides what follows
-//! from their reports.
+//! The address that this node advertises.
+//! [`AdvertisedAddress`](bruit_gossip::membership::join::advertised_address::AdvertisedAddress) chooses it from the
+//! addresses that peers observe.
 
 use alloc::format;
 use core::iter;
@@ -21,9 +21,9 @@ impl Engine {
         self.members.local().addr()
     }
 
-    /// A peer reports the address at which it sees this node. True: the driver is asked for the addresses of this
-    /// machine, and the call under way goes on when it has answered. So the member that accepts this node lists the
-    /// right address from the beginning.
+    /// Handles a peer's report of this node's observed address. Returns `true` if the driver is asked for the local
+    /// interface addresses. The join then waits for the answer, so that the contact lists the right address from the
+    /// start.
     pub(in crate::engine) fn on_observed(
         &mut self,
         now: Now,
@@ -47,14 +47,14 @@ impl Engine {
             }
             return false;
         }
-        // The port of an outgoing TCP connection says nothing.
+        // The source port of an outgoing TCP connection is ephemeral.
         let observed = if via == Via::Stream { SocketAddr::new(observed.ip(), 0) } else { observed };
         let asks = self.joining.advertised_address.on_seen(now.mono, &self.config, ours, by.from.ip(), observed);
         out.interfaces |= asks;
         asks
     }
 
-    /// The driver's answer: the addresses at which this node's sockets can be reached on this machine.
+    /// Handles the driver's list of the local addresses at which this node's sockets are reachable.
     pub(in crate::engine) fn on_interfaces(&mut self, now: Now, here: &[IpAddr], out: &mut Outbox) {
         let ours = self.members.local().addr();
         if matches!(self.life, Life::Member) {
@@ -63,7 +63,8 @@ impl Engine {
                 Finding::Unsure(observed) => self.warn_of_address(now, observed, out),
                 Finding::Move(addr) => {
                     let me = self.members.me();
-                    // Only this node can change its address, and the new incarnation shows that this is newer.
+                    // Only this node can change its address. A new incarnation makes the change supersede the old
+                    // record.
                     self.change(me, |e| {
                         e.move_to(addr);
                         e.incarnation = e.incarnation.next();
@@ -76,9 +77,9 @@ impl Engine {
         self.contact_tick(now, out);
     }
 
-    /// A ping or heartbeats arrived by datagram, so their sender reaches this node. If the sender is listed at another
-    /// address than it has, the answer tells it so, whether it is considered dead or alive. It does that by COOKIE,
-    /// which every version can read.
+    /// Handles a ping or heartbeats that arrived by datagram, which shows that this node is reachable. If the source IP
+    /// differs from the sender's listed address, the reply tells it so, whether it is considered dead or alive. The
+    /// reply is a COOKIE, which every protocol version can read.
     pub(in crate::engine) fn on_called(&mut self, now: Now, by: &Sender, out: &mut Outbox) {
         if by.route.is_some() {
             self.joining.advertised_address.on_reached(now.mono, self.members.local().addr(), by.from);
@@ -94,7 +95,7 @@ impl Engine {
         }
         let is_elsewhere = (listed.ip(), listed.port()) != (by.from.ip(), by.from.port());
         if is_elsewhere && self.joining.advertised_address.should_ask(now.mono, &self.config, by.run) {
-            // Or it was never at the listed address, and another member said so.
+            // The listed address may also be another member's false claim, so ask the sender for its record.
             let runs = self.entry_frames.runs(iter::once(by.run));
             out.send(by.back, &Frame::Want { runs });
         }

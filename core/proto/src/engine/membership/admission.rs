@@ -1,5 +1,5 @@
-//! The application's decisions about joiners. [`admission`](bruit_gossip::membership::admission) keeps the joiners that wait for
-//! one.
+//! Lets the application admit or refuse joiners. [`admission`](bruit_gossip::membership::admission) tracks the joiners
+//! that await a decision.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -13,26 +13,27 @@ use bruit_base::time::Now;
 use bruit_base::wire::frame::{COOKIE_LEN, Entries, Frame, Frames, Record, SHOWS_METADATA};
 use bruit_gossip::membership::admission::Decision;
 
-/// The reason that a joiner is given if the application gives none.
+/// The refusal reason if the application gives none.
 const NO_REASON: &str = "refused by the application";
 
 impl Engine {
-    /// From now on (or no longer) the application decides about each joiner; [`Outbox::joiners`] has them. Joiners that
-    /// still wait when it stops to decide are accepted.
+    /// Enables or disables admission control by the application, which gets the joiners in [`Outbox::joiners`].
+    /// Disabling it accepts all pending joiners.
     pub fn judge_joiners(&mut self, now: Now, judges: bool, out: &mut Outbox) {
         for run in self.joining.admission.judge(judges) {
             self.judged_joiner(now, run, Ok(()), out);
         }
     }
 
-    /// The application's verdict about one of [`Outbox::joiners`]. `Err` has the reason that the joiner is given.
+    /// Applies the application's verdict on one of [`Outbox::joiners`]. `Err` carries the reason that the joiner is
+    /// told.
     pub fn judged_joiner(&mut self, now: Now, run: RunId, verdict: Result<(), &str>, out: &mut Outbox) {
         if !matches!(self.life, Life::Member) {
             return;
         }
         match verdict {
             Ok(()) => {
-                // The joiner tries again, at the latest after the longest pause between calls to seeds.
+                // The joiner retries within the maximum seed backoff.
                 let until = now.mono + self.config.seed_retry_max * 2;
                 let waiting = self.joining.admission.accept(run, until);
                 if let Some(waiting) = waiting.filter(|waiting| waiting.is_fresh(now.mono, self.config.join_timeout)) {
@@ -53,7 +54,7 @@ impl Engine {
         self.finish(now, out);
     }
 
-    /// The contact's join handler needs the metadata that this node's JOIN had no room for.
+    /// Resends JOIN with the metadata that did not fit before, for the contact's join handler.
     pub(in crate::engine) fn show_metadata(&mut self, now: Now, by: &Sender, out: &mut Outbox) {
         let Some((addr, cookie)) = self.joining.contacts.pending_join(by.run) else { return };
         let (seeks, me, mut state) = (self.broadcasts.seeks(&self.config, now), self.members.local(), Vec::new());
@@ -65,7 +66,7 @@ impl Engine {
         out.send(Destination { addr, ..by.back }, &Frame::Join { cookie, record, seeks });
     }
 
-    /// Whether a joiner may come in now. If not, the application is being asked about it, or it has to try again.
+    /// Whether to admit a joiner now. If not, the application's decision is pending, or the joiner must retry.
     pub(in crate::engine) fn admits(
         &mut self,
         now: Now,

@@ -1,4 +1,5 @@
-//! The engine's part in the option `authorship`: it drops the broadcasts that the driver has found forged, and reports all forgeries.
+//! The engine's part in the option `authorship`: it drops the broadcasts that the driver has found forged, and reports
+//! all forgeries.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -28,7 +29,7 @@ impl Engine {
         )))
     }
 
-    /// It applies to the collections and logs that are opened afterwards.
+    /// Sets the baseline for the collections and logs that are opened afterwards.
     pub fn set_baseline(&mut self, baseline: Baseline) {
         self.identities.baseline = baseline;
     }
@@ -46,7 +47,8 @@ impl Engine {
         self.views.warn(now, Warning::Forgery, text, out);
     }
 
-    /// Call it for every frame of a packet, in order. `is_past_forgery`: the driver has stopped verifying.
+    /// Call it for every frame of a packet, in order. `is_past_forgery` is set at the first forgery, where the driver
+    /// stopped verifying.
     pub(super) fn has_forged_broadcast(&self, frame: &Frame<'_>, is_past_forgery: &mut bool) -> bool {
         if self.config.authorship != Authorship::Require {
             return false;

@@ -1,7 +1,7 @@
-//! Which claims of members about each other are believed.
+//! Decides which claims of members about each other to accept.
 //!
-//! Members trust each other, and one of them may be faulty. So for every false claim about a live member there is an
-//! answer that overrides it, and the member learns of the claim soon enough to give that answer:
+//! Members trust each other, but one may be faulty. So a live member can refute every false claim about it, and learns
+//! of the claim in time to do so:
 //!
 //! | false claim | how the member overrides it |
 //! |---|---|
@@ -41,14 +41,14 @@ impl Engine {
             return;
         }
         if is_about_us && incarnation > self.members.local().incarnation {
-            // A sender that invented an incarnation may have invented an address as well.
+            // A sender that forged an incarnation may have forged an address too.
             self.joining.advertised_address.on_false_claim();
         }
-        // This node knows best whether it has left. The claim is refuted like a death.
+        // This node knows that it has not left, so it refutes the claim like a death.
         let status = if is_about_us && status == MemberState::Left { MemberState::Dead } else { status };
         let known = || self.known_incarnation(run);
         let incarnation = match status {
-            // The member itself knows best that it leaves.
+            // A member is authoritative about its own leave.
             MemberState::Left if by.run == run => incarnation.credible(known()).max(known()),
             _ if incarnation.is_credible() => incarnation,
             MemberState::Alive => incarnation.credible_alive(known()),
@@ -61,7 +61,7 @@ impl Engine {
     pub(in crate::engine) fn check_record(&mut self, now: Now, by: &Sender, claimed: Record<'_>, out: &mut Outbox) {
         let peer = self.members.find(claimed.run);
         let listed = peer.and_then(|peer| self.members.get(peer));
-        // A run keeps its name. A record with another name is wrong.
+        // A run never changes its name, so a record with another name is invalid.
         if !self.may_hear(by, &claimed) || listed.is_some_and(|e| *e.name != *claimed.name) {
             self.counters.unexpected += 1;
             return;
@@ -76,12 +76,12 @@ impl Engine {
         }
         let Some(entry) = self.members.find(by.run).and_then(|peer| self.members.get(peer)) else { return };
         if record.incarnation < entry.incarnation {
-            // The member has not received what others say of it, perhaps because that goes to another address.
+            // The member has missed the updates about itself, perhaps because they go to a wrong address.
             out.send(by.back, &self.entry_frames.status(now.mono, entry, core::iter::empty()));
         }
     }
 
-    /// Others may list what this node never said of itself.
+    /// Supersedes a record about this node with an incarnation or a metadata version that it never issued.
     fn override_false_claims(&mut self, now: Now, claimed: &Record<'_>) {
         let me = self.members.local();
         if claimed.incarnation > me.incarnation {
@@ -89,7 +89,8 @@ impl Engine {
         }
         if claimed.version > me.metadata.version() && matches!(self.life, Life::Member) {
             let me = self.members.me();
-            // Not simply the next version: other members may have false metadata under that one, and would never notice.
+            // Jump by a random amount: other members may hold false metadata under the next version, and would never
+            // notice.
             let above = Version(claimed.version.0 + self.rng.below(1 << 16));
             self.change(me, |e| e.metadata.raise_version_above(above));
             self.views.invalidate();
@@ -97,7 +98,7 @@ impl Engine {
         }
     }
 
-    /// 0 if the run is unknown, because every run begins with that.
+    /// Returns 0, the initial incarnation, for an unknown run.
     pub(in crate::engine) fn known_incarnation(&self, run: RunId) -> Incarnation {
         let entry = self.members.find(run).and_then(|peer| self.members.get(peer));
         entry.map_or(Incarnation(0), |e| e.incarnation)
@@ -108,7 +109,7 @@ impl Engine {
         entry.map_or(Version(0), |e| e.metadata.version())
     }
 
-    /// The record with the epoch, incarnation and version that are possible.
+    /// Clamps the record's epoch, incarnation and version to plausible values.
     #[inline]
     pub(in crate::engine) fn credible<'a>(&self, record: Record<'a>) -> Record<'a> {
         if record.epoch.is_credible() && record.incarnation.is_credible() && record.version.is_credible() {

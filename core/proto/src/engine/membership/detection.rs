@@ -65,7 +65,8 @@ impl Detection {
 }
 
 impl Engine {
-    /// Starts a suspicion on the application's word. A partial view has no suspicions, so there it starts a probe.
+    /// Suspects a member that the application reports as failed. A partial view has no suspicions, so it probes the
+    /// member instead.
     pub fn report_failure(&mut self, now: Now, name: &str, out: &mut Outbox) -> Result<()> {
         self.must_be_member()?;
         let refuse = |code, why| Err(Error::new(code, format!("cannot suspect {name:?}: {why}; nothing changed")));

@@ -1,8 +1,9 @@
-//! Removes members from the list: those that have been dead or gone for long, and those that an application forgets.
+//! Removes members from the table: those that died or left long ago, and those that an application forgets.
 //!
-//! An application removes a dead member from the list of the whole cluster. The entry is removed here at once, and FORGET spreads like other news. [`forgotten`](bruit_gossip::membership::forgotten)
-//! keeps the member off the list. A member that has not received the death yet learns of it by FORGET: it suspects the
-//! subject, declares it dead and forgets it, and the subject can still refute.
+//! An application can remove a dead member cluster-wide. The local entry is removed immediately, FORGET spreads by
+//! gossip, and a tombstone in [`forgotten`](bruit_gossip::membership::forgotten) keeps the member off the list. A
+//! member that missed the death learns of it from FORGET: it suspects the subject, declares it dead and forgets it, so
+//! the subject can still refute.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -37,9 +38,9 @@ pub(in crate::engine) struct Departed {
 }
 
 impl Engine {
-    /// Removes a member that is dead or has left from every member's list. With `membership = partial` only from this
-    /// node's list, because the others are independent of it. `E_NOT_FOUND` if no member has that name, `E_STATE` if
-    /// the member is alive or suspect.
+    /// Removes a member that is dead or has left from every member's list. With `membership = partial` the lists are
+    /// independent, so only this node's changes. Returns `E_NOT_FOUND` if no member has that name, and `E_STATE` if the
+    /// member is alive or suspect.
     pub fn forget(&mut self, now: Now, name: &str, out: &mut Outbox) -> Result<()> {
         self.must_be_member()?;
         self.require(Role::MANAGER, "forget members")?;
@@ -65,11 +66,11 @@ impl Engine {
             }
         };
         if self.config.membership == Membership::Full {
-            // A member that was away may still list it as alive, and is believed unless it was away for longer than
-            // this.
+            // The tombstone must last this long: a member that was offline may still list the run as alive, and is
+            // believed unless it was offline for longer.
             let left = term.max(self.out_of_touch(now));
             self.mark_forgotten(now, run, incarnation, left);
-            // Gossip would end at these.
+            // These members may not forward FORGET, so send it to each directly.
             for (_, member) in self.members.live().filter(|(_, member)| self.role_in(member) < Role::MANAGER) {
                 out.send(member.to(), &Frame::Forget { run, incarnation, left: left.as_secs() });
             }
@@ -79,7 +80,7 @@ impl Engine {
         Ok(())
     }
 
-    /// FORGET, from a member.
+    /// Handles FORGET.
     pub(in crate::engine) fn on_forget(
         &mut self,
         now: Now,
@@ -100,13 +101,13 @@ impl Engine {
         let listed = self.members.find(run).and_then(|peer| Some((peer, self.members.get(peer)?)));
         let listed = listed.map(|(peer, entry)| (peer, entry.status, entry.incarnation));
         if listed.is_some_and(|(.., known)| known > incarnation) {
-            // The subject has refuted that death. The sender learns of it as of any other news.
+            // The subject has refuted that death. The sender will learn that by gossip.
             return;
         }
         self.mark_forgotten(now, run, incarnation, left);
         match listed {
             Some((peer, MemberState::Dead | MemberState::Left, _)) => self.remove_member(peer, out),
-            // This node has missed the death. Once the member is dead here as well, the mark removes it from the list.
+            // This node missed the death. Once it declares the member dead too, the tombstone removes the entry.
             Some(_) => self.apply_status(now, by, dead, iter::empty(), out),
             None => {}
         }
@@ -123,7 +124,7 @@ impl Engine {
         }
     }
 
-    /// A member compares its table with ours, or pulls it. It also gets some of the removals, which it may have missed.
+    /// Sends a sample of the tombstones, which it may have missed, to a member that compares or pulls our table.
     pub(in crate::engine) fn send_removals(&mut self, now: Now, to: Destination, out: &mut Outbox) {
         if self.role_in(self.members.local()) < Role::MANAGER {
             return;
@@ -133,7 +134,7 @@ impl Engine {
         }
     }
 
-    // --- the list of this node ---
+    // --- local removal ---
 
     pub(in crate::engine) fn forget_the_gone(&mut self, now: Now, out: &mut Outbox) {
         if self.departed.next_sweep.is_none_or(|at| now.mono < at) {
@@ -216,7 +217,7 @@ impl Departed {
 
     /// Schedules a sweep after a member died or left.
     pub(in crate::engine) fn schedule_sweep(&mut self, now: Now) {
-        // It may have been dead for long when this node learned of it.
+        // The death may already be old when this node learns of it.
         let soon = now.mono + FORGET_EVERY;
         self.next_sweep = Some(self.next_sweep.map_or(soon, |at| at.min(soon)));
     }

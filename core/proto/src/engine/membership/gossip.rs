@@ -1,5 +1,5 @@
-//! Sends membership updates, in gossip rounds and piggybacked on other packets. [`rumor`](bruit_gossip::membership::rumor) decides
-//! which, when and how often.
+//! Sends membership updates, in gossip rounds and piggybacked on other packets.
+//! [`rumor`](bruit_gossip::membership::rumor) decides which, when and how often.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -37,19 +37,19 @@ pub(in crate::engine) struct Dissemination {
     pub pulls: SortedMap<Peer, Instant>,
     /// Whether the application has subscribed to gossip events.
     pub is_observed: bool,
-    /// The same for digests and deltas.
+    /// Whether the application has subscribed to digest and delta events.
     pub is_traced: bool,
     /// When the next tick is reported, if ticks are observed.
     pub tick_at: Option<Instant>,
 }
 
 impl Engine {
-    /// Sends one datagram of news to each of `gossip_fanout` members.
+    /// Runs a gossip round: sends one datagram of updates to each of `gossip_fanout` members.
     // Kept out of line, so that the check at the end of every turn needs no stack space for the array.
     #[inline(never)]
     pub(in crate::engine) fn gossip(&mut self, now: Now, out: &mut Outbox) {
         let first = out.len();
-        // One more for a member that died.
+        // The extra slot is for a recently dead member.
         let mut to = [None; DRAW_MAX + 1];
         let mut n = 0;
         self.choose_partners(fanout(&self.config, self.config.gossip_fanout, self.members.live_len()), |partner| {
@@ -72,7 +72,8 @@ impl Engine {
         self.report_round(first, out);
     }
 
-    /// Sends each joiner of a [join burst](bruit_gossip::membership::join_burst) the records of those that came after it.
+    /// Sends each joiner of a [join burst](bruit_gossip::membership::join_burst) the records of those that came after
+    /// it.
     pub(in crate::engine) fn introduce_joiners(&mut self, now: Now, out: &mut Outbox) {
         let joiners = self
             .dissemination
@@ -97,7 +98,7 @@ impl Engine {
         }
     }
 
-    /// Chooses members for gossip, as `gossip_order` says.
+    /// Chooses `k` gossip targets according to `gossip_order`.
     pub(in crate::engine) fn choose_partners(&mut self, k: usize, mut each: impl FnMut(Destination)) {
         let Engine { dissemination, rng, members, detection, config, .. } = self;
         let score = |run| detection.probe.reliability.score(run);

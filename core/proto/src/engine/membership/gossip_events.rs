@@ -1,8 +1,7 @@
 //! Reports gossip to the programs that ask for it: ticks, rounds, exchanges, and the digests and deltas in each packet.
 //!
-//! An exchange has no end that its members would see: if nothing differs, DIGEST gets no answer. So while a program
-//! observes them, a PING follows each DIGEST that this node sends, and the exchange is over with the last ACK, as for
-//! [`Engine::sync`].
+//! An exchange has no visible end: if nothing differs, DIGEST gets no answer. So while a program observes exchanges, a
+//! PING follows each DIGEST that this node sends, and the last ACK ends the exchange, as in [`Engine::sync`].
 
 use alloc::vec::Vec;
 
@@ -16,11 +15,11 @@ use bruit_base::view::member_stats::GossipEvent;
 use bruit_base::wire::encryption::TAG;
 use bruit_base::wire::frame::{Frame, Frames};
 
-/// After how many `probe_interval` an exchange without an answer has failed.
+/// The timeout of an exchange, in multiples of `probe_interval`.
 const PATIENCE: u32 = 2;
 
 impl Engine {
-    /// Selects the events for [`Outbox::gossip`], by the constants of [`GossipEvent`].
+    /// Selects the events for [`Outbox::gossip`]. `mask` combines the constants of [`GossipEvent`].
     pub fn report_gossip(&mut self, now: Now, mask: u32) {
         let (wanted, tick_at) = (mask & GossipEvent::ROUNDS != 0, self.dissemination.tick_at);
         self.dissemination.is_traced = mask & GossipEvent::DELTAS != 0;
@@ -80,7 +79,7 @@ impl Engine {
         events.extend((!about.is_empty()).then_some(GossipEvent::Delta { member, is_sent, about }));
     }
 
-    /// A round has filled the packets from `first` on.
+    /// Reports a gossip round, whose packets start at index `first`.
     pub(in crate::engine) fn report_round(&self, first: usize, out: &mut Outbox) {
         if !self.dissemination.is_observed || first == out.len() {
             return;
@@ -94,7 +93,7 @@ impl Engine {
         out.gossip.push(GossipEvent::Round { to, news, bytes });
     }
 
-    /// Called at the end of every turn: follows an exchange that this node has begun, and reports those that have failed.
+    /// Called at the end of every turn: tracks an exchange that this node has started, and reports failed ones.
     pub(in crate::engine) fn observe_exchanges(&mut self, now: Now, out: &mut Outbox) {
         if !self.dissemination.is_observed {
             return;

@@ -1,12 +1,13 @@
-//! A member with an identity signs what it says about itself: its record, its metadata, and that it leaves. Members with
-//! identities accept these only with the signature, also from a third member. [`wire::identity`](bruit_base::wire::identity) has the
-//! bytes.
+//! Signed membership. A member with an identity signs its record, its metadata and its leave. Other members with
+//! identities require the signature, even if a third member forwards the update.
+//! [`wire::identity`](bruit_base::wire::identity) defines the format.
 //!
-//! The first identity that a member has seen with a name keeps it, as long as the member is listed: also while it is dead. So
-//! no other identity can take the name, or end a member's run by inventing a later one.
+//! Names are trust-on-first-use: the first identity seen with a name owns it for as long as the member is listed, even
+//! as dead. So no other identity can take the name, or end a member's run by forging a later one.
 //!
-//! The driver checks the signatures of records, without the engine's lock. Signing, and checking the other two, happen under
-//! the lock, because only the table knows whether they are news and what they cover. That is once for each change.
+//! The driver verifies records outside the engine's lock. Signing, and verifying metadata and leaves, happen under the
+//! lock, because only the table knows whether an update is new and what its signature covers. That costs one operation
+//! per change.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,16 +35,17 @@ use bruit_gossip::membership::table::Entry;
 /// The first protocol whose members forward the signature over a run's key.
 const FORWARDS_BINDING: u32 = 3;
 
-/// What a node with the option `identity` knows.
+/// The state of a node with the option `identity`.
 #[derive(Default)]
 pub(in crate::engine) struct Identities {
     own: Option<OwnIdentity>,
     pub(super) authorities: Vec<PublicKey>,
     pub(super) baseline: Baseline,
     pub(super) revocations: Revocations,
-    /// What has failed verification in the present packet.
+    /// The parts of the current packet that failed verification.
     pub(super) unproven: Vec<Unproven>,
-    /// The present packet had a wrong signature. Its further ones are not checked, because it may have thousands.
+    /// The current packet had an invalid signature. Its remaining ones are not verified, because there may be
+    /// thousands.
     has_forgery: bool,
 }
 
@@ -51,7 +53,7 @@ struct OwnIdentity {
     identity: Arc<KeyBox<Identity>>,
     start: u64,
     serial: u32,
-    /// What the last statement covers.
+    /// The fields that the last signature covers.
     fields: Vec<u8>,
 }
 
@@ -69,7 +71,7 @@ enum Objection {
 }
 
 impl Identities {
-    /// The node has an identity, and so checks those of others.
+    /// Whether the node has an identity, and therefore verifies those of others.
     pub fn is_on(&self) -> bool {
         self.own.is_some()
     }
@@ -78,7 +80,7 @@ impl Identities {
         self.own.as_ref().map(|own| &**own.identity)
     }
 
-    /// Whether this node believes a claim in the name of that member.
+    /// Verifies a member's signature on a claim. Always succeeds if this node or the member has no identity.
     fn believes(&mut self, label: &str, entry: &Entry, claim: Claim<'_>, signature: &[u8]) -> bool {
         let Some(statement) = Statement::of(&entry.traits()).filter(|_| self.is_on()) else { return true };
         if signature.is_empty() || self.has_forgery {
@@ -88,7 +90,7 @@ impl Identities {
         !self.has_forgery
     }
 
-    /// Whether the owner has signed a record before or after the listed one. `Equal` also without identities.
+    /// Compares the serial of a signed record with that of the listed one. Returns `Equal` without identities.
     pub(in crate::engine) fn order_of_statements(&self, record: &Record<'_>, listed: &Entry) -> Ordering {
         if !self.is_on() {
             return Ordering::Equal;
@@ -99,7 +101,8 @@ impl Identities {
 }
 
 impl Engine {
-    /// Gives this node its identity, before the start. `start` and `proof`: see [`wire::identity`](bruit_base::wire::identity).
+    /// Sets this node's identity, before the start. For `start` and `proof`, see
+    /// [`wire::identity`](bruit_base::wire::identity).
     pub fn prove_identity(&mut self, identity: Identity, start: u64, proof: &[u8]) {
         let identity = Arc::new(KeyMemory::boxed(identity));
         let signer = || Signer::new(identity.clone(), &self.config.cluster, self.members.local().name.clone()).into();
@@ -134,7 +137,7 @@ impl Engine {
         });
     }
 
-    /// Changes the metadata of another member, unless the result lacks the signature of its identity.
+    /// Updates another member's metadata, unless the result lacks a valid signature of its identity.
     pub(in crate::engine) fn apply_signed(
         &mut self,
         peer: Peer,
@@ -158,7 +161,7 @@ impl Engine {
         Some(result)
     }
 
-    /// Whether a LEFT about that run counts. Its signature is kept, to be passed on.
+    /// Whether to accept a LEFT about this run. Stores its signature for forwarding.
     pub(in crate::engine) fn accept_farewell(&mut self, run: RunId, signature: &[u8]) -> bool {
         let Some(peer) = self.members.find(run).filter(|&peer| peer != self.members.me()) else { return true };
         let Some(entry) = self.members.get(peer).filter(|e| !e.has_left()) else { return true };
@@ -190,13 +193,14 @@ impl Engine {
         self.identities.unproven.extend_from_slice(unproven);
     }
 
-    /// The public key of a member's run, for packets that only the two can open.
+    /// The public key of a member's run, for pairwise encryption.
     pub fn run_key(&self, run: RunId) -> Option<[u8; 32]> {
         let entry = self.members.get(self.members.find(run)?)?;
         run_key(&entry.traits()).copied()
     }
 
-    /// The frames of a packet without invalid records, and without what its sender may not do. `None` if all frames count.
+    /// Returns a packet's frames without invalid records, unauthorized frames and forged broadcasts, or `None` if all
+    /// are accepted.
     #[cold]
     pub(in crate::engine) fn without_refused(
         &mut self,
@@ -298,14 +302,16 @@ impl Engine {
             && back.run == Some(record.run)
             && let Some(later) = self.members.get(by)
         {
-            // The sender may have no other way to learn of the later run, because dead members' records are not gossiped.
+            // The sender may have no other way to learn of the later run, because dead members' records are not
+            // gossiped.
             let later = self.entry_frames.record(now.mono, &self.config, later);
             out.send(back, &Frame::Record(Record { state: Entries(&[]), ..later }));
         }
         false
     }
 
-    /// Whether the record's run has started before or after this one. `None` unless it has this node's name and identity.
+    /// Compares the start of the record's run with this run's. Returns `None` unless it has this node's name and
+    /// identity.
     pub(in crate::engine) fn order_of_own_runs(&self, record: &Record<'_>) -> Option<Ordering> {
         let me = self.members.local();
         let (own, its) = Statement::of(&me.traits()).zip(Statement::of(&record.traits))?;
@@ -321,8 +327,9 @@ impl Engine {
             }
     }
 
-    /// A run may outlive its certificate. It can backdate its start, though, so another member must then vouch for it. A node that lists
-    /// nobody takes its seed's word, or no member could be renewed once all certificates have expired.
+    /// A run may outlive its certificate, but it could backdate its start, so another member must then vouch for it. A
+    /// node that lists no other member trusts its seed; otherwise no member could be renewed once all certificates have
+    /// expired.
     fn has_expired(&self, now: Now, from: RunId, record: &Record<'_>, start: u64) -> bool {
         let is_seed =
             || self.members.iter().nth(1).is_none() && self.joining.contacts.joining().any(|to| to.run == Some(from));
@@ -331,7 +338,7 @@ impl Engine {
             .is_some_and(|c| c.has_expired(Wall(start)) || c.has_expired(now.wall) && !is_vouched())
     }
 
-    /// Why the record in a frame must not have its name. `None`: it may.
+    /// Returns why the record in a frame must be rejected, or `None` if it is valid.
     fn objection(&self, now: Now, from: RunId, frame: &Frame<'_>, record: &Record<'_>) -> Option<Objection> {
         if self.identities.unproven.contains(&Unproven::Record(record.run)) || self.is_stripped(record) {
             return Some(Objection::Unproven);
@@ -354,7 +361,7 @@ impl Engine {
         let Some(claimed) = Statement::of(&record.traits).filter(|claimed| claimed.public == known.public) else {
             return Some(Objection::Unproven);
         };
-        // An earlier run stays an earlier one, whatever epoch a peer gives it. An accepted JOIN would give it a higher one.
+        // An earlier run never wins, whatever epoch a peer gives it. Accepting its JOIN would give it a higher epoch.
         let would_win = record.epoch > entry.epoch || matches!(frame, Frame::Join { .. });
         let is_earlier = entry.run != record.run && claimed.start <= known.start;
         (is_earlier && would_win).then_some(Objection::Replaced { by: peer })

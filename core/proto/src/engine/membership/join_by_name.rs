@@ -1,4 +1,4 @@
-//! Joins of contacts that are given as names. No contact has to wait until the name of another one is resolved.
+//! Joining through host names. No contact waits for the resolution of another's name.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,8 +11,8 @@ use bruit_base::outbox::Outbox;
 use bruit_base::time::Now;
 
 impl Engine {
-    /// Like [`Engine::join`], for contacts whose addresses are `known`, and for `sought` more whose names are being
-    /// resolved. [`Engine::found`] follows for each of those.
+    /// Like [`Engine::join`], for contacts with `known` addresses, and `sought` more whose names are being resolved.
+    /// Report each of those with [`Engine::found`].
     pub fn join_by_name(
         &mut self,
         now: Now,
@@ -27,9 +27,9 @@ impl Engine {
         Ok(id)
     }
 
-    /// Addresses of a name for which a join waits: the join's id, and the number of the name, which counts the known ones
-    /// first. After the last call for a name the join no longer waits for it. None at all: the name does not resolve.
-    /// `E_STATE` unless the node is a member.
+    /// Reports resolved addresses to a pending join. `of` is the join's ID and the name's index, which counts the known
+    /// contacts first. After a call with `is_last`, the join stops waiting for that name; if it got no addresses, the
+    /// name did not resolve. Returns `E_STATE` unless the node is a member.
     pub fn found(
         &mut self,
         now: Now,
@@ -45,7 +45,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Why a seed has no address. The warning about a node that is alone quotes it.
+    /// Records why a seed did not resolve, for the warning that the node is alone.
     pub fn explain(&mut self, seed: &str, cause: String) {
         self.joining.contacts.explain(seed, cause);
     }

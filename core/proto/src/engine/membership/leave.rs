@@ -1,19 +1,19 @@
-//! Leaving: the node finishes what it accepted before, and then tells the others.
+//! Graceful leave: the node drains the work that it has accepted, and then announces its departure.
 //!
 //! ```text
-//! MEMBER ──leave──▶ closing ──all is finished, or its time is over──▶ LEAVING ──enough members know──▶ silent
+//! MEMBER ──leave──▶ closing ──drained, or timed out──▶ LEAVING ──enough members know──▶ silent
 //! ```
-//! For others a closing node is a member like any other: it acknowledges, answers pings and passes broadcasts on. It
-//! finishes
+//! To others a closing node is an ordinary member: it acknowledges, answers pings and forwards broadcasts. It drains:
 //!
-//! - messages that members have not acknowledged yet, unless those members are gone;
+//! - messages that live members have not acknowledged yet;
 //! - the hand-over of its collections and logs, if the driver asks for that;
 //! - the hand-over of its cache entries;
-//! - large broadcasts whose parts are not all sent;
-//! - requests that the application received before, and has yet to answer;
-//! - the end of its claims, and of its lead, in the quorum group. Claims stay valid while the application still works.
+//! - large broadcasts with unsent parts;
+//! - requests that the application has received but not answered;
+//! - the release of its claims, and the transfer of Raft leadership. Claims stay valid while the application uses them.
 //!
-//! It refuses new requests at once. A node without any of these is never closing. The farewell follows.
+//! It refuses new requests immediately. A node with nothing to drain skips closing. Then comes the *farewell*, in which
+//! it sends LEFT until enough members have acknowledged it.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -33,53 +33,55 @@ use bruit_gossip::membership::rumor::Aspect;
 use bruit_gossip::membership::table::{DRAW_FEW, Entry};
 use bruit_gossip::messaging::lanes::LaneItem;
 
-/// The longest time for closing, whatever the timeout is: an application may never answer a request, and a member may
-/// never take a message. Chosen.
+/// The limit on closing, regardless of the timeout: an application may never answer a request, and a member may never
+/// accept a message. Not derived.
 const CLOSING_MAX: Duration = Duration::from_secs(120);
 
-/// For how many unanswered requests a leave waits at most.
+/// The maximum number of unanswered requests that a leave waits for.
 pub(in crate::engine) const UNANSWERED_MAX: usize = 1 << 16;
 
-/// After how many rounds of a farewell a silence counts. With 20 % loss 0.6 % of the healthy members are silent for
-/// that long. LEFT has reached them all the same, by stream. Chosen.
+/// After this many farewell rounds, silent members may be presumed gone. At 20 % loss, 0.6 % of healthy members stay
+/// silent that long, but LEFT still reaches them by stream. Not derived.
 const FAREWELL_ROUNDS: u32 = 5;
 
-/// A farewell repeats unconfirmed broadcasts at 2 MB/s at most. On a narrow line more would only fill the queues. Chosen.
+/// Limits the farewell's retransmission of unacknowledged broadcasts to 2 MB/s. On a slow link, more would only fill
+/// the queues. Not derived.
 const HANDED_EACH_MICROSECOND: u64 = 2;
 
-/// What has to be finished before this node leaves.
+/// The work to drain before this node leaves.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Leave {
     closing: Option<Closing>,
-    /// Requests that the application has received and not answered, by the member that sent them and its number. Of a
-    /// query: until when answers count.
+    /// Requests that the application has received but not answered, by sender and ID. The value is a query's deadline.
     unanswered: SortedMap<(RunId, u64), Option<Instant>>,
-    /// The numbers of those that it has failed since the leave began. The farewell must not overtake these errors.
+    /// The IDs of requests that the application has failed since the leave began. The farewell must not overtake these
+    /// errors.
     failed: SortedSet<u64>,
     /// How many handlers and jobs of the application rely on this node's claims.
     work: usize,
-    /// Members have not acknowledged all messages in time.
+    /// Some messages were still unacknowledged when closing timed out.
     lost_messages: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Closing {
-    /// Messages and requests that are not finished by then are given up.
+    /// The deadline for draining messages and requests.
     until: Instant,
-    /// The end of the farewell that follows.
+    /// The deadline of the farewell that follows.
     end: Instant,
     /// When to check that other members still list this run. Never after `until`.
     check_at: Instant,
 }
 
 impl Engine {
-    /// Finishes what was accepted before, and then tells other members that this node leaves, until enough of them have
-    /// acknowledged that. [`Completion::LeaveDone`] follows, and then silence. What is not
-    /// finished after three quarters of `timeout` is given up and counted. `E_STATE` unless the node is a member.
+    /// Drains accepted work, then announces the leave until enough members have acknowledged it.
+    /// [`Completion::LeaveDone`] follows, after which the node sends nothing. Up to a quarter of `timeout` is reserved
+    /// for the announcement; work that is unfinished by then is abandoned and counted. Returns `E_STATE` unless the
+    /// node is a member.
     pub fn leave(&mut self, now: Now, timeout: Duration, out: &mut Outbox) -> Result<()> {
         self.resume(now)?;
         let end = now.mono + timeout;
-        // There is always time for the farewell, so that members do not consider this node dead.
+        // Reserve time for the farewell, so that members do not declare this node dead.
         let farewell = (timeout / 4).min(self.config.probe_timeout_min * (FAREWELL_ROUNDS + 1));
         let until = (end - farewell).min(now.mono + CLOSING_MAX);
         self.leave.closing = Some(Closing { until, end, check_at: until.min(now.mono + self.config.gossip_interval) });
@@ -87,7 +89,7 @@ impl Engine {
         Ok(())
     }
 
-    /// The application begins something that relies on this node's claims. A leave keeps them until [`Engine::end_work`].
+    /// Marks the start of work that relies on this node's claims. A leave keeps them until [`Engine::end_work`].
     pub fn begin_work(&mut self) {
         self.leave.work += 1;
     }
@@ -99,21 +101,21 @@ impl Engine {
         }
     }
 
-    /// Work that relies on the claims is about to block in a leave, which therefore cannot wait for it. Invalidates the claims
-    /// now, and leaves them to their lease.
+    /// Invalidates the claims now, and lets them expire with the lease. Call it when work that relies on them is about
+    /// to block in a leave, which therefore cannot wait for that work.
     pub fn abandon_claims(&mut self, now: Now, out: &mut Outbox) {
         if matches!(self.life, Life::Member) && self.is_working_under_claims() {
             self.each_service(|service, engine| service.on_leave(engine, now, true, out));
         }
     }
 
-    /// The application will not answer the requests that it has, so a leave does not wait for that.
+    /// Stops a leave from waiting for pending requests, which the application will not answer.
     pub fn forgo_requests(&mut self) {
         self.leave.unanswered.clear();
     }
 
-    /// The node is about to stop without a farewell. Members that wait for its answers, or have byte streams with it,
-    /// are told once.
+    /// Prepares to stop without a farewell. Members that await its replies, or have byte streams with it, are notified
+    /// once.
     pub fn abort(&mut self, now: Now, out: &mut Outbox) {
         if !matches!(self.life, Life::Member) {
             return;
@@ -128,9 +130,9 @@ impl Engine {
         self.finish(now, out);
     }
 
-    // --- what is allowed ---
+    // --- state checks ---
 
-    /// Nothing new begins once the node leaves.
+    /// Fails unless the node is started and not leaving.
     pub(in crate::engine) fn must_stay(&self) -> Result<()> {
         match self.leave.closing {
             Some(_) => Err(Error::new(Code::State, "the node is leaving; nothing changed")),
@@ -138,7 +140,7 @@ impl Engine {
         }
     }
 
-    /// While a leave waits for the application, it may send messages and requests of its own.
+    /// Like [`Engine::must_stay`], but the application may still send messages and requests while a leave waits for it.
     pub(in crate::engine) fn must_be_member(&self) -> Result<()> {
         if self.leave.closing.is_some() && !self.is_awaiting_application() {
             self.must_stay()
@@ -156,7 +158,7 @@ impl Engine {
         self.leave.work > 0 && self.agreement.client.holds_any()
     }
 
-    /// Answers are accepted until the farewell begins.
+    /// Fails before the start, and once the farewell has begun. Replies are accepted until then.
     pub(in crate::engine) fn must_be_there(&self) -> Result<()> {
         match self.life {
             Life::Member => Ok(()),
@@ -167,7 +169,7 @@ impl Engine {
 
     // --- requests ---
 
-    /// A member sends a request while this node leaves. True: it was told to ask another member.
+    /// Refuses a request if this node is leaving, and tells the sender to ask another member. Returns whether it did.
     pub(in crate::engine) fn refuse_if_leaving(&mut self, now: Now, run: RunId, id: u64, out: &mut Outbox) -> bool {
         let leaves = self.must_stay().is_err();
         if leaves {
@@ -181,7 +183,7 @@ impl Engine {
         self.refuse(now, run, id, kind, (Code::Unreachable, &text), out);
     }
 
-    /// Answers in the place of the application.
+    /// Replies with an error on behalf of the application.
     pub(in crate::engine) fn refuse(
         &mut self,
         now: Now,
@@ -203,12 +205,12 @@ impl Engine {
         matches!(self.life, Life::Silent)
     }
 
-    /// Whether the node is about to leave, and still finishes what it accepted before.
+    /// Whether the node is draining accepted work before it leaves.
     pub fn is_closing(&self) -> bool {
         self.leave.closing.is_some()
     }
 
-    /// Begins the farewell as soon as all is finished, or the time for that is over.
+    /// Begins the farewell once all work is drained, or closing times out.
     pub(in crate::engine) fn continue_closing(&mut self, now: Now, out: &mut Outbox) {
         let Some(Closing { until, end, .. }) = self.leave.closing else { return };
         self.leave.unanswered.retain(|_, until| until.is_none_or(|until| now.mono < until));
@@ -233,8 +235,9 @@ impl Engine {
         self.begin_farewell(now, end, out);
     }
 
-    /// In a hot restart, a successor with the same name and sockets replaces this run at other members, who then ignore its hand-over.
-    /// A ping reveals that, and this run takes the name back. It goes by stream, because the successor reads some of the datagrams.
+    /// In a hot restart, a successor with the same name and sockets replaces this run at other members, who then ignore
+    /// its hand-over. A ping reveals that, and this run takes the name back. It goes by stream, because the successor
+    /// reads some of the datagrams.
     fn check_listing(&mut self, now: Now, out: &mut Outbox) {
         let Some(closing) = self.leave.closing.as_mut().filter(|closing| closing.check_at <= now.mono) else { return };
         closing.check_at = closing.until.min(now.mono + self.config.gossip_interval);
@@ -255,7 +258,7 @@ impl Engine {
         }
     }
 
-    /// Whether this node has broadcast before its first join, which is still under way.
+    /// Whether this node has unacknowledged broadcasts from before its first join, which is still in progress.
     fn has_unheard_broadcasts(&mut self, now: Now, out: &mut Outbox) -> bool {
         self.is_alone()
             && !self.joining.contacts.is_first_round_over()
@@ -271,7 +274,7 @@ impl Engine {
         }
     }
 
-    /// From now on other members see that this node has left.
+    /// Marks this node as left, and starts announcing that.
     fn begin_farewell(&mut self, now: Now, end: Instant, out: &mut Outbox) {
         let me = self.members.me();
         self.change(me, |e| {
@@ -281,7 +284,7 @@ impl Engine {
         self.views.invalidate();
         let left = self.entry_frames.status(now.mono, self.members.local(), core::iter::empty());
         for to in self.joining.contacts.joining() {
-            // By stream as well, because a datagram may overtake the JOIN that was sent before.
+            // Also send it by stream, because a datagram may overtake the earlier JOIN.
             out.send(to, &left);
             out.send(Destination { via: Via::Stream, ..to }, &left);
         }
@@ -297,8 +300,8 @@ impl Engine {
 
     // --- the farewell ---
 
-    /// Tells some members that this node leaves, other ones each time. From the third round on LEFT goes to more
-    /// members, and by stream as well, because datagrams may not get through.
+    /// Sends LEFT to a random sample of the members that have not acknowledged it. From the third round on it goes to
+    /// more members, and also by stream, in case datagrams are blocked.
     pub(in crate::engine) fn farewell(&mut self, now: Now, out: &mut Outbox) {
         let pace = self.config.probe_timeout_min;
         let is_urgent = self.farewell_time(now) >= pace * 2;
@@ -333,8 +336,8 @@ impl Engine {
         }
     }
 
-    /// Broadcasts of this node that no member is known to have. Members accept none from a node that has left, so LEFT
-    /// must not spread before them. It is sent only together with them, and the members that have both spread it.
+    /// This node's broadcasts that no member is known to have. Members reject broadcasts from a node that has left, so
+    /// LEFT must not overtake them. It is sent only together with them, and the members that receive both gossip it.
     pub(in crate::engine) fn unconfirmed_broadcasts(&mut self, now: Now, out: &mut Outbox) -> Vec<u64> {
         let me = self.members.local().run;
         self.broadcasts.tree.unconfirmed(cx!(self, now, out), me)
@@ -346,7 +349,7 @@ impl Engine {
         self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
     }
 
-    /// The receiver of an answer may be leaving, too. It must not count this node among the members that stay.
+    /// Piggybacks LEFT on a reply. The receiver may be leaving too, and must not count this node as a remaining member.
     pub(in crate::engine) fn add_left(&mut self, now: Now, i: usize, out: &mut Outbox) {
         let (to, me) = (out.destination(i), self.members.local());
         let is_known = to.run.and_then(|run| self.members.find(run)).is_some();
@@ -374,8 +377,8 @@ impl Engine {
         }
     }
 
-    /// How many of the members that stay know that this node leaves, and how many such members there are. A member that
-    /// leaves as well counts on neither side: if two told only each other, all others would miss them.
+    /// Returns how many remaining members have acknowledged the leave, and how many remain. Members that are leaving
+    /// too do not count: if two told only each other, nobody else would learn of either.
     fn farewell_count(&self) -> (usize, usize) {
         let Life::Leaving { acknowledged, .. } = &self.life else { return (0, 0) };
         let stays =
@@ -383,17 +386,17 @@ impl Engine {
         (acknowledged.iter().filter(stays).count(), self.members.live_len())
     }
 
-    /// Whether enough members know that this node leaves. If there are few, half of them are enough, because one may be
-    /// dead without being known to be.
+    /// Whether enough members have acknowledged the leave. In a small cluster half of them suffice, because one may
+    /// have failed undetected.
     fn is_farewell_known(&self) -> bool {
         let (told, others) = self.farewell_count();
         told >= self.config.leave_fanout.min(others.div_ceil(2))
     }
 
-    /// Whether the silent members are gone, most likely. If a member that stays has answered, our link works, and that
-    /// member tells the others. If none has, the silent members must be no more than are known to be gone, or a single
-    /// one. If many are silent and few are gone, our own link is broken, and the farewell goes on until its time is
-    /// over. A member that has exited or refuses connections counts as gone.
+    /// Whether the silent members are probably gone. If a remaining member has answered, our link works, and that
+    /// member tells the others. If none has, the silent members must not outnumber those known to be gone, unless there
+    /// is only one. Otherwise our own link is probably broken, and the farewell continues until it times out. A member
+    /// that has exited or refuses connections counts as gone.
     fn is_rest_gone(&self, now: Now, is_over: bool) -> bool {
         let is_late = self.farewell_time(now) >= self.config.probe_timeout_min * FAREWELL_ROUNDS;
         if !is_late && !is_over {
@@ -407,7 +410,7 @@ impl Engine {
 
     pub(in crate::engine) fn end_farewell_if_over(&mut self, now: Now, out: &mut Outbox) {
         let Life::Leaving { until, .. } = self.life else { return };
-        // A late tick must not find more than a punctual one would have.
+        // Evaluate at the deadline, so that a late tick gives the same result as a punctual one.
         let then = Now { mono: now.mono.min(until), ..now };
         if self.is_farewell_known() || self.is_rest_gone(then, until <= now.mono) {
             self.leave_done(true, out);
@@ -416,7 +419,7 @@ impl Engine {
         }
     }
 
-    /// Ends the farewell before its time.
+    /// Ends the leave early.
     pub(in crate::engine) fn end_farewell(&mut self, out: &mut Outbox) {
         if matches!(self.life, Life::Leaving { .. }) {
             self.leave_done(self.is_farewell_known(), out);
@@ -470,7 +473,7 @@ impl Leave {
         self.unanswered.len()
     }
 
-    /// The name was lost to another run. Returns whether this node was closing.
+    /// Cancels closing, after the name was lost to another run. Returns whether this node was closing.
     pub(in crate::engine) fn stop_closing(&mut self) -> bool {
         self.closing.take().is_some()
     }
@@ -488,9 +491,9 @@ impl Leave {
     }
 }
 
-/// Whether a leave waits until this message is acknowledged. Requests of this node end with the leave. Refusals of new
-/// requests hold up no leave, because more may follow at any time; nor does a message that only reports how far a
-/// reader has read. Messages between replicas are covered by their hand-over.
+/// Whether a leave waits for this item's acknowledgement. It does not wait for this node's requests, which end with the
+/// leave; for refusals of new requests, because more may follow at any time; or for receipts, relayed copies and stream
+/// window updates. The hand-over covers replication messages.
 fn is_owed(lane_item: &LaneItem) -> bool {
     let refusal = (Code::Unreachable as i32).unsigned_abs();
     match lane_item.kind {

@@ -1,7 +1,7 @@
-//! Keys of this node's metadata that disappear unless the application renews them.
+//! TTLs for keys of this node's metadata: a key expires unless the application renews it.
 //!
-//! Only the owner writes its metadata, so it also deletes what has expired, and the deletion spreads as every other change. The
-//! other members need no clock for it. If the owner dies first, its metadata goes with it.
+//! Only the owner writes its metadata, so it also deletes expired keys, and the deletion spreads like any other change.
+//! Other members need no clock for it. If the owner dies first, its metadata goes with it.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,11 +14,11 @@ use bruit_base::time::{Duration, Instant, Now};
 use bruit_gossip::membership::metadata::METADATA_MAX;
 use bruit_gossip::membership::rumor::Aspect;
 
-/// When each of these keys expires. They are few: metadata has at most 1,024 keys.
+/// The expiry time of each key with a TTL. The map is small: metadata has at most 1,024 keys.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Lifetimes {
     ends: SortedMap<String, Instant>,
-    /// The first of them. Drivers ask after each call.
+    /// The earliest expiry, cached because drivers ask for it after each call.
     next: Option<Instant>,
 }
 
@@ -32,7 +32,7 @@ impl Lifetimes {
         self.next = self.ends.values().copied().min();
     }
 
-    /// The keys were written again, or deleted.
+    /// Clears the TTLs of keys that were overwritten or deleted.
     pub fn forget<'a>(&mut self, keys: impl Iterator<Item = &'a str>) {
         if !self.ends.is_empty() {
             self.change(|ends| keys.for_each(|key| _ = ends.remove(key)));
@@ -41,7 +41,7 @@ impl Lifetimes {
 }
 
 impl Engine {
-    /// As [`Engine::set_meta`]. The keys that get a value are deleted after `life`, unless they are written again before.
+    /// Like [`Engine::set_meta`], with a TTL: the keys that are set expire after `life`, unless they are written again.
     pub fn set_meta_for(
         &mut self,
         now: Now,
@@ -55,8 +55,8 @@ impl Engine {
         Ok(())
     }
 
-    /// How long ago this node learned of the value that a key of a member's metadata has. `None`: the member is not listed, or does
-    /// not have the key.
+    /// How long ago this node learned the current value of a member's metadata key. Returns `None` if the member is not
+    /// listed, or lacks the key.
     pub fn meta_age(&self, now: Instant, member: &str, key: &str) -> Option<Duration> {
         let entry = self.members.get(self.members.find_name(member)?)?;
         Some(now.since(entry.metadata.changed(key)?))
@@ -78,7 +78,7 @@ impl Engine {
         });
         let changes: Vec<(&str, Option<&[u8]>)> = gone.iter().map(|key| (key.as_str(), None)).collect();
         let me = self.members.me();
-        // To delete is always allowed, also if `meta_max` is lower than before.
+        // Deletion must succeed even if `meta_max` has been lowered.
         let changed = self.change(me, |entry| entry.metadata.set(now.mono, &changes, METADATA_MAX));
         if changed.expect("a node is always in its own table") == Ok(true) {
             self.views.invalidate();

@@ -1,5 +1,5 @@
-//! Which members a node knows. The option `membership` has two values, and this file is where they differ. Everything
-//! else is the same engine.
+//! Full and partial membership. This file holds the differences between the two values of the option `membership`; the
+//! rest of the engine is shared.
 //!
 //! | | `full` | `partial` |
 //! |---|---|---|
@@ -16,11 +16,11 @@
 //! | partitions heal by | calls to dead members and seeds, after which the tables are merged | the same calls. If the roots differ, each side frees a slot for a link |
 //! | the overlay | sleeps until something is broadcast | is always awake, and is the whole membership |
 //!
-//! Both have the same way to let a stranger in, the same sealing, lanes, requests, shuffles, trees and repair. A
-//! broadcast carries its origin's name with `partial`, because its receivers may not list the origin.
+//! Both modes share the join handshake, encryption, lanes, requests, shuffles, trees and repair. With `partial` a
+//! broadcast carries its origin's name, because its receivers may not list the origin.
 //!
-//! Members of the two kinds cannot work together: one needs news of all members, and the other knows only a few. So
-//! JOIN says which kind the joiner is, and a joiner of the other kind is refused with that reason.
+//! The modes cannot be mixed: one needs updates about all members, and the other knows only a few. So JOIN states the
+//! joiner's mode, and a mismatch is refused with that reason.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -44,22 +44,22 @@ use bruit_gossip::membership::keepalive::Keepalive;
 use bruit_gossip::membership::probe::short_ping;
 use bruit_gossip::membership::rumor::{Aspect, Rumor};
 
-/// How many entries the table has at most with `membership = partial`.
+/// The maximum size of the member table with `membership = partial`.
 pub const KNOWN_MAX: usize = 128;
 
-/// How many live members stay listed at most that are no neighbours.
+/// The maximum number of listed live members that are not neighbours.
 pub const ACQUAINTANCES_MAX: usize = 32;
 
 const _: () = assert!(2 * (1 + NEIGHBOURS_MAX + ACQUAINTANCES_MAX) < KNOWN_MAX, "the living always have a place");
 
-/// What a node with `membership = partial` keeps besides its views.
+/// The state of `membership = partial`, besides the active and passive views.
 #[derive(Debug)]
 pub(in crate::engine) struct Neighbourhood {
     keepalive: Keepalive,
     component_root: ComponentRoot,
-    /// Listed live members that are no neighbours, and until when they stay. The oldest first.
+    /// Listed live members that are not neighbours, with their expiry times, oldest first.
     acquaintances: VecDeque<(Instant, RunId)>,
-    /// This node has changed, and its neighbours do not know that yet.
+    /// This node's entry has changes that its neighbours have not been sent.
     changed: bool,
 }
 
@@ -77,13 +77,13 @@ impl Neighbourhood {
 /// The sender of a NEIGHBOR or NEIGHBOR_REPLY.
 struct Candidate<'a> {
     node: Contact,
-    /// Where the answer goes.
+    /// The reply path.
     back: Destination,
-    /// Its record. With `membership = partial` it must send one.
+    /// Its record, which is required with `membership = partial`.
     record: Option<Record<'a>>,
 }
 
-/// How many entries the member table may have.
+/// The maximum size of the member table.
 pub(in crate::engine) fn table_max(config: &Config) -> usize {
     match config.membership {
         Membership::Full => config.max_members.max(1),
@@ -92,7 +92,7 @@ pub(in crate::engine) fn table_max(config: &Config) -> usize {
 }
 
 impl Engine {
-    /// The smallest run id with which this node is connected, as far as it knows. Only with `membership = partial`.
+    /// The smallest known run ID in this node's connected component. Only meaningful with `membership = partial`.
     pub fn component_root(&self) -> RunId {
         self.broadcasts.neighbourhood.component_root.root()
     }
@@ -105,7 +105,7 @@ impl Engine {
         }
     }
 
-    /// Why a joiner with the other `membership` is refused.
+    /// Returns the refusal text if the joiner's `membership` differs from ours.
     pub(in crate::engine) fn other_membership(&self, seeks: Option<u32>) -> Option<String> {
         let theirs = if seeks.is_some() { Membership::Partial } else { Membership::Full };
         let name = |m: Membership| if m == Membership::Full { "full" } else { "partial" };
@@ -121,7 +121,7 @@ impl Engine {
         }
     }
 
-    /// Accepts a joiner. `known`: the epoch of an earlier run with its name.
+    /// Admits a joiner. `known` is the epoch of an earlier run with its name.
     pub(in crate::engine) fn let_in(
         &mut self,
         now: Now,
@@ -172,8 +172,8 @@ impl Engine {
         let most = !self.joining.contacts.has_table() || mine * 4 <= live;
         let lists_all = self.config.membership == Membership::Full;
         let differs = lists_all && fingerprint != self.members.fingerprint();
-        // A caller that waits for a join wants to know when the members of the other side are listed. A pull has an
-        // end.
+        // A caller that waits for a join needs to know when the remote members are listed. Unlike anti-entropy, a pull
+        // has a definite end.
         let pull = differs && (most || self.joining.contacts.is_awaited(by.run));
         if !self.joining.contacts.on_welcome(cx!(self, now, out), by.run, pull.then_some(live as usize)) {
             return;
@@ -189,8 +189,8 @@ impl Engine {
         self.contact_tick(now, out);
     }
 
-    /// Compares our island's root with the contact's. If they differ, the two islands have no link yet, and each side
-    /// frees a slot for one.
+    /// Compares our component's root with the contact's. If they differ, the components are disconnected, and each side
+    /// frees a slot for a link between them.
     fn compare_islands(&mut self, now: Now, by: &Sender, root: u64, out: &mut Outbox) {
         let same = self.component_root().get() == root || self.broadcasts.overlay.neighbours().is_empty();
         self.joining.contacts.on_roots_compared(same);
@@ -204,7 +204,7 @@ impl Engine {
         }
     }
 
-    /// Remembers nodes that may become neighbours. Returns how many of them are new.
+    /// Adds nodes to the passive view. Returns how many are new.
     pub(in crate::engine) fn suggest_neighbours<'a>(
         &mut self,
         now: Now,
@@ -231,13 +231,13 @@ impl Engine {
         }
     }
 
-    /// Whether that run may be listed: it has not left, and no other run has a better right to its name.
+    /// Whether the run may be listed: it has not left, and no other run takes precedence for its name.
     fn may_be_listed(&self, record: &Record<'_>) -> bool {
         let known = self.members.find(record.run).and_then(|peer| self.members.get(peer));
         known.is_none_or(|e| *e.name == *record.name && e.status != MemberState::Left) && self.holder(record).is_none()
     }
 
-    /// The run that has a better right to the record's name.
+    /// The listed run that takes precedence for the record's name.
     fn holder(&self, record: &Record<'_>) -> Option<Peer> {
         let peer = self.members.find_name(record.name)?;
         let holder = self.members.get(peer).filter(|holder| holder.run != record.run)?;
@@ -252,7 +252,7 @@ impl Engine {
         }
     }
 
-    /// NEIGHBOR, from any node.
+    /// Handles NEIGHBOR, whose sender need not be listed.
     pub(in crate::engine) fn on_neighbor(
         &mut self,
         now: Now,
@@ -272,7 +272,7 @@ impl Engine {
         self.apply_neighbour_change(now, by, change, record, out);
     }
 
-    /// NEIGHBOR_REPLY, from any node.
+    /// Handles NEIGHBOR_REPLY, whose sender need not be listed.
     pub(in crate::engine) fn on_neighbor_reply(
         &mut self,
         now: Now,
@@ -319,12 +319,12 @@ impl Engine {
         let Some(record) = record else { return self.relink(now, change, None, out) };
         self.relink(now, change, Some((by, record)), out);
         if change.up.is_none() && by.route.is_some() && self.may_be_listed(&record) {
-            // Each shuffle brings the record again, with everything that has changed in it.
+            // Each shuffle resends the record, which repairs missed updates.
             self.apply_record(now, by, record, out);
         }
     }
 
-    /// A neighbour is listed as long as it is one.
+    /// Lists a new neighbour, and starts its keepalive.
     pub(in crate::engine) fn list_neighbour(&mut self, now: Now, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let route = Destination { addr: record.addr, run: Some(record.run), via: by.back.via };
         let peer = self.members.find(record.run);
@@ -336,7 +336,7 @@ impl Engine {
         self.broadcasts.neighbourhood.keepalive.watch(now.mono, record.run, self.config.probe_interval);
     }
 
-    /// A former neighbour stays listed for a while, so that packets under way are accepted and requests are answered.
+    /// A former neighbour stays listed for a while, so that packets in flight are accepted and requests are answered.
     pub(in crate::engine) fn on_neighbour_lost(&mut self, now: Now, run: RunId, out: &mut Outbox) {
         if self.config.membership == Membership::Full {
             return;
@@ -363,7 +363,7 @@ impl Engine {
         }
     }
 
-    /// Removes a live member from the list that is no neighbour any more.
+    /// Unlists a live member that is no longer a neighbour.
     fn drop_acquaintance(&mut self, run: RunId, out: &mut Outbox) {
         let Some(peer) = self.members.find(run) else { return };
         if self.members.get(peer).is_some_and(|e| e.is_live()) && !self.broadcasts.overlay.is_neighbour(run) {
@@ -372,7 +372,7 @@ impl Engine {
         }
     }
 
-    /// A member that was considered dead has sent a packet to this node.
+    /// Marks a dead member alive, because it has sent a packet to this node.
     fn revive(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         let before = self.snapshot(peer);
         if before.as_ref().is_some_and(|b| b.state == MemberState::Dead) {
@@ -397,7 +397,7 @@ impl Engine {
 
     // --- failures ---
 
-    /// A probe got no answer: not from the member, nor through any relay.
+    /// Handles a probe that got neither a direct nor an indirect ACK.
     pub(in crate::engine) fn on_silence(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         self.counters.silent += 1;
         if self.config.membership == Membership::Full {
@@ -409,11 +409,11 @@ impl Engine {
         }
     }
 
-    /// Takes beat and fingerprint of a PING. Returns those of the ACK.
+    /// Handles the beat and fingerprint of a PING, and returns those for the ACK.
     pub(in crate::engine) fn on_ping_fields(&mut self, now: Now, by: &Sender, beat: u64, word: u64) -> (u64, u64) {
         if self.config.membership == Membership::Partial {
             self.on_root(now, by, beat, word);
-            // A node that is no member cannot use them, and any node may send a ping.
+            // Any node may send a ping, but only members can use these fields.
             return by.route.map_or((0, 0), |_| self.own_root(now));
         }
         if !short_ping::is_short(beat, word) {
@@ -425,15 +425,15 @@ impl Engine {
             self.dissemination.anti_entropy.note(now.mono, &self.members, by.run, self.members.fingerprint());
             return (0, 0);
         }
-        // A stranger gets the shortest ACK: together with the question that follows it must not be larger than the
-        // ping.
+        // A non-member gets the shortest ACK. To prevent amplification, the ACK and the WANT that follows must not be
+        // larger than the ping.
         match by.route {
             Some(_) => (self.detection.probe.beat(now.mono), self.members.fingerprint()),
             None => (0, 0),
         }
     }
 
-    /// Takes beat and fingerprint of an ACK that the pinged member itself has sent.
+    /// Handles the beat and fingerprint of a direct ACK.
     pub(in crate::engine) fn on_ack_fields(&mut self, now: Now, by: &Sender, beat: u64, word: u64, out: &mut Outbox) {
         let Some(route) = by.route else { return };
         match self.config.membership {
@@ -460,7 +460,7 @@ impl Engine {
         (beat, root.get())
     }
 
-    /// A ping came from a node that is no live member in our table. True: nothing else is to be done.
+    /// Handles a ping from a node that is not listed as live. Returns whether it needs no further handling.
     pub(in crate::engine) fn answer_non_neighbour(&mut self, now: Now, by: &Sender, out: &mut Outbox) -> bool {
         if self.config.membership == Membership::Full {
             return false;
@@ -476,7 +476,7 @@ impl Engine {
         true
     }
 
-    /// A frame of the overlay or of a tree, from a node that is no live member in our table.
+    /// Handles an overlay or tree frame from a node that is not listed as live.
     pub(in crate::engine) fn on_frame_of_unlisted(
         &mut self,
         now: Now,
@@ -506,9 +506,9 @@ impl Engine {
         }
     }
 
-    // --- news ---
+    // --- dissemination ---
 
-    /// A change of a member spreads.
+    /// Schedules an update about a member for dissemination.
     pub(in crate::engine) fn spread(&mut self, now: Now, about: Peer, aspect: Aspect) {
         match self.config.membership {
             Membership::Full => self.dissemination.rumors.start(now.mono, &self.config, Rumor { about, aspect }),
@@ -516,7 +516,7 @@ impl Engine {
         }
     }
 
-    /// If this node has changed, all listed members are told.
+    /// Sends this node's pending changes to all listed live members.
     pub(in crate::engine) fn send_own_changes(&mut self, now: Now, out: &mut Outbox) {
         self.watch_links(now, out);
         if !core::mem::take(&mut self.broadcasts.neighbourhood.changed) {
@@ -533,7 +533,7 @@ impl Engine {
         }
     }
 
-    // --- time ---
+    // --- timers ---
 
     pub(in crate::engine) fn membership_deadline(&self) -> Option<Instant> {
         let acquaintance = self.broadcasts.neighbourhood.acquaintances.front().map(|&(until, _)| until);
@@ -552,7 +552,7 @@ impl Engine {
         }
         let interval = self.config.probe_interval;
         let due = |engine: &mut Engine| engine.broadcasts.neighbourhood.keepalive.on_deadline(now.mono, interval);
-        // A neighbour that gets no ping from a paused node sends one.
+        // A paused node sends no keepalives. Its neighbours ping it instead.
         while let Some(run) = if self.is_paused() { None } else { due(self) } {
             self.own_root(now);
             let Some(peer) = self.members.find(run) else { continue };
@@ -570,7 +570,7 @@ impl Engine {
 }
 
 impl Broadcasts {
-    /// How many neighbours our JOIN asks for. `None` stands for `membership = full`.
+    /// How many neighbours our JOIN asks for, or `None` with `membership = full`.
     pub(in crate::engine) fn seeks(&self, config: &Config, now: Now) -> Option<u32> {
         match config.membership {
             Membership::Full => None,

@@ -1,13 +1,13 @@
 //! A paused node initiates nothing but still responds, so it is not declared dead.
 //!
-//! | rests | goes on |
+//! | suspended | continues |
 //! |---|---|
-//! | probes, and the time of suspicions | answers to probes, also for members that others cannot reach |
-//! | rounds of news about members | news in answers: above all, that this node is alive |
-//! | comparisons with other members | answers to theirs, and what they bring |
-//! | calls to seeds and to lost members | joins of the application, and of others through this node |
-//! | | heartbeats, because others take a silent member for dead |
-//! | | all that the application sends and receives; locks and elections |
+//! | probes, and suspicion timers | answering probes, including indirect probes for other members |
+//! | gossip rounds | updates piggybacked on replies, in particular refutations |
+//! | initiating anti-entropy | answering anti-entropy, and applying its updates |
+//! | contacting seeds and lost members | the application's joins, and other nodes' joins through this node |
+//! | | heartbeats, because others would declare a silent member dead |
+//! | | all application traffic; locks and elections |
 //!
 //! The node treats the pause like a stall (`stalled`), and suspects no member for its silence during that time.
 
@@ -16,7 +16,7 @@ use bruit_base::error::Result;
 use bruit_base::time::Now;
 
 impl Engine {
-    /// `E_STATE` unless the node is a member. A second call changes nothing.
+    /// Pauses the node, idempotently. Returns `E_STATE` unless the node is a member.
     pub fn pause(&mut self, now: Now) -> Result<()> {
         self.must_stay()?;
         self.paused.get_or_insert(now.mono);
@@ -24,8 +24,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Ends a pause. The next tick catches up: it compares notes with a member, and looks for lost ones. `E_STATE` unless
-    /// the node is a member. A node that is not paused stays as it is.
+    /// Ends a pause, if there is one. The next tick runs anti-entropy with a member, and contacts lost ones. Returns
+    /// `E_STATE` unless the node is a member.
     pub fn resume(&mut self, now: Now) -> Result<()> {
         self.must_stay()?;
         if let Some(since) = self.paused.take() {

@@ -1,4 +1,4 @@
-//! What an application can ask of one member at once: a ping, and a comparison of what the two know.
+//! On-demand operations with one member: a ping, and an anti-entropy sync.
 //!
 //! ```text
 //! ping   PING ──►  ◄── ACK                                                      by datagram: may be lost
@@ -7,8 +7,8 @@
 //!        metadata that was too large, PING ──►  ◄── STATE, ACK
 //! ```
 //!
-//! Their PINGs have numbers that no probe reaches. The calls end as requests do: by the answer, by time, or with the
-//! member.
+//! Their PINGs use sequence numbers that no probe reaches. Like requests, the calls end with the answer, a timeout, or
+//! the member's departure.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -24,13 +24,13 @@ use bruit_base::outbox::{Completion, Destination, Outbox, Via};
 use bruit_base::time::{Duration, Instant, Now, nanos};
 use bruit_base::wire::frame::Frame;
 
-/// Probes count from a small random number, and never get here.
+/// The first sequence number for these PINGs. Probes count up from a small random number, and never reach it.
 const FIRST_NUMBER: u64 = 1 << 48;
 
-/// After how many round trips two members have exchanged everything.
+/// The number of round trips in a complete sync.
 const ROUNDS: u32 = 3;
 
-/// A ping of the application, or a sync, that waits for its ACK.
+/// An application's ping, or a sync, that awaits its ACK.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Check {
     pub id: u64,
@@ -56,28 +56,28 @@ enum Kind {
     },
 }
 
-/// What two members have exchanged.
+/// The result of a sync between two members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Exchanged {
-    /// How many changes of the member list and of metadata this node has learned, also from others in that time.
+    /// The number of membership and metadata changes that this node applied during the sync, from any source.
     pub learned: u64,
-    /// How many members this node knew better than the other one.
+    /// The number of members for which this node had newer state than the peer.
     pub told: u64,
-    /// How many broadcasts arrived that this node had missed.
+    /// The number of missed broadcasts that this node recovered.
     pub broadcasts: u64,
 }
 
 impl Engine {
-    /// Sends a PING to a member. Returns the number of the [`Completion::Replied`] that follows: with the round trip, for
-    /// [`round_trip`], or with the errors of a request. `E_TIMEOUT` also if a datagram was lost.
+    /// Pings a member. Returns the ID of the [`Completion::Replied`] that follows, which carries the round-trip time
+    /// (see [`round_trip`]) or the errors of a request. A lost datagram also causes `E_TIMEOUT`.
     pub fn ping(&mut self, now: Now, to: &str, timeout: Option<Duration>, out: &mut Outbox) -> Result<u64> {
         let to = self.receiver(to, &Body::read("", &[]))?;
         self.begin_check(now, to, timeout, Kind::Ping, out)
     }
 
-    /// Compares members, metadata and broadcasts with a member, or with a random one, and exchanges what differs.
-    /// Returns the number of the [`Completion::Replied`] that follows: with the result, for [`exchanged`], or with the
-    /// errors of a request. `E_NOT_FOUND` if there is no other member.
+    /// Runs anti-entropy for members, metadata and broadcasts with the given member, or a random one. Returns the ID of
+    /// the [`Completion::Replied`] that follows, which carries the result (see [`exchanged`]) or the errors of a
+    /// request. Returns `E_NOT_FOUND` if there is no other member.
     pub fn sync(&mut self, now: Now, with: Option<&str>, timeout: Option<Duration>, out: &mut Outbox) -> Result<u64> {
         self.must_be_member()?;
         let me = self.members.local().run;
@@ -108,7 +108,7 @@ impl Engine {
             );
             return Err(Error::new(Code::Limit, text));
         }
-        // Calls that ended without an ACK.
+        // Drop the checks that ended without an ACK.
         self.messaging.checks.retain(|check| self.messaging.requests.is_open(check.id));
         let id = self.messaging.requests.ask(run, timeout.map(|timeout| now.mono + timeout));
         self.messaging.checks.push(Check { id, run, sent: now.mono, kind });
@@ -120,7 +120,7 @@ impl Engine {
                     self.exchange(now, to, out);
                     self.dissemination.anti_entropy.partner = None;
                 }
-                // In a cluster that broadcasts nothing the overlay sleeps, and a VECTOR would wake it.
+                // In a cluster without broadcasts the overlay is dormant, and a VECTOR would wake it.
                 if self.broadcasts.tree.load().0 > 0 || !self.broadcasts.overlay.neighbours().is_empty() {
                     self.broadcasts.tree.tell(cx!(self, now, out), to, true, false);
                 }
@@ -131,7 +131,7 @@ impl Engine {
         Ok(id)
     }
 
-    /// Notices when an exchange ends that this node has begun by itself.
+    /// Tracks a background exchange that this node has started, to report its end.
     pub(in crate::engine) fn follow_exchange(
         &mut self,
         now: Now,
@@ -151,7 +151,7 @@ impl Engine {
         out.send(to, &Frame::Ping { seq: FIRST_NUMBER + id, beat: 0, fingerprint });
     }
 
-    /// Whether an ACK answers a PING of this file.
+    /// Whether an ACK belongs to a ping or a sync of this module, rather than to a probe.
     pub(in crate::engine) fn is_of_check(seq: u64) -> bool {
         seq >= FIRST_NUMBER
     }
@@ -172,7 +172,7 @@ impl Engine {
             && let Some(to) = self.route_to(by, if is_asked { Via::Stream } else { Via::Datagram })
         {
             if is_asked {
-                // What is missing is requested now, and so arrives before the next ACK.
+                // Request missing broadcasts now, so that they arrive before the next ACK.
                 for lost in self.broadcasts.tree.repair_now(cx!(self, now, out), &self.members) {
                     self.report_gap(lost, out);
                 }
@@ -210,12 +210,12 @@ impl Engine {
     }
 }
 
-/// The round trip in the answer to [`Engine::ping`], or how long a sync took.
+/// Decodes the round-trip time of an [`Engine::ping`], or the duration of a sync.
 pub fn round_trip(answer: &Body) -> Duration {
     Duration::from_nanos(number(answer, 0))
 }
 
-/// What [`Engine::sync`] has exchanged, and the name of the other member.
+/// Decodes the result of an [`Engine::sync`], and the peer's name.
 pub fn exchanged(answer: &Body) -> (Exchanged, &str) {
     let exchanged = Exchanged { learned: number(answer, 1), told: number(answer, 2), broadcasts: number(answer, 3) };
     (exchanged, core::str::from_utf8(&answer.data()[32..]).expect("a name is text"))

@@ -1,5 +1,5 @@
-//! Relaying for outbound-only members (`reachable = false`), whose network allows only a few outgoing connections. They are full
-//! members: the peers at the other end of their links forward packets in both directions.
+//! Relaying for outbound-only members (`reachable = false`), whose network allows only a few outgoing connections. They
+//! are full members: the peers at the other end of their links forward packets in both directions.
 //!
 //! ```text
 //! x (not reachable) ──link──▶ s          x names s in its record, as its relay
@@ -7,11 +7,12 @@
 //! x ── RELAY { y, packet } ──▶ s ── RELAYED { packet } ──▶ y
 //! ```
 //!
-//! The packet is sealed for its receiver, so a relay can drop it, and neither read nor change it. The driver seals it,
-//! wraps it up ([`Engine::relay_to`] names the relay), and opens what it gets ([`Outbox::relayed`]). To all protocols this
-//! looks like a link.
+//! The packet is sealed for its receiver, so a relay can drop it, but cannot read or modify it. The driver seals and
+//! wraps it ([`Engine::relay_to`] names the relay), and opens relayed packets ([`Outbox::relayed`]). To the protocols
+//! this looks like a link.
 //!
-//! Such a member keeps the links to its relays open. If it has fewer than two relays, it calls its seeds for more.
+//! An outbound-only member keeps the links to its relays open. With fewer than two relays, it contacts its seeds for
+//! more.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -27,20 +28,21 @@ use bruit_base::wire::extensions;
 use bruit_base::wire::frame::{Frame, Record, Traits};
 use bruit_gossip::membership::rumor::{Aspect, Rumor};
 
-/// How many relays a member names. With the statement of its identity they fit into a record. One is enough, and the second
-/// one is there when the first ends.
+/// The maximum number of relays per member: one in use, and one for failover. They fit into a record together with its
+/// identity statement.
 pub const RELAYS_MAX: usize = 2;
 
-/// The longest pause between two pings to a relay. Chosen: the relay may have a shorter `link_idle` than this node.
+/// The maximum interval between keepalive pings to a relay, which may have a shorter `link_idle` than this node. Not
+/// derived.
 const KEEP_OPEN: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Relays {
     /// Some member has relays.
     is_any: bool,
-    /// The runs that this node has links with, and where it reaches them. The oldest link comes first.
+    /// The runs that this node has links to, with their addresses, oldest link first.
     linked: Vec<(RunId, SocketAddr)>,
-    /// This node's relays. Without any link the last ones stay, and it connects to them again.
+    /// This node's relays. If it loses all links, it keeps the last relays and reconnects to them.
     own: Vec<(RunId, SocketAddr)>,
     /// When the relays were pinged last, and whether one was lost since.
     tended: Instant,
@@ -114,7 +116,7 @@ impl Engine {
         }
     }
 
-    /// Whether packets to some members take other ways than usual.
+    /// Whether any traffic may need a relay.
     pub fn has_relays(&self) -> bool {
         self.relays.is_any || !self.relays.own.is_empty()
     }
@@ -129,7 +131,7 @@ impl Engine {
         !self.relays.own.is_empty() || self.relays_of(run).next().is_some()
     }
 
-    /// The member that passes on packets to that run. `None`: they go there directly.
+    /// The relay for packets to this run, or `None` if they go directly.
     pub fn relay_to(&self, run: RunId) -> Option<Destination> {
         let (me, own) = (self.members.local().run, &self.relays.own);
         if let Some(&(relay, addr)) = own.iter().min_by_key(|(relay, _)| self.status_of(*relay)) {
@@ -143,7 +145,7 @@ impl Engine {
         live.min_by_key(|(relay, _)| self.status_of(*relay)).map(|(_, route)| route)
     }
 
-    /// Of two relays the first one is used, unless it is suspected.
+    /// Ranks relays: the first is preferred unless it is suspected.
     fn status_of(&self, run: RunId) -> MemberState {
         self.members.find(run).and_then(|peer| self.members.get(peer)).map_or(MemberState::Suspect, |e| e.status)
     }
@@ -153,9 +155,10 @@ impl Engine {
         entry.into_iter().flat_map(|entry| relays_of(&entry.traits()))
     }
 
-    /// A member asks this one to pass a packet on.
+    /// Handles RELAY: forwards a member's packet.
     pub(in crate::engine) fn pass_on(&mut self, by: &Sender, to: RunId, packet: &[u8], out: &mut Outbox) {
-        // Only a member that has relays itself needs two. Otherwise forged relays could form a routing loop.
+        // Only a sender that has relays itself needs two hops. Allowing them for others would let forged relays form a
+        // routing loop.
         let goes_on = self.relay_to(to).is_none() || self.relays_of(by.run).next().is_some();
         match self.route_to(to, Via::Stream).filter(|_| by.route.is_some() && goes_on) {
             Some(to) => {

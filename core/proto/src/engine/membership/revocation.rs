@@ -1,7 +1,7 @@
 //! Revocations: a grow-only set, signed by the authorities, that every member holds.
 //!
-//! The member that is given one sends it to all that it lists. Anti-entropy reaches the rest: a member with revocations answers pings and
-//! joins with their digest, and a peer with another digest pulls them page by page.
+//! The member that is given a revocation sends it to all members that it lists. Anti-entropy reaches the rest: a member
+//! with revocations answers pings and joins with their digest, and a peer whose digest differs pulls them page by page.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -26,13 +26,14 @@ use bruit_base::wire::frame::{Frame, SIGNS_KEY};
 use bruit_base::wire::identity::{PublicKey, Statement};
 use bruit_gossip::membership::table::Entry;
 
-/// They take 10 MiB. Chosen.
+/// The maximum number of revocations, which take 10 MiB. Not derived.
 const REVOCATIONS_MAX: usize = 1 << 16;
 
-/// A page is verified under the engine's lock, in about a millisecond.
+/// Revocations per page. A page is verified under the engine's lock, in about a millisecond.
 const PAGE: usize = 16;
 
-/// How long a set is not pulled again. Members that trust different authorities never have the same. Chosen.
+/// The minimum interval between pulls for the same digest. Members that trust different authorities never converge. Not
+/// derived.
 const PULL_PAUSE: Duration = Duration::from_secs(5);
 
 /// The body of REVOKED, in postcard.
@@ -74,7 +75,8 @@ impl Revocations {
 }
 
 impl Engine {
-    /// Excludes an identity from the cluster. `E_AUTH` unless a trusted authority has signed that for this cluster; `E_LIMIT`.
+    /// Excludes an identity from the cluster. Returns `E_AUTH` unless a trusted authority has signed the revocation for
+    /// this cluster, and `E_LIMIT` if the set is full.
     pub fn revoke(&mut self, now: Now, revocation: Revocation, out: &mut Outbox) -> Result<()> {
         self.must_be_member()?;
         let understands = |entry: &Entry| entry.traits().flags & SIGNS_KEY != 0;
@@ -86,7 +88,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Takes the revocations that an earlier run has verified and stored, before the start.
+    /// Loads the revocations that an earlier run has verified and stored. Call it before the start.
     pub fn restore_revocations(&mut self, stored: Vec<Revocation>) {
         stored.into_iter().for_each(|revocation| self.identities.revocations.insert(revocation));
     }

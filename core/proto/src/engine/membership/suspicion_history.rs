@@ -1,4 +1,4 @@
-//! What this node remembers of suspicions, so that people can ask afterwards why a member was considered dead.
+//! A history of recent suspicions, for diagnosing why a member was declared dead.
 //!
 //! No protocol reads it.
 
@@ -12,7 +12,7 @@ use bruit_base::time::{Now, Wall};
 use bruit_base::view::MemberState;
 use bruit_gossip::membership::probe::Silence;
 
-/// How many suspicions are remembered. Then the oldest is forgotten.
+/// The maximum length of the history. The oldest suspicion is evicted first.
 pub const REMEMBERED_MAX: usize = 64;
 
 /// A suspicion as this node saw it.
@@ -22,13 +22,13 @@ pub struct RememberedSuspicion {
     pub run: RunId,
     pub incarnation: Incarnation,
     pub begun: Wall,
-    /// The members that accused it, and when this node learned that.
+    /// The accusers, and when this node learned of each.
     pub accusers: Vec<(NodeName, Wall)>,
-    /// What this node found when it probed the member itself.
+    /// The result of this node's own probe of the member.
     pub finding: Option<Silence>,
-    /// The first member that reported the death, if this node did not find it out by itself.
+    /// The first member that reported the death, unless this node declared it itself.
     pub declared_by: Option<NodeName>,
-    /// How it ended. Alive: the member has refuted it.
+    /// The outcome and its time. `Alive` means that the member refuted the suspicion.
     pub end: Option<(MemberState, Wall)>,
 }
 
@@ -36,7 +36,7 @@ pub struct RememberedSuspicion {
 pub(in crate::engine) struct SuspicionHistory(VecDeque<RememberedSuspicion>);
 
 impl SuspicionHistory {
-    /// The suspicion of that run that has not ended.
+    /// The run's unresolved suspicion.
     fn open(&mut self, run: RunId) -> Option<&mut RememberedSuspicion> {
         self.0.iter_mut().rev().find(|kept| kept.run == run && kept.end.is_none())
     }
@@ -52,7 +52,7 @@ impl Engine {
         self.detection.history.0.iter().cloned().collect()
     }
 
-    /// The members that accuse a run now.
+    /// The current accusers of a run.
     pub fn accusers(&self, run: RunId) -> Vec<NodeName> {
         let peer = self.members.find(run);
         peer.into_iter()
@@ -61,7 +61,7 @@ impl Engine {
             .collect()
     }
 
-    /// A suspicion has begun, or has another accuser.
+    /// Records a new suspicion, or a new accuser.
     pub(in crate::engine) fn remember_accusers(&mut self, now: Now, peer: Peer, incarnation: Incarnation) {
         let Some(entry) = self.members.get(peer) else { return };
         let (member, run) = (entry.name.clone(), entry.run);
@@ -92,7 +92,7 @@ impl Engine {
         }
     }
 
-    /// Another member reports that the suspected one is dead.
+    /// Records which member reported the suspect's death.
     pub(in crate::engine) fn remember_declaration(&mut self, run: RunId, by: RunId) {
         let name = self.name_of(by);
         if let Some(kept) = self.detection.history.open(run) {

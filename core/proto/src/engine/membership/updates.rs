@@ -1,4 +1,4 @@
-//! Applies news about members: changes the member table, starts rumors, and reports events.
+//! Applies membership updates: changes the member table, starts rumors, and reports events.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -25,16 +25,17 @@ use bruit_gossip::membership::rumor::{Aspect, Rumor};
 use bruit_gossip::membership::suspicion::{self, AccuseResult, DurationInputs};
 use bruit_gossip::membership::table::{self, Ruling};
 
-/// How many suspects are pinged at once when a silence ends. The others learn of the suspicion with their next probe.
+/// How many suspects are pinged immediately when this node's isolation ends. The others learn of the suspicion with
+/// their next probe.
 const REMINDED_MAX: usize = 4;
 
-/// What a piece of news says about the status of a run.
+/// An update of a run's status.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct StatusNews {
     pub run: RunId,
     pub status: MemberState,
     pub incarnation: Incarnation,
-    /// For how many seconds the run has had that status. Known of runs that are dead or have left.
+    /// How long the run has had this status, in seconds. Known only for runs that are dead or have left.
     pub age: u64,
 }
 
@@ -65,7 +66,7 @@ impl Engine {
             let news =
                 StatusNews { run: record.run, status: MemberState::Alive, incarnation: record.incarnation, age: 0 };
             if record.epoch > self.members.local().epoch {
-                // Our WELCOME was lost: other members know this node in a higher epoch than it does itself.
+                // Our WELCOME was lost: other members list this node with a higher epoch than its own.
                 self.raise_epoch_above(now, Epoch(record.epoch.0 - 1));
             }
             return self.on_news_of_this_node(now, by, news, out);
@@ -76,12 +77,12 @@ impl Engine {
         if let Some(peer) = peer {
             self.update_member(now, peer, by, record, out);
         } else if self.departed.is_forgotten(now, by, record.run, record.incarnation, out) {
-            // An application removed it from the list, and it stays off.
+            // An application has removed it, and its tombstone keeps it off the list.
         } else if let Some(peer) = self.members.find_name(record.name) {
             self.on_other_run(now, peer, by, record, out);
         } else if by.run != record.run && Duration::from_secs(record.age) > self.out_of_touch(now) {
-            // The sender was out of touch for longer than a death takes. This node finds out by itself whether the
-            // member is alive.
+            // The sender last confirmed this member longer ago than failure detection takes, so check directly whether
+            // it is alive.
             self.counters.probed_first += 1;
             self.joining.contacts.call(cx!(self, now, out), record.addr, None);
             self.contact_tick(now, out);
@@ -109,11 +110,11 @@ impl Engine {
         self.on_member_up(now, peer, false, out);
     }
 
-    /// The record of a listed run. Only the run itself changes its address or versions, and raises its incarnation for
-    /// that.
+    /// Applies the record of a listed run. Only the run itself changes its address or versions, and it raises its
+    /// incarnation when it does.
     fn update_member(&mut self, now: Now, peer: Peer, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer) else { return };
-        // No signature covers the incarnation, so another member can give a new one to an old record.
+        // No signature covers the incarnation, so another member can attach a new one to an old record.
         let signed = self.identities.order_of_statements(&record, entry);
         let moved = signed.is_ge() && !entry.is_at(record.addr);
         let changed = moved || signed.is_ge() && !entry.traits().says(&record.traits);
@@ -134,7 +135,7 @@ impl Engine {
                 self.set_status(now, peer, MemberState::Alive, 0);
                 self.take_metadata(now, by, &record, out);
                 if changed {
-                    // That rumor would spread the new incarnation without what belongs to it.
+                    // A status rumor would spread the new incarnation without the changed record.
                     self.dissemination.rumors.stop(Rumor { about: peer, aspect: Aspect::Status });
                 }
                 self.spread(now, peer, Aspect::Record);
@@ -156,14 +157,14 @@ impl Engine {
                     self.members.note(peer).into_iter().for_each(|e| e.note_alive(now.mono));
                 }
                 if older {
-                    // The member learned of an earlier run that was ahead of it (see `raise_epoch_above`).
+                    // The member has raised its epoch above that of an earlier run (see `raise_epoch_above`).
                     self.change(peer, |e| e.epoch = record.epoch);
                     self.views.invalidate();
                     self.spread(now, peer, Aspect::Record);
                 }
                 if changed && (by.run == record.run || signed.is_gt()) {
-                    // The incarnation arrived here by other news, and the rest of the record did not. The member itself
-                    // knows it best.
+                    // The incarnation arrived in a status update, without the rest of the record. The member itself is
+                    // authoritative for that.
                     let before = self.snapshot(peer);
                     self.change(peer, |e| e.adopt(&record));
                     self.spread(now, peer, Aspect::Record);
@@ -180,17 +181,17 @@ impl Engine {
         }
     }
 
-    /// Another run of a listed name. The higher epoch wins, whatever the states are.
+    /// Applies the record of another run with a listed name. The higher epoch wins, regardless of status.
     fn on_other_run(&mut self, now: Now, peer: Peer, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer) else { return };
         let old = entry.run;
         if (record.epoch, record.run) < (entry.epoch, old) {
             if entry.is_live() || by.run == record.run {
-                // The sender may be that run itself: it has lost its name, and does not know it.
+                // The sender may be that run itself, unaware that it has lost its name.
                 let news = self.entry_frames.record(now.mono, &self.config, entry);
                 out.send(by.back, &Frame::Record(Record { state: Entries(&[]), ..news }));
             } else {
-                // The run is older than one that is over, so it is over, too.
+                // The run predates one that has ended, so it has ended too.
                 out.send(by.back, &Frame::Dead { run: record.run, incarnation: record.incarnation, age: 0 });
             }
             return;
@@ -219,7 +220,7 @@ impl Engine {
         self.on_member_up(now, peer, false, out);
     }
 
-    /// Applies news about the status of a run.
+    /// Applies an update of a run's status.
     pub(in crate::engine) fn apply_status(
         &mut self,
         now: Now,
@@ -256,10 +257,11 @@ impl Engine {
         }
     }
 
-    /// News of a death. Departure from SWIM §4.2, where Confirm overrides at once. A member behind a bad link may get
-    /// its verdict through, and not its suspicion: then it would kill live members. So the death of a member that is
-    /// not suspected here counts as a suspicion. It lasts as long as a refutation may need to arrive, and as long as a
-    /// stalled member is given. Nearly all members have received the suspicion long before, and lose no time.
+    /// Handles a report of a death. Departure from SWIM §4.2, where Confirm overrides immediately: a member behind a
+    /// bad link could get its verdict through but not its suspicion, and would then kill live members. So the death of
+    /// a member that is not suspected here counts as a suspicion, which lasts long enough for a refutation to arrive,
+    /// and at least as long as a stalled member's grace period. Nearly all members have received the suspicion long
+    /// before, and see no delay.
     fn on_death_news(&mut self, now: Now, peer: Peer, by: &Sender, news: StatusNews, out: &mut Outbox) {
         if self.members.get(peer).is_some_and(|e| e.status == MemberState::Alive) {
             let suspect = StatusNews { status: MemberState::Suspect, ..news };
@@ -321,8 +323,8 @@ impl Engine {
         }
     }
 
-    /// A probe got no answer, neither from the member nor through any relay. If few relays could be asked, the member
-    /// is first pinged again.
+    /// Handles a probe that got neither a direct nor an indirect ACK. If few members could probe indirectly, the target
+    /// is pinged again before it is suspected.
     pub(in crate::engine) fn reprobe(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         let (live, clock) = (self.members.live_len(), self.detection.clock.time(now.mono, self.pace()));
         let alive = self.members.get(peer).is_some_and(|e| e.status == MemberState::Alive);
@@ -333,7 +335,7 @@ impl Engine {
         }
     }
 
-    /// A member has been silent for too long.
+    /// Suspects a member, unless flap damping holds this node back.
     pub(in crate::engine) fn suspect(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         if self.detection.damping.is_held(now.mono, &self.config) {
             return;
@@ -352,7 +354,7 @@ impl Engine {
     fn accuse(&mut self, now: Now, peer: Peer, incarnation: Incarnation, accusers: impl Iterator<Item = RunId>) {
         let (me, live) = (self.members.local().run, self.members.live_len());
         let clock = self.detection.clock.time(now.mono, self.pace());
-        // If this node has doubted the member, it accuses it as well, and has done so since the doubt began.
+        // If this node was reprobing the member, it counts as an accuser too, from the start of the reprobe.
         let doubted = self.detection.reprobes.end(peer);
         let accusers = accusers.chain(doubted.map(|_| me));
         let since = doubted.map_or(clock, |since| since.min(clock));
@@ -368,14 +370,14 @@ impl Engine {
         }
     }
 
-    /// Sends a ping. Only an answer to it has a consequence.
+    /// Sends a ping outside a probe, so a missing ACK has no effect.
     pub(in crate::engine) fn send_ping(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         if let Some(to) = self.members.get(peer).map(|e| e.to()) {
             self.detection.probe.send_ping(cx!(self, now, out), &self.members, to);
         }
     }
 
-    /// If this node was not scheduled for a while, it tells the others.
+    /// Tells the other members if this process has stalled.
     pub(in crate::engine) fn report_own_stall(&mut self, now: Now) {
         let me = self.members.me();
         let heeded = self.config.membership == Membership::Full && self.config.stall_patience.0 > 0;
@@ -385,17 +387,17 @@ impl Engine {
         }
     }
 
-    /// A member was not scheduled for a while, and gets more time to refute.
+    /// Handles a report that a member has stalled, which gives it more time to refute.
     pub(in crate::engine) fn on_stall_news(&mut self, now: Now, run: RunId, left: Duration) {
         let Some(peer) = self.members.find(run).filter(|&peer| peer != self.members.me()) else { return };
-        // Also if the member is considered dead, because it may be on its way back.
+        // This applies even to a dead member, which may be about to return.
         if self.detection.stalls.on_report(now.mono, peer, left) {
             self.spread(now, peer, Aspect::Stall);
         }
     }
 
-    /// After a suspicion some members probe the suspect at once: about `suspicion_probes` of all, chosen by a hash of
-    /// (this node, suspect).
+    /// Probes a new suspect immediately if this node is selected. A hash of (this node, suspect) selects about
+    /// `suspicion_probes` members.
     fn help_to_probe(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer) else { return };
         let me = self.members.local().run;
@@ -404,14 +406,14 @@ impl Engine {
         if u128::from(lot) * (self.members.live_len() as u128) < share {
             match self.config.detector {
                 Detector::Swim => self.detection.probe.start_probe(cx!(self, now, out), &self.members, peer, entry),
-                // The answer is a sign of life. A missing answer means nothing.
+                // An ACK is a sign of life, but a missing one has no effect.
                 Detector::Phi => self.detection.probe.send_ping(cx!(self, now, out), &self.members, entry.to()),
             }
         }
     }
 
-    /// Pings a suspect, so that it can refute. Also by stream, because a member is not dead if the network drops its
-    /// datagrams.
+    /// Pings a suspect, so that it can refute. With `stream_ping` it also pings by stream, in case the network drops
+    /// only datagrams.
     pub(in crate::engine) fn ping_suspect(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer).filter(|e| e.status == MemberState::Suspect) else { return };
         let to = entry.to();
@@ -421,8 +423,8 @@ impl Engine {
         }
     }
 
-    /// This node receives packets again. What it sent during the silence may have been lost, and it has missed the
-    /// answers.
+    /// Pings the suspects closest to their timeout, once this node receives packets again. Its earlier pings, or their
+    /// answers, may have been lost.
     pub(in crate::engine) fn ping_next_suspects(&mut self, now: Now, out: &mut Outbox) {
         let suspects: Vec<Peer> = self.detection.suspicions.soonest().take(REMINDED_MAX).collect();
         for peer in suspects {
@@ -430,14 +432,15 @@ impl Engine {
         }
     }
 
-    /// The time to refute is over, but the suspect's heartbeats still arrive. The suspicion begins anew.
+    /// Restarts a suspicion that has timed out although the suspect's heartbeats still arrive.
     pub(in crate::engine) fn restart_suspicion(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer).filter(|e| e.status == MemberState::Suspect) else { return };
         self.accuse(now, peer, entry.incarnation, iter::empty());
         self.ping_suspect(now, peer, out);
     }
 
-    /// The time to refute is over. The dead member is told as well: if it is alive, it refutes.
+    /// Declares a suspect dead after its timeout. With `buddy` the member is told too, so that it can refute if it is
+    /// alive.
     pub(in crate::engine) fn declare_dead(&mut self, now: Now, peer: Peer, out: &mut Outbox) {
         let Some(entry) = self.members.get(peer).filter(|e| e.status == MemberState::Suspect) else { return };
         let (to, news) = (
@@ -482,13 +485,14 @@ impl Engine {
         }
     }
 
-    /// News about this node. SWIM §4.2: only this node can raise its own incarnation, and it does so to refute.
+    /// Handles an update about this node. SWIM §4.2: only this node can raise its own incarnation, and it does so to
+    /// refute.
     fn on_news_of_this_node(&mut self, now: Now, by: &Sender, news: StatusNews, out: &mut Outbox) {
         let ours = self.members.local().incarnation;
         let accused = matches!(news.status, MemberState::Suspect | MemberState::Dead);
         if accused && news.incarnation < ours && matches!(self.life, Life::Member) && !self.imitates_memberlist() {
-            // This was refuted before, and the sender has not received that. No other member will tell it while it
-            // considers this node dead.
+            // The sender has missed an earlier refutation. No other member will tell it while it considers this node
+            // dead.
             if self.joining.advertised_address.has_moved() {
                 self.send_member(now, by.back, news.run, out);
             } else {
@@ -498,8 +502,8 @@ impl Engine {
         }
         let refute = match news.status {
             MemberState::Suspect | MemberState::Dead => news.incarnation >= ours,
-            // The sender reports an incarnation that this node never had. It takes a higher one, because otherwise it
-            // could not refute.
+            // The sender reports an incarnation that this node never had. Take a higher one, or later refutations would
+            // be ignored.
             MemberState::Alive => news.incarnation > ours,
             MemberState::Left => false,
         };
@@ -511,7 +515,7 @@ impl Engine {
         }
         if news.status != MemberState::Alive {
             self.counters.refutations += 1;
-            // Lifeguard §IV-A: a node that has to refute has a reason to doubt itself.
+            // Lifeguard §IV-A: having to refute a suspicion worsens this node's local health.
             self.detection.probe.worsen_health(1, &self.config);
         }
         let (me, believes) = (self.members.me(), self.is(Mutant::Gullible));
@@ -520,11 +524,11 @@ impl Engine {
             e.status = if believes { news.status } else { e.status };
         });
         self.views.invalidate();
-        // If the address has changed, it belongs to the new incarnation.
+        // A changed address must travel with the new incarnation.
         self.spread(now, me, if self.joining.advertised_address.has_moved() { Aspect::Record } else { Aspect::Status });
     }
 
-    /// Flap damping: this node's own link is so bad that it does not refute yet.
+    /// Flap damping: whether to withhold the refutation, because this node's own link is unstable.
     fn delays_refutation(&mut self, now: Now, status: MemberState, out: &mut Outbox) -> bool {
         let accusation = if status == MemberState::Dead { Accusation::Dead } else { Accusation::Suspect };
         let (failing, live) = (self.detection.probe.is_failing(now.mono, &self.config), self.members.live_len());
@@ -540,12 +544,12 @@ impl Engine {
         true
     }
 
-    /// The record of another run with this node's name. If that run is over, this node takes a higher epoch. If it is
-    /// alive and ahead, or is a later start of this node's identity, this node has lost the name.
+    /// Handles the record of another run with this node's name. If that run has ended, this node takes a higher epoch.
+    /// If it is alive with a higher epoch, or is a later start of this node's identity, this node loses the name.
     fn on_namesake(&mut self, now: Now, by: &Sender, record: Record<'_>, out: &mut Outbox) {
         let started = self.order_of_own_runs(&record);
         if started == Some(Ordering::Greater) {
-            // A member that lists that run accepts no earlier one, whatever its epoch is and even if that run is dead.
+            // A member that lists that run rejects all earlier ones, regardless of epoch, even if that run is dead.
             return self.lose_name(now, record, out);
         }
         let me = self.members.local();
@@ -553,17 +557,19 @@ impl Engine {
             return;
         }
         if me.is_at(record.addr) || started == Some(Ordering::Less) {
-            // The other run is over, because this node has its address or its identity, unless both overlap in a hot restart.
+            // This node has the other run's address or identity, so that run has ended, unless the two overlap in a hot
+            // restart.
             if self.is_closing() || self.joining.overlap.may_reclaim(now.mono, record.run, self.config.probe_interval) {
                 self.raise_epoch_above(now, record.epoch);
-                // The sender has ignored this run's messages. A leave has no time for gossip and retransmission timeouts.
+                // The sender has ignored this run's messages. A leave has no time for gossip and retransmission
+                // timeouts.
                 self.send_member(now, by.back, self.run(), out);
                 self.messaging.lanes.on_severed(cx!(self, now, out), by.run);
             }
             return;
         }
         let at = Destination { addr: record.addr, run: Some(record.run), via: Via::Datagram };
-        // Other members list that run. If it were dead, they would find out within this time.
+        // Other members list that run. If it is dead, they detect that within this time.
         let patience =
             self.detection.probe.longest(&self.config) + suspicion::timeout(&self.config, self.members.live_len(), 0);
         match self.dispute_name(now, record.run, at, patience, out) {
@@ -582,7 +588,7 @@ impl Engine {
         self.views.conflict(&winner, out);
     }
 
-    /// Takes the metadata in the record of a new run, so that the event JOIN or ALIVE that follows has it.
+    /// Applies the metadata in a new run's record, so that the JOIN or ALIVE event that follows includes it.
     fn take_first_metadata(&mut self, now: Now, peer: Peer, by: &Sender, record: &Record<'_>, out: &mut Outbox) {
         if record.state.0.is_empty() {
             return self.take_metadata(now, by, record, out);
@@ -592,7 +598,7 @@ impl Engine {
         self.counters.state_refused += u64::from(applied == Some(ApplyResult::TooBig));
     }
 
-    /// Takes the metadata in the record of a listed member.
+    /// Applies the metadata in a listed member's record.
     fn take_metadata(&mut self, now: Now, by: &Sender, record: &Record<'_>, out: &mut Outbox) {
         if record.version == Version(0) {
             return;
@@ -626,7 +632,7 @@ impl Engine {
                 self.views.snapshots.forget(peer);
                 self.dissemination.pulls.remove(&peer);
                 self.spread(now, peer, Aspect::Metadata);
-                // Which collections it has open is no news for the application.
+                // A change of only its open collections causes no event.
                 let after = self.snapshot(peer);
                 if before.as_ref().map(|member| &member.meta) != after.as_ref().map(|member| &member.meta) {
                     self.report(EventKind::Update, peer, before, out);
@@ -640,7 +646,7 @@ impl Engine {
         }
     }
 
-    /// A member has newer metadata than this node knows: asks the sender for it.
+    /// Pulls a member's metadata from the sender, if `version` is newer than the local copy.
     pub(in crate::engine) fn on_newer_metadata(
         &mut self,
         now: Now,
@@ -656,14 +662,14 @@ impl Engine {
         self.pull_metadata(now, by, peer, out);
     }
 
-    /// Whether no member has answered this node for longer than the slowest death takes.
+    /// Whether no member has answered this node for longer than [`Engine::out_of_touch`].
     pub(in crate::engine) fn is_out_of_touch(&self, now: Now) -> bool {
         let quiet = self.entry_frames.quiet(now.mono);
-        // Every ACK and every tick call this. The logarithms are needed only for a silence that may be long enough.
+        // Every ACK and every tick calls this, so skip the logarithms unless the silence could be long enough.
         quiet > self.config.probe_interval * 10 && quiet > self.out_of_touch(now)
     }
 
-    /// How long the slowest death takes. A node is out of touch if no member has answered it for longer.
+    /// The worst-case failure detection time. A node is out of touch if no member has answered it for longer.
     pub(in crate::engine) fn out_of_touch(&self, now: Now) -> Duration {
         let max = suspicion::timeout(&self.config, self.members.live_len().max(100), 0);
         max + self.detection.stalls.longest(now.mono, &self.config)

@@ -1,4 +1,4 @@
-//! Messages to one member, requests and their replies.
+//! Direct messages, requests and replies.
 
 mod flow_control;
 mod links;
@@ -24,7 +24,7 @@ use bruit_gossip::membership::table::Entry;
 use bruit_gossip::messaging::lanes::{ArrivedMessage, Fate, Full, LaneItem};
 use bruit_gossip::messaging::query::receipt::Receipt;
 
-/// How many bytes a message in a datagram takes besides its topic and its data: envelope, frame header, lengths.
+/// The overhead of a message in a datagram, in bytes: envelope, frame header and lengths.
 const AROUND: usize = 64;
 
 /// The delivery guarantee of a direct message.
@@ -39,12 +39,11 @@ pub enum Sending {
 }
 
 impl Engine {
-    /// Sends a message to a member, or to this node itself. With [`Sending::Receipt`] it returns the number of the
-    /// receipt.
+    /// Sends a message to a member, or to this node itself. With [`Sending::Receipt`], returns the receipt's ID.
     ///
-    /// `E_NOT_FOUND` for an unknown name, `E_UNREACHABLE` if the member is dead or has left, `E_TOO_BIG` above
-    /// `max_message`, `E_BUSY` if `send_queue` is full, or `inbox_bytes` for messages to this node itself.
-    /// [`Completion::Writable`] reports when the queue has capacity again. After an error nothing was sent.
+    /// Returns `E_NOT_FOUND` for an unknown name, `E_UNREACHABLE` if the member is dead or has left, and `E_TOO_BIG`
+    /// above `max_message`. Returns `E_BUSY` if `send_queue` is full, or `inbox_bytes` for a message to this node;
+    /// [`Completion::Writable`] signals when to retry. On error, nothing is sent.
     pub fn send(&mut self, now: Now, to: &str, body: Body, how: Sending, out: &mut Outbox) -> Result<Option<u64>> {
         let (peer, to) = self.listed_receiver(to, &body)?;
         let receipt = if how == Sending::Receipt { Some(self.messaging.new_receipt()?) } else { None };
@@ -67,9 +66,9 @@ impl Engine {
         Ok(receipt)
     }
 
-    /// Sends a request to a member, or to this node itself. Returns the number of the [`Completion::Replied`] that
-    /// follows: with the reply, with E_TIMEOUT after `timeout`, or with E_UNREACHABLE as soon as the member is dead or
-    /// has left. The errors are those of `send`, and `E_LIMIT` if `max_requests` wait.
+    /// Sends a request to a member, or to this node itself. Returns the ID of the [`Completion::Replied`] that follows,
+    /// which carries the reply, `E_TIMEOUT` after `timeout`, or `E_UNREACHABLE` as soon as the member is dead or has
+    /// left. Fails like `send`, and with `E_LIMIT` if `max_requests` are outstanding.
     pub fn request(
         &mut self,
         now: Now,
@@ -110,8 +109,8 @@ impl Engine {
         Ok(id)
     }
 
-    /// Replies to the request that `run` sent with this number. `E_UNREACHABLE` if that run is gone; `E_BUSY` and
-    /// `E_TOO_BIG` as in `send`.
+    /// Replies to request `id` of `run`. Returns `E_UNREACHABLE` if that run is gone, and `E_BUSY` or `E_TOO_BIG` like
+    /// `send`.
     pub fn reply(&mut self, now: Now, run: RunId, id: u64, answer: AnswerContent<'_>, out: &mut Outbox) -> Result<()> {
         self.must_be_there()?;
         let given = self.give_reply(now, run, id, answer, out);
@@ -140,8 +139,8 @@ impl Engine {
         self.queue_message(now, to, LaneItem { kind: ItemKind::REPLY, id, status, body }, out)
     }
 
-    /// Ends the wait for a reply, or for the answers to a query. [`Completion::Replied`] or [`Completion::Gathered`]
-    /// follows, with E_CANCELED. False if it has ended already.
+    /// Cancels a request or a query. A [`Completion::Replied`] or [`Completion::Gathered`] with `E_CANCELED` follows.
+    /// Returns `false` if it has already ended.
     pub fn cancel(&mut self, id: u64, out: &mut Outbox) -> bool {
         let ended = self.messaging.requests.end(id, None);
         if ended {
@@ -150,7 +149,7 @@ impl Engine {
         ended || self.messaging.cancel_query(id, out)
     }
 
-    // --- what arrives ---
+    // --- input ---
 
     pub(in crate::engine) fn on_message(&mut self, now: Now, by: &Sender, topic: &str, data: &[u8], out: &mut Outbox) {
         self.deliver(now, by.run, (Manner::BestEffort, 0), Body::read(topic, data), out);
@@ -209,7 +208,7 @@ impl Engine {
         }
     }
 
-    /// The message was larger than this node accepts. Its sender is told, if it waits for anything.
+    /// Handles a message that exceeded `max_message`: fails the receipt, request or query that depends on it.
     fn on_dropped(&mut self, now: Now, by: RunId, message: &ArrivedMessage, out: &mut Outbox) {
         let status = (Code::TooBig as i32).unsigned_abs();
         let text = format!("it is larger than {} takes (max_message)", self.members.local().name);
@@ -230,7 +229,7 @@ impl Engine {
         out.completions.push(Completion::Replied { id, answer: reply_content(status, body) });
     }
 
-    // --- timers, and members that are gone ---
+    // --- timers and departed members ---
 
     pub(in crate::engine) fn direct_tick(&mut self, now: Now, out: &mut Outbox) {
         while let Some(id) = self.messaging.requests.on_deadline(now.mono) {
@@ -266,7 +265,7 @@ impl Engine {
         }
     }
 
-    /// Messages that wait for that run are no longer sent.
+    /// Discards the messages queued for a run, and fails their receipts.
     pub(in crate::engine) fn fail_messages(&mut self, run: RunId, out: &mut Outbox) {
         for (id, status) in self.messaging.lanes.fail(run) {
             self.messaging.queries.receipts.take_back(Receipt { to: run, id, status, tries: 0 });
@@ -274,7 +273,7 @@ impl Engine {
         self.fail_receipts(run, out);
     }
 
-    /// This node has left, so no member will answer any more.
+    /// Fails all pending calls once this node has left.
     pub(in crate::engine) fn on_left(&mut self, out: &mut Outbox) {
         self.messaging.cancel_queries(out);
         let runs: Vec<RunId> = self.members.iter().map(|(_, e)| e.run).collect();
@@ -283,7 +282,7 @@ impl Engine {
 
     // --- helpers ---
 
-    /// The address of a member, if that message may be sent to it.
+    /// Checks that this message may be sent to the named member, and returns its destination.
     pub(in crate::engine) fn receiver(&self, name: &str, body: &Body) -> Result<Destination> {
         self.listed_receiver(name, body).map(|(_, to)| to)
     }
@@ -335,7 +334,7 @@ impl Engine {
         Err(Error::new(Code::Busy, text))
     }
 
-    /// Delivers a message to the application. `receipt`: the number of the receipt that its sender wants, or 0.
+    /// Delivers a message to the application. `receipt` is the ID of the requested receipt, or 0.
     fn deliver(&mut self, now: Now, run: RunId, (manner, receipt): (Manner, u64), mut body: Body, out: &mut Outbox) {
         if !self.authorities().is_empty() {
             let Some(permitted) = self.permitted_message(run, body) else { return };
@@ -381,7 +380,7 @@ impl Engine {
     }
 }
 
-/// An error if the message is larger than the member accepts.
+/// Returns `E_TOO_BIG` if the message exceeds the member's `max_message`.
 fn must_fit(member: &Entry, body: &Body) -> Result<()> {
     let (len, max) = (body.data().len() as u64, member.max_message());
     if len > max {

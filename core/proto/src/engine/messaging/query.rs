@@ -46,13 +46,13 @@ pub struct Question<'a> {
 pub type AnswerContent<'a> = core::result::Result<&'a [u8], (Code, &'a str)>;
 
 impl Engine {
-    /// Sends a query. Returns the number of the [`Completion::Answered`] and [`Completion::Heard`] that follow, and of
-    /// the [`Completion::Gathered`] that ends them. That comes when all members that match in this node's table have
-    /// answered or are gone, or after the timeout.
+    /// Sends a query. Returns the ID of the [`Completion::Answered`] and [`Completion::Heard`] that follow, and of the
+    /// final [`Completion::Gathered`]. The query ends when all matching members in this node's table have answered or
+    /// are gone, or at the timeout.
     ///
-    /// The errors are those of `broadcast`, and: `E_STATE` with `membership = partial`; `E_INVALID` for a bad name or
-    /// tag, or too many copies; `E_TOO_BIG` for names and tags of more than 16 KiB; `E_LIMIT` if `max_queries` wait.
-    /// After an error nothing was sent.
+    /// Fails like `broadcast`, and with `E_STATE` for `membership = partial`, `E_INVALID` for an invalid name or tag or
+    /// too many relays, `E_TOO_BIG` if the names and tags exceed 16 KiB, and `E_LIMIT` if `max_queries` are
+    /// outstanding. On error, nothing is sent.
     pub fn query(&mut self, now: Now, question: &Question<'_>, out: &mut Outbox) -> Result<u64> {
         self.must_be_member()?;
         if self.config.membership == Membership::Partial {
@@ -104,14 +104,14 @@ impl Engine {
         Ok(id)
     }
 
-    /// How long answers are gathered by default: Serf's gossip interval × multiplier × ⌈log10(n + 1)⌉.
+    /// The default query timeout, as in Serf: gossip interval × multiplier × ⌈log10(n + 1)⌉.
     pub fn query_timeout(&self) -> Duration {
         let digits = self.members.live_len().max(1).ilog10() + 1;
         self.config.gossip_interval * (self.config.query_timeout_mult as u32) * digits
     }
 
-    /// Answers a query of `run`. `E_TIMEOUT` if its time is over, `E_TOO_BIG` beyond `query_answer_max`,
-    /// `E_UNREACHABLE` if that run is gone, `E_BUSY` as in `send`.
+    /// Answers a query from `run`. Returns `E_TIMEOUT` if it has expired, `E_TOO_BIG` beyond `query_answer_max`,
+    /// `E_UNREACHABLE` if that run is gone, and `E_BUSY` like `send`.
     pub fn answer_query(
         &mut self,
         now: Now,
@@ -190,7 +190,7 @@ impl Engine {
         }
     }
 
-    /// Sends a message for which no caller here waits. If the queue is full, it is counted and dropped.
+    /// Queues an item that no local caller waits for. If the queue is full, the item is counted and dropped.
     pub(in crate::engine) fn try_send_item(
         &mut self,
         now: Now,
@@ -204,9 +204,9 @@ impl Engine {
         is_queued
     }
 
-    // --- what arrives ---
+    // --- input ---
 
-    /// A query arrived. It is delivered if it is for this node, and its time is not over.
+    /// Delivers a query if it matches this node and has not expired.
     pub(in crate::engine) fn on_query(&mut self, now: Now, delivery: Delivery, out: &mut Outbox) {
         let (Ok(terms), Manner::Query(query)) = (Terms::read(delivery.body.terms()), delivery.manner) else {
             out.messages.push(delivery);
@@ -225,7 +225,7 @@ impl Engine {
             return;
         }
         if self.messaging.unread.weight().queries >= self.config.inbox_bytes {
-            // A flood of queries costs their senders the answers, and this node no memory.
+            // Shed load, so that a flood of queries cannot exhaust this node's memory.
             self.counters.queries_refused += 1;
             let no = Err((Code::Busy, "its application is behind (inbox_bytes)"));
             let _ = self.give_answer(now, delivery.run, query, no, out);
@@ -284,8 +284,7 @@ impl Engine {
         self.messaging.end_if_complete(id, out);
     }
 
-    /// A member has received a message, a broadcast or a query of this node. `status` is that of the receipt, and 0 for
-    /// a query.
+    /// Handles a receipt for a message, a broadcast or a query of this node. `status` is always 0 for a query.
     pub(in crate::engine) fn on_receipt(&mut self, by: RunId, id: u64, status: u32, out: &mut Outbox) {
         if self.on_message_receipt(by, id, status, out) {
             return;
@@ -303,8 +302,8 @@ impl Engine {
         }
     }
 
-    /// A relayed answer: for another member, from the member that answers; or for this node, from any relay. It is
-    /// passed on only once, and is no larger then.
+    /// Handles a relayed answer: forwards it if it comes directly from its author, or accepts it if it is for this
+    /// node. It is forwarded at most once and does not grow, so there is no amplification.
     pub(in crate::engine) fn on_relay(
         &mut self,
         now: Now,
@@ -341,8 +340,8 @@ impl Engine {
         }
     }
 
-    /// Name and epoch of a member that may answer that query: the query is open, and not for other names only. Tags may
-    /// have changed since.
+    /// Returns the member's name and epoch if the query is open and its name filter includes the member. Tags are not
+    /// checked, because they may have changed.
     fn is_asked(&self, by: RunId, id: u64) -> Option<(NodeName, bruit_base::id::Epoch)> {
         let entry = self.members.find(by).and_then(|peer| self.members.get(peer))?;
         // A broadcast that wants receipts has no terms, and wants no answers.
@@ -350,7 +349,7 @@ impl Engine {
         is_named(&terms, entry).then(|| (entry.name.clone(), entry.epoch))
     }
 
-    // --- the end of a query ---
+    // --- completion ---
 
     pub(in crate::engine) fn query_tick(&mut self, now: Now, out: &mut Outbox) {
         self.receipt_tick(now, out);
@@ -397,10 +396,10 @@ fn is_meant(terms: &Terms<'_>, entry: &Entry) -> bool {
     is_named(terms, entry) && terms.tags.iter().all(|tag| entry.metadata.has(tag))
 }
 
-/// The body of a query, as it is sent.
+/// Validates and encodes a query.
 fn put(question: &Question<'_>, id: u64, timeout: Duration) -> Result<Body> {
     let invalid = |text| Err(Error::new(Code::Invalid, text));
-    // Refuses a bad topic.
+    // Validate the topic.
     let _ = Body::new(question.topic, &[])?;
     if let Some(name) = question.names.iter().find(|name| !NodeName::is_valid(name)) {
         return invalid(format!(

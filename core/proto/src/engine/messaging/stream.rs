@@ -14,14 +14,14 @@ use bruit_base::wire::frame::ItemKind;
 use bruit_gossip::messaging::lanes::{ArrivedMessage, LaneItem};
 use bruit_gossip::messaging::stream::{FIRST, Full, ItemResult, Limits};
 
-/// STREAM_OPEN: parts may be compressed. STREAM_DATA: this part is. The number never changes: lz4 blocks after their
-/// length.
+/// The compression flag. In STREAM_OPEN it means that chunks may be compressed, and in STREAM_DATA that this chunk is.
+/// The value and its format never change: a length, followed by an lz4 block.
 const PACKED: u32 = 1;
 
-/// How much may be written to a stream that this node has opened, before the other side answers.
+/// The initial window of an outgoing stream, until the peer grants credit.
 pub const FIRST_ROOM: u64 = FIRST;
 
-/// One item about a stream, for its other end.
+/// A stream item for the peer.
 struct StreamItem {
     kind: ItemKind,
     status: u32,
@@ -36,11 +36,11 @@ impl StreamItem {
 }
 
 impl Engine {
-    /// Opens a byte stream to a member, or to this node itself, under the body's topic. The body's data is not used.
-    /// [`Outbox::streams`] reports what becomes of the stream, also if that happens at once.
+    /// Opens a byte stream to a member, or to this node itself, under the body's topic. The body's data is ignored.
+    /// [`Outbox::streams`] reports the stream's events, including those that occur during this call.
     ///
-    /// `E_NOT_FOUND` for an unknown name, `E_UNREACHABLE` if the member is dead or has left, `E_LIMIT` at `max_streams`
-    /// or `max_member_streams`. After an error no stream is open.
+    /// Returns `E_NOT_FOUND` for an unknown name, `E_UNREACHABLE` if the member is dead or has left, and `E_LIMIT` at
+    /// `max_streams` or `max_member_streams`. On error, no stream is opened.
     pub fn open_stream(
         &mut self,
         now: Now,
@@ -69,10 +69,10 @@ impl Engine {
         Ok(id)
     }
 
-    /// Sends more of a stream. The caller may write up to the last [`Streamed::Credit`]. Before that the limit is
-    /// [`FIRST_ROOM`], or the `limit` of the member that opened the stream. `E_BUSY` for what exceeds it, and `E_STATE`
-    /// if the stream has ended; the `chunks` before are sent. If this node leaves, the stream is reset, because the
-    /// receiver must not take a part for the whole.
+    /// Writes to a stream, up to the limit of the last [`Streamed::Credit`]. The initial limit is [`FIRST_ROOM`], or
+    /// for an incoming stream the opener's `limit`. Returns `E_BUSY` at the first chunk beyond the limit, and `E_STATE`
+    /// if the stream has ended; earlier chunks are still sent. If this node is leaving, the stream is reset, so that
+    /// the receiver does not mistake truncated data for the whole.
     pub fn write_stream(&mut self, now: Now, id: StreamId, chunks: &[Chunk], out: &mut Outbox) -> Result<()> {
         if let Err(error) = self.must_stay() {
             if !self.messaging.streams.contains(id) {
@@ -102,7 +102,7 @@ impl Engine {
         written
     }
 
-    /// This node has written everything.
+    /// Half-closes the stream: this node writes nothing more.
     pub fn finish_stream(&mut self, now: Now, id: StreamId, out: &mut Outbox) {
         if let Some(at) = self.messaging.streams.finish(id) {
             self.counters.streams_done += u64::from(!self.messaging.streams.contains(id));
@@ -112,7 +112,7 @@ impl Engine {
         }
     }
 
-    /// The application has read this much of what arrived, by [`Chunk::weight`].
+    /// Returns credit for chunks that the application has read, measured by [`Chunk::weight`].
     pub fn consumed_of_stream(&mut self, now: Now, id: StreamId, weight: usize, out: &mut Outbox) {
         if let Some(limit) = self.messaging.streams.read(id, weight) {
             self.queue_item(now, id, StreamItem::bare(ItemKind::STREAM_WINDOW, limit), out);
@@ -121,8 +121,8 @@ impl Engine {
         }
     }
 
-    /// The application is done with the stream. The other side still reads what was written to the end. What it writes
-    /// itself is dropped, and it is told so.
+    /// Closes the stream. The peer can still read everything that was written. Its own writes are discarded, and it
+    /// gets a reset.
     pub fn close_stream(&mut self, now: Now, id: StreamId, out: &mut Outbox) {
         let Some((fin, reset)) = self.messaging.streams.close(id) else { return };
         if let Some(at) = fin {
@@ -136,7 +136,7 @@ impl Engine {
         self.finish(now, out);
     }
 
-    /// Ends the stream for both sides. The other side gets this error instead of what it has not read.
+    /// Aborts the stream in both directions. The peer gets this error instead of its unread data.
     pub fn reset_stream(&mut self, now: Now, id: StreamId, code: Code, text: &str, out: &mut Outbox) {
         if self.messaging.streams.end(id) {
             self.queue_reset(now, id, code, text, out);
@@ -145,17 +145,17 @@ impl Engine {
         }
     }
 
-    /// How much may arrive unread on a stream that is opened now.
+    /// The receive window of new streams, in bytes.
     pub fn stream_window(&self) -> usize {
         self.config.stream_window
     }
 
-    /// Whether either side may still send something about the stream.
+    /// Whether the stream is still open in either direction.
     pub fn has_stream(&self, id: StreamId) -> bool {
         self.messaging.streams.contains(id)
     }
 
-    // --- items from the other side ---
+    // --- input ---
 
     pub(in crate::engine) fn on_stream_item(&mut self, now: Now, run: RunId, item: ArrivedMessage, out: &mut Outbox) {
         let ArrivedMessage { kind, id, status, after, body, .. } = item;
@@ -170,8 +170,7 @@ impl Engine {
             ItemKind::STREAM_RESET => {
                 if self.messaging.streams.on_reset(id) {
                     self.counters.streams_reset += 1;
-                    // Those two codes are about a call that may be repeated. A reader that gets one at the end of a
-                    // stream would try for ever.
+                    // These two codes mean "retry". A reader that got one at the end of a stream would retry forever.
                     let code = match Code::of_answer(-i64::from(status)) {
                         Code::Busy | Code::Timeout => Code::Remote,
                         code => code,
@@ -239,9 +238,10 @@ impl Engine {
         }
     }
 
-    // --- timers, and members that are gone ---
+    // --- timers and departed members ---
 
-    /// If the other side has lost this node and the stream is silent, neither would notice. So a window is sent again.
+    /// Resends window updates periodically. Otherwise neither side would notice that an idle stream is half-open, after
+    /// the peer has dropped this node.
     pub(in crate::engine) fn stream_tick(&mut self, now: Now, out: &mut Outbox) {
         for (id, limit) in self.messaging.streams.on_deadline(now.mono, self.config.sync_interval) {
             self.queue_item(now, id, StreamItem::bare(ItemKind::STREAM_WINDOW, limit), out);
@@ -249,7 +249,7 @@ impl Engine {
         }
     }
 
-    /// That run is over, or considered so.
+    /// Fails the streams of a run that has ended or was declared dead.
     pub(in crate::engine) fn end_streams(&mut self, run: RunId, out: &mut Outbox) {
         for id in self.messaging.streams.fail(run) {
             self.counters.streams_unreachable += 1;
@@ -258,7 +258,7 @@ impl Engine {
         }
     }
 
-    /// This node stops without a farewell. Its streams are reset, because the receivers must not take a part for the
+    /// Resets all streams when this node stops without leaving, so that receivers do not mistake truncated data for the
     /// whole.
     pub(in crate::engine) fn abort_streams(&mut self, now: Now, out: &mut Outbox) {
         for id in self.messaging.streams.end_all() {
@@ -295,12 +295,12 @@ impl Engine {
         self.queue_item(now, id, StreamItem { kind: ItemKind::STREAM_RESET, status, after: 0, body }, out);
     }
 
-    /// Queues an item for the other end of a stream, after the earlier ones. [`Engine::flush_stream`] has to follow.
+    /// Queues an item for the stream's peer, in order. The caller must then call [`Engine::flush_stream`].
     fn queue_item(&mut self, now: Now, id: StreamId, item: StreamItem, out: &mut Outbox) {
         let StreamItem { kind, status, after, body } = item;
         let number = id.number << 1 | u64::from(!id.ours);
         if id.run == self.members.local().run {
-            // The other end is at this node as well.
+            // A loopback stream.
             return self.on_stream_item(
                 now,
                 id.run,

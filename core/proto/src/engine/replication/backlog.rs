@@ -1,7 +1,7 @@
-//! Datagrams of collections and logs that wait for a later turn.
+//! Paces the datagrams of collections and logs that exceed one turn's outbox.
 //!
-//! A replica asks all its peers at once, always in the same order. If the outbox dropped the excess, every retry could miss the
-//! same peers. Pacing the questions also spreads out their answers.
+//! A replica queries all its peers at once, always in the same order. If the outbox dropped the excess, every retry
+//! could miss the same peers. Pacing the requests also spreads out their replies.
 
 use alloc::collections::VecDeque;
 
@@ -9,10 +9,11 @@ use bruit_base::message::WEIGHT;
 use bruit_base::time::{Duration, Instant};
 use bruit_data::replication::peers::Outgoing;
 
-/// Further datagrams go to the outbox, which may drop them. Chosen: a few questions to each replica of the largest stored set.
+/// The backlog's capacity. Further datagrams go to the outbox, which may drop them. Not derived: a few requests to each
+/// replica of the largest stored set.
 const BYTES_MAX: usize = 1 << 20;
 
-/// The time between two turns that send from the backlog. Chosen.
+/// The interval between sends from the backlog. Not derived.
 const PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]

@@ -1,6 +1,7 @@
 //! What the engine contributes to replica sets: the [`Census`], answers to newcomers, and a hold on `leave`.
 //!
-//! Any member answers LIST, whether or not it has the collection open, because only the member table remembers dead replicas.
+//! Any member answers LIST, whether or not it has the collection open, because only the member table remembers dead
+//! replicas.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -27,13 +28,13 @@ use bruit_data::replication::replica_set::{Record, SEATS_MAX};
 use bruit_gossip::membership::table::Entry;
 use bruit_gossip::messaging::lanes::LaneItem;
 
-/// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Chosen.
+/// How many seeds a newcomer asks, and how many of the oldest members, whose tables go back the furthest. Not derived.
 const WITNESSES: usize = 3;
 
-/// The longest pause between calls to seeds and lost members while writes wait for a replica. Chosen.
+/// The maximum backoff for contacting seeds and lost members while writes wait for a replica. Not derived.
 const SEEK_EVERY: Duration = Duration::from_secs(1);
 
-/// How many listed members a redial calls. Chosen.
+/// The maximum number of listed members that a redial contacts. Not derived.
 const REDIALED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -53,13 +54,13 @@ enum Hold {
     #[default]
     Released,
     Held,
-    /// Released, and writes of this node are lost.
+    /// Released, but some of this node's writes were lost.
     Failed,
 }
 
 impl Engine {
-    /// Tells other members that this node answers LIST. Call it before the start. Otherwise newcomers treat the node like
-    /// one of an earlier release.
+    /// Advertises that this node answers LIST. Call it before the start, or newcomers treat the node as an earlier
+    /// release.
     pub fn offer_replica_lists(&mut self) {
         self.add_flags(LISTS_REPLICAS);
     }
@@ -76,8 +77,8 @@ impl Engine {
         });
     }
 
-    /// Says whether this node has a stored copy whose replica set may have members that the member table does not list. While
-    /// that copy is not open, newcomers are told that a set exists.
+    /// Records whether this node has a stored copy whose replica set may include unlisted members. While that copy is
+    /// closed, newcomers are told that a set exists.
     pub fn set_stored(&mut self, key: StoreKey, is_stored: bool) {
         if is_stored {
             self.open.census.stores.insert(key);
@@ -107,7 +108,8 @@ impl Engine {
         })
     }
 
-    /// Whether a replica can tell from the member table that it is alone. A node that leaves cannot wait for its view to settle.
+    /// Whether a replica can tell from the member table that it is alone. A leaving node cannot wait for its view to
+    /// settle.
     pub fn has_first_view(&self) -> bool {
         self.settled().is_some() || self.is_closing()
     }
@@ -186,7 +188,8 @@ impl Engine {
         }
     }
 
-    /// Passes a message on to the replicas, unless it is for a cache or the member table.
+    /// Routes a data message to the replicas, unless it is for a cache, or the engine handles it itself (HOLDER and
+    /// LIST).
     pub(in crate::engine) fn on_data(&mut self, now: Now, delivery: Delivery, out: &mut Outbox) {
         if cache::Packet::is_one(delivery.body.data()) {
             return self.on_cache_packet(now, delivery.run, delivery.body.data(), out);
@@ -202,7 +205,7 @@ impl Engine {
             let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
             Some(Record::new(&self.listed(entry), writer))
         });
-        // A collection may be merely parked here. Opening its store takes that off the list.
+        // Check only logs: an open collection may be merely parked, and opening its store removes it from `stores`.
         let is_open = self.open.logs.iter().any(|(open, _)| *open == id);
         let key = ack_messages::read(rest).ok().flatten().map(|Inquiry { store }| store);
         let is_stored = key.is_some_and(|key| self.is_stored(key) || self.open.holders.is_unlisted);
@@ -219,7 +222,8 @@ impl Engine {
         self.try_send_item(now, to, lane_item, out);
     }
 
-    /// The address refuses connections, so neither a hand-over nor a farewell waits for a member there. It stays in the replica set.
+    /// Records that an address refuses connections, so that neither a hand-over nor a farewell waits for a member
+    /// there. The member stays in the replica set.
     ///
     /// Any member counts: it may have crashed before its metadata showed what it had opened.
     pub(in crate::engine) fn note_refusing_replica(&mut self, now: Now, addr: SocketAddr) {
@@ -240,10 +244,11 @@ impl Engine {
         self.open.census.hold = Hold::Held;
     }
 
-    /// Call it repeatedly while a hand-over waits for a replica, so that a long backoff does not outlast the hand-over.
+    /// Caps the reconnect backoff, so that it does not outlast a hand-over. Call it repeatedly while a hand-over waits
+    /// for a replica.
     ///
-    /// With `redial`, it calls the seeds and the dead replicas at once, unless it has done so since that time. A member without
-    /// seeds that has just restarted does not know this node.
+    /// With `redial`, it also contacts the seeds and the dead replicas immediately, unless it has done so since that
+    /// time. A restarted member without seeds would not find this node by itself.
     pub fn seek_replicas(&mut self, now: Now, redial: Option<Instant>, out: &mut Outbox) {
         self.joining.contacts.call_again_by(now.mono + SEEK_EVERY);
         if redial <= self.open.census.redial_began || self.must_be_there().is_err() {
@@ -266,7 +271,7 @@ impl Engine {
         self.open.census.redial_began.filter(|_| self.joining.contacts.is_idle())
     }
 
-    /// Whether that run has exited, or its address has refused a connection since then.
+    /// Whether the run has exited, or its address has refused a connection at or after `since`.
     pub(in crate::engine) fn is_down_since(&self, run: RunId, since: Instant) -> bool {
         self.open.exits.has(run) || self.open.census.refusals.get(&run).is_some_and(|&at| at >= since)
     }
@@ -275,12 +280,13 @@ impl Engine {
         !self.open.collections.is_empty() || !self.open.logs.is_empty()
     }
 
-    /// When a leave stops waiting for the replicas, or `now` if it has stopped. `None` unless their verdicts are outstanding.
+    /// When a leave stops waiting for the replicas, or `now` if it has stopped. `None` unless their verdicts are
+    /// outstanding.
     pub fn hand_over_deadline(&self, now: Instant) -> Option<Instant> {
         self.is_handing_over().then(|| self.leave.closing_ends_at().unwrap_or(now))
     }
 
-    /// Resumes the leave. `has_lost_writes`: it ends with `E_TIMEOUT`.
+    /// Resumes the leave. With `has_lost_writes`, the leave ends with `E_TIMEOUT`.
     pub fn end_hand_over(&mut self, now: Now, has_lost_writes: bool, out: &mut Outbox) {
         self.open.census.hold = if has_lost_writes { Hold::Failed } else { Hold::Released };
         if self.is_closing() {

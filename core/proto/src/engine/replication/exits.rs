@@ -8,27 +8,27 @@ use bruit_base::outbox::{Agreed, Completion, Outbox};
 use bruit_base::sorted::SortedSet;
 use bruit_data::replication::census::Exit;
 
-/// How many exits are remembered. Replicas act on one within seconds. Chosen.
+/// The maximum number of remembered exits. Replicas act on one within seconds. Not derived.
 const EXITS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Exits {
     pub proven: VecDeque<Exit>,
     pub count: u64,
-    /// The runs for whose processes the driver was asked, as of this version of the member table.
+    /// The runs whose processes the driver was asked to watch, as of this version of the member table.
     witnessed: SortedSet<RunId>,
     version: u64,
 }
 
 impl Exits {
-    /// The failure detector may need much longer to say so.
+    /// Whether the run is proven to have exited. The failure detector may take much longer to notice.
     pub fn has(&self, run: RunId) -> bool {
         self.proven.iter().any(|exit| exit.run == run)
     }
 }
 
 impl Engine {
-    /// Asks for handles on the processes of new replicas. It starts once this node has a process to publish itself.
+    /// Asks the driver to watch the processes of new replicas. Does nothing until this node's own process is set.
     #[inline]
     pub(in crate::engine) fn witness_replicas(&mut self, out: &mut Outbox) {
         let (exits, version) = (&mut self.open.exits, self.members.replicas_version());

@@ -1,7 +1,8 @@
-//! Publishes this member's stored copies, and remembers the members that have left or died with the only one of something.
+//! Publishes this member's stored copies, and remembers *holders*: members that left or died with the only copy of some
+//! data.
 //!
-//! Every member does so, whatever it has open, because it may open that data later. No timer forgets a holder, and new members
-//! inherit them, so a rolling restart forgets none either.
+//! Every member does so, whatever it has open, because it may open that data later. No timer forgets a holder, and new
+//! members inherit them, so a rolling restart forgets none either.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -27,10 +28,10 @@ use bruit_data::replication::version_vector::Writer;
 use bruit_gossip::membership::table::Entry;
 use bruit_gossip::messaging::lanes::LaneItem;
 
-/// Beyond this many, the holder that departed first is forgotten. Chosen.
+/// The maximum number of remembered holders. The earliest departure is evicted first. Not derived.
 const HOLDERS_MAX: usize = 256;
 
-/// About this many members tell a newcomer of the holders. Chosen.
+/// The expected number of members that tell a newcomer about the holders. Not derived.
 const INFORMANTS: u64 = 8;
 
 /// The body of HOLDER: a name, a run, an incarnation, and the stored copies.
@@ -40,7 +41,7 @@ type Notice = (String, RunId, u64, Vec<StoreKey>);
 pub(in crate::engine) struct Holders {
     pub(super) own_stores: SortedMap<StoreKey, CopyState>,
     pub(super) own_logs: SortedMap<Writer, Retention>,
-    /// The `data_dir` could not be listed, so it may have anything.
+    /// `data_dir` could not be listed, so it may contain any store.
     pub(super) is_unlisted: bool,
     departed: Vec<Holder>,
     rules: Rules,
@@ -85,29 +86,30 @@ impl Engine {
             self.note_store(key, CopyState::Idle);
         }
         self.add_flags(HAS_STORES);
-        // An error says that this member's options rule out shared data.
+        // This fails only if this member's options rule out shared data.
         let _ = self.announce_caches(now);
     }
 
-    /// Call it before a stored collection or log is announced. Its seat must outlast this process.
+    /// Records a stored collection or log, whose seat in the replica set must outlast this process. Call it before the
+    /// announcement.
     pub fn note_store(&mut self, key: StoreKey, state: CopyState) {
         self.open.holders.own_stores.insert(key, state);
     }
 
-    /// The same for one that is open.
+    /// Like [`Engine::note_store`] for an open replica, and publishes the change.
     pub fn publish_store(&mut self, now: Now, key: StoreKey, state: CopyState, out: &mut Outbox) {
         self.note_store(key, state);
-        // An error says that the node has left.
+        // This fails only after the node has left.
         let _ = self.say_open(now, &[&self.open.collections[..], &self.open.logs].concat(), out);
     }
 
-    /// Call it before a log is announced.
+    /// Records a log's retention. Call it before the log is announced.
     pub fn note_retention(&mut self, opening: Writer, retention: Retention) {
         self.open.holders.own_logs.retain(|&writer, _| self.open.logs.iter().any(|&(_, open)| open == writer));
         self.open.holders.own_logs.insert(opening, retention);
     }
 
-    /// The members that are down, and have stored something that no live member has stored.
+    /// The members that are down, and store data that no live member stores.
     pub fn sole_holders(&self) -> Vec<NodeName> {
         let is_sole = |keys: &[StoreKey]| !self.unshared(keys.iter().copied(), None).is_empty();
         self.departed_holders()
@@ -116,7 +118,7 @@ impl Engine {
             .collect()
     }
 
-    /// A run has left, has died, or is about to be replaced by the next.
+    /// Records a run as a holder, if needed, when it leaves, dies or is replaced by its successor.
     pub(in crate::engine) fn note_departure(&mut self, peer: Peer) {
         let Some(entry) = self.members.get(peer).filter(|_| peer != self.members.me()) else { return };
         let (name, run) = (entry.name.clone(), (entry.run, entry.incarnation));
@@ -138,7 +140,7 @@ impl Engine {
             return;
         }
         for Departed { name, keys, .. } in Vec::from_iter(self.departed_holders()) {
-            // A live member's copy is no reason to omit one: it may have begun empty since.
+            // Include a holder even if a live member now has a copy, which may have started empty.
             if let Some((run, incarnation)) = self.open.holders.run_of(&name).filter(|_| !self.is_live_name(&name))
                 && let Some(to) = self.route_to(newcomer, Via::Datagram)
                 && self.must_be_there().is_ok()
@@ -175,7 +177,7 @@ impl Engine {
         names.take(HOLDERS_NAMED).map(|name| String::from(&*name)).collect()
     }
 
-    /// A holder that is back speaks for itself.
+    /// The holders that are still away. One that has returned publishes its stores itself.
     pub(super) fn departed_holders(&self) -> impl Iterator<Item = Departed> {
         let is_away =
             |holder: &&Holder| self.entry_named(&holder.name).is_none_or(|it| !it.is_live() || hides_stores(it));
@@ -206,7 +208,7 @@ impl Engine {
     }
 }
 
-/// Its metadata has not arrived, or it cannot list its directory.
+/// Whether a member has stores but lists none: its metadata has not arrived, or it cannot list its directory.
 fn hides_stores(entry: &Entry) -> bool {
     entry.traits().flags & HAS_STORES != 0 && Holdings(entry.metadata.holdings()).stores().next().is_none()
 }

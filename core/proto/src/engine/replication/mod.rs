@@ -1,8 +1,9 @@
-//! What collections and logs need from the engine: the list of their replicas, transport for their messages, and a timer.
+//! What collections and logs need from the engine: the list of their replicas, transport for their messages, and a
+//! timer.
 //!
-//! The engine does not interpret their messages, which have a reserved topic, bypass the application's flow control, and arrive in
-//! [`Outbox::data`]. Each member lists what it has open under a hidden metadata key. So the list reaches all members, and disappears
-//! when the member is forgotten.
+//! The engine does not interpret their messages, which have a reserved topic, bypass the application's flow control,
+//! and arrive in [`Outbox::data`]. Each member lists what it has open under a hidden metadata key. So the list reaches
+//! all members, and disappears when the member is forgotten.
 
 mod backlog;
 mod census;
@@ -34,7 +35,7 @@ use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 use bruit_gossip::membership::rumor::Aspect;
 use bruit_gossip::messaging::lanes::LaneItem;
 
-/// A replica may have to send a page with a value of the largest size.
+/// The minimum `max_message` for replication: a page may contain a value of the maximum size.
 const MESSAGE_LEAST: usize = 1 << 20;
 
 /// What this node has open.
@@ -51,10 +52,11 @@ pub(super) struct Open {
 }
 
 impl Engine {
-    /// Tells all members which collections this node has open now, each with the number under which it writes.
+    /// Publishes this node's open collections, each with its writer ID.
     ///
-    /// `E_UNSUPPORTED` with `membership = partial`, because replicas have to know each other; `E_LIMIT` for too many
-    /// collections; `E_INVALID` if `max_message` is below 1 MiB; `E_STATE` if the node has left. Nothing changed then.
+    /// Returns `E_UNSUPPORTED` with `membership = partial`, because replicas must know each other, `E_LIMIT` for too
+    /// many collections, `E_INVALID` if `max_message` is below 1 MiB, and `E_STATE` if the node has left. On error,
+    /// nothing changes.
     pub fn open_collections(&mut self, now: Now, open: &[(CollectionId, Writer)], out: &mut Outbox) -> Result<()> {
         let all = [open, &self.open.logs].concat();
         self.say_open(now, &all, out)?;
@@ -62,7 +64,7 @@ impl Engine {
         Ok(())
     }
 
-    /// The same for event logs.
+    /// Like [`Engine::open_collections`], for event logs.
     pub fn open_logs(&mut self, now: Now, open: &[(CollectionId, Writer)], out: &mut Outbox) -> Result<()> {
         let all = [&self.open.collections, open].concat();
         self.say_open(now, &all, out)?;
@@ -77,7 +79,7 @@ impl Engine {
         is_alone.then(|| Wall(self.members.local().epoch.0))
     }
 
-    /// The size of a further collection that this node would park.
+    /// The bytes available for parking another collection.
     pub fn parking_space(&self) -> usize {
         let can_open = !self.is_minimal()
             && self.config.membership == Membership::Full
@@ -98,9 +100,9 @@ impl Engine {
         self.must_be_there().is_ok() && !self.is_closing()
     }
 
-    /// A parked collection has changed its size. Returns whether all of them still fit.
+    /// Accounts for a parked collection's new size. Returns whether all of them still fit in `park_bytes`.
     pub fn resize_parked(&mut self, before: usize, after: usize) -> bool {
-        // Two threads can report in either order.
+        // The arithmetic wraps, because two threads can report out of order.
         self.open.parked_bytes = self.open.parked_bytes.wrapping_add(after).wrapping_sub(before);
         self.open.parked_bytes <= self.config.park_bytes
     }
@@ -109,7 +111,7 @@ impl Engine {
         self.open.logs.iter().any(|&(_, writer)| writer == opening)
     }
 
-    /// Call it within a turn, when a cache has been opened or has ended.
+    /// Republishes what is open, after a cache has opened or closed. Call it within a turn.
     pub(super) fn announce_caches(&mut self, now: Now) -> Result<bool> {
         self.publish_open(now, &[&self.open.collections[..], &self.open.logs].concat())
     }
@@ -135,7 +137,7 @@ impl Engine {
         if matches!(self.life, Life::Leaving { .. } | Life::Silent) {
             return Err(Error::new(Code::State, "the node has left; nothing changed"));
         }
-        // Nobody may rely on its copies.
+        // A read-only member publishes nothing, because no replica may rely on its copies.
         let open = &Vec::from_iter(open.iter().copied().chain(self.caches.openings()).filter(|_| !self.is_read_only()));
         let me = self.members.me();
         let holders::Holders { own_stores: stores, own_logs: logs, .. } = &self.open.holders;
@@ -157,7 +159,7 @@ impl Engine {
         self.replicas_of_each(&[id]).swap_remove(0)
     }
 
-    /// The same for several collections, in one pass over the members. `ids` is sorted.
+    /// Like [`Engine::replicas`] for several collections, in one pass over the members. `ids` must be sorted.
     pub fn replicas_of_each(&self, ids: &[CollectionId]) -> Vec<Vec<ReplicaPeer>> {
         debug_assert!(ids.is_sorted());
         let me = self.members.local().run;
@@ -177,15 +179,16 @@ impl Engine {
         all
     }
 
-    /// Broadcasts writes to all replicas. `E_BUSY` as in `broadcast`: nothing was sent.
+    /// Broadcasts writes to all replicas. Returns `E_BUSY` like `broadcast`, in which case nothing is sent.
     pub fn broadcast_writes(&mut self, now: Now, delta: &[u8], out: &mut Outbox) -> Result<()> {
         self.broadcast(now, Body::read(DATA_TOPIC, delta), ToAll::default(), out).map(drop)
     }
 
-    /// Sends what a replica has to say to others. What can be neither sent nor queued is dropped: the replica repeats it.
+    /// Sends a replica's messages. Those that can be neither sent nor queued are dropped, and the replica retransmits
+    /// them.
     pub fn send_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
         if !outgoing.is_empty() && self.must_be_there().is_ok() {
-            // A question about a delta joins it on the link, so that the replica wakes only once.
+            // Piggyback a request about a delta on the delta's packet, so that the peer wakes only once.
             let deltas = 0..out.len();
             for message in outgoing {
                 let is_link = |to: Destination| (to.run, to.via) == (Some(message.to), Via::Stream);
@@ -204,7 +207,7 @@ impl Engine {
         }
     }
 
-    /// The same within a turn.
+    /// Sends a replica's messages within a turn, bypassing the backlog.
     pub(super) fn queue_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
         for Outgoing { to, bytes, may_be_lost } in outgoing {
             let Some(route) = self.route_to(*to, Via::Datagram) else { continue };
@@ -231,7 +234,7 @@ impl Engine {
         }
     }
 
-    /// Sets [`Outbox::wake`] at that time. A later call replaces the time.
+    /// Schedules [`Outbox::wake`], replacing any earlier schedule.
     pub fn wake_at(&mut self, at: Option<Instant>) {
         self.wake_at = at;
     }

@@ -1,4 +1,4 @@
-//! What a read-only member may say to replicas.
+//! The replication messages that a read-only member may send.
 
 use alloc::vec::Vec;
 
@@ -7,14 +7,14 @@ use bruit_data::replication::messages::{LIST, LISTED};
 use bruit_data::replication::version_vector::VersionVector;
 use bruit_log::messages::{FETCH, SEEK};
 
-/// The part of a message that changes no data at its receiver, if there is one.
+/// Reduces a message to a form that cannot change its receiver's data, or returns `None`.
 pub fn as_read_only(bytes: &[u8]) -> Option<Vec<u8>> {
     if let PULL | LIST | LISTED | FETCH | SEEK = *bytes.get(8)? {
         return Some(bytes.into());
     }
     match Message::read(bytes).ok()?? {
         Message::Fragment(fragment) if fragment.is_request() => Some(bytes.into()),
-        // The receiver would adopt the vector, or pull what it lacks of it.
+        // Send an empty vector: the receiver would adopt the original, or pull the writes that it lacks.
         Message::Compare(Compare { wants: Wants::Recent | Wants::Whole, .. }) => {
             let known = Outline::whole(&VersionVector::default());
             Some(compare(collection(bytes)?, &Compare { known, entries: 0, wants: Wants::Whole }))

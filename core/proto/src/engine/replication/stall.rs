@@ -1,7 +1,7 @@
-//! Notices that this process was paused, so that lifetimes in waiting messages can be shortened.
+//! Detects that this process was paused, so that the TTLs in buffered messages can be reduced by the delay.
 //!
-//! The driver reports a stall only with its next tick, after it has read those messages. But a member ticks at least once per probe
-//! interval, so a longer gap is a stall too.
+//! The driver reports a stall only with its next tick, after it has read those messages. But a member ticks at least
+//! once per probe interval, so a longer gap is a stall too.
 
 use bruit_base::config::Config;
 use bruit_base::time::{Duration, Instant};
@@ -14,7 +14,7 @@ pub(in crate::engine) struct StallDetector {
 }
 
 impl StallDetector {
-    /// `expects_next`: this member probes others.
+    /// `expects_next` is set if this member probes others, and so ticks regularly.
     pub fn on_tick(&mut self, now: Instant, config: &Config, expects_next: bool) {
         self.last = self.gap(now, config).map_or(self.last, |gap| (gap, now + config.probe_interval));
         self.last_tick = expects_next.then_some(now);

@@ -1,8 +1,7 @@
-//! How full every table, queue and list is that has a bound.
+//! The size and the limit of every bounded table, queue and list.
 //!
-//! This file only reports. Each bound is enforced where the memory is used: what bounds the memory for broadcasts, for
-//! example, is `plumtree/window.rs`. docs/reference/limits.md lists all bounds, and what happens when one is
-//! reached.
+//! This file only reports. Each limit is enforced where the memory is used, such as in `plumtree/window.rs` for
+//! broadcasts. docs/reference/limits.md lists all limits, and what happens when one is reached.
 
 use crate::engine::Engine;
 use crate::engine::frames::PULLS_MAX;
@@ -26,7 +25,7 @@ use bruit_gossip::messaging::query::receipt::RECEIPTS_MAX;
 use bruit_gossip::plumtree::large::{INCOMPLETE_MAX, incomplete_bytes_max};
 use bruit_gossip::plumtree::{HOT_MAX, WAITING_MAX};
 
-/// How full one table, queue or list of an engine is.
+/// The size and the limit of one table, queue or list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
     pub name: &'static str,
@@ -36,7 +35,7 @@ pub struct Load {
 }
 
 impl Engine {
-    /// Everything that grows with what peers send.
+    /// The loads of all state that peers can make grow.
     pub fn loads(&self) -> [Load; 45] {
         let [log, sessions, clients, requests] = self.agreement_loads();
         let (listed, live) = (self.members.listed(), self.members.live_len());
@@ -89,7 +88,7 @@ impl Engine {
             ("neighbours", neighbours, self.config.active_view),
             ("passive view", passive, self.config.passive_view),
             ("questions to neighbours", questions, ASKED_MAX + NEIGHBOURS_MAX),
-            // Those of other members, and this node.
+            // The extra origin is this node.
             ("origins", origins, self.config.max_origins + 1),
             ("broadcasts without a record", waiting, WAITING_MAX),
             ("broadcasts still told", hot, HOT_MAX),

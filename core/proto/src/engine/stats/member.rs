@@ -1,5 +1,4 @@
-//! What this node knows of its dealings with one member. Everything is already there for other reasons, or counted where
-//! the member's state is changed anyway.
+//! Per-member statistics. They come from existing state, or are counted where the member's state is updated anyway.
 
 use crate::engine::Engine;
 use bruit_base::error::{Code, Error, Result};
@@ -8,7 +7,7 @@ use bruit_base::time::{Duration, Now};
 use bruit_base::view::About;
 
 impl Engine {
-    /// Describes the dealings with a listed member, in any state. `E_NOT_FOUND` for an unknown name.
+    /// Returns the statistics of a listed member, in any state, or `E_NOT_FOUND` for an unknown name.
     pub fn about(&self, now: Now, name: &str) -> Result<About> {
         let Some(entry) = self.members.find_name(name).and_then(|peer| self.members.get(peer)) else {
             return Err(Error::new(Code::NotFound, alloc::format!("no member is called {name:?}")));

@@ -1,4 +1,5 @@
-//! Statistics: the protocol `counters`, the `loads` of all bounded tables, figures per `member`, and an `overview` of the cluster.
+//! Statistics: the protocol `counters`, the `loads` of all bounded tables, figures per `member`, and an `overview` of
+//! the cluster.
 
 pub(super) mod counters;
 pub(super) mod loads;

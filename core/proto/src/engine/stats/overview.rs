@@ -11,7 +11,7 @@ use bruit_base::view::overview::{Overview, Voting};
 use bruit_base::wire::agreement::Entry;
 
 impl Engine {
-    /// For metrics and status pages. It takes time in proportion to the members that are dead or have left.
+    /// A summary for metrics and status pages. Takes time linear in the number of dead and departed members.
     pub fn overview(&self, now: Now) -> Overview {
         let (live, suspects) = (self.members.live_len(), self.detection.suspicions.len());
         let left = self.members.gone().filter(|(_, entry)| entry.status == MemberState::Left).count();
@@ -23,12 +23,12 @@ impl Engine {
         }
     }
 
-    /// The agreed keys that members hold now: locks, permits and elections. Empty if this node does not vote.
+    /// The agreed keys that are currently held: locks, permits and elections. Empty if this node does not vote.
     pub fn held_keys(&self, most: usize) -> Vec<Entry> {
         self.agreement.group.iter().flat_map(|group| group.machine().held()).take(most).collect()
     }
 
-    /// If this node should have joined a cluster and never has: why, and whether a seed has stayed silent.
+    /// If this node should have joined a cluster but never has, returns the cause, and whether a seed has not answered.
     pub fn join_failure(&self) -> Option<(String, bool)> {
         let (contacts, seeds) = (&self.joining.contacts, &self.config.seeds);
         let has_joined = contacts.has_table() || self.members.listed() > 1 || self.counters.joins_accepted > 0;

@@ -15,8 +15,8 @@ use bruit_base::time::Now;
 use bruit_base::wire::frame::{Frame, Hold, Lane};
 use bruit_gossip::messaging::lanes::Credit;
 
-/// Senders get credit independently, so together they can exceed `inbox_bytes`. Beyond this multiple of it, everything is
-/// dropped regardless of credit.
+/// Senders get credit independently, so together they can exceed `inbox_bytes`. Beyond this multiple of it, everything
+/// is dropped regardless of credit.
 const OVERDRAFT: usize = 2;
 
 impl Engine {
@@ -41,7 +41,7 @@ impl Engine {
         self.finish(now, out);
     }
 
-    /// How many bytes of messages the application has been given, and has not finished with.
+    /// The bytes of messages that were delivered to the application, but not yet consumed.
     pub fn backlog(&self) -> usize {
         self.messaging.unread.weight().messages
     }
@@ -51,7 +51,7 @@ impl Engine {
         self.messaging.unread.bytes_of(topic)
     }
 
-    /// The application has been given a message. If it is behind with the topic, the sender is asked to pause it.
+    /// Asks the sender of a delivered message to pause its topic, if the application has fallen behind on it.
     pub(super) fn pause_if_behind(&mut self, now: Now, message: &Delivery, out: &mut Outbox) {
         let Delivery { run, account, .. } = *message;
         if account == Account::NONE || !self.messaging.unread.is_behind(account, self.config.inbox_bytes) {
@@ -100,15 +100,15 @@ impl Engine {
         }
     }
 
-    /// A callback waits until that member accepts more of the topic: see [`Completion::Stuck`].
+    /// Tells a member that a callback here is blocked by its backpressure on this topic. See [`Completion::Stuck`].
     pub fn say_stuck(&mut self, to: &str, topic: &str, is_answer: bool, out: &mut Outbox) {
         let run = self.members.find_name(to).and_then(|peer| self.members.get(peer)).map(|e| e.run);
         let hold = if is_answer { Hold::StuckToo } else { Hold::Stuck };
         run.into_iter().for_each(|run| self.send_hold(run, hold, topic, out));
     }
 
-    /// An error if this node's application is behind. Messages of a node to itself wait for no acknowledgement, so they
-    /// are bounded here.
+    /// Returns `E_BUSY` if this node's application has fallen behind. Loopback messages bypass the lanes' flow control,
+    /// so they are bounded here.
     pub(super) fn check_local_credit(&mut self, now: Now, run: RunId, topic: &str) -> Result<()> {
         let most = self.config.inbox_bytes;
         let behind = self.messaging.unread.behind(topic, most);

@@ -1,5 +1,4 @@
-//! Links that no longer reach their member: which members are pinged to find out, which links are closed, and what the
-//! application is told.
+//! Dead link detection: pings the members whose links are silent, closes dead links, and warns the application.
 
 use alloc::format;
 use core::net::SocketAddr;
@@ -14,13 +13,13 @@ use bruit_base::wire::frame::Frame;
 use bruit_gossip::membership::probe::dead_link::{Pings, Verdict};
 
 impl Engine {
-    /// How many links were found that no longer reach their member.
+    /// The number of dead links detected.
     pub fn dead_links(&self) -> u64 {
         self.detection.probe.dead_links.found
     }
 
-    /// Watches the links on which this turn sends something. The first frame of each packet decides: if answers were
-    /// watched as well, there would always be one more. Pings are watched if no datagram reaches the member.
+    /// Starts watching the links that this turn sends on. The first frame of each packet decides. Replies are not
+    /// watched, or each check would trigger another. Pings are watched only for stream-only members.
     pub(in crate::engine) fn watch_links(&mut self, now: Now, out: &mut Outbox) {
         let new = out.ridden..out.len();
         for Packet { to, buf } in &out.packets()[new] {
@@ -44,7 +43,8 @@ impl Engine {
         let Some(run) = run else { return };
         self.detection.probe.dead_links.on_refused(run);
         if self.is_by_stream_only(run) {
-            // The report stands for the one that a datagram would have caused: no ping arrives there.
+            // For a stream-only member, this takes the place of the unreachable report that a datagram would have
+            // caused.
             self.detection.probe.on_unreachable(cx!(self, now, out), &self.members, addr);
         }
     }
@@ -54,8 +54,8 @@ impl Engine {
         self.config.has_streams_only() || !self.members.takes_datagrams(run)
     }
 
-    /// Sends everything by stream to members that no datagram reaches. This is the last step of a turn, because gossip
-    /// puts news into datagrams only.
+    /// Reroutes datagrams over streams for members that cannot receive them. This is the last step of a turn, because
+    /// gossip piggybacks only on datagrams.
     pub(in crate::engine) fn avoid_datagrams(&self, out: &mut Outbox) {
         for packet in out.packets().iter_mut().filter(|packet| packet.to.via == Via::Datagram) {
             if packet.to.run.is_some_and(|run| !self.members.takes_datagrams(run)) {

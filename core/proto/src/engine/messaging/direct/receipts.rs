@@ -1,8 +1,8 @@
-//! Receipts of messages to one member: its application has the message, or will not take it.
+//! Receipts for direct messages, which report whether the receiving application got the message.
 //!
-//! A lane's acknowledgement says only that a message has arrived at the node. So the receiver reports with HEARD what
-//! became of a message whose sender wants a receipt. It does that after the turn in which it delivered the message,
-//! because only then it is known whether the application has a handler for the topic.
+//! A lane's acknowledgement only shows that a message has reached the node. So if the sender wants a receipt, the
+//! receiver reports the outcome with HEARD. It does so after the turn that delivered the message, because only then is
+//! it known whether the application has a handler for the topic.
 
 use alloc::vec::Vec;
 
@@ -22,11 +22,10 @@ pub(in crate::engine) const AWAITED_MAX: usize = 1 << 18;
 impl Engine {
     // --- at the receiver ---
 
-    /// The application is given a message whose sender wants a receipt. `why_not`: it will not be given the message,
-    /// for this reason.
+    /// Schedules the receipt for a message. `why_not` is the error if the message is not delivered to the application.
     pub(super) fn plan_receipt(&mut self, now: Now, to: RunId, id: u64, why_not: Option<Code>, out: &mut Outbox) {
         if self.messaging.queries.receipts.len() >= RECEIPTS_MAX {
-            // The receipts of broadcasts wait only so that they are spread over time. One of them can leave now.
+            // Broadcast receipts are delayed only for jitter, so one can be sent now to free a slot.
             let next = self.messaging.queries.receipts.pop();
             next.into_iter().for_each(|receipt| self.send_receipt(now, receipt, out));
         }
@@ -41,7 +40,7 @@ impl Engine {
 
     // --- at the sender ---
 
-    /// False if no message of this node waits for that receipt.
+    /// Returns `false` if no direct message awaits this receipt.
     pub(in crate::engine) fn on_message_receipt(&mut self, by: RunId, id: u64, status: u32, out: &mut Outbox) -> bool {
         let was_awaited = self.messaging.receipts.remove(&(by, id));
         if was_awaited {
@@ -51,7 +50,7 @@ impl Engine {
         was_awaited
     }
 
-    /// That run is gone, so no receipt will arrive from it. The messages may have arrived.
+    /// Fails the receipts awaited from a run that is gone. The messages may still have arrived.
     pub(in crate::engine) fn fail_receipts(&mut self, run: RunId, out: &mut Outbox) {
         let ids: Vec<u64> = self.messaging.receipts.range((run, 0)..=(run, u64::MAX)).map(|&(_, id)| id).collect();
         for id in ids {

@@ -18,13 +18,13 @@ use bruit_gossip::messaging::query::receipt::Receipt;
 use bruit_gossip::messaging::query::{AnswerStatus, Awaited};
 
 impl Engine {
-    /// Sends a broadcast, and counts the members whose applications have received it. Returns the number of the
-    /// [`Completion::Gathered`](bruit_base::outbox::Completion) that follows: when each member that is listed now has the
-    /// broadcast, will not take it or is gone; or after `timeout`. Its `asked` counts the listed members, and its
-    /// `heard` those that have the broadcast.
+    /// Sends a broadcast, and counts the members whose applications receive it. Returns the ID of the
+    /// [`Completion::Gathered`](bruit_base::outbox::Completion) that follows once each currently listed member has
+    /// received it, rejected it or is gone, or after `timeout`. Its `asked` counts those members, and its `heard` the
+    /// ones that received the broadcast.
     ///
-    /// The errors are those of [`Engine::broadcast`], and: `E_STATE` with `membership = partial`; `E_LIMIT` if
-    /// `max_queries` wait. After an error nothing was sent.
+    /// Fails like [`Engine::broadcast`], and with `E_STATE` for `membership = partial` and `E_LIMIT` if `max_queries`
+    /// are outstanding. On error, nothing is sent.
     pub fn broadcast_wait(
         &mut self,
         now: Now,
@@ -63,7 +63,8 @@ impl Engine {
         Ok(id)
     }
 
-    /// The application has no handler for the topic of a message that it was given. Called in the same turn.
+    /// Reports that the application has no handler for a delivered message's topic. Call it in the turn of the
+    /// delivery.
     pub fn unheard(&mut self, message: &Delivery) {
         let no = (Code::NoHandler as i32).unsigned_abs();
         if message.receipt > 0 {
@@ -75,7 +76,8 @@ impl Engine {
 
     // --- at the receivers ---
 
-    /// The application has this broadcast, or (`why_not`) will never get it. The sender is told, if it wants a receipt.
+    /// Schedules a broadcast's receipt, if its sender wants one. `why_not` is the error if the broadcast is not
+    /// delivered to the application.
     pub(in crate::engine) fn confirm(&mut self, now: Now, message: &Delivery, why_not: Option<Code>, out: &mut Outbox) {
         let Ok(Confirm { id, patience }) = Confirm::read(message.body.terms()) else { return };
         if !matches!(message.manner, Manner::Broadcast { .. }) || message.run == self.members.local().run {
@@ -110,7 +112,7 @@ impl Engine {
 
     // --- at the sender ---
 
-    /// A member has a broadcast of this node (`status` 0), or will not take it.
+    /// Handles a receipt for this node's broadcast. `status` is 0 if it was delivered.
     pub(in crate::engine) fn on_broadcast_receipt(&mut self, by: RunId, id: u64, status: u32, out: &mut Outbox) {
         match self.messaging.queries.on_receipt(id, by, status == 0) {
             AnswerStatus::First => self.messaging.end_if_complete(id, out),
