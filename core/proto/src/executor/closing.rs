@@ -1,8 +1,9 @@
 //! Hand-overs: before a replica goes away, another one must have its data.
 //!
-//! `close` runs on event loops, in callbacks and in destructors, so it does not wait for other members. It flushes the replica and
-//! closes it for the application. The session then *lingers*: it stays listed and serves its data until its hand-over has a verdict,
-//! and a reaper removes it. `leave` hands over all sessions, lingering ones included, and holds the farewell until each has a verdict.
+//! `close` runs on event loops, in callbacks and in destructors, so it does not wait for other members. It flushes the
+//! replica and closes it for the application. The session then *lingers*: it stays listed and serves its data until its
+//! hand-over has a verdict, and a reaper removes it. `leave` hands over all sessions, lingering ones included, and
+//! holds the farewell until each has a verdict.
 //!
 //! The caller serializes [`close`], [`make_way`] and [`reap`] with the openings of the same kind.
 
@@ -19,16 +20,18 @@ use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 
-/// How long a closed session's own writes may wait for credit, and then for a replica.
+/// How long a closed session's own writes may wait for credit, and then again for a replica.
 const OWN_WRITES: Duration = Duration::from_secs(5);
 
-/// How long a session lingers if it has written nothing. Chosen.
+/// How long a session lingers if it has written nothing. Not derived.
 const OTHERS_WRITES: Duration = Duration::from_secs(1);
 
-/// How long a caller waits for a verdict if the session cannot linger, and no write is at stake. Chosen: many round trips.
+/// How long a caller waits for a verdict if the session cannot linger, and no write is at risk. Not derived: many round
+/// trips.
 pub(super) const BRIEFLY: Duration = Duration::from_millis(200);
 
-/// Sessions give up at most this much earlier than a leaving engine, so that their verdicts reach it in time. Chosen.
+/// Sessions time out at most this much earlier than the engine's leave, so that their verdicts reach it in time. Not
+/// derived.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The state of a member's leave.
@@ -36,7 +39,7 @@ const MARGIN_MAX: Duration = Duration::from_millis(100);
 pub struct HandOvers {
     /// The engine waits for the verdicts.
     is_awaited: AtomicBool,
-    /// `leave` fails. The loss may stem from an earlier `close`.
+    /// Makes `leave` fail. The loss may stem from an earlier `close`.
     has_lost_writes: AtomicBool,
     /// A closed session's data is moving into a parked one, which is not listed yet.
     is_replacing: AtomicBool,
@@ -64,7 +67,8 @@ impl HandOvers {
         self.poll(host);
     }
 
-    /// Runs `replace` unless the member is leaving. If it succeeds, a concurrent leave waits for [`HandOvers::end_replacing`].
+    /// Runs `replace` unless the member is leaving. If it succeeds, a concurrent leave waits for
+    /// [`HandOvers::end_replacing`].
     pub(super) fn begin_replacing<T>(&self, host: &impl Host, replace: impl FnOnce() -> Option<T>) -> Option<T> {
         self.is_replacing.store(true, SeqCst);
         let replacement = (host.peek(|engine| engine.is_staying()) == Some(true)).then(replace).flatten();
@@ -95,7 +99,7 @@ impl HandOvers {
         }
         if self.is_awaited.swap(false, SeqCst) {
             all.iter().for_each(|open| report(host, open));
-            // An error says that the node has stopped.
+            // This fails only after the node has stopped.
             let _ = host.call(|engine, now, out| engine.end_hand_over(now, self.has_lost_writes.load(SeqCst), out));
         }
     }
@@ -111,7 +115,7 @@ impl HandOvers {
     }
 }
 
-/// Broadcasts the unsent writes of all sessions before a leave. Returns whether they have left within the timeout.
+/// Broadcasts the unsent writes of all sessions before a leave. Returns whether they were drained within the timeout.
 pub fn drain_all(host: &impl Host, timeout: Duration) -> bool {
     let until = host.now().mono + timeout;
     host.logs().iter().for_each(|log| logs::store_dead_letters(host, &**log));
@@ -130,7 +134,7 @@ fn drain(host: &impl Host, open: &impl SessionLock, until: Instant) -> bool {
     })
 }
 
-/// Closes a session for the application. It is closed even after an error, which is that of its last flush.
+/// Closes a session for the application. An error comes from its last flush, and the session is closed regardless.
 pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
     if let Open::Log(log) = open {
         logs::store_dead_letters(host, &**log);
@@ -163,7 +167,7 @@ pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
 fn linger<H: Host>(host: &H, closed: &OpenAt<H>) {
     let home = closed.session(|session| session.home());
     let has_seen_members = || closed.session(|session| session.acks().replicas.has_peers());
-    // A node that is alone by intent has no replica to wait for, even before its first view is complete. Its data is on disk.
+    // A standalone node has no replica to wait for, even before its first view is complete. Its data is on disk.
     let is_alone = host.peek(|engine| engine.live() == 1 && engine.seeds().is_empty()) == Some(true);
     if is_alone && home != Home::Memory && is_pending(closed) && !has_seen_members() {
         return remove(host, closed);
@@ -179,8 +183,8 @@ fn linger<H: Host>(host: &H, closed: &OpenAt<H>) {
     }
 }
 
-/// Call it before `id` is opened. Removes its lingering predecessor, or another lingering session if the member is at its limit.
-/// `listed`: the sessions of the same kind.
+/// Call it before `id` is opened. Removes its lingering predecessor, or another lingering session if the member is at
+/// its limit. `listed` has the sessions of the same kind.
 pub fn make_way<H: Host>(host: &H, id: CollectionId, listed: &[OpenAt<H>]) {
     match listed.iter().find(|open| open.id() == id) {
         // The new opening takes over what was parked.
@@ -189,7 +193,8 @@ pub fn make_way<H: Host>(host: &H, id: CollectionId, listed: &[OpenAt<H>]) {
         Some(same) if same.session(|session| session.home() != Home::Memory) && is_pending(same) => remove(host, same),
         Some(same) => {
             let patience = if has_written(same) || may_be_last(same) { OWN_WRITES } else { BRIEFLY };
-            // Nothing is parked here during this wait, and the peer may be reopening too. So the new opening takes the data over.
+            // Nothing is parked here during this wait, and the peer may be reopening too. So the new opening takes the
+            // data over.
             let is_taken_over =
                 || same.session(|session| session.acks().is_deserted()) && parking::is_replaceable::<H>(same);
             let mut is_kept = false;
@@ -216,14 +221,14 @@ pub fn finished<H: Host>(host: &H) -> Option<Vec<OpenAt<H>>> {
     (!lingering.is_empty()).then(|| lingering.into_iter().filter(|open| !is_pending(open)).collect())
 }
 
-/// Removes a session from [`finished`], unless that has happened meanwhile.
+/// Removes a session that [`finished`] has returned, unless it is already gone.
 pub fn reap<H: Host>(host: &H, closed: &OpenAt<H>) {
     if is_lingering(closed) && !is_parked(closed) {
         finish(host, closed, Duration::ZERO);
     }
 }
 
-/// Waits at most that long for the verdict, reports it, and removes the session.
+/// Waits up to `patience` for the verdict, reports it, and removes the session.
 fn finish<H: Host>(host: &H, closed: &OpenAt<H>, patience: Duration) {
     if is_parked(closed) {
         parking::allow(host, closed, true);
@@ -250,7 +255,7 @@ fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
     // It may have held its writes back until now.
     send_writes(host, closed);
     host.unlist(closed);
-    // A node that has stopped need not tell other members; then this fails.
+    // This fails only after the node has stopped, when no announcement is needed.
     let _ = match closed {
         Open::Collection(_) => opening::announce_collections(host, None),
         Open::Log(_) => opening::announce_logs(host, None),
@@ -259,7 +264,8 @@ fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
 }
 
 pub(super) fn hand_over<H: Host>(host: &H, open: &OpenAt<H>, until: Instant) {
-    // The worker may lag. With an outdated member table the session would overlook a successor, and end as the last replica.
+    // The worker may lag. With an outdated member table the session would overlook a successor, and end as the last
+    // replica.
     if open.session(|session| session.members_version().is_some()) {
         for (_, members) in member_updates(host, &[open]) {
             open.step(host, |session, now, actions| session.handle(now, members, actions));
@@ -277,11 +283,11 @@ fn report(host: &impl Host, open: &impl SessionLock) {
     }
 }
 
-/// Keeps calling seeds and lost members while a hand-over has no live replica.
+/// Keeps contacting seeds and lost members while a hand-over has no live replica.
 fn seek_replicas(host: &impl Host, all: &[impl SessionLock]) {
     let redial = all.iter().filter_map(|open| open.session(|session| session.acks().wanted_redial())).max();
     if redial.is_some() || all.iter().any(|open| open.session(|session| session.acks().is_stranded())) {
-        // An error says that the node has stopped.
+        // This fails only after the node has stopped.
         let _ = host.call(|engine, now, out| engine.seek_replicas(now, redial, out));
     }
 }

@@ -17,13 +17,14 @@ use bruit_data::crdt::replica::{Outgoing, Replica};
 
 /// The session of a collection behind its lock, and its journal.
 pub trait CollectionLock: SessionLock {
-    /// As [`SessionLock::session`].
+    /// Like [`SessionLock::session`].
     fn lock<T>(&self, step: impl FnOnce(&mut Session<Replica>) -> T) -> T;
-    /// Runs `flush` with exclusive use of the journal, which is `None` after the last flush. Does nothing without a usable `data_dir`.
+    /// Runs `flush` with exclusive use of the journal, which is `None` after the last flush. Does nothing without a
+    /// usable `data_dir`.
     fn journal<T>(&self, flush: impl FnOnce(&mut Option<JournalFile>) -> T) -> Option<T>;
 }
 
-/// Acts on the result of [`Session::on_write`], after the lock.
+/// Acts on the result of [`Session::on_write`], after the lock is released.
 #[inline]
 pub fn dispatch(host: &impl Host, collection: &(impl CollectionLock + ?Sized), dispatch: Dispatch) {
     match dispatch {
@@ -38,7 +39,7 @@ pub fn work(host: &impl Host, arrived: &[Delivery]) {
     visit(host, &host.collections(), arrived);
 }
 
-/// The same for a host that knows which collections have something to do. `open` is in the order of their ids.
+/// Like [`work`], for a host that knows which collections have work. `open` must be sorted by ID.
 pub fn visit<H: Host>(host: &H, open: &[H::Collection], arrived: &[Delivery]) {
     let mut outgoing = Vec::new();
     for (collection, members) in member_updates(host, open) {
@@ -50,7 +51,7 @@ pub fn visit<H: Host>(host: &H, open: &[H::Collection], arrived: &[Delivery]) {
     for delivery in arrived {
         let id = messages::collection(delivery.body.data());
         let Ok(collection) = open.binary_search_by_key(&id, |one| Some(one.id())).map(|at| &open[at]) else { continue };
-        // A replica with unsent writes answers no comparison.
+        // A replica does not answer anti-entropy while it has unsent writes.
         if messages::is_comparison(delivery.body.data()) {
             send_writes(host, &**collection);
         }
@@ -107,13 +108,13 @@ pub(super) fn execute(host: &impl Host, collection: &(impl CollectionLock + ?Siz
     send(host, &actions.outgoing);
 }
 
-/// Writes a collection's changes to its journal. After the call with `is_last`, further ones do nothing. It fails only if changes are
-/// lost, which is not known before that call.
+/// Writes a collection's changes to its journal. After a call with `is_last`, further calls do nothing. It fails only
+/// if changes are lost, which only that last call can determine.
 pub fn flush(host: &impl Host, collection: &(impl CollectionLock + ?Sized), is_last: bool) -> Result<()> {
     flush_and(host, collection, is_last, || ())
 }
 
-/// The same. `on_written` runs before anything needs the engine.
+/// Like [`flush`]. `on_written` runs after the write, and before any use of the engine.
 pub(super) fn flush_and(
     host: &impl Host,
     collection: &(impl CollectionLock + ?Sized),
@@ -136,7 +137,7 @@ pub(super) fn flush_and(
     if !is_last && (growth.is_some() || synced.is_some()) {
         let mut actions = Actions::default();
         collection.lock(|session| {
-            // Also after a failure: the collection then works in memory, with a warning.
+            // Do this even after a failure: the collection then continues in memory, with a warning.
             growth.into_iter().for_each(|growth| session.on_set_stored(host.now(), growth, &mut actions));
             synced.into_iter().for_each(|synced| session.on_synced(host.now(), synced, &mut actions));
         });
@@ -151,7 +152,8 @@ pub(super) fn flush_and(
     if failure.has_lost_changes { Err(failure.error) } else { Ok(()) }
 }
 
-/// Runs a step of a flush under the lock. Journaled writes cannot change their id, so held ones get a moment to inherit one.
+/// Runs a step of a flush under the lock. A write's writer ID is fixed once it is journaled, so this first waits
+/// briefly for held writes to inherit one.
 fn journal_step(host: &impl Host, collection: &(impl CollectionLock + ?Sized), step: &mut dyn FnMut(&mut Replica)) {
     while collection.lock(|session| (!session.replica.is_holding()).then(|| step(&mut session.replica))).is_none() {
         host.wake(Wake::CollectionTimer);
@@ -161,7 +163,8 @@ fn journal_step(host: &impl Host, collection: &(impl CollectionLock + ?Sized), s
     }
 }
 
-/// The node stops: sends what the engine takes at once, and refuses further changes. The last [`flush`] of each collection follows.
+/// Stops all collections: sends what the engine accepts immediately, and refuses further changes. The caller must then
+/// run the last [`flush`] of each.
 pub fn stop(host: &impl Host) {
     for collection in host.collections() {
         collection.lock(|session| session.replica.choose_id());

@@ -1,4 +1,4 @@
-//! The flush of a running node that ends without `leave`: at a normal exit of its process, or before it is freed or stopped. Other
+//! Flushes a running node that ends without `leave`: at a normal process exit, or before it is freed or stopped. Other
 //! threads may be using the node, so the flush neither leaves nor stops.
 
 use alloc::format;
@@ -34,8 +34,8 @@ fn store<H: Host>(host: &H, open: &OpenAt<H>) {
     }
 }
 
-/// [`store`] for an exit whose thread may hold the engine's lock, so that held writes cannot wait for their writer id. For the same
-/// reason it may not return after a collection's `on_written`.
+/// Like [`store`], for an exiting thread that may hold the engine's lock, so held writes cannot wait for their writer
+/// ID. For the same reason, it may block forever after a collection's `on_written`.
 pub fn store_at_once<H: Host>(host: &H, open: &OpenAt<H>, on_written: impl FnOnce()) {
     let Open::Collection(collection) = open else { return store(host, open) };
     collection.lock(|session| session.replica.choose_id());
@@ -43,14 +43,14 @@ pub fn store_at_once<H: Host>(host: &H, open: &OpenAt<H>, on_written: impl FnOnc
     let _ = collections::flush_and(host, &**collection, false, on_written);
 }
 
-/// In-memory writes that end with this node.
+/// In-memory writes that may be lost when this node ends.
 pub struct Unconfirmed {
     pub text: String,
     pub has_met_others: bool,
 }
 
-/// Waits at most `timeout` until another replica has this node's writes and acknowledged jobs. Returns the writes that a stop may
-/// still lose.
+/// Waits at most `timeout` until another replica has this node's writes and acknowledged jobs. Returns the writes that
+/// a stop may still lose.
 pub fn before_free(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
     let open = live(host);
     leave_groups(host, &open, host.now().mono + timeout);
@@ -58,7 +58,7 @@ pub fn before_free(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
     unconfirmed(&open)
 }
 
-/// The same for in-memory writes alone. Consumers end as in a crash.
+/// Like [`before_free`], for in-memory writes only. Consumers end as in a crash.
 pub fn before_stop(host: &impl Host, timeout: Duration) -> Vec<Unconfirmed> {
     let mut open = live(host);
     open.retain(|one| one.session(|session| session.home() == Home::Memory && session.has_written()));
@@ -95,8 +95,8 @@ fn leave_groups<H: Host>(host: &H, open: &[OpenAt<H>], until: Instant) {
     host.wake(Wake::Logs);
 }
 
-/// Sends this node's writes, and waits at most `timeout` until another replica has them and all handovers have ended. It does not
-/// wait for later writes, because a thread that keeps writing is always ahead of the acknowledgements.
+/// Sends this node's writes, and waits at most `timeout` until another replica has them and all handovers have ended.
+/// It does not wait for later writes, because a thread that keeps writing is always ahead of the acknowledgements.
 fn await_copies<H: Host>(host: &H, open: &[OpenAt<H>], timeout: Duration) {
     let (until, demand) = (host.now().mono + timeout, Demand::from(Copies::Others(1)));
     closing::drain_all(host, timeout / 2);
@@ -120,8 +120,9 @@ fn await_copies<H: Host>(host: &H, open: &[OpenAt<H>], timeout: Duration) {
     }
 }
 
-/// A new collection holds its writes back, and its deletes take effect with the first sync. That sync may be asking a process that
-/// has just exited, and would time out too late. The oldest replica is the least likely to be one.
+/// Restarts a new collection's first sync with the oldest replica. Until that sync, its writes are held back and its
+/// deletes have no effect. It may be waiting for a process that has just exited, and would time out too late. The
+/// oldest replica is the least likely to have exited.
 fn hurry<H: Host>(host: &H, open: &OpenAt<H>) {
     let Open::Collection(collection) = open else { return };
     let source = collection.lock(|session| {

@@ -1,7 +1,8 @@
 //! The worker for logs, and their appends, readers and checkpoints.
 //!
-//! The worker stores what other members send, answers them, and runs the sequencers. It may wait for the disk. An appender writes its
-//! own batch if no other is being written. Otherwise the next writer takes all queued events, so one fsync serves many appends.
+//! The worker stores what other members send, answers them, and runs the sequencers. It may wait for the disk. An
+//! appender writes its own batch if no other is being written. Otherwise the next writer takes all queued events, so
+//! one fsync serves many appends.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
@@ -28,13 +29,13 @@ use bruit_log::reader::Reader;
 use bruit_log::sequencer::{Lock, Step};
 use bruit_log::store::{Store, StoreError, Stored};
 
-/// The prefix of the values that hold the positions of named readers.
+/// The prefix of the store keys for named readers' positions.
 pub(super) const PLACES: &str = "reader/";
 
-/// The value that lists their names, one per line.
+/// The store key for the list of their names, one per line.
 const READERS: &str = "reader/\u{1}names";
 
-/// The value with the [holes](bruit_data::replication::holes). Under this prefix it outlasts damage to other values.
+/// The store key for the [holes](bruit_data::replication::holes). Under this prefix it survives damage to other values.
 pub(super) const HOLES: &str = "reader/\u{1}holes";
 
 /// How many transitions a sequencer makes before the worker serves the other logs: about two cuts.
@@ -42,14 +43,15 @@ const SEQUENCER_STEPS: usize = 12;
 
 /// The session of a log behind its lock, and its store.
 pub trait LogLock: SessionLock {
-    /// As [`SessionLock::session`].
+    /// Like [`SessionLock::session`].
     fn lock<T>(&self, step: impl FnOnce(&mut LogSession) -> T) -> T;
     fn storage(&self) -> &Storage;
-    /// Lets the worker [`execute`] the actions of a caller that must not wait for the disk, or else returns them.
+    /// Hands the actions to the worker to [`execute`], for a caller that must not block on the disk. Returns them if
+    /// the host does not defer.
     fn defer(&self, actions: Actions) -> Option<Actions> {
         Some(actions)
     }
-    /// A host with several workers need not wake them all.
+    /// Wakes this log's worker. A host with several workers need not wake them all.
     fn wake_own_worker(&self, host: &impl Host) {
         host.wake(Wake::Logs);
     }
@@ -57,29 +59,30 @@ pub trait LogLock: SessionLock {
     fn serialize<T>(&self, section: Section, write: impl FnOnce() -> T) -> T;
 }
 
-/// A caller in `Checkpoint` may enter `ReplicaSet`.
+/// The critical sections of a log's store. Lock order: `Checkpoint` before `ReplicaSet`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
     Checkpoint,
     ReplicaSet,
 }
 
-/// What is used without the session's lock.
+/// The parts of a log that are used outside the session's lock.
 pub struct Storage {
     pub name: String,
     pub store: Arc<dyn Store>,
     /// The store's directory, if it is in `data_dir`.
     pub files: Option<Arc<dyn Files>>,
-    /// The size of a page for a member that catches up.
+    /// The page size for catch-up, in bytes.
     pub(super) page: usize,
 }
 
-/// Passes member changes, messages and the time to all logs. Only one caller may run it at a time. Returns when to run it next.
+/// Passes member changes, messages and the time to all logs. Only one caller may run it at a time. Returns when to run
+/// it next.
 pub fn work(host: &impl Host, arrived: Vec<Delivery>) -> Option<Instant> {
     work_for(host, &host.logs(), arrived)
 }
 
-/// The same for some logs. Each log must have one worker.
+/// Like [`work`], for a subset of the logs. Each log must have exactly one worker.
 pub fn work_for<H: Host>(host: &H, open: &[H::Log], arrived: Vec<Delivery>) -> Option<Instant> {
     open.iter().for_each(|log| admit(host, &**log));
     for (log, members) in member_updates(host, open) {
@@ -105,7 +108,7 @@ pub fn work_for<H: Host>(host: &H, open: &[H::Log], arrived: Vec<Delivery>) -> O
 }
 
 fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
-    // Before readers get the events behind the gap, because the program may exit then.
+    // Warn before readers get the events after the gap, because the program may then exit.
     if let Some(text) = log.lock(|log| log.session.replica.take_gap_warning(host.now().mono)) {
         host.warn(format!("log {:?}: {text}", log.storage().name));
     }
@@ -128,7 +131,7 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
     if is_sequencer_busy { Some(now) } else { log.lock(|log| log.deadline()) }
 }
 
-/// Returns whether so much is queued that it should be written before the next input.
+/// Returns whether the write queue is large enough to flush before the next input.
 fn handle(host: &impl Host, log: &(impl LogLock + ?Sized), input: Input<'_>) -> bool {
     step(host, log, |log, actions| {
         log.session.handle(host.now(), input, actions);
@@ -150,7 +153,8 @@ fn step<T>(
 pub fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Actions) {
     report_incidents(host, log, &actions);
     if !actions.confirmed.is_empty() || !actions.outgoing.is_empty() || actions.has_unsaved_backlog {
-        // A restart must remember the replicas that this one has acknowledged or counted as copies, and that its copy is partial.
+        // A restart must remember the replicas that this one has acknowledged or counted as copies, and that its copy
+        // is partial.
         store_replica_set(host, log);
     }
     if !actions.confirmed.is_empty() {
@@ -168,7 +172,7 @@ pub fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Act
             Err(error) => host.warn(format!("log {name:?}: {error}")),
         }
         if !actions.jobs.is_empty() {
-            // This page travels while the next one is read.
+            // Send this page while the next one is read.
             send(host, &core::mem::take(&mut actions.outgoing));
             jobs.extend(actions.jobs.drain(..));
         }
@@ -229,7 +233,7 @@ fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
         log.apply(host.now(), actions, |log, out| log.step_groups(host.now(), &locks, out))
     });
     if errands.must_store {
-        // The next checkpoint reports an error.
+        // The next checkpoint reports any error.
         let _ = log.serialize(Section::Checkpoint, || store_groups(log));
     }
     step(host, log, |log, actions| log.apply(host.now(), actions, |log, out| out.has_news = log.groups.publish()));
@@ -274,7 +278,7 @@ pub fn read_keys(log: &(impl LogLock + ?Sized)) -> Stored<()> {
 /// Writes a batch from [`LogSession::begin_write`]. [`LogSession::appended`] has the result for its appenders.
 pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> Stored<()> {
     let Storage { store, files, .. } = log.storage();
-    // The open files would still take writes, and lose them all when they are closed.
+    // Writes to the unlinked files would succeed, and be lost when the files are closed.
     let removed = files.as_ref().filter(|files| !files.exists());
     let result = match removed {
         Some(files) => Err(StoreError(format!("the directory {} was removed", files.location()))),
@@ -288,7 +292,8 @@ pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> S
         has_jumped
     });
     if result.is_ok() && store.last_segment_start().is_some_and(|start| has_jumped || start >= at) {
-        // Without a checkpoint, the loss of this segment would look like the end of the log, or like part of an opening's jump.
+        // Without a checkpoint, the loss of this segment would look like the end of the log, or like part of an
+        // opening's jump.
         log.serialize(Section::Checkpoint, || {
             store_backlog(host, log);
             step(host, log, |log, actions| log.checkpoint(host.now(), actions));
@@ -297,7 +302,8 @@ pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> S
     result
 }
 
-/// It precedes the batch with the gap, or the index that starts after it. Otherwise a restarted replica could acknowledge events that it never had.
+/// Persists the holes. This must precede the batch with the gap, or the index that starts after it. Otherwise a
+/// restarted replica could acknowledge events that it never had.
 fn store_holes(log: &(impl LogLock + ?Sized)) -> Stored<()> {
     log.serialize(Section::ReplicaSet, || {
         let Some(value) = log.lock(|log| log.session.replica.take_unsaved_holes()) else { return Ok(()) };
@@ -377,11 +383,12 @@ fn place_name(reader: &str) -> String {
 
 // --- checkpoints ---
 
-/// See [`Log::purge`](bruit_log::replica::Log::purge). After `E_IO` the purge stands, but a crash may undo it.
+/// See [`Log::purge`](bruit_log::replica::Log::purge). After `E_IO` the purge remains in effect, but a crash may undo
+/// it.
 pub fn purge(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     log.lock(|log| log.session.check_open().and_then(|()| log.session.replica.purge()))?;
     host.wake(Wake::Logs);
-    // It is not undone, because it may be what frees the full disk.
+    // Do not roll the purge back, because it may be what frees space on a full disk.
     let explain = |error: Error| Error {
         text: format!("{}; the purge has taken effect, and the node saves it once the disk works", error.text),
         ..error
@@ -403,7 +410,8 @@ pub(super) fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     });
 }
 
-/// Stores the last checkpoint and the positions of readers. Only these can be lost: `E_IO`. A second call does nothing.
+/// Stores the last checkpoint and the readers' positions. `E_IO` means that only these are lost. A second call does
+/// nothing.
 pub fn finalize(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     log.serialize(Section::Checkpoint, || {
         store_backlog(host, log);
@@ -411,14 +419,15 @@ pub fn finalize(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     })
 }
 
-/// Call it before a checkpoint, after which only the backlog shows that a lost tail is still awaited.
+/// Persists the catch-up backlog. Call it before a checkpoint, after which only the backlog records that a lost tail is
+/// still awaited.
 fn store_backlog(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     if log.lock(|log| !log.is_final() && log.log().peers.catch_up.is_unsaved()) {
         store_replica_set(host, log);
     }
 }
 
-/// Also stores the progress of groups. The next call retries what fails.
+/// Stores the readers' positions and the consumer groups' progress. The next call retries any failure.
 fn store_places(log: &(impl LogLock + ?Sized)) -> Result<()> {
     let (Storage { name, store, .. }, of_groups) = (log.storage(), store_groups(log));
     let (places, has_new_reader) = log.lock(|log| (log.unstored_places(), core::mem::take(&mut log.has_new_reader)));
@@ -476,7 +485,7 @@ fn back_up(files: &dyn Files, record: &[u8]) -> Stored<()> {
     files.rename(&next, REPLICA_SET)
 }
 
-/// The node stops, after the last [`work`]. Returns the errors of [`finalize`].
+/// Stops these logs, after the last [`work`]. Returns the errors of [`finalize`].
 pub fn stop<H: Host>(host: &H, open: &[H::Log]) -> Vec<Error> {
     let stop = |log: &_| {
         LogLock::lock(log, LogSession::stop_changes);

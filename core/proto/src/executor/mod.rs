@@ -1,8 +1,8 @@
 //! Executes the [sessions](crate::session) of a member's collections and logs.
 //!
-//! This is the only driver of shared data: the runtime, the simulator and the endpoint all call it. It takes a session's lock for one step,
-//! releases it, and then carries out that step's actions on the engine or the store. So a read never waits for the engine, the
-//! engine never waits for a session, and storage runs outside both locks.
+//! This is the only driver of shared data: the runtime, the simulator and the endpoint all call it. It takes a
+//! session's lock for one step, releases it, and then carries out that step's actions on the engine or the store. So a
+//! read never waits for the engine, the engine never waits for a session, and storage runs outside both locks.
 //!
 //! The caller supplies the clock, the locks and the wake-ups through [`Host`], [`CollectionLock`] and [`LogLock`].
 //!
@@ -62,12 +62,13 @@ pub trait Host {
     }
     /// Whether the node is running or leaving.
     fn is_in_cluster(&self) -> bool;
-    /// One turn of the engine. It fails once the node has stopped.
+    /// Runs one turn of the engine. Fails once the node has stopped.
     fn call<T>(&self, turn: impl FnOnce(&mut Engine, Now, &mut Outbox) -> T) -> Result<T>;
     /// Uses the engine without sending anything.
     fn peek<T>(&self, look: impl FnOnce(&mut Engine) -> T) -> Option<T>;
 
-    /// Runs a short step that locks sessions which the caller has not named. An `exit` in a signal handler could not flush them.
+    /// Runs a short step with signals deferred, because it locks sessions that the caller has not named. An `exit` in a
+    /// signal handler could not flush them.
     fn without_signals<T>(&self, step: impl FnOnce() -> T) -> T {
         step()
     }
@@ -128,7 +129,7 @@ pub fn all<H: Host>(host: &H) -> Vec<OpenAt<H>> {
     host.collections().into_iter().map(Open::Collection).chain(host.logs().into_iter().map(Open::Log)).collect()
 }
 
-/// Removes a member that the member table does not list from all replica sets. Returns whether any had it.
+/// Removes an unlisted member from all replica sets. Returns whether any contained it.
 pub fn forget(host: &impl Host, name: &NodeName) -> bool {
     let forget = |open: &Open<_, _>| open.step(host, |session, now, actions| session.forget(now, name, actions));
     let was_in_set = all(host).iter().filter(|open| forget(open)).count() > 0;
@@ -153,7 +154,8 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> SessionLock fo
 }
 
 impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
-    /// See [`Session::wait`]. `register` gets the wait's number under the session's lock, so before its confirmation.
+    /// See [`Session::wait`]. `register` gets the wait's ID under the session's lock, and therefore before its
+    /// confirmation.
     pub fn begin_wait(
         &self,
         host: &impl Host,
@@ -167,7 +169,7 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         })
     }
 
-    /// The same for [`Session::exchange`].
+    /// Like [`Open::begin_wait`], for [`Session::exchange`].
     pub fn begin_exchange(&self, host: &impl Host, with: Option<NodeName>, register: impl FnOnce(u64)) -> Result<u64> {
         self.send_deltas(host);
         self.step_with(host, L::Target::defer, |session, now, actions| {
@@ -175,7 +177,7 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         })
     }
 
-    /// A question about a write must not overtake it.
+    /// Sends pending writes first, so that a request about a write cannot overtake it.
     fn send_deltas(&self, host: &impl Host) {
         if let Open::Collection(collection) = self {
             send_writes(host, &**collection);
@@ -187,7 +189,7 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         self.step_with(host, |_, actions| Some(actions), step)
     }
 
-    /// The same, except for the actions of a log that `defer` keeps.
+    /// Like [`Open::step`], but `defer` may hand a log's actions to its worker.
     fn step_with<T>(
         &self,
         host: &impl Host,
@@ -271,15 +273,16 @@ fn report_incidents(host: &impl Host, open: &(impl SessionLock + ?Sized), action
     }
 }
 
-/// What cannot be sent now is dropped: replicas repeat their messages.
+/// Messages that cannot be sent now are dropped, and the replicas retransmit them.
 fn send(host: &impl Host, outgoing: &[Outgoing]) {
     if !outgoing.is_empty() {
         let _ = host.call(|engine, now, out| engine.send_data(now, outgoing, out));
     }
 }
 
-/// The sessions that have not seen the current member table, each with that table. Before the first view is complete a replica
-/// could not tell whether it is alone. Until then only one that holds writes back gets the table, and only with a live peer in it.
+/// The sessions that have not seen the current member table, each with that table. Before the first view is complete a
+/// replica could not tell whether it is alone. Until then only one that holds writes back gets the table, and only with
+/// a live peer in it.
 fn member_updates<'a, S: Deref<Target: SessionLock>>(host: &impl Host, open: &'a [S]) -> Vec<(&'a S, Input<'static>)> {
     let view = host.peek(|engine| Some((engine.replicas_version()?, engine.has_first_view())));
     let Some((version, is_complete)) = view.flatten() else { return Vec::new() };

@@ -37,11 +37,11 @@ use bruit_log::replica::Log;
 use bruit_log::retention::{Keep, MEMORY_BYTES};
 use bruit_log::store::{Found, Store, StoreError, Stored};
 
-/// How much of each end of a log is searched for the names of writers. Chosen, to keep opening fast.
+/// How much of each end of a log is searched for the names of writers. Not derived: keeps opening fast.
 const SAMPLE_RECORDS: u64 = 1024;
 const SAMPLE_BYTES: usize = 1 << 20;
 
-/// Hashes the names of logs apart from those of all [`Kind`]s.
+/// Hash keys that separate the IDs of logs and caches from those of every [`Kind`].
 const LOG_KIND: u64 = 4;
 const CACHE_KIND: u64 = 40;
 
@@ -58,14 +58,15 @@ pub struct Opening<'a> {
     pub tuning: Tuning,
 }
 
-/// Sizes that no option controls. The simulator shrinks them, so that little data has many pages, spans and compactions.
+/// Sizes that no option controls. The simulator shrinks them, so that little data has many pages, spans and
+/// compactions.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
     /// The size of a collection's page and of a log's broadcast, in bytes.
     pub message: usize,
-    /// The fewest entries that replicas compare at once.
+    /// The minimum number of entries that replicas compare at once.
     pub range: usize,
-    /// The least growth in bytes after which a journal is compacted.
+    /// The minimum growth, in bytes, before a journal is compacted.
     pub journal_growth: u64,
     /// The size of a log's page, in bytes.
     pub log_page: usize,
@@ -106,7 +107,7 @@ impl Opening<'_> {
         host.peek(|engine| engine.note_store(replicas.store_key, replicas.copy_state()));
     }
 
-    /// The store has data by these writers, and no replica set.
+    /// Infers the replica set from the writers of stored data, for a store that has no set.
     fn infer_set(&self, host: &impl Host, label: &str, replicas: &mut Enrollment, writers: SortedSet<NodeName>) {
         // An automatic name changes with each run, so the node cannot tell its own writes from those of others.
         let other = writers.iter().find(|&name| *name != self.member).filter(|_| !self.config.name.is_empty());
@@ -116,7 +117,7 @@ impl Opening<'_> {
         let consequence = if replicas.infer_from_writers(writers, &self.member) {
             "no write is confirmed for a majority until another replica answers, or the other writers are forgotten"
         } else if replicas.is_partial || replicas.remembers_others() {
-            // It had not learned the whole set, and continues as the newcomer that it was.
+            // It had not learned the whole set, so it continues as a newcomer.
             return;
         } else {
             "unless another replica answers, this node counts as a majority by itself; start the others first"
@@ -125,7 +126,7 @@ impl Opening<'_> {
     }
 }
 
-/// `E_INVALID` unless `name` can name a collection or a log. `what`: "collection" or "log".
+/// Returns `E_INVALID` unless `name` is valid for a collection or a log. `what` is "collection" or "log".
 pub fn check_name(what: &str, name: &str) -> Result<()> {
     if NodeName::is_valid(name) {
         return Ok(());
@@ -155,7 +156,8 @@ pub fn full_name(name: &str, window: Duration) -> String {
     if window.is_zero() { name.into() } else { format!("{name}\n{} ns", nanos(window)) }
 }
 
-/// The sliding window that a collection's own options ask for. `E_INVALID` unless it is zero or the collection is a counter.
+/// The sliding window that a collection's own options ask for. `E_INVALID` unless it is zero or the collection is a
+/// counter.
 pub fn window(kind: Kind, options: Option<&Config>) -> Result<Duration> {
     let window = options.map_or(Duration::ZERO, |options| options.window);
     if window.is_zero() || kind == Kind::Counter {
@@ -179,7 +181,7 @@ pub fn check_kind(host: &impl Host, (kind, window): (Kind, Duration), name: &str
     Ok(())
 }
 
-/// An empty collection in memory. The engine does not know of it yet.
+/// Creates an empty in-memory collection, without announcing it to the engine.
 pub fn new_collection(
     id: CollectionId,
     kind: Kind,
@@ -210,7 +212,8 @@ pub fn new_collection(
     Session::new(format!("{} {name:?}", kind.name()), home, policy, replica)
 }
 
-/// `data_dir`: where its journal is, if it has one. The errors are those of [`JournalFile::open`] and of the engine.
+/// Loads and announces a collection. `data_dir` holds its journal, if it has one. Returns the errors of
+/// [`JournalFile::open`] and of the engine.
 pub fn open_collection(
     host: &impl Host,
     what: (Kind, Duration),
@@ -224,7 +227,7 @@ pub fn open_collection(
     Ok((session, journal))
 }
 
-/// The same without the announcement.
+/// Like [`open_collection`], without the announcement.
 pub(super) fn load_collection(
     host: &impl Host,
     (kind, window): (Kind, Duration),
@@ -274,7 +277,7 @@ pub(super) fn load_collection(
     Ok((session, journal))
 }
 
-/// Tells the other members which collections are listed, and of a `new` one.
+/// Announces the listed collections, and optionally a `new` one, to the other members.
 pub fn announce_collections(host: &impl Host, new: Option<(CollectionId, Writer)>) -> Result<()> {
     let listed = host.collections();
     let listed = listed.iter().map(|collection| (collection.id(), collection.lock(|session| session.replica.writer())));
@@ -309,7 +312,7 @@ pub fn check_order(host: &impl Host, options: &Config) -> Result<()> {
     Err(Error::new(Code::State, "one_order needs voters: set the option quorum; nothing was opened"))
 }
 
-/// `E_IO` if the store cannot be read, and the errors of the engine.
+/// Loads and announces a log. Returns `E_IO` if the store cannot be read, and the errors of the engine.
 pub fn open_log(
     host: &impl Host,
     opening: &Opening<'_>,
@@ -322,7 +325,7 @@ pub fn open_log(
         LogHome::Directory(store, files) => (Home::Directory, store, Some(files)),
         LogHome::Application(store) => (Home::Application, store, None),
     };
-    // A page that does not fit into the queue to its member is lost, and is requested again only after a while.
+    // A page that does not fit in the member's send queue is dropped, and is requested again only after a timeout.
     let storage = Storage { name: name.into(), store, files, page: tuning.log_page.min(config.send_queue / 4) };
     let settings = bruit_log::replica::Settings {
         id: log_id(name),
@@ -351,7 +354,7 @@ pub fn open_log(
         let effect = "named readers and groups may get events again, or start as new ones and miss some";
         host.warn(format!("{label}: its metadata was damaged, and is rebuilt; {effect}"));
     }
-    // Far above the numbers of a total order, and with room for the jumps of later openings.
+    // Start far above the offsets of a total order, and leave space for the jumps of later openings.
     let first = at >> 2 | 1 << 62;
     let retention = settings.keep.published(home != Home::Memory);
     let mut log = Log::open_under(tuning.log_rules, settings, &*storage.store, first, seed).map_err(unreadable)?;
@@ -388,7 +391,7 @@ pub fn open_log(
     Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))
 }
 
-/// Tells the other members which logs are listed, and of a `new` one.
+/// Announces the listed logs, and optionally a `new` one, to the other members.
 pub fn announce_logs(host: &impl Host, new: Option<(CollectionId, Writer)>) -> Result<()> {
     let open: Vec<_> =
         host.logs().iter().map(|log| (log.id(), log.lock(|log| log.log().writer()))).chain(new).collect();
@@ -407,7 +410,7 @@ fn keep(options: &Config, home: Home) -> Keep {
 }
 
 fn warn_of_recovery(host: &impl Host, label: &str, log: &Log) {
-    // The outcome of the repair is reported later, perhaps after a short-lived process has gone.
+    // Warn now: the outcome of the repair is reported later, perhaps after a short-lived process has exited.
     if let count @ 1.. = log.counts().lost_at_end {
         host.warn(format!(
             "{label}: the disk has lost its last {count} events; they return only if another replica has them"

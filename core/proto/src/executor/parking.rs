@@ -1,7 +1,8 @@
 //! Parking: a member keeps a collection whose last replica leaves, although its application has not opened it.
 //!
-//! A parked collection is a lingering session in memory whose hand-over has not begun. Other members see an ordinary replica. It ends
-//! when the application opens the collection, when the member leaves and parks it elsewhere, or at `park_time` or `park_bytes`.
+//! A parked collection is a lingering session in memory whose hand-over has not begun. Other members see an ordinary
+//! replica. It ends when the application opens the collection, when the member leaves and parks it elsewhere, or at
+//! `park_time` or `park_bytes`.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,10 +21,10 @@ use bruit_data::replication::hand_over::Verdict;
 use bruit_data::replication::parking::Parking;
 use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 
-/// How long an expired collection looks for another replica. Chosen.
+/// How long an expired collection looks for another replica. Not derived.
 const LAST_HAND_OVER: Duration = Duration::from_secs(5);
 
-/// Above a request with the longest names.
+/// The size limit of a PARK request, which allows for the longest names.
 const REQUEST_MAX: usize = 1024;
 
 /// The body of PARK. A [backlog](bruit_data::replication::catch_up::CatchUp::announce) follows.
@@ -31,7 +32,7 @@ const REQUEST_MAX: usize = 1024;
 struct Request {
     collection: Descriptor,
     size: u64,
-    /// The time that is left, if the collection was parked before.
+    /// The remaining parking time, if the collection was already parked.
     left: Option<Duration>,
 }
 
@@ -39,9 +40,8 @@ pub fn is_request(delivery: &Delivery) -> bool {
     delivery.body.data().get(8) == Some(&PARK) && delivery.body.data().len() <= REQUEST_MAX
 }
 
-/// Opens the collection that a PARK names, if there is room. The caller serializes this with other openings, lists the session
-/// and calls [`announce`].
-/// The name in `opening` is ignored.
+/// Opens the collection that a PARK names, if there is space. The caller serializes this with other openings, lists the
+/// session and calls [`announce`]. The name in `opening` is ignored.
 pub fn accept<H: Host>(host: &H, delivery: &Delivery, opening: Opening<'_>) -> Option<Session<Replica>> {
     let (Request { collection: Descriptor { kind, window, name }, size, left }, backlog) =
         ack_messages::split(delivery.body.data().get(9..)?).ok()??;
@@ -71,7 +71,8 @@ pub fn accept<H: Host>(host: &H, delivery: &Delivery, opening: Opening<'_>) -> O
     Some(session)
 }
 
-/// Whether it is a closed collection that seeks a keeper, and whose data a new opening on this member can take over.
+/// Whether it is a closed collection that is looking for a member to park it, and whose data a new local opening can
+/// take over.
 pub(super) fn is_replaceable<H: Host>(open: &OpenAt<H>) -> bool {
     let Open::Collection(collection) = open else { return false };
     collection.lock(|session| {
@@ -81,7 +82,7 @@ pub(super) fn is_replaceable<H: Host>(open: &OpenAt<H>) -> bool {
     })
 }
 
-/// Tells the other members of the accepted collections. Every replica looks at each announcement, so one should cover many.
+/// Announces the accepted collections. Every replica processes each announcement, so batch many into one.
 pub fn announce(host: &impl Host) {
     // A leave that began meanwhile may have missed these sessions, which then must not count as copies.
     if host.peek(|engine| engine.is_staying()) == Some(true) {
@@ -91,7 +92,8 @@ pub fn announce(host: &impl Host) {
     host.hand_overs().end_replacing(host);
 }
 
-/// Lets the hand-over that follows park the collection. A stored one that is merely closed stays on its member anyway.
+/// Allows the next hand-over to park the collection. A stored collection that is only closed needs no parking, because
+/// its data stays on this member.
 pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
     let Open::Collection(collection) = open else { return };
     collection.lock(|session| {
@@ -114,8 +116,8 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
     });
 }
 
-/// Parks a closed collection on its own member, if the other replicas have left and nobody else has taken it. They have relied on
-/// this copy. Returns whether it is parked.
+/// Parks a closed collection locally, if no other member has taken it and the other replicas, which relied on this
+/// copy, have left. Returns whether it is parked.
 pub(super) fn keep_here<H: Host>(host: &H, closed: &OpenAt<H>) -> bool {
     let Open::Collection(collection) = closed else { return false };
     let is_wanted = is_replaceable::<H>(closed)
