@@ -1,7 +1,7 @@
-//! A log's appends and purges whose callers do not wait for the disk. They take effect in call order, and their results follow in it.
+//! A log's asynchronous appends and purges. They take effect, and complete, in call order.
 //!
-//! The worker admits them at the start of a turn. So a steady stream cannot keep it in one turn, and the appends that queue during an
-//! fsync share the next one. Their callers bound the queue.
+//! The worker admits them only at the start of a turn, so a steady stream cannot prolong one turn indefinitely, and the
+//! appends that queue during an fsync share the next one. Their callers bound the queue.
 //!
 //! ```text
 //! queued ──the log has credit and, where needed, its history──▶ admitted ──the store has answered──▶ result taken
@@ -20,7 +20,7 @@ use bruit_log::mutants::Mutant;
 /// How long an idempotent append or a purge waits until the replica has caught up.
 pub const CATCH_UP: Duration = Duration::from_secs(30);
 
-/// The number of the batch's last event, and whether the batch was a duplicate.
+/// The sequence number of the batch's last event, and whether the batch was a duplicate.
 pub type Appended = (u64, bool);
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub enum Change {
 
 #[derive(Debug, Default)]
 pub(super) struct Appends {
-    /// Each with the end of its wait for the catch-up.
+    /// Each change, with its deadline for the catch-up.
     queued: VecDeque<(Change, Instant)>,
     admitted: VecDeque<Admitted>,
     /// The log is about to close, so the queue does not wait for slow peers.
@@ -58,18 +58,19 @@ pub(crate) enum Errand {
 }
 
 impl LogSession {
-    /// The change gets exactly one result from [`LogSession::take_results`]. `E_TIMEOUT` means that the replica has not caught up.
+    /// Queues a change, which gets exactly one result from [`LogSession::take_results`]. `E_TIMEOUT` means that the
+    /// replica has not caught up.
     pub fn queue(&mut self, now: Instant, change: Change) {
         self.appends.queued.push_back((change, now + CATCH_UP));
     }
 
-    /// The queued changes no longer wait for slow peers, nor beyond `until` for the catch-up.
+    /// Exempts the queued changes from backpressure, and limits their wait for the catch-up to `until`.
     pub fn hurry_changes(&mut self, until: Instant) {
         self.appends.queued.iter_mut().for_each(|(_, at)| *at = until.min(*at));
         self.appends.ignores_credit = !self.appends.queued.is_empty();
     }
 
-    /// They no longer wait for anything but the disk.
+    /// From now on, queued changes wait only for the disk.
     pub(crate) fn stop_changes(&mut self) {
         self.appends.has_stopped = true;
     }
@@ -88,7 +89,7 @@ impl LogSession {
         is_ready.then_some(Instant::ZERO)
     }
 
-    /// Admits about one write's worth of batches. `keys`: the result of [`Errand::ReadKeys`] in this turn.
+    /// Admits about one write's worth of batches. `keys` is the result of [`Errand::ReadKeys`] in this turn.
     pub(crate) fn admit(&mut self, now: Now, keys: Option<&Result<()>>) -> Option<Errand> {
         while self.next_admission().is_some_and(|at| at <= now.mono) {
             let is_late = self.lacks_history();
@@ -125,7 +126,7 @@ impl LogSession {
         }
     }
 
-    /// Removes the first changes that have a result. With `is_over` all have one.
+    /// Takes the results of completed changes, in order. With `is_over`, all others fail with `E_CANCELED`.
     pub fn take_results(&mut self, is_over: bool) -> Vec<Result<Appended>> {
         let mut results = Vec::new();
         while let Some(first) = self.appends.admitted.front() {

@@ -1,15 +1,15 @@
 //! Write batching: decides whether a local write is broadcast at once, or waits for the writes that follow it.
 //!
-//! A lone write leaves on the writer's thread. In a burst, writes wait for each other, because every broadcast costs each member
-//! some microseconds. One broadcast is in flight at a time, so writes leave in order.
+//! An isolated write is sent on the writer's thread. In a burst, writes are batched, because every broadcast costs each
+//! member a few microseconds. One broadcast is in flight at a time, so writes are sent in order.
 
 use bruit_base::time::{Duration, Instant};
 
 /// A collection's writes this close together start a burst.
 pub const BURST_GAP: Duration = Duration::from_micros(30);
 
-/// How long the first write of a burst waits: longer than it takes to write a hundred keys. While the burst lasts, each delta waits
-/// four times as long as the previous one.
+/// How long the first write of a burst waits: longer than it takes to write a hundred keys. While the burst lasts, each
+/// delta waits four times as long as the previous one.
 const BURST: Duration = Duration::from_micros(100);
 const BURST_MAX: Duration = Duration::from_millis(5);
 
@@ -22,7 +22,7 @@ const RATE_INTERVAL_MAX: Duration = Duration::from_millis(10);
 /// A log's events this close together are left to its worker, which sends them in one broadcast.
 const EVENT_GAP: Duration = Duration::from_micros(50);
 
-/// When a log retries a broadcast that the engine has refused.
+/// The delay before a log retries a broadcast that the engine has refused.
 const EVENT_RETRY: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +33,12 @@ pub enum Policy {
     Events,
 }
 
-/// What the writer does about its write.
+/// What the caller must do after a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dispatch {
-    /// It broadcasts the write.
+    /// Broadcast the write.
     Now,
-    /// It wakes the worker, whose deadline has changed.
+    /// Wake the worker, whose deadline has changed.
     Scheduled,
     /// Nothing: the write joins a batch that is already scheduled.
     Joined,
@@ -83,7 +83,7 @@ impl Batching {
         self.policy
     }
 
-    /// `follows`: the same caller has written within [`BURST_GAP`], perhaps to another collection.
+    /// `follows` is set if the same caller has written within [`BURST_GAP`], perhaps to another collection.
     #[inline]
     pub fn on_write(&mut self, now: Instant, follows: bool) -> Dispatch {
         let at = match self.policy {
@@ -133,7 +133,7 @@ impl Batching {
         self.refused_at.replace(now).is_none()
     }
 
-    /// The sender stops although writes may be left.
+    /// Marks any remaining writes as overdue, when the sender yields.
     pub fn leave_rest(&mut self) {
         self.due = Due::Overdue;
     }

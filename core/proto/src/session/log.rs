@@ -1,4 +1,5 @@
-//! The [`Session`] of a log, with what only logs have: group commit, the positions of named readers, retention and total order.
+//! The [`Session`] of a log, with what only logs have: group commit, the positions of named readers, retention and
+//! total order.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -25,7 +26,7 @@ use bruit_log::sequencer::{Sequencer, Status, Step};
 use bruit_log::store::Stored;
 use bruit_log::total_order::CUT_TOPIC;
 
-/// Appends block while local events of this size wait to be sent.
+/// The size of unsent local events above which appends block.
 const OUTGOING_MAX: usize = 4 << 20;
 
 /// How often readers' positions and a checkpoint are stored, and retention runs.
@@ -41,18 +42,19 @@ pub struct LogSession {
     tidy_at: Instant,
     /// The last checkpoint has begun.
     is_final: bool,
-    /// The store has refused the last positions or the last replica set, and a warning has said so.
+    /// Storing the readers' positions, or the replica set, failed last time, and a warning was issued.
     pub(crate) are_places_failing: bool,
     pub(crate) is_set_failing: bool,
-    /// The same for the last batch of the worker.
+    /// The same for the worker's last batch.
     pub(crate) are_writes_failing: bool,
     sequencer: Option<Sequencer>,
-    /// Shared with the tickets since the store last refused a batch, and the reason for that.
+    /// Shared with the tickets issued since the store last refused a batch. `refusal` is the reason for the last
+    /// refusal.
     refused_from: Arc<AtomicU64>,
     refusal: String,
     is_last_batch_refused: bool,
     pub(crate) keys: Keys,
-    /// The appends whose keys were not read back yet.
+    /// The appends whose idempotency keys have not been read back from the store yet.
     keyed: BTreeMap<Key, Ticket>,
     /// A reader has committed its first position of this opening.
     pub(crate) has_new_reader: bool,
@@ -64,7 +66,8 @@ pub struct Ticket {
     last: u64,
     /// An earlier append had its idempotency key.
     pub is_duplicate: bool,
-    /// 0, or the first event that the store has refused. Later appends reuse the numbers from there.
+    /// The sequence number of the first event that the store has refused, or 0. Later appends reuse the numbers from
+    /// there.
     refused_from: Arc<AtomicU64>,
 }
 
@@ -131,7 +134,8 @@ impl LogSession {
         self.append_keyed(now, events, None)
     }
 
-    /// The same unless an event has this key. Call [`read_keys`](crate::executor::logs::read_keys) first.
+    /// Like [`LogSession::append`], deduplicated by an idempotency key. Call
+    /// [`read_keys`](crate::executor::logs::read_keys) first.
     pub fn append_keyed(&mut self, now: Now, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Ticket> {
         self.session.check_open()?;
         self.log().check(events)?;
@@ -144,7 +148,7 @@ impl LogSession {
         let original = original.filter(|&dot| !log.groups.purged.covers(dot));
         let last = match original {
             Some(dot) if dot.writer == log.writer() => dot.seq,
-            // A replica confirms this note only if it has the original, so the caller can wait for it.
+            // Append a marker for the caller to wait on: a replica acknowledges it only if it has the original.
             Some(dot) => log.append_tagged(now.wall, &[(CUT_TOPIC, &[])], Tag::Key(&Tag::name_original(dot))),
             None => log.append_tagged(now.wall, events, key.as_ref().map_or(Tag::None, |key| Tag::Key(&key.0))),
         };
@@ -153,12 +157,12 @@ impl LogSession {
         Ok(ticket)
     }
 
-    /// The keys of own events up to this one are known from the store, unless it has removed them.
+    /// Drops the tickets up to `last`, whose keys have now been read from the store, unless it has removed them.
     pub(crate) fn on_keys_read(&mut self, last: u64) {
         self.keyed.retain(|_, ticket| ticket.last > last);
     }
 
-    /// The result of an append: the number of its last event. `None` until the store has answered.
+    /// The result of an append: the sequence number of its last event. `None` while the write is pending.
     pub fn appended(&self, ticket: &Ticket) -> Option<Result<u64>> {
         let is_refused = (1..=ticket.last).contains(&ticket.refused_from.load(Relaxed));
         if !is_refused && Replicated::last_write(self.log()) >= ticket.last {
@@ -182,7 +186,7 @@ impl LogSession {
         Some(batch)
     }
 
-    /// `intact_end`: after an error, the end of a store that can go on.
+    /// Completes a write. After an error, `intact_end` is the store's end if the store is still usable.
     pub fn end_write(
         &mut self,
         now: Now,
@@ -236,7 +240,7 @@ impl LogSession {
             .apply(now, actions, |log, out| collect(out, |out| sequencer.step(now, status, is_wanted, log, out)))
     }
 
-    /// About a stalled order.
+    /// Takes the warning that the total order has stalled.
     pub fn take_warning(&mut self) -> Option<String> {
         self.sequencer.as_mut().and_then(Sequencer::take_warning)
     }

@@ -1,8 +1,9 @@
 //! One opening of a collection or a log: everything about it except its lock.
 //!
-//! A [`Session`] wraps the replica with write batching, acknowledgement waits, exchanges, the hand-over and the deadline of the next
-//! flush. Each call adds what must be sent or stored to [`Actions`], and what the application must learn to the session's [`News`].
-//! The [`executor`](crate::executor) carries out the actions, for the runtime and the simulator alike.
+//! A [`Session`] wraps the replica with write batching, acknowledgement waits, exchanges, the hand-over and the
+//! deadline of the next flush. Each call adds what must be sent or stored to [`Actions`], and what the application must
+//! learn to the session's [`News`]. The [`executor`](crate::executor) carries out the actions, for the runtime and the
+//! simulator alike.
 //!
 //! ```text
 //! Open ──close──▶ Lingering ──its hand-over has a verdict──▶ Ended
@@ -72,7 +73,7 @@ pub struct Session<R: ?Sized> {
 pub trait Replicated {
     fn peers(&self) -> &Peers;
     fn peers_mut(&mut self) -> &mut Peers;
-    /// The number of this opening's last write that other members can get.
+    /// The sequence number of this opening's last write that other members can fetch.
     fn last_write(&self) -> u64;
     fn is_complete(&self) -> bool;
     /// Whether the application may learn that it is complete.
@@ -82,7 +83,7 @@ pub trait Replicated {
     fn on_complete(&mut self) {
         self.peers_mut().end_catch_up();
     }
-    /// The next two are about damaged records, which only logs repair.
+    /// This and the next method concern damaged records, which only logs repair.
     fn is_repair_stalled(&self) -> bool {
         false
     }
@@ -100,7 +101,8 @@ pub trait Replicated {
     fn forget(&mut self, now: Now, name: &NodeName, out: Output<'_>) -> bool;
     fn exchange(&mut self, now: Now, with: Option<NodeName>, out: Output<'_>) -> Option<u64>;
     fn hand_over(&mut self, now: Now, until: Instant, out: Output<'_>);
-    /// The next three are about [inherited writer ids](bruit_data::crdt::writer_ids), which only collections have.
+    /// This and the next two methods concern [inherited writer IDs](bruit_data::crdt::writer_ids), which only
+    /// collections have.
     fn is_holding(&self) -> bool {
         false
     }
@@ -112,7 +114,7 @@ pub trait Replicated {
     fn is_flushing(&self) -> bool {
         false
     }
-    /// Whether its data would be missed.
+    /// Whether it has data worth handing over.
     fn has_data(&self) -> bool;
     fn next_broadcast(&mut self, now: Now) -> Option<Broadcast>;
     /// Returns how many writes count towards a burst.
@@ -167,11 +169,13 @@ pub struct Actions {
     pub shortfall: Option<Shortfall>,
     /// A log must store its backlog before the events that it has just fetched.
     pub has_unsaved_backlog: bool,
-    /// The stored copy has become [provisional](bruit_data::replication::holdings::CopyState::Provisional), or has stopped being so.
+    /// The stored copy has become [provisional](bruit_data::replication::holdings::CopyState::Provisional), or has
+    /// stopped being so.
     pub has_new_state: bool,
 }
 
-/// What the application and the driver's threads must learn. The driver takes it before it releases the session's lock.
+/// Notifications for the application and the driver's threads. The driver takes them before it releases the session's
+/// lock.
 #[derive(Debug, Default)]
 pub struct News {
     /// Keys that other members have changed.
@@ -189,9 +193,9 @@ pub struct News {
     pub is_complete: bool,
     /// A log's readers may find something new.
     pub is_readable: bool,
-    /// A write to the store or a broadcast has ended, which blocked appends wait for.
+    /// A write to the store or a broadcast has completed, so blocked appends may proceed.
     pub has_progressed: bool,
-    /// Watches, readers and waits end.
+    /// The session has closed, which ends its watches, readers and waits.
     pub is_closed: bool,
 }
 
@@ -209,9 +213,9 @@ pub struct Broadcast {
     pub is_for_all: bool,
     /// Sent if the engine accepts the broadcast.
     pub outgoing: Vec<Outgoing>,
-    /// The number of a delta's last write.
+    /// The sequence number of a delta's last write.
     pub last: u64,
-    /// No write was left over when it was built.
+    /// It includes all writes that were pending when it was built.
     pub has_all: bool,
 }
 
@@ -219,9 +223,9 @@ pub struct Broadcast {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
     All,
-    /// Another sender is at work, and takes the rest.
+    /// Another sender is active, and will send the rest.
     ByOther,
-    /// It has sent its share. Writers can be faster than one sender.
+    /// It has sent its quota. Writers can outpace a single sender.
     Yielded,
     /// The queues to the neighbours are full.
     NoCredit,
@@ -231,7 +235,7 @@ pub enum Sent {
     Refused,
 }
 
-/// What follows from a local write.
+/// What the caller must do after a local write.
 #[derive(Clone, Copy, Debug)]
 pub struct Wrote {
     pub dispatch: Dispatch,
@@ -338,14 +342,14 @@ impl<R: Replicated + ?Sized> Session<R> {
         actions.has_new_state |= peers.acks.replicas.take_state_change() && self.home != Home::Memory;
     }
 
-    /// Runs any step of the replica, and notes what follows from it.
+    /// Runs a step of the replica, then updates the session's readiness, failed waits and flush deadline.
     pub fn apply<T>(&mut self, now: Now, actions: &mut Actions, step: impl FnOnce(&mut R, Output<'_>) -> T) -> T {
         let value = step(&mut self.replica, Output { actions, news: &mut self.news });
         let last = self.replica.last_write();
         append(&mut self.news.failed, self.replica.peers_mut().acks.take_failed(last));
         if !self.is_complete && self.replica.is_complete() {
             self.is_complete = true;
-            // No application has heard of a parked copy's shortfall, so it passes its backlog on.
+            // No application has been told of a parked copy's shortfall, so it keeps its backlog to pass on.
             if self.parked.is_none() {
                 self.replica.on_complete();
             }
@@ -366,7 +370,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         self.phase != Phase::Ended && self.replica.deadline().is_some_and(|at| at <= now)
     }
 
-    /// Removes a member that the member table does not list from the replica set. Returns whether it was in the set.
+    /// Removes an unlisted member from the replica set. Returns whether it was in the set.
     pub fn forget(&mut self, now: Now, name: &NodeName, actions: &mut Actions) -> bool {
         self.apply(now, actions, |replica, out| replica.forget(now, name, out))
     }
@@ -396,7 +400,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         Ok(broadcast)
     }
 
-    /// Takes the engine's answer. `is_last`: the sender has sent its share.
+    /// Completes a broadcast with the engine's result. `is_last` is set if the sender has used up its quota.
     pub fn end_broadcast(
         &mut self,
         now: Instant,
@@ -424,8 +428,8 @@ impl<R: Replicated + ?Sized> Session<R> {
 
     // --- waits and exchanges ---
 
-    /// Waits until other members have a write, where 0 stands for all of this node's. Returns the number under which
-    /// [`News::confirmed`] reports that, or `None` if they have it already.
+    /// Starts waiting for other members to acknowledge a write; 0 means all of this node's. Returns the ID that
+    /// [`News::confirmed`] reports, or `None` if the write is already confirmed.
     pub fn wait(&mut self, now: Now, write: u64, demand: Demand, actions: &mut Actions) -> Result<Option<u64>> {
         let last = self.replica.last_write();
         if write > last {
@@ -445,7 +449,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         Ok(wait)
     }
 
-    /// `E_LOST` if retention has made a wait hopeless.
+    /// Returns `E_LOST` if retention has made the wait impossible to satisfy.
     pub fn check_copies(&mut self, write: u64, demand: Demand) -> Result<()> {
         let (last, label) = (self.replica.last_write(), &self.label);
         let (goal, acks) = (Goal::new(write, last, demand), &mut self.replica.peers_mut().acks);
@@ -481,7 +485,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         if self.is_log() { "event" } else { "write" }
     }
 
-    /// Syncs with one member. Returns the number under which [`News::exchanged`] reports the result.
+    /// Syncs with one member. Returns the ID under which [`News::exchanged`] reports the result.
     pub fn exchange(&mut self, now: Now, with: Option<NodeName>, actions: &mut Actions) -> Result<u64> {
         self.apply(now, actions, |replica, out| replica.exchange(now, with, out)).ok_or_else(|| {
             Error::new(
@@ -493,7 +497,7 @@ impl<R: Replicated + ?Sized> Session<R> {
 
     // --- the journal ---
 
-    /// Schedules a flush: at once if acknowledgements wait for it, or if it was put off.
+    /// Schedules a flush: immediately if acknowledgements wait for it, or if it was postponed.
     pub fn request_flush(&mut self, now: Instant) {
         if self.replica.is_holding() {
             return;
@@ -516,7 +520,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         self.flush_at
     }
 
-    /// Puts a flush off while writes are held back. Returns whether it has.
+    /// Postpones a flush while writes are held back. Returns whether it did.
     pub fn postpone_flush(&mut self) -> bool {
         self.is_flush_late = self.replica.is_holding();
         self.flush_at.take_if(|_| self.is_flush_late);
@@ -529,7 +533,8 @@ impl<R: Replicated + ?Sized> Session<R> {
         self.acks().replicas.unstored_growth()
     }
 
-    /// `is_unsaved`: there is no file to append to, so the journal must retry. `again`: when it has other work.
+    /// Completes a flush. With `is_unsaved` there is no file to append to, so the journal must retry. `again` is the
+    /// journal's next deadline.
     pub fn end_flush(&mut self, now: Instant, is_unsaved: bool, again: Option<Instant>) {
         self.is_unsaved = is_unsaved;
         if let Some(at) = if is_unsaved { Some(now) } else { again } {
@@ -584,11 +589,11 @@ impl<R: Replicated + ?Sized> Session<R> {
 /// The result of [`Session::end_broadcast`].
 #[derive(Clone, Copy, Debug)]
 pub struct BroadcastEnd {
-    /// `None`: the sender continues.
+    /// `None` if the sender continues.
     pub stop: Option<Sent>,
     /// Another sender may be waiting for this broadcast to end.
     pub was_contended: bool,
-    /// The session has just got a retry deadline.
+    /// This is the first refusal in a row, which sets a log's retry deadline.
     pub is_first_refusal: bool,
 }
 

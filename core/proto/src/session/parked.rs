@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use bruit_base::time::{Duration, Instant};
 
-/// The replicas that have parked a collection are gone within this time. Chosen: twice the default timeout of `leave`.
+/// The replicas that asked to park a collection are gone within this time. Not derived: twice the default timeout of
+/// `leave`.
 const DEPARTURE: Duration = Duration::from_secs(10);
 
 /// What another member needs in order to open a collection.
@@ -21,7 +22,7 @@ pub struct Descriptor {
 pub struct Parked {
     since: Instant,
     pub until: Instant,
-    /// `park_time`
+    /// The option `park_time`.
     term: Duration,
     had_peers: bool,
     /// Its share of the member's `park_bytes`.
@@ -33,7 +34,7 @@ impl Parked {
         Parked { since: now, until: now + left.min(term), term, had_peers: false, charged }
     }
 
-    /// A later replica that leaves relies on this copy, so the time starts again.
+    /// Restarts the parking time when a later replica leaves, because it relies on this copy.
     pub fn on_members(&mut self, now: Instant, has_peers: bool) {
         if core::mem::replace(&mut self.had_peers, has_peers)
             && !has_peers

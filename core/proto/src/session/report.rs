@@ -1,4 +1,4 @@
-//! What the application hears of a hand-over or a catch-up that has failed.
+//! Reports failed hand-overs and catch-ups to the application.
 
 use alloc::format;
 use alloc::string::String;
@@ -11,18 +11,19 @@ use bruit_data::replication::catch_up::Shortfall;
 use bruit_data::replication::hand_over::Verdict;
 use bruit_data::replication::parking::Parking;
 
-/// A hand-over that has not placed this node's data, or a catch-up that has not brought all of it.
+/// A hand-over that did not replicate this node's data, or a catch-up that did not fetch all data.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub text: String,
     pub severity: Severity,
-    /// `leave` fails with it.
+    /// Whether it makes `leave` fail.
     pub is_loss: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// The data never had another replica, and no other member is live or dead. Every program with a single node ends this way.
+    /// The data never had another replica, and no other member is live or dead. Every program with a single node ends
+    /// this way.
     Alone,
     Warning,
     Error,
@@ -93,7 +94,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         ))
     }
 
-    /// The verdict of the hand-over, once, if the application must hear of it.
+    /// Takes the hand-over's verdict, and returns a report if the application must be told.
     pub fn take_report(&mut self) -> Option<Report> {
         let verdict = self.replica.peers_mut().acks.take_verdict()?;
         let (label, is_stored, is_closed) = (&self.label, self.home != Home::Memory, self.phase == Phase::Lingering);
