@@ -46,14 +46,15 @@ pub trait App: Send + 'static {
     /// Called when a timer fires.
     fn on_timer(&mut self, _node: &mut dyn AppNode, _timer: u64) {}
 
-    /// Called when a key of an open collection is loaded, written, deleted or expires, here or on another member. One call can
-    /// stand for several changes of the key.
+    /// Called when a key of an open collection is loaded, written, deleted or expires, here or on another member. One
+    /// call can stand for several changes of the key.
     fn on_change(&mut self, _node: &mut dyn AppNode, _collection: &str, _key: &[u8]) {}
 
     /// Called when a collection has everything that the other members had when it was opened.
     fn on_ready(&mut self, _node: &mut dyn AppNode, _collection: &str) {}
 
-    /// Called for each event or gap of an open log, in order. An error means that the store has failed, and is the last call.
+    /// Called for each event or gap of an open log, in order. An error means that the store has failed, and is the last
+    /// call.
     fn on_log(&mut self, _node: &mut dyn AppNode, _log: &str, _item: Result<LogNews>) {}
 
     /// Called with the result of [`AppNode::wait`]. After `E_TIMEOUT`, replication continues.
@@ -84,7 +85,8 @@ impl<'a> Letter<'a> {
     }
 }
 
-/// The node that an application runs on. Sending never blocks: if a queue is full, it returns `E_BUSY` and sends nothing.
+/// The node that an application runs on. Sending never blocks: if a queue is full, it returns `E_BUSY` and sends
+/// nothing.
 ///
 /// Real and simulated nodes implement every method. The defaults return `E_UNSUPPORTED`.
 #[expect(unused_variables, reason = "the documentation shows the names")]
@@ -114,8 +116,8 @@ pub trait AppNode {
 
     fn stop_timer(&mut self, timer: u64);
 
-    /// Opens a CRDT map, set or counter until the application ends. [`App::on_change`] reports its keys. Returns `E_STATE` if the
-    /// application has a collection or a log with this name open.
+    /// Opens a CRDT map, set or counter until the application ends. [`App::on_change`] reports its keys. Returns
+    /// `E_STATE` if the application has a collection or a log with this name open.
     fn open_collection(&mut self, kind: Kind, name: &str) -> Result<()> {
         Err(unsupported())
     }
@@ -135,32 +137,32 @@ pub trait AppNode {
         Err(unsupported())
     }
 
-    /// Opens an event log until the application ends. [`App::on_log`] gets its events, from the oldest retained one. `options`
-    /// supplies retention and `one_order` (total order), if not the node's configuration.
+    /// Opens an event log until the application ends. [`App::on_log`] gets its events, from the oldest retained one.
+    /// `options` supplies retention and `one_order` (total order), if not the node's configuration.
     fn open_log(&mut self, name: &str, options: Option<&Config>) -> Result<()> {
         Err(unsupported())
     }
 
-    /// Appends `(topic, data)` events, all or none. Returns the sequence number of the last one, for [`AppNode::wait`]. On a real
-    /// node this call blocks for the disk, and under backpressure.
+    /// Appends `(topic, data)` events, all or none. Returns the sequence number of the last one, for [`AppNode::wait`].
+    /// On a real node this call blocks for the disk, and under backpressure.
     fn append(&mut self, log: &str, events: &[(&str, &[u8])]) -> Result<u64> {
         Err(unsupported())
     }
 
-    /// Asks for an acknowledgement that `copies` other members have a write or an event, and all earlier ones. Returns the ID that
-    /// [`App::on_confirmed`] gets within `timeout`.
+    /// Asks for an acknowledgement that `copies` other members have a write or an event, and all earlier ones. Returns
+    /// the ID that [`App::on_confirmed`] gets within `timeout`.
     fn wait(&mut self, name: &str, write: u64, copies: Copies, timeout: Duration) -> Result<u64> {
         Err(unsupported())
     }
 
-    /// Asks the voters for a lock, and returns the ID that [`App::on_lock`] gets. Pass every ID to [`AppNode::unlock`], even after
-    /// a refusal or a loss. Returns `E_STATE` if no members vote.
+    /// Asks the voters for a lock, and returns the ID that [`App::on_lock`] gets. Pass every ID to [`AppNode::unlock`],
+    /// even after a refusal or a loss. Returns `E_STATE` if no members vote.
     fn lock(&mut self, name: &str, how: Claim) -> Result<u64> {
         Err(unsupported())
     }
 
-    /// Returns the lock's fencing token, `E_BUSY` before the grant, or `E_LOST` once its lease has expired. No callback reports a
-    /// loss, so call this before each use, and pass the token to the resource that you protect.
+    /// Returns the lock's fencing token, `E_BUSY` before the grant, or `E_LOST` once its lease has expired. No callback
+    /// reports a loss, so call this before each use, and pass the token to the resource that you protect.
     fn check_lock(&mut self, lock: u64) -> Result<u64> {
         Err(unsupported())
     }

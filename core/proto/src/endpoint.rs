@@ -1,9 +1,9 @@
 //! The sans-io API: a member that uses your sockets, clock and threads.
 //!
-//! An [`Endpoint`] combines the [engine](crate::engine), the [envelope](bruit_base::wire::encryption) and the links. You pass
-//! in received bytes and the current time. The endpoint returns the bytes to send, its next deadline and its events. It
-//! is deterministic: the same calls, times and seed give the same results. `docs/guides/sans-io.md` lists what your
-//! program must do.
+//! An [`Endpoint`] combines the [engine](crate::engine), the [envelope](bruit_base::wire::encryption) and the links.
+//! You pass in received bytes and the current time. The endpoint returns the bytes to send, its next deadline and its
+//! events. It is deterministic: the same calls, times and seed give the same results. `docs/guides/sans-io.md` lists
+//! what your program must do.
 //!
 //! ```text
 //! handle_datagram ─┐                                              ┌─▶ poll_transmit
@@ -50,8 +50,8 @@ use bruit_base::wire::encryption::{
 };
 use bruit_consensus::calls::claims::Claims;
 
-/// How many datagrams may wait for [`Endpoint::poll_transmit`]. Further ones are dropped and counted, and the protocols
-/// repeat them. Chosen: far more than one call produces.
+/// The maximum number of datagrams queued for [`Endpoint::poll_transmit`]. Further ones are dropped and counted, and
+/// the protocols retransmit them. Not derived: far more than one call produces.
 const DATAGRAMS_MAX: usize = 4096;
 
 /// The shortest time between two ticks, so that a deadline that fails to advance cannot cause a busy loop.
@@ -88,7 +88,7 @@ pub struct Endpoint {
     claims: Claims,
     /// `None` unless the endpoint comes from [`Endpoint::with_data`].
     data: Option<Box<Data>>,
-    /// When the engine wants its next tick, and when that was decided.
+    /// The engine's next deadline, and when it was set.
     tick_at: Option<Instant>,
     tick_set: Instant,
     rejected: [u64; Reject::ALL.len()],
@@ -161,7 +161,7 @@ impl Endpoint {
         config.validate()?;
 
         let name = NodeName::new(&config.name)?;
-        // A program that passes the same seed again still gets another run, unless its clock shows the same time.
+        // Mixing in the time gives a new run ID even if the seed is reused, unless the clock also shows the same time.
         let random = |what: &str| -> [u8; 32] {
             let mut hash = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &seed));
             [what.as_bytes(), &now.wall.0.to_le_bytes(), name.as_bytes()].iter().for_each(|part| hash.update(part));
@@ -277,13 +277,13 @@ impl Endpoint {
         value
     }
 
-    /// Passes on a packet that the envelope has opened, after those that had to wait for it.
+    /// Passes a decrypted packet to the engine, after any packets that were held back until it arrived.
     fn packet(&mut self, now: Now, packet: Inbound<'_>) {
         while let Some(held) = self.sessions.next_held() {
             let held = Inbound { from: held.from, run: held.run, stranger: false, frames: &held.frames, ..packet };
             self.turn(now, |engine, out| engine.handle(now, Input::Packet(held), out));
         }
-        // The engine needs no packet that has only a handshake.
+        // A handshake-only packet has nothing for the engine.
         if !packet.frames.is_empty() {
             self.turn(now, |engine, out| engine.handle(now, Input::Packet(packet), out));
         }
@@ -308,7 +308,8 @@ impl Endpoint {
         }
         self.take_news(now);
         self.take_packets(now.mono);
-        // An overdue tick stays, so that the engine learns how late it is. Packets that arrived meanwhile could postpone it.
+        // Keep an overdue deadline, so that the engine learns how late the tick is. Otherwise packets that arrived
+        // meanwhile could postpone it.
         if self.tick_at.is_none_or(|at| at > now.mono) {
             let at = self.engine.deadline(now.mono);
             if self.tick_at != at {
@@ -339,8 +340,8 @@ impl Endpoint {
         self.links.hang_up.append(&mut self.out.hang_up);
     }
 
-    /// The end of each call: packets get their links, and the engine learns which links have ended. If that ends further
-    /// links, it learns that in the next call.
+    /// Ends each call: assigns packets to links, and reports closed links to the engine. Links that close as a result
+    /// are reported in the next call.
     fn finish(&mut self, now: Now) {
         self.queue_records(now.mono);
         for (run, last) in core::mem::take(&mut self.links.severed) {
@@ -350,7 +351,8 @@ impl Endpoint {
     }
 }
 
-/// An IPv6 socket that also takes IPv4 reports `::ffff:10.0.0.7`. Members are listed with the plain address.
+/// Unmaps an IPv4-mapped address. A dual-stack socket reports `::ffff:10.0.0.7`, but members are listed by their IPv4
+/// address.
 fn unmapped(from: SocketAddr) -> SocketAddr {
     match from.ip().to_canonical() {
         ip @ IpAddr::V4(_) => SocketAddr::new(ip, from.port()),

@@ -1,8 +1,9 @@
-//! Everything in bruit that decides, as state machines without I/O: the engine, where the protocols meet, and the sessions of
+//! bruit's protocol logic, as sans-io state machines: the engine, where the protocols meet, and the sessions of
 //! collections and logs. The protocols are in one crate per subject, and are re-exported here.
 //!
-//! Time and randomness are arguments, so the same inputs give the same outputs. These crates are `no_std`, which keeps clocks, sockets
-//! and threads out of them. The architecture is described in `bruit-core`. Programs use the crate `bruit`; these modules are unstable.
+//! Time and randomness are arguments, so the same inputs give the same outputs. These crates are `no_std`, which keeps
+//! clocks, sockets and threads out of them. The architecture is described in `bruit-core`. Programs use the crate
+//! `bruit`; these modules are unstable.
 
 #![cfg_attr(not(feature = "std"), no_std)]
 #![deny(unsafe_code)]

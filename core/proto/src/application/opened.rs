@@ -1,4 +1,5 @@
-//! The collections and logs that an [`App`](super::App) has opened, by name. Both of its drivers report the same errors.
+//! The collections and logs that an [`App`](super::App) has opened, by name. Both of its drivers report the same
+//! errors.
 
 use alloc::format;
 use alloc::string::String;

@@ -48,8 +48,8 @@ impl Endpoint {
         self.call(now, |engine, out| engine.request(now, to, body, Some(timeout), out))
     }
 
-    /// Answers a request or a query, with data or with an error. `E_STATE` for a message that expects no answer,
-    /// `E_UNREACHABLE` if the member is gone, `E_BUSY` and `E_TOO_BIG` as in [`Endpoint::send`].
+    /// Answers a request or a query, with data or with an error. Returns `E_STATE` if the message expects no answer,
+    /// `E_UNREACHABLE` if the member is gone, and `E_BUSY` or `E_TOO_BIG` like [`Endpoint::send`].
     pub fn reply(&mut self, now: Now, to: &IncomingMessage, answer: AnswerContent<'_>) -> Result<()> {
         let run = to.run();
         match to.manner() {
@@ -68,8 +68,9 @@ impl Endpoint {
     /// until the `LEAVE_DONE` event, which follows within `timeout`. If you stop without leaving, the others declare
     /// this member dead.
     ///
-    /// The endpoint first hands its collections and logs over to other replicas, and flushes them before `LEAVE_DONE`. If writes
-    /// may be lost, a `WARNING` event says why. If their hand-over timed out, `LEAVE_DONE` also has the status `E_TIMEOUT`.
+    /// The endpoint first hands its collections and logs over to other replicas, and flushes them before `LEAVE_DONE`.
+    /// If writes may be lost, a `WARNING` event says why. If their hand-over timed out, `LEAVE_DONE` also has the
+    /// status `E_TIMEOUT`.
     pub fn leave(&mut self, now: Now, timeout: Duration) -> Result<()> {
         match &mut self.data {
             None => self.call(now, |engine, out| engine.leave(now, timeout, out)),

@@ -9,8 +9,8 @@
 //!
 //! This file schedules the work that a node does on threads: the workers, flushes, the reaper and the hand-over.
 //!
-//! Every function that calls the generic executor is `#[inline]`, and the rest of the endpoint reaches [`work`] only through a
-//! pointer. So only programs that call [`Endpoint::with_data`] compile the executor a second time.
+//! Every function that calls the generic executor is `#[inline]`, and the rest of the endpoint reaches [`work`] only
+//! through a pointer. So only programs that call [`Endpoint::with_data`] compile the executor a second time.
 
 mod calls;
 mod events;
@@ -49,7 +49,7 @@ use bruit_data::replication::store_names;
 pub struct ReplicaId(u64);
 
 impl ReplicaId {
-    /// Of the collections that the application does not know about.
+    /// The ID of all parked collections, which the application does not see.
     const PARKED: ReplicaId = ReplicaId(0);
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Data {
     deadline: Option<Instant>,
 }
 
-/// What the executor does not see.
+/// The state that is not exposed to the executor.
 struct State {
     config: Arc<Config>,
     files: Option<Arc<dyn Files>>,
@@ -76,14 +76,15 @@ struct State {
     members_version: Option<u64>,
     /// The workers run at the end of this turn.
     is_due: bool,
-    /// Keeps [`SOONEST`] between two timeouts.
+    /// Enforces a minimum of [`SOONEST`] between timeouts.
     not_before: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Running,
-    /// The application has called `leave`. Unsent writes wait for credit `until` then, and the leave must be over at `end`.
+    /// The application has called `leave`. `until` is the deadline for unsent writes to get credit, and `end` is the
+    /// deadline of the whole leave.
     Draining {
         until: Instant,
         end: Instant,
@@ -94,11 +95,12 @@ enum Stage {
 }
 
 impl Endpoint {
-    /// Like [`Endpoint::new`], for a member that can open collections and logs. From its start it tells members that open one who
-    /// else has it, which majority acknowledgements depend on.
+    /// Like [`Endpoint::new`], for a member that can open collections and logs. From startup, it tells a member that
+    /// opens one which other members replicate it. Majority acknowledgements depend on that list.
     ///
-    /// `files` is the directory for the journals of collections, like a node's `data_dir`. With `None` they live in memory. The
-    /// endpoint writes and syncs these files inside your calls. Returns `E_IO` if it cannot list the directory.
+    /// `files` is the directory for the journals of collections, like a node's `data_dir`. With `None` they live in
+    /// memory. The endpoint writes and syncs these files inside your calls. Returns `E_IO` if it cannot list the
+    /// directory.
     #[inline]
     pub fn with_data(
         config: &Config,
@@ -149,7 +151,7 @@ impl Data {
         next.map(|at| at.max(self.state.not_before))
     }
 
-    /// Returns whether the deadline has passed. A turn must follow then.
+    /// Returns whether the deadline has passed, in which case the caller must run a turn.
     pub(super) fn on_timeout(&mut self, now: Instant) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         if is_due {
@@ -158,7 +160,7 @@ impl Data {
         is_due
     }
 
-    /// A turn must follow. As on a node, unsent writes get half of the timeout.
+    /// Starts draining; the caller must then run a turn. As on a node, unsent writes get half of the timeout.
     pub(super) fn leave(&mut self, now: Instant, timeout: Duration) -> Result<()> {
         self.state.check_running()?;
         self.state.stage = Stage::Draining { until: now + timeout / 2, end: now + timeout };
@@ -233,7 +235,7 @@ fn work(state: &mut State, host: &Turn<'_>) {
     }
 }
 
-/// Begins the engine's leave once the unsent writes are out, or their time is over. Returns whether it has begun just now.
+/// Starts the engine's leave once all writes are sent or the drain times out. Returns whether this call started it.
 #[inline]
 fn try_leave(state: &mut State, host: &Turn<'_>) -> bool {
     let (Stage::Draining { until, end }, now) = (state.stage, host.now().mono) else { return false };
@@ -252,7 +254,7 @@ fn try_leave(state: &mut State, host: &Turn<'_>) -> bool {
     host.call(leave).is_ok()
 }
 
-/// The executor reports each failure as a warning.
+/// Flushes all collections. The executor reports each failure as a warning.
 #[inline]
 fn flush(host: &Turn<'_>, is_last: bool) {
     host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, is_last));

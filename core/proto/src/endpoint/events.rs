@@ -1,4 +1,4 @@
-//! What an endpoint reports to the application: cluster events, messages, replies and changes of data.
+//! What an endpoint reports to the application: cluster events, messages, replies and data changes.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -30,13 +30,15 @@ pub enum EndpointEvent {
         replica: ReplicaId,
         event: DataEvent,
     },
-    /// A wait has ended. `wait` is the ID that [`Endpoint::wait`] returned. `E_TIMEOUT`: too few members have acknowledged the write
-    /// so far, and replication continues. `E_CANCELED`: the replica was closed, or the endpoint has left.
+    /// A wait has ended. `wait` is the ID that [`Endpoint::wait`] returned. `E_TIMEOUT`: too few members have
+    /// acknowledged the write so far, and replication continues. `E_CANCELED`: the replica was closed, or the endpoint
+    /// has left.
     Confirmed {
         wait: u64,
         result: Result<()>,
     },
-    /// The voters have granted a lock with this fencing token, or refused it. `lock` is the ID that [`Endpoint::lock`] returned.
+    /// The voters have granted a lock with this fencing token, or refused it. `lock` is the ID that [`Endpoint::lock`]
+    /// returned.
     Locked {
         lock: u64,
         fence: Result<u64>,
@@ -71,8 +73,8 @@ impl IncomingMessage {
     }
 }
 
-/// The events that the program has yet to read. The engine limits the bytes of messages that are acknowledged, and of broadcasts.
-/// The number of all others is limited here.
+/// The queue of unread events. The engine's flow control bounds reliable messages and broadcasts; `max` bounds cluster
+/// events and best-effort messages.
 pub(super) struct Unread {
     events: VecDeque<EndpointEvent>,
     max: usize,
@@ -105,7 +107,8 @@ impl Endpoint {
     /// Returns the next event. Call it until it returns `None`, then poll the transmits: consuming a message grants its
     /// sender flow-control credit.
     ///
-    /// Once `inbox_capacity` events are queued, further ones are dropped and an `OVERFLOW` event reports their number.
+    /// Once `inbox_capacity` events are queued, further cluster events and best-effort messages are dropped, and an
+    /// `OVERFLOW` event reports their number.
     pub fn poll_event(&mut self, now: Now) -> Option<EndpointEvent> {
         let Some(event) = self.unread.events.pop_front() else {
             let count = core::mem::take(&mut self.unread.dropped);

@@ -16,8 +16,7 @@ use bruit_base::time::{Instant, Now};
 use bruit_base::wire::encryption::{Handshake, Opened, Reject, network};
 use bruit_base::wire::stream::write_record;
 
-/// Written bytes are removed from the output of a link when there are so many. They are then removed at once, and not
-/// after each write.
+/// Written bytes are drained from a link's output buffer once this many accumulate, rather than after each write.
 const WRITTEN_MAX: usize = 64 << 10;
 
 /// Identifies a byte stream between the endpoint and a peer. IDs are never reused.
@@ -26,7 +25,7 @@ pub struct LinkId(u64);
 
 struct Link {
     end: LinkEnd,
-    /// Sealed records. The socket has taken the first `written` bytes.
+    /// Sealed records. The first `written` bytes have been written to the socket.
     output: Vec<u8>,
     written: usize,
 }
@@ -34,13 +33,13 @@ struct Link {
 pub(super) struct Links {
     limits: LinkLimits,
     all: SortedMap<LinkId, Link>,
-    /// How many links there ever were.
+    /// The number of links ever created, which is also the last ID.
     count: u64,
-    /// Packets that have yet to get a link.
+    /// Packets not yet assigned to a link.
     pub outgoing: Vec<Packet>,
-    /// Runs that do not answer on their link.
+    /// Unresponsive runs whose link must be closed.
     pub hang_up: Vec<RunId>,
-    /// Runs that have lost a link, and whether it was the last one. The engine has yet to learn it.
+    /// Runs that have lost a link, and whether it was their last. Not yet reported to the engine.
     pub severed: Vec<(RunId, bool)>,
 }
 
@@ -56,7 +55,7 @@ impl Links {
         }
     }
 
-    /// When the next link is closed, if nothing happens on it.
+    /// The earliest timeout of any link.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.all.values().map(|link| link.end.deadline(&self.limits)).min()
     }
@@ -65,7 +64,7 @@ impl Links {
         self.all.get_mut(&id).map(|link| &mut link.end)
     }
 
-    /// The best link for a packet, and the newest one of several.
+    /// Returns the best link to a destination. The newest wins a tie.
     fn find(&self, now: Instant, to: &Destination) -> Option<LinkId> {
         let patience = self.limits.timeout / ANSWERS;
         let rank = |end: &LinkEnd| {
@@ -82,7 +81,7 @@ impl Links {
         ranks.filter(|&(rank, _)| rank > 0).max().map(|(_, id)| id)
     }
 
-    /// Packets of the run that wait for the peer of another link leave on this one.
+    /// Moves the packets queued on the run's unproven links to the link `to`.
     fn hand_over(&mut self, run: RunId, to: LinkId) {
         let claimed = |link: &&mut Link| matches!(link.end.stage, Stage::Claimed { run: by, .. } if by == run);
         let waiting: Vec<_> = self.all.values_mut().filter(claimed).map(|link| link.end.give_up_waiting()).collect();
@@ -91,7 +90,7 @@ impl Links {
         }
     }
 
-    /// The link is gone.
+    /// Removes a link, and records the loss for the engine.
     fn remove(&mut self, id: LinkId) -> Option<LinkEnd> {
         let end = self.all.remove(&id)?.end;
         if let Some(run) = end.leads_to() {
@@ -100,8 +99,8 @@ impl Links {
         Some(end)
     }
 
-    /// The link to close so that at most `most` are left, without strangers: first one whose peer has not answered the
-    /// challenge, and otherwise the least recently used one.
+    /// Returns the link to evict if there are more than `most`, not counting unauthenticated ones. Prefers a link whose
+    /// peer has not answered the challenge, then an idle one, then the least recently used.
     fn beyond(&self, most: usize) -> Option<LinkId> {
         let known = self.all.iter().filter(|(_, link)| !matches!(link.end.stage, Stage::Stranger { .. }));
         if known.clone().count() <= most {
@@ -152,7 +151,7 @@ impl Endpoint {
                 Ok(opened) => opened,
                 Err(reject) => {
                     self.rejected[reject as usize] += 1;
-                    // A socket that connects to a free port of its own host can get that port itself.
+                    // TCP self-connect: a socket that connects to an unused local port can be assigned that same port.
                     is_foreign |= reject == Reject::Loopback;
                     return false;
                 }
@@ -277,7 +276,7 @@ impl Endpoint {
 
     // --- packets ---
 
-    /// Gives each packet to its link, and closes links on which members do not answer.
+    /// Queues each packet on its link, and closes the links of unresponsive members.
     pub(super) fn queue_records(&mut self, now: Instant) {
         for packet in core::mem::take(&mut self.links.outgoing) {
             let id = self.links.find(now, &packet.to).unwrap_or_else(|| self.dial(now, &packet.to));
@@ -293,7 +292,7 @@ impl Endpoint {
     }
 
     fn dial(&mut self, now: Instant, to: &Destination) -> LinkId {
-        // Another run has this address now.
+        // An existing link to this address belongs to a previous run.
         let old = self.links.all.iter().find(|(_, link)| link.end.peer == to.addr).map(|(&id, _)| id);
         old.into_iter().for_each(|id| self.close_link(id));
         self.evict_beyond(self.links.limits.links.max(1) - 1);

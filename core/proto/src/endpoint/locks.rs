@@ -1,4 +1,4 @@
-//! Locks on an endpoint. They exclude the locks of the same name on nodes, in every language.
+//! Locks on an endpoint. They are mutually exclusive with locks of the same name on nodes, in every language binding.
 
 use super::Endpoint;
 use crate::engine::Claim;

@@ -1,4 +1,5 @@
-//! The application's operations on collections and logs. None blocks, except in the storage that the application supplies.
+//! The application's operations on collections and logs. None blocks, except in the storage that the application
+//! supplies.
 
 use alloc::format;
 use alloc::string::String;
@@ -33,7 +34,8 @@ use bruit_log::access::Access;
 use bruit_log::reader::{LogNews, Place, Reader};
 use bruit_log::store::Store;
 
-/// A reader's position in a log. Created by [`Endpoint::cursor`], and advanced by [`Endpoint::read`] of the same endpoint.
+/// A reader's position in a log. Created by [`Endpoint::cursor`], and advanced by [`Endpoint::read`] of the same
+/// endpoint.
 #[derive(Debug)]
 pub struct LogCursor {
     log: ReplicaId,
@@ -47,8 +49,9 @@ impl LogCursor {
     }
 }
 
-/// Collections and logs. These calls return `E_STATE` unless the endpoint comes from [`Endpoint::with_data`], and for an ID that is
-/// closed. After [`Endpoint::leave`] you can still read and close. A call for another kind of replica returns `E_UNSUPPORTED`.
+/// Collections and logs. These calls return `E_STATE` unless the endpoint comes from [`Endpoint::with_data`], and for
+/// an ID that is closed. After [`Endpoint::leave`] you can still read and close. A call for another kind of replica
+/// returns `E_UNSUPPORTED`.
 impl Endpoint {
     /// Opens a CRDT map, set, counter or text. Members that open the same kind under the same name share it.
     /// [`DataEvent::Ready`](super::DataEvent::Ready) follows once their data has arrived.
@@ -102,11 +105,12 @@ impl Endpoint {
         })
     }
 
-    /// Flushes and closes a collection or a log, and cancels its waits. The endpoint then hands the data over to another replica
-    /// in the background, and reports [`DataEvent::Closed`](super::DataEvent::Closed).
+    /// Flushes and closes a collection or a log, and cancels its waits. The endpoint then hands the data over to
+    /// another replica in the background, and reports [`DataEvent::Closed`](super::DataEvent::Closed).
     ///
     /// A log in your own store has no such hand-over, because the endpoint does not use the store after this call:
-    /// [wait](Endpoint::wait) for its events first. `E_IO` means that the replica is closed, but its last flush has failed.
+    /// [wait](Endpoint::wait) for its events first. `E_IO` means that the replica is closed, but its last flush has
+    /// failed.
     #[inline]
     pub fn close(&mut self, now: Now, replica: ReplicaId) -> Result<()> {
         self.call_data(now, |state, host| {
@@ -118,15 +122,17 @@ impl Endpoint {
         })
     }
 
-    /// Asks for an acknowledgement that `copies` other members have a write or an event, and all earlier ones of this opening. Pass
-    /// 0 for all of this member's. Returns the ID of the [`Confirmed`](crate::endpoint::EndpointEvent::Confirmed) event that
-    /// follows within `timeout`, or `E_INVALID` if there is no such write.
+    /// Asks for an acknowledgement that `copies` other members have a write or an event, and all earlier ones of this
+    /// opening. Pass 0 for all of this member's. Returns the ID of the
+    /// [`Confirmed`](crate::endpoint::EndpointEvent::Confirmed) event that follows within `timeout`, or `E_INVALID` if
+    /// there is no such write.
     #[inline]
     pub fn wait(&mut self, now: Now, replica: ReplicaId, write: u64, copies: Copies, timeout: Duration) -> Result<u64> {
         self.wait_for(now, replica, write, copies.into(), timeout)
     }
 
-    /// Like [`Endpoint::wait`] for a collection, but counts only fsynced copies, and includes this member's own journal.
+    /// Like [`Endpoint::wait`] for a collection, but counts only fsynced copies, and includes this member's own
+    /// journal.
     #[inline]
     pub fn wait_durable(
         &mut self,
@@ -152,7 +158,8 @@ impl Endpoint {
 
     // --- maps, sets and counters ---
 
-    /// Applies writes to a map, set or counter, all or none. Returns the sequence number of the last one, for [`Endpoint::wait`].
+    /// Applies writes to a map, set or counter, all or none. Returns the sequence number of the last one, for
+    /// [`Endpoint::wait`].
     ///
     /// # Errors
     ///
@@ -187,8 +194,8 @@ impl Endpoint {
 
     // --- texts ---
 
-    /// Inserts into a text at position `at`, counted in Unicode code points. Returns the write's sequence number. `E_INVALID` if
-    /// `at` is past the end, and `E_LIMIT` as for [`Endpoint::write`].
+    /// Inserts into a text at position `at`, counted in Unicode code points. Returns the write's sequence number.
+    /// `E_INVALID` if `at` is past the end, and `E_LIMIT` as for [`Endpoint::write`].
     #[inline]
     pub fn insert_text(&mut self, now: Now, text: ReplicaId, at: usize, inserted: &str) -> Result<u64> {
         let edit = (!inserted.is_empty()).then(|| Edit::new(at, 0, inserted.into()));
@@ -210,8 +217,8 @@ impl Endpoint {
 
     // --- logs ---
 
-    /// Appends `(topic, data)` events to a log, all or none. Returns the sequence number of the last one, for [`Endpoint::wait`],
-    /// once the store has them.
+    /// Appends `(topic, data)` events to a log, all or none. Returns the sequence number of the last one, for
+    /// [`Endpoint::wait`], once the store has them.
     ///
     /// # Errors
     ///
@@ -240,8 +247,8 @@ impl Endpoint {
         })
     }
 
-    /// Creates a cursor over a log's events whose topic starts with `prefix`. It begins at the offset `from`, or else with the
-    /// oldest retained event.
+    /// Creates a cursor over a log's events whose topic starts with `prefix`. It begins at the offset `from`, or else
+    /// with the oldest retained event.
     #[inline]
     pub fn cursor(&mut self, log: ReplicaId, prefix: &str, from: Option<Place>) -> Result<LogCursor> {
         let open = self.data.as_ref().ok_or_else(no_data)?.state.log(log)?;
@@ -249,8 +256,9 @@ impl Endpoint {
         Ok(LogCursor { log, reader })
     }
 
-    /// Returns the cursor's next item: an event, a gap in place of missing events, or [`LogNews::Ready`] once it has caught up.
-    /// After `None`, wait for [`DataEvent::Readable`](super::DataEvent::Readable). `E_IO` if the store fails.
+    /// Returns the cursor's next item: an event, a gap in place of missing events, or [`LogNews::Ready`] once it has
+    /// caught up. After `None`, wait for [`DataEvent::Readable`](super::DataEvent::Readable). `E_IO` if the store
+    /// fails.
     #[inline]
     pub fn read(&mut self, now: Now, cursor: &mut LogCursor) -> Result<Option<LogNews>> {
         let LogCursor { log, reader } = cursor;
@@ -303,7 +311,8 @@ impl Endpoint {
 type WriteFn<'a> = dyn Fn(&mut Replica, &mut Vec<Blob>) -> Result<u64> + 'a;
 
 impl State {
-    /// Removes a closed predecessor. A node would wait for the hand-over of one in memory; an endpoint leaves that to its caller.
+    /// Removes a closed session with the same ID. If an in-memory one is still handing over, a node would wait; an
+    /// endpoint returns `E_BUSY`.
     #[inline]
     fn prepare_opening(&self, host: &Turn<'_>, id: CollectionId) -> Result<()> {
         self.check_running()?;

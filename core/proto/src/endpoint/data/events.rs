@@ -17,8 +17,8 @@ pub enum DataEvent {
     Changed(Vec<Blob>),
     /// A text was edited, here or on another member. Apply the edits in order.
     Edited(Vec<Edit>),
-    /// Unpolled changes exceeded `inbox_bytes`, and were dropped. Read the whole collection again before your next call that
-    /// passes input.
+    /// Unpolled changes exceeded `inbox_bytes`, and were dropped. Read the whole collection again before your next call
+    /// that passes input.
     Overflow,
     /// The initial sync is complete: this replica has everything that the other members had when it was opened.
     Ready,
@@ -26,17 +26,17 @@ pub enum DataEvent {
     Readable,
     /// The log accepts appends again after `E_BUSY`.
     Writable,
-    /// The hand-over after [`Endpoint::close`](crate::endpoint::Endpoint::close) has ended, and you can reopen the name. A
-    /// `WARNING` event has reported any failure.
+    /// The hand-over after [`Endpoint::close`](crate::endpoint::Endpoint::close) has ended, and you can reopen the
+    /// name. A `WARNING` event has reported any failure.
     Closed,
 }
 
 #[derive(Default)]
 pub(super) struct Notifications {
     unread: BTreeMap<ReplicaId, Unread>,
-    /// The logs that have refused an append.
+    /// The logs that have rejected an append with `E_BUSY`.
     blocked: BTreeSet<ReplicaId>,
-    /// The limit for the changes of each collection.
+    /// The size limit for each collection's unread changes.
     bytes_max: usize,
 }
 
@@ -45,7 +45,7 @@ struct Unread {
     keys: BTreeSet<Blob>,
     edits: Vec<Edit>,
     bytes: usize,
-    /// The events without content, each at most once.
+    /// The events without a payload, deduplicated.
     signals: Vec<DataEvent>,
 }
 
@@ -92,7 +92,7 @@ impl Notifications {
         }
     }
 
-    /// The application has closed the replica.
+    /// Drops the notifications of a replica that the application has closed.
     pub fn discard(&mut self, replica: ReplicaId) {
         self.unread.remove(&replica);
         self.blocked.remove(&replica);

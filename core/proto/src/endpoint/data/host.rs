@@ -24,7 +24,8 @@ use bruit_data::crdt::journal::JournalFile;
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::crdt::replica::Replica;
 
-/// Like a `RefCell`, but `Send` inside an `Arc`. It is never contended, because only calls with `&mut Endpoint` lock it.
+/// Like a `RefCell`, but `Send` inside an `Arc`. It is never contended, because only calls with `&mut Endpoint` lock
+/// it.
 #[derive(Default)]
 pub(super) struct Exclusive<T>(TryLock<T>);
 
@@ -47,7 +48,7 @@ pub(super) struct Replicas {
     pub pending: Arc<Exclusive<Pending>>,
 }
 
-/// What the sessions and the executor have left for the endpoint.
+/// Work and results that the sessions and the executor have queued for the endpoint.
 #[derive(Default)]
 pub(super) struct Pending {
     pub work_at: Option<Instant>,
@@ -82,7 +83,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl Replicas {
-    /// `unread_max`: how many bytes of changes may wait for the application.
+    /// `unread_max` limits each collection's unread changes, in bytes.
     pub fn new(unread_max: usize) -> Replicas {
         let pending = Pending { notifications: Notifications::new(unread_max), ..Pending::default() };
         Replicas {
@@ -94,7 +95,7 @@ impl Replicas {
 }
 
 impl Pending {
-    /// The workers are about to run, and will set their deadlines again.
+    /// Clears the work deadline before the workers run. They set it again.
     pub fn begin_work(&mut self) {
         (self.work_at, self.awaits_credit) = (None, false);
     }
@@ -107,7 +108,7 @@ impl Pending {
         self.flush_at = earliest([self.flush_at, at]);
     }
 
-    /// The sessions' numbers of the confirmed waits, and the warnings.
+    /// Takes the confirmed waits, identified by the sessions' wait numbers, and the warnings.
     pub fn take_results(&mut self) -> (Vec<(ReplicaId, u64)>, Vec<String>) {
         (core::mem::take(&mut self.confirmed), core::mem::take(&mut self.warnings))
     }
@@ -181,7 +182,7 @@ impl<'a> Turn<'a> {
         Turn { replicas, engine: RefCell::new((engine, out)), now }
     }
 
-    /// Release it before the next call of the executor or of a session.
+    /// Release the guard before calling the executor or a session.
     pub fn pending(&self) -> Locked<'_, Pending> {
         self.replicas.pending.lock()
     }
@@ -292,6 +293,6 @@ impl Host for Turn<'_> {
         self.warn(report.text);
     }
 
-    /// An endpoint has no metrics of its storage. Each of these faults also causes a warning.
+    /// An endpoint has no storage metrics. Each of these faults also causes a warning.
     fn count(&self, _: Counter, _: u64) {}
 }

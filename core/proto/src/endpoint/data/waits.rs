@@ -30,7 +30,7 @@ pub(super) struct Wait {
 }
 
 impl Waits {
-    /// Returns the application's ID for the wait. Without a `key` the write is confirmed already.
+    /// Returns the application's ID for the wait. `key` is `None` if the write is already confirmed.
     pub fn add(&mut self, key: Option<Key>, wait: Wait) -> u64 {
         self.last_id += 1;
         match key {
