@@ -1,7 +1,7 @@
 //! What a service may ask of its node.
 //!
-//! The services in `net`, `discovery` and `files` own their state and locks, and reach the node only through this trait. It has
-//! one implementation and is never used as `dyn`, so calls through it are static.
+//! The services in `net`, `discovery` and `files` own their state and locks, and reach the node only through this
+//! trait. It has one implementation and is never used as `dyn`, so calls through it are static.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! The private decoders of the runtime, for the targets in `fuzz/`. Each function takes any bytes, does no I/O, and panics
-//! if its decoder breaks a promise.
+//! The private decoders of the runtime, for the targets in `fuzz/`. Each function takes any bytes, does no I/O, and
+//! panics if its decoder breaks a promise.
 
 #[cfg(feature = "http")]
 pub use crate::admin::http::exchange::fuzz as http_request;

@@ -1,5 +1,5 @@
-//! HTTP responses that may wait for the disk or the voters. Each runs on its own thread, so that the health probes never wait, and
-//! arrives as one server-sent event.
+//! HTTP responses that may wait for the disk or the voters. Each runs on its own thread, so that the health probes
+//! never wait, and arrives as one server-sent event.
 
 use std::sync::mpsc::{TryRecvError, channel};
 use std::thread::JoinHandle;

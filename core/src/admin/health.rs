@@ -1,7 +1,8 @@
-//! The health model, which the probes, the metrics, the status page, `bruit doctor` and the agent's sd_notify all report.
+//! The health model, which the probes, the metrics, the status page, `bruit doctor` and the agent's sd_notify all
+//! report.
 //!
-//! A *finding* is a problem that exists now. A node is *live* unless only a restart helps, and *ready* unless a finding blocks the
-//! required level of readiness. The checks read local state, and send nothing.
+//! A *finding* is a problem that exists now. A node is *live* unless only a restart helps, and *ready* unless a finding
+//! blocks the required level of readiness. The checks read local state, and send nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! A node's metrics in the Prometheus text format 0.0.4.
 //!
-//! Names come from [`Stats`]: `joins_accepted` becomes `bruit_joins_accepted_total`. The exceptions are in [`GAUGES`], [`SHARED`]
-//! and [`RENAMED`]. docs/reference/metrics.md lists every name, and `core/tests/sockets/metrics.rs` checks that none disappears.
+//! Names come from [`Stats`]: `joins_accepted` becomes `bruit_joins_accepted_total`. The exceptions are in [`GAUGES`],
+//! [`SHARED`] and [`RENAMED`]. docs/reference/metrics.md lists every name, and `core/tests/sockets/metrics.rs` checks
+//! that none disappears.
 
 use std::fmt::{Display, Write};
 use std::sync::OnceLock;
@@ -17,8 +18,8 @@ use bruit_proto::time::Duration;
 use bruit_proto::view::{MemberState, Overview};
 
 impl Node {
-    /// Returns the node's counters and its view of the cluster in the Prometheus text format. docs/reference/metrics.md lists the
-    /// names, which are stable.
+    /// Returns the node's counters and its view of the cluster in the Prometheus text format. docs/reference/metrics.md
+    /// lists the names, which are stable.
     pub fn metrics(&self) -> Result<String> {
         let shared = self.shared();
         let stats = self.stats()?;

@@ -1,6 +1,7 @@
 //! The data of the status page.
 //!
-//! The engine is locked only to copy values, a few hundred members at a time, so that a large cluster does not delay probes.
+//! The engine is locked only to copy values, a few hundred members at a time, so that a large cluster does not delay
+//! probes.
 
 use std::sync::Arc;
 
@@ -226,7 +227,8 @@ impl Row {
     }
 }
 
-/// The parts of an agreed key: see [`AgreedKeys`](crate::runtime::AgreedKeys), whose prefix is the length of a name and the name.
+/// The parts of an agreed key: see [`AgreedKeys`](crate::runtime::AgreedKeys), whose prefix is the length of a name and
+/// the name.
 fn group_and_key(whole: &[u8]) -> (String, String) {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let parts = whole.split_first().and_then(|(&len, rest)| rest.split_at_checked(len.into()));

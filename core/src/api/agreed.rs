@@ -89,13 +89,15 @@ impl Node {
 }
 
 impl AgreedKeys {
-    /// Writes keys in one atomic transaction. Returns the new version of the last key. A node's writes apply in call order.
+    /// Writes keys in one atomic transaction. Returns the new version of the last key. A node's writes apply in call
+    /// order.
     ///
     /// # Errors
     ///
     /// - `E_CHANGED`: a key does not have the expected version. Nothing was written.
     /// - `E_LIMIT`: the store is full. Nothing was written.
-    /// - `E_TOO_BIG`: there are more than 1,024 keys, or they and their values exceed `quorum_max_write`. Nothing was written.
+    /// - `E_TOO_BIG`: there are more than 1,024 keys, or they and their values exceed `quorum_max_write`. Nothing was
+    ///   written.
     /// - `E_BUSY`: too many writes are unacknowledged. Nothing was written.
     /// - `E_NO_QUORUM`, `E_TIMEOUT`: the outcome is unknown, and the write may still commit.
     pub fn write(&self, writes: &[AgreedWrite<'_>], wait: Wait) -> Result<u64> {

@@ -1,7 +1,8 @@
 //! Sends that block while a queue is full.
 //!
-//! A node runs one callback at a time, so a blocking send in a callback can deadlock: locally, if the queue is full of messages
-//! for callbacks, or with another member ([`senders`](crate::pending::senders)). Such a call fails with `E_DEADLOCK`.
+//! A node runs one callback at a time, so a blocking send in a callback can deadlock: locally, if the queue is full of
+//! messages for callbacks, or with another member ([`senders`](crate::pending::senders)). Such a call fails with
+//! `E_DEADLOCK`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -22,8 +22,8 @@ use bruit_proto::outbox;
 use bruit_proto::time::Duration;
 use bruit_proto::wire::cache::{Action, Operation, Outcome, Value};
 
-/// A cache that is partitioned over the members that have it open. A read may miss, but returns no stale value unless the network is
-/// partitioned. Clones share one handle, which closes when the last of them is dropped.
+/// A cache that is partitioned over the members that have it open. A read may miss, but returns no stale value unless
+/// the network is partitioned. Clones share one handle, which closes when the last of them is dropped.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -67,7 +67,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Besides those of [`Node::collection`]: `E_STATE` if it is open with other values, and `E_REFUSED` on a read-only member.
+    /// Besides those of [`Node::collection`]: `E_STATE` if it is open with other values, and `E_REFUSED` on a read-only
+    /// member.
     pub fn cache_with(&self, name: &str, options: Option<&Config>) -> Result<Cache> {
         let (node, id) = (self.shared().clone(), cache_id(name));
         check_running(&node).and_then(|()| check_name("cache", name))?;
@@ -124,8 +125,8 @@ impl Cache {
         Ok(self.begin(vec![Operation::new(key, action, value)])?.wait(wait)?.swap_remove(0))
     }
 
-    /// Sends operations to their owners, without blocking. They run concurrently and are not atomic together: after an error of one, the
-    /// others may have been applied.
+    /// Sends operations to their owners, without blocking. They run concurrently and are not atomic together: after an
+    /// error of one, the others may have been applied.
     ///
     /// # Errors
     ///

@@ -194,8 +194,8 @@ impl Collection {
         self.write(key, |replica| replica.add(clock::now(), key, number))
     }
 
-    /// Adds `cost` to a key of a counter with a window, unless its count would exceed `limit`. The decision is local and atomic on
-    /// this node, so members can together exceed the limit by the additions in flight.
+    /// Adds `cost` to a key of a counter with a window, unless its count would exceed `limit`. The decision is local
+    /// and atomic on this node, so members can together exceed the limit by the additions in flight.
     ///
     /// Returns `E_UNSUPPORTED` for any other collection, and otherwise fails like [`Collection::add`].
     pub fn acquire(&self, key: &[u8], cost: u32, limit: u64) -> Result<RateVerdict> {
@@ -222,8 +222,8 @@ impl Collection {
         self.0.write(|opened, node| opened.write_all(node, writes))
     }
 
-    /// Replaces the TTL of a map value or set element; `None` removes it. This writes the current value again, so it competes
-    /// with concurrent writes like any other. Fails like [`Collection::ttl`] and [`Collection::put`].
+    /// Replaces the TTL of a map value or set element; `None` removes it. This writes the current value again, so it
+    /// competes with concurrent writes like any other. Fails like [`Collection::ttl`] and [`Collection::put`].
     pub fn touch(&self, key: &[u8], life: Option<Duration>) -> Result<u64> {
         self.write(key, |replica| replica.touch(clock::now(), key, life))
     }
@@ -244,8 +244,9 @@ impl Collection {
         self.0.caller().wait(write, copies.into(), wait)
     }
 
-    /// Like [`Collection::wait`], but counts only members that have fsynced the write, and also waits for this node's own fsync if
-    /// it has a `data_dir`. `Copies::Others(0)` waits for that alone, and returns `E_STATE` without a `data_dir`.
+    /// Like [`Collection::wait`], but counts only members that have fsynced the write, and also waits for this node's
+    /// own fsync if it has a `data_dir`. `Copies::Others(0)` waits for that alone, and returns `E_STATE` without a
+    /// `data_dir`.
     pub fn wait_durable(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
         self.0.caller().wait(write, Demand { copies, is_durable: true }, wait)
     }
@@ -345,8 +346,9 @@ impl Collection {
         self.read_page(prefix, None, usize::MAX, f)
     }
 
-    /// Returns up to `limit` of the entries whose keys start with `prefix` and follow `after`, in key order. Pass a page's last
-    /// key to get the next. Pages are not one snapshot, but a key that exists throughout appears exactly once.
+    /// Returns up to `limit` of the entries whose keys start with `prefix` and follow `after`, in key order. Pass a
+    /// page's last key to get the next. Pages are not one snapshot, but a key that exists throughout appears exactly
+    /// once.
     pub fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<DataEntry>> {
         self.read_page(prefix, after, limit, |view| view.into())
     }
@@ -368,8 +370,8 @@ impl Collection {
         }))
     }
 
-    /// Returns the time until a map value or set element expires, or `None` if it never does. Fails with `E_NOT_FOUND` if
-    /// there is no such key, and with `E_UNSUPPORTED` for other kinds.
+    /// Returns the time until a map value or set element expires, or `None` if it never does. Fails with `E_NOT_FOUND`
+    /// if there is no such key, and with `E_UNSUPPORTED` for other kinds.
     pub fn ttl(&self, key: &[u8]) -> Result<Option<Duration>> {
         self.0.node.check()?;
         self.0.opened.read(|replica| replica.ttl(clock::mono(), key))

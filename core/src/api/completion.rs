@@ -1,7 +1,8 @@
-//! Completion callbacks: runs a [task](crate::delivery::task) in the background, and reports its result like any other callback.
+//! Completion callbacks: runs a [task](crate::delivery::task) in the background, and reports its result like any other
+//! callback.
 //!
-//! Each call registers a handler that removes itself. A stopping node drops its handlers, and the drop runs the callback, so it runs
-//! exactly once in either case.
+//! Each call registers a handler that removes itself. A stopping node drops its handlers, and the drop runs the
+//! callback, so it runs exactly once in either case.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;

@@ -18,7 +18,8 @@ impl Node {
         self.on_gossip_with(GossipEvent::ROUNDS, f)
     }
 
-    /// Calls a handler every `gossip_interval`, also in an idle cluster, unless the node is paused. A slow handler skips ticks.
+    /// Calls a handler every `gossip_interval`, also in an idle cluster, unless the node is paused. A slow handler
+    /// skips ticks.
     pub fn on_tick(&self, mut f: Box<dyn FnMut() + Send>) -> Result<u64> {
         self.on_gossip_with(GossipEvent::TICKS, Box::new(move |_| f()))
     }

@@ -94,7 +94,8 @@ impl Node {
         Ok(self.shared().next_event())
     }
 
-    /// Registers a handler, and starts the dispatcher. `add` gets the number of the first inbox item that the handler may see.
+    /// Registers a handler, and starts the dispatcher. `add` gets the number of the first inbox item that the handler
+    /// may see.
     pub(super) fn add_handler(
         &self,
         topic: Option<&str>,
@@ -136,7 +137,8 @@ fn warn_of_reserved(node: &Arc<Shared>, topic: &str) {
     }
 }
 
-/// A handler that is not registered yet. It needs the queue, and the queue needs its ID, so the ID is filled in afterwards.
+/// A handler that is not registered yet. It needs the queue, and the queue needs its ID, so the ID is filled in
+/// afterwards.
 pub(super) struct WatchHandler<'a> {
     node: &'a Arc<Shared>,
     id: Arc<OnceLock<u64>>,

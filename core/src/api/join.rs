@@ -19,8 +19,8 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::outbox::Completion;
 
 impl Node {
-    /// Joins a cluster through `contacts`, in the syntax of [`Config::add_seed`](crate::Config::add_seed). `exec:COMMAND` requires the option
-    /// `join_commands`.
+    /// Joins a cluster through `contacts`, in the syntax of [`Config::add_seed`](crate::Config::add_seed).
+    /// `exec:COMMAND` requires the option `join_commands`.
     ///
     /// Returns the number of contacts that responded, as soon as the node has applied the member table of one, so
     /// [`Node::members`] lists its cluster. If `wait` expires between the response and the table, gossip completes the
@@ -209,8 +209,8 @@ impl Node {
     /// The node calls it whenever it contacts seeds: at startup, repeatedly while it is alone, and occasionally in a
     /// healthy cluster to heal partitions. It can therefore query a changing service registry.
     ///
-    /// - It returns addresses in the syntax of [`Config::add_seed`](crate::Config::add_seed), which may include this node's. The node contacts
-    ///   at most 64 at a time, and others next time.
+    /// - It returns addresses in the syntax of [`Config::add_seed`](crate::Config::add_seed), which may include this
+    ///   node's. The node contacts at most 64 at a time, and others next time.
     /// - It runs on a dedicated thread, one call at a time, and may block. A result that arrives after `join_timeout`
     ///   is still used, but [`Node::settled`] does not wait for it.
     /// - An `Err` or a panic is logged as a warning, counted in `names_unresolved`, and retried later.

@@ -192,7 +192,8 @@ impl Node {
         Ok(report)
     }
 
-    /// Returns a report in which all other members are still silent, and the query for their answers if they are awaited.
+    /// Returns a report in which all other members are still silent, and the query for their answers if they are
+    /// awaited.
     async fn ask_for_keys(&self, sockets: &Sockets, data: &[u8], wait: Wait) -> Result<(KeyReport, Option<Query>)> {
         let timeout = match wait {
             // The default query timeout. Members apply the change, but their answers are not awaited.

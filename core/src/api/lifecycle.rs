@@ -49,8 +49,9 @@ impl Node {
         self.shut_down(deadline.map_or(Wait::Forever, |at| Wait::For(at.saturating_duration_since(Clock::now()))))
     }
 
-    /// Begins a stop without blocking: no further callback starts, and pending completions end on this thread. Returns the rest of
-    /// the stop, which blocks. The log sink is gone by then, so unconfirmed in-memory writes are an `E_TIMEOUT`.
+    /// Begins a stop without blocking: no further callback starts, and pending completions end on this thread. Returns
+    /// the rest of the stop, which blocks. The log sink is gone by then, so unconfirmed in-memory writes are an
+    /// `E_TIMEOUT`.
     #[doc(hidden)]
     pub fn begin_stop(&self) -> Result<FinishStop> {
         let (node, shared) = (self.clone(), self.shared());
@@ -144,8 +145,8 @@ impl Node {
         self.has_volatile_writes() || shared.check().is_ok() && shared.services.replicas.has_data_to_hand_over(shared)
     }
 
-    /// Whether this node has written to a collection or a log that it keeps only in memory. [`Node::leave`] hands such writes
-    /// over, and [`Node::stop`] may lose them.
+    /// Whether this node has written to a collection or a log that it keeps only in memory. [`Node::leave`] hands such
+    /// writes over, and [`Node::stop`] may lose them.
     pub fn has_volatile_writes(&self) -> bool {
         let shared = self.shared();
         shared.check().is_ok()

@@ -1,6 +1,7 @@
 //! The public handle of an event log.
 //!
-//! `reader` drives readers, `consumer` serves consumer groups, `inspection` has statistics, and `activity` reports to observers.
+//! `reader` drives readers, `consumer` serves consumer groups, `inspection` has statistics, and `activity` reports to
+//! observers.
 
 mod activity;
 mod consumer;
@@ -234,8 +235,8 @@ impl EventLog {
         self.0.log.append(&self.0.node, events, None).map(|(last, _)| last)
     }
 
-    /// Like [`EventLog::append_all`], or with a key like [`EventLog::append_once`], but waits for nothing and passes the result to `f`.
-    /// Such calls take effect in call order. The caller limits how many are pending.
+    /// Like [`EventLog::append_all`], or with a key like [`EventLog::append_once`], but waits for nothing and passes
+    /// the result to `f`. Such calls take effect in call order. The caller limits how many are pending.
     #[doc(hidden)]
     pub fn append_start(&self, key: Option<&[u8]>, events: &[(&str, &[u8])], f: StoredFn) {
         match self.0.check().and_then(|()| key.map(Key::new).transpose()) {
@@ -271,8 +272,8 @@ impl EventLog {
             .map_err(|e| if e.code == Code::State { self.0.interrupted() } else { e })
     }
 
-    /// Like [`EventLog::append_all`], but adds nothing if this replica has a recent batch with the same idempotency key, of 1 to
-    /// 1,024 bytes. Returns a number for [`EventLog::wait`], and whether the call was such a duplicate.
+    /// Like [`EventLog::append_all`], but adds nothing if this replica has a recent batch with the same idempotency
+    /// key, of 1 to 1,024 bytes. Returns a number for [`EventLog::wait`], and whether the call was such a duplicate.
     ///
     /// It first waits until this member has caught up, and fails with `E_TIMEOUT` after 30 seconds.
     pub fn append_once(&self, key: &[u8], events: &[(&str, &[u8])]) -> Result<(u64, bool)> {
@@ -282,7 +283,8 @@ impl EventLog {
         self.0.log.append(&self.0.node, events, Some(key))
     }
 
-    /// Removes the events that this member has from all replicas. Concurrent appends stay. It waits like [`EventLog::append_once`].
+    /// Removes the events that this member has from all replicas. Concurrent appends stay. It waits like
+    /// [`EventLog::append_once`].
     pub fn purge(&self) -> Result<()> {
         self.0.catch_up()?;
         logs::purge(&Member(&self.0.node), &*self.0.log)
@@ -485,7 +487,8 @@ impl EventLog {
         let id = handler.register(self.0.id().0, queue, Box::new(next))?;
         self.0.log.add_reader(queue);
         if let Err(e) = self.0.check() {
-            // A thread that closed the handle in the meantime may have looked for handlers before this one was registered.
+            // A thread that closed the handle in the meantime may have looked for handlers before this one was
+            // registered.
             self.0.node.delivery.callbacks.remove(id);
             return Err(e);
         }

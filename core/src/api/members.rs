@@ -123,9 +123,9 @@ impl Node {
         }
     }
 
-    /// Reports a member as failed, for example because your own connection to it broke. This starts a suspicion at once. A live
-    /// member refutes it, and any other is declared dead when it times out. With `membership = partial` it starts a probe. It
-    /// has no effect on a member that is dead or has left.
+    /// Reports a member as failed, for example because your own connection to it broke. This starts a suspicion at
+    /// once. A live member refutes it, and any other is declared dead when it times out. With `membership = partial` it
+    /// starts a probe. It has no effect on a member that is dead or has left.
     ///
     /// # Errors
     ///
@@ -138,8 +138,9 @@ impl Node {
         self.shared().call(|live, out, now| live.engine.report_failure(now, member, out))?
     }
 
-    /// Starts a HyParView shuffle now, which refreshes [`Node::passive_view`]. This also happens every `shuffle_interval`. A cluster
-    /// in which all members are neighbours has nothing to shuffle. Returns `E_STATE` with `broadcast = rumor`, which has no overlay.
+    /// Starts a HyParView shuffle now, which refreshes [`Node::passive_view`]. This also happens every
+    /// `shuffle_interval`. A cluster in which all members are neighbours has nothing to shuffle. Returns `E_STATE` with
+    /// `broadcast = rumor`, which has no overlay.
     pub fn shuffle(&self) -> Result<()> {
         self.shared().check()?;
         self.shared().call(|live, out, now| live.engine.shuffle(now, out))?

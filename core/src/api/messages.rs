@@ -117,8 +117,8 @@ impl Node {
 
     /// Broadcasts several messages, each a topic and its data, in shared packets. Returns their sequence numbers.
     ///
-    /// It sends all or none, and fails like [`Node::broadcast`]. `E_TOO_BIG` also means more than 16,384 messages, or more
-    /// bytes than a quarter of `link_queue` or half of `broadcast_window`. Receivers get the messages one by one.
+    /// It sends all or none, and fails like [`Node::broadcast`]. `E_TOO_BIG` also means more than 16,384 messages, or
+    /// more bytes than a quarter of `link_queue` or half of `broadcast_window`. Receivers get the messages one by one.
     pub fn broadcast_many(&self, messages: &[(&str, &[u8])], how: ToAll, wait: Wait) -> Result<Vec<u64>> {
         let shared = self.shared();
         shared.check()?;

@@ -6,8 +6,8 @@ use bruit_proto::hex::unhex;
 use bruit_proto::wire::certificate::Revocation;
 
 impl Node {
-    /// Stores and spreads a revocation from [`issue_revocation`](crate::runtime::issue_revocation). All members then exclude that
-    /// identity permanently, as a member and as a tool.
+    /// Stores and spreads a revocation from [`issue_revocation`](crate::runtime::issue_revocation). All members then
+    /// exclude that identity permanently, as a member and as a tool.
     ///
     /// # Errors
     ///

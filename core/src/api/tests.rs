@@ -227,7 +227,8 @@ fn a_leave_ends_as_soon_as_its_node_does() {
     for way in WAYS {
         let [a, b] = pair();
         thread::scope(|scope| {
-            // The peer is silent while its engine is locked. A stopped one would refuse connections, which ends the leave.
+            // The peer is silent while its engine is locked. A stopped one would refuse connections, which ends the
+            // leave.
             let leaving = b.shared().peek(|_| {
                 let leaving = scope.spawn(|| failed(a.leave(Wait::Forever)));
                 until(|| a.shared().peek(|live| live.pending.membership.count() > 0).unwrap());

@@ -66,16 +66,16 @@ impl Node {
         })
     }
 
-    /// Sets your own packet compressor. Name it in the option `compressor`, and set `compress_min`. Members compress only
-    /// between equal names, so change the name whenever the format changes.
+    /// Sets your own packet compressor. Name it in the option `compressor`, and set `compress_min`. Members compress
+    /// only between equal names, so change the name whenever the format changes.
     ///
     /// Call this before [`Node::start`]; afterwards it returns `E_STATE`.
     pub fn set_compressor(&self, compressor: Arc<dyn Compressor>) -> Result<()> {
         self.replace_before_start(("compressor", "set_compressor"), |parts| parts.set_compressor(Some(compressor)))
     }
 
-    /// Keeps the addresses of known members in your own storage, so that a restarted node rejoins without seeds. It takes the
-    /// place of the option `remember`.
+    /// Keeps the addresses of known members in your own storage, so that a restarted node rejoins without seeds. It
+    /// takes the place of the option `remember`.
     ///
     /// Call this before [`Node::start`]; afterwards it returns `E_STATE`.
     pub fn set_peer_store(&self, store: Arc<dyn PeerStore>) -> Result<()> {

@@ -1,4 +1,5 @@
-//! The collections, logs and locks of an application on a real node. Its thread polls them, so unread data needs no queue.
+//! The collections, logs and locks of an application on a real node. Its thread polls them, so unread data needs no
+//! queue.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -24,8 +24,8 @@ use bruit_proto::sorted::SortedMap;
 use bruit_proto::view::{Event, Member};
 
 thread_local! {
-    /// The callbacks that this thread is running, each as (node, handler): the outermost one, and those within it. They have no
-    /// destructors, because `exit` in a callback runs those before the exit handlers that stop the node.
+    /// The callbacks that this thread is running, each as (node, handler): the outermost one, and those within it. They
+    /// have no destructors, because `exit` in a callback runs those before the exit handlers that stop the node.
     static OUTERMOST: Cell<Option<(u64, u64)>> = const { Cell::new(None) };
     static NESTED: ManuallyDrop<RefCell<Vec<(u64, u64)>>> = const { ManuallyDrop::new(RefCell::new(Vec::new())) };
 }

@@ -1,4 +1,5 @@
-//! Threads for calls that may block: the application's resolvers and dialers, and its non-blocking calls that need the disk.
+//! Threads for calls that may block: the application's resolvers and dialers, and its non-blocking calls that need the
+//! disk.
 //!
 //! Each call gets its own thread, so a slow one delays neither the node nor the handlers. A limited number run at
 //! a time, and the rest queue. No call starts after the node has stopped.

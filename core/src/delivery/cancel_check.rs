@@ -1,4 +1,5 @@
-//! Lets a host cancel the calls that block one of its threads. They sleep in slices, and poll the thread's check in between.
+//! Lets a host cancel the calls that block one of its threads. They sleep in slices, and poll the thread's check in
+//! between.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -30,8 +31,8 @@ pub(crate) fn next_check(deadline: Option<Instant>) -> Result<Option<Instant>> {
     Ok(Some(deadline.into_iter().fold(now + CHECK_INTERVAL, Instant::min)))
 }
 
-/// Calls `sleep` with the deadline, or repeatedly with earlier ones if the thread has a cancel check. `sleep` returns `None` if its
-/// deadline has passed.
+/// Calls `sleep` with the deadline, or repeatedly with earlier ones if the thread has a cancel check. `sleep` returns
+/// `None` if its deadline has passed.
 #[inline]
 pub(crate) fn sleep<T>(
     deadline: Option<Instant>,

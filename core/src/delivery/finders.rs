@@ -1,4 +1,5 @@
-//! The parts of a node that the application replaces: discovery, resolver, dialer, transport, compressor and peer store.
+//! The parts of a node that the application replaces: discovery, resolver, dialer, transport, compressor and peer
+//! store.
 //!
 //! Those that may block run on dedicated threads ([`Calls`]).
 
@@ -31,7 +32,8 @@ pub(crate) type DialFn = Box<dyn Fn(&str) -> io::Result<OwnedDescriptor> + Send 
 ///
 /// The network thread and sending threads call it concurrently. It must not block, and must not call the node.
 pub trait Compressor: Send + Sync {
-    /// Compresses `input` into `output`, and returns the length. With `None`, as when it does not fit, the packet is sent as it is.
+    /// Compresses `input` into `output`, and returns the length. With `None`, as when it does not fit, the packet is
+    /// sent as it is.
     fn compress(&self, input: &[u8], output: &mut [u8]) -> Option<usize>;
 
     /// The inverse. `output` has the original length. Any other result drops the packet, and counts in `packed_bad`.
@@ -45,7 +47,8 @@ pub trait PeerStore: Send + Sync {
     /// Returns the saved addresses. [`Node::start`](crate::Node::start) calls it, and contacts the first 64 like seeds.
     fn load(&self) -> Result<Vec<SocketAddr>, String>;
 
-    /// Replaces the saved addresses, within two seconds of a change and at the stop. The list is never empty. A failure is retried.
+    /// Replaces the saved addresses, within two seconds of a change and at the stop. The list is never empty. A failure
+    /// is retried.
     fn save(&self, addresses: &[SocketAddr]) -> Result<(), String>;
 }
 
@@ -78,8 +81,8 @@ impl Default for Finders {
 }
 
 impl Finders {
-    /// Replaces the function that lists seeds, and returns the old one, or the new one if the node has ended. The caller
-    /// drops it outside of any lock.
+    /// Replaces the function that lists seeds, and returns the old one, or the new one if the node has ended. The
+    /// caller drops it outside of any lock.
     pub(crate) fn set_seeds(&self, f: Option<Arc<SeedsFn>>) -> Option<Arc<SeedsFn>> {
         let mut functions = self.functions.lock();
         if functions.closed { f } else { std::mem::replace(&mut functions.seeds, f) }

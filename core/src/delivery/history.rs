@@ -29,7 +29,8 @@ impl LateListeners {
         self.count.load(Acquire) > 0
     }
 
-    /// Adds a listener. `id` is that of its handler or queue, unless it reads `shared_queue` together with other listeners.
+    /// Adds a listener. `id` is that of its handler or queue, unless it reads `shared_queue` together with other
+    /// listeners.
     pub fn add(&self, id: u64, topic: &str, shared_queue: Option<u64>) {
         if let Some(queue) = shared_queue {
             self.shared_queues.lock().insert(id, queue);

@@ -6,7 +6,8 @@
 //! oldest is dropped, and one OVERFLOW event reports how many were lost.
 //!
 //! Messages are limited in bytes. Flow-controlled messages are never dropped, because the sender gets backpressure.
-//! Best-effort messages are dropped oldest first. The engine or [`slow_readers`](super::slow_readers) limits broadcasts.
+//! Best-effort messages are dropped oldest first. The engine or [`slow_readers`](super::slow_readers) limits
+//! broadcasts.
 
 use std::collections::VecDeque;
 use std::io;
@@ -118,7 +119,8 @@ struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shed {
     Oldest,
-    /// For an inbox that also has events: the GAP is queued next, and must precede every broadcast that follows the loss.
+    /// For an inbox that also has events: the GAP is queued next, and must precede every broadcast that follows the
+    /// loss.
     Newest,
 }
 
@@ -317,8 +319,8 @@ impl Inbox {
         self.state.lock().messages.broadcasts
     }
 
-    /// Removes and returns broadcasts until at most `keep` bytes are left. The last one stays, because a reader that keeps up can have
-    /// one of any size.
+    /// Removes and returns broadcasts until at most `keep` bytes are left. The last one stays, because a reader that
+    /// keeps up can have one of any size.
     pub(crate) fn shed_broadcasts(&self, keep: usize, end: Shed) -> Vec<Message> {
         let Messages { items, broadcasts, shed, .. } = &mut self.state.lock().messages;
         let (mut removed, mut spared) = (Vec::new(), Vec::new());

@@ -1,7 +1,7 @@
 //! Wakes whatever waits for a condition: blocked threads, async tasks and a readiness callback.
 //!
-//! A waiter passes an *attempt*: a function that returns `Ok(None)` while the condition is false. It runs once at the start, and
-//! again after each notification. Waiters keep no other state, so a wait can be abandoned at any time.
+//! A waiter passes an *attempt*: a function that returns `Ok(None)` while the condition is false. It runs once at the
+//! start, and again after each notification. Waiters keep no other state, so a wait can be abandoned at any time.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
@@ -17,8 +17,8 @@ use bruit_os::tasks::Tasks;
 use bruit_os::wakeup::EventCount;
 use bruit_proto::error::Result;
 
-/// How often a blocked call checks whether it now runs in a forked child. Chosen: the check is nearly free, and few programs fork
-/// in a signal handler and then return from it.
+/// How often a blocked call checks whether it now runs in a forked child. Chosen: the check is nearly free, and few
+/// programs fork in a signal handler and then return from it.
 pub(crate) const FORK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An event loop that a blocked thread may run while it waits, which saves a wake-up. `key` identifies the notifier.
@@ -47,12 +47,14 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
-    /// For a condition that the event loop usually notifies itself. If another thread does, running the loop gains nothing.
+    /// For a condition that the event loop usually notifies itself. If another thread does, running the loop gains
+    /// nothing.
     pub fn of(event_loop: Weak<dyn EventLoop>) -> Notifier {
         Notifier { event_loop: Some((event_loop, fork::generation())), ..Notifier::default() }
     }
 
-    /// Wakes every waiter. This runs the application's wakers and callback, so the caller must not hold the engine's lock.
+    /// Wakes every waiter. This runs the application's wakers and callback, so the caller must not hold the engine's
+    /// lock.
     pub fn notify(&self) {
         match self.event_loop() {
             Some(event_loop) => event_loop.notify(self.key(), &|| self.notified.notify()),
@@ -70,7 +72,8 @@ impl Notifier {
         &raw const *self as usize
     }
 
-    /// Blocks until `attempt` succeeds or fails. Returns `None` if `wait` expires first. `attempt` must fail in a forked child.
+    /// Blocks until `attempt` succeeds or fails. Returns `None` if `wait` expires first. `attempt` must fail in a
+    /// forked child.
     pub fn block<T>(&self, wait: Wait, mut attempt: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
         // Most first attempts succeed, so the clock is read lazily.
         let mut deadline = None;

@@ -51,7 +51,8 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// Awaits the result. `Disconnected` means that the sender was dropped, or that a signal handler has forked the process.
+    /// Awaits the result. `Disconnected` means that the sender was dropped, or that a signal handler has forked the
+    /// process.
     pub async fn receive(&self, deadline: Option<Instant>) -> Result<T, RecvTimeoutError> {
         let process = fork::generation();
         let received = poll_fn(|cx| {

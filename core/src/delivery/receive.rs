@@ -7,8 +7,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use super::notifier::FORK_CHECK_INTERVAL;
 use bruit_os::fork;
 
-/// Waits for a message. `Disconnected` means that the node has ended, or that a signal handler has forked and this is the child,
-/// where no thread will send.
+/// Waits for a message. `Disconnected` means that the node has ended, or that a signal handler has forked and this is
+/// the child, where no thread will send.
 pub(crate) fn receive<T>(from: &Receiver<T>, deadline: Option<Clock>) -> std::result::Result<T, RecvTimeoutError> {
     // A thread that has run the event loop while it waited has its message already.
     if let Ok(received) = from.try_recv() {

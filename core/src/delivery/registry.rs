@@ -14,8 +14,8 @@ use bruit_proto::sorted::{SortedMap, SortedSet};
 pub(crate) struct Queues(Mutex<Index>);
 
 impl Queues {
-    /// Registers a queue. Returns false if `is_stopped`, which runs under the lock: `stop` sets the state first, and then closes
-    /// the queues that it finds.
+    /// Registers a queue. Returns false if `is_stopped`, which runs under the lock: `stop` sets the state first, and
+    /// then closes the queues that it finds.
     pub fn add(&self, queue: Arc<Queue>, is_stopped: impl FnOnce() -> bool) -> bool {
         let mut index = self.0.lock();
         if is_stopped() {
@@ -52,8 +52,8 @@ impl Queues {
         }
     }
 
-    /// Adds the queues' losses to the counters that `read` returns. It runs under the lock, so that a queue that is being removed
-    /// counts exactly once.
+    /// Adds the queues' losses to the counters that `read` returns. It runs under the lock, so that a queue that is
+    /// being removed counts exactly once.
     pub fn add_losses(&self, read: impl FnOnce() -> RuntimeCounters) -> RuntimeCounters {
         let index = self.0.lock();
         let mut counters = read();
@@ -173,7 +173,8 @@ impl Index {
         self.listeners[Subject::Verdicts as usize].names()
     }
 
-    /// Fills `takers` with the queues for this topic, in the order in which they were created, and marks them for waking.
+    /// Fills `takers` with the queues for this topic, in the order in which they were created, and marks them for
+    /// waking.
     pub fn give_to(&mut self, subject: Subject, topic: &str, takers: &mut Vec<Arc<Queue>>) {
         takers.clear();
         takers.extend(self.listeners[subject as usize].get(topic).filter_map(|id| self.by_id.get(id)).cloned());

@@ -1,7 +1,7 @@
 //! Routes the engine's events, messages and streams to the inbox of the handlers and to the application's queues.
 //!
-//! Routing runs under the engine's lock, so that all readers see the same order. It wakes no reader except a tap's, and drops no
-//! [`Message`] that would call the engine again.
+//! Routing runs under the engine's lock, so that all readers see the same order. It wakes no reader except a tap's, and
+//! drops no [`Message`] that would call the engine again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::*};
@@ -112,8 +112,8 @@ impl Router {
 
     // --- messages ---
 
-    /// Drops the messages that no handler or queue subscribes to, and fails the requests among them with `E_NO_HANDLER`.
-    /// Taps see all messages first.
+    /// Drops the messages that no handler or queue subscribes to, and fails the requests among them with
+    /// `E_NO_HANDLER`. Taps see all messages first.
     #[inline]
     pub fn refuse_unheard(&self, tally: &Tally, engine: &mut Engine, now: Now, out: &mut Outbox) {
         if out.messages.is_empty() {
@@ -194,8 +194,8 @@ impl Router {
         }
     }
 
-    /// Queues a replayed broadcast or the end marker for one listener, or drops it if the listener is gone. Dropping a broadcast
-    /// does not call the engine.
+    /// Queues a replayed broadcast or the end marker for one listener, or drops it if the listener is gone. Dropping a
+    /// broadcast does not call the engine.
     fn queue_history(&self, node: &Arc<impl Host>, listener: Listener, delivery: Delivery) {
         let (id, is_end) = (listener.0.get(), delivery.is_end_of_history());
         let message = Message::new(delivery, downgrade(node));

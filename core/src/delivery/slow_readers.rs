@@ -1,8 +1,9 @@
 //! Keeps a reader that stalls from holding up the broadcasts of the others.
 //!
-//! The engine sees one application, and stops delivering broadcasts when that holds `inbox_bytes` of them. This suits handlers, which
-//! share a thread. But each message queue has its own reader, so while there is one, the backlog moves from the engine into the
-//! inboxes. They share the same total budget, and the longest backlogs lose broadcasts when it runs out (max-min fairness).
+//! The engine sees one application, and stops delivering broadcasts when that holds `inbox_bytes` of them. This suits
+//! handlers, which share a thread. But each message queue has its own reader, so while there is one, the backlog moves
+//! from the engine into the inboxes. They share the same total budget, and the longest backlogs lose broadcasts when it
+//! runs out (max-min fairness).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -529,8 +529,8 @@ impl Pipe {
 
     // --- the parts ---
 
-    /// Sleeps until there has been a wake-up since that count. Returns an error if the time is over and the condition is still
-    /// false.
+    /// Sleeps until there has been a wake-up since that count. Returns an error if the time is over and the condition
+    /// is still false.
     fn wait(
         &self,
         (event_count, count): (&EventCount, u32),

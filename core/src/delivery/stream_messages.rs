@@ -10,8 +10,8 @@ use bruit_proto::error::{Code, Error, Result};
 
 const HEADER: usize = 4;
 
-/// At most this many bytes are read or written at once. So the memory for a message grows with what has arrived, and not
-/// with the length that the other side states.
+/// At most this many bytes are read or written at once. So the memory for a message grows with what has arrived, and
+/// not with the length that the other side states.
 const PART: usize = 60 << 10;
 
 /// Cuts a stream into messages, and keeps what is left of a call that ended in the middle of one.

@@ -23,8 +23,8 @@ pub(crate) trait Source {
     /// The queue that announces new items. Closing it ends the subscription.
     fn queue(&self) -> &WatchQueue;
 
-    /// Takes the next item without blocking. Before it returns `None`, it must have found the queue empty: only then does the queue
-    /// announce the next item.
+    /// Takes the next item without blocking. Before it returns `None`, it must have found the queue empty: only then
+    /// does the queue announce the next item.
     fn try_next(&self) -> Result<Option<Self::Item>>;
 }
 

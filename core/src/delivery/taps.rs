@@ -1,7 +1,7 @@
 //! Taps: copies of a node's events and messages for tools.
 //!
-//! Unlike a queue, a tap is not a subscriber. Its copies hold no flow control credit, confirm no receipt and owe no reply, so
-//! senders cannot tell that it exists. A slow reader misses items, and learns how many.
+//! Unlike a queue, a tap is not a subscriber. Its copies hold no flow control credit, confirm no receipt and owe no
+//! reply, so senders cannot tell that it exists. A slow reader misses items, and learns how many.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,11 +1,11 @@
 //! Calls that wait for the cluster, written once for threads and for event loops.
 //!
-//! Such a call is an `async fn` that takes a [`Wait`](crate::runtime::Wait). A thread runs it with [`block_on`]. The Python package
-//! runs it with [`poll`] from an event loop, so a waiting coroutine occupies no thread. For a completion callback, the node's
-//! `TaskRunner` polls it.
+//! Such a call is an `async fn` that takes a [`Wait`](crate::runtime::Wait). A thread runs it with [`block_on`]. The
+//! Python package runs it with [`poll`] from an event loop, so a waiting coroutine occupies no thread. For a completion
+//! callback, the node's `TaskRunner` polls it.
 //!
-//! These futures have no timer of their own: [`poll`] returns the next deadline, and its caller polls again then. They would never
-//! time out on another executor, so the `*_task` methods are not part of the public API.
+//! These futures have no timer of their own: [`poll`] returns the next deadline, and its caller polls again then. They
+//! would never time out on another executor, so the `*_task` methods are not part of the public API.
 
 use std::cell::Cell;
 use std::future::{pending, poll_fn};

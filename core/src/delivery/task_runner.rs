@@ -1,7 +1,7 @@
 //! Runs the [tasks](super::task) that no caller waits for: calls with a completion callback, and candidacies.
 //!
-//! One thread per node polls them all and keeps their timers. It starts with the first task. It runs no callback, so a slow handler
-//! or a late manual dispatch delays neither a timeout nor a candidate.
+//! One thread per node polls them all and keeps their timers. It starts with the first task. It runs no callback, so a
+//! slow handler or a late manual dispatch delays neither a timeout nor a candidate.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -54,7 +54,8 @@ struct TaskWaker {
 }
 
 impl TaskRunner {
-    /// Starts the thread if necessary. This is separate from [`TaskRunner::spawn`], so that a call can fail before it has any effect.
+    /// Starts the thread if necessary. This is separate from [`TaskRunner::spawn`], so that a call can fail before it
+    /// has any effect.
     pub fn start(&self) -> Result<()> {
         let mut state = self.0.state.lock();
         if !state.is_running && !state.is_closed {
@@ -70,7 +71,8 @@ impl TaskRunner {
         Ok(())
     }
 
-    /// Runs `task` on this thread until it first waits, so tasks begin in call order. It is dropped if the node ends first.
+    /// Runs `task` on this thread until it first waits, so tasks begin in call order. It is dropped if the node ends
+    /// first.
     pub fn spawn(&self, mut task: Task) {
         if let Polled::Pending(_) = poll_caught(&mut task, Waker::noop()) {
             self.0.push(Runnable::New(task));

@@ -1,4 +1,5 @@
-//! Indexes listeners by topic, so that dispatching a message takes one lookup, and one more per length of prefix in use.
+//! Indexes listeners by topic, so that dispatching a message takes one lookup, and one more per length of prefix in
+//! use.
 
 use bruit_proto::message::ALL_TOPICS;
 use bruit_proto::sorted::SortedMap;
@@ -29,7 +30,8 @@ impl<T> Default for Topics<T> {
 }
 
 impl<T: PartialEq> Topics<T> {
-    /// Adds a listener to a topic, a prefix (`"room/*"`) or all topics (`"*"`). A listener that is added twice is in the list twice.
+    /// Adds a listener to a topic, a prefix (`"room/*"`) or all topics (`"*"`). A listener that is added twice is in
+    /// the list twice.
     pub(crate) fn add(&mut self, topic: &str, listener: T) {
         match topic {
             ALL_TOPICS => self.all.push(listener),
@@ -101,8 +103,9 @@ impl<T: PartialEq> Topics<T> {
     }
 }
 
-/// Whether two topics are the same. An empty string may point to memory that does not exist, and comparing two of them with vector
-/// instructions costs hundreds of cycles on some machines. So the default topic is recognized by its length.
+/// Whether two topics are the same. An empty string may point to memory that does not exist, and comparing two of them
+/// with vector instructions costs hundreds of cycles on some machines. So the default topic is recognized by its
+/// length.
 pub(crate) fn is_same(a: &str, b: &str) -> bool {
     a.len() == b.len() && (a.is_empty() || a == b)
 }

@@ -48,7 +48,8 @@ pub(crate) struct Answer {
     pub lifetime: Duration,
 }
 
-/// The service records of a name. The error says what is wrong, for people. `has_ended`: the answer is no longer needed.
+/// The service records of a name. The error says what is wrong, for people. `has_ended`: the answer is no longer
+/// needed.
 pub(crate) fn look_up(name: &str, server: Option<SocketAddr>, has_ended: impl Fn() -> bool) -> Result<Answer, String> {
     let system = match server {
         Some(_) => resolv_conf::Config::new(),
@@ -101,7 +102,8 @@ fn read_system(text: &[u8]) -> resolv_conf::Config {
     resolv_conf::Config::parse_with_errors(text).0
 }
 
-/// The names to ask for: as given, and with the domains of the system's search list behind it. A name with a dot at its end is complete.
+/// The names to ask for: as given, and with the domains of the system's search list behind it. A name with a dot at its
+/// end is complete.
 fn names(name: &str, system: &resolv_conf::Config) -> Vec<String> {
     if name.ends_with('.') {
         return vec![name.into()];

@@ -1,7 +1,8 @@
 //! Members on one link find each other by multicast DNS (RFC 6762), without a server.
 //!
-//! A node that looks for `mdns+shop` asks for the service `_shop._udp.local`, and answers others that ask for it. Every answer names a port,
-//! and the address is the one that the answer came from. So an answer cannot point a node at a third machine.
+//! A node that looks for `mdns+shop` asks for the service `_shop._udp.local`, and answers others that ask for it. Every
+//! answer names a port, and the address is the one that the answer came from. So an answer cannot point a node at a
+//! third machine.
 //!
 //! | | |
 //! |---|---|
@@ -12,7 +13,8 @@
 //!
 //! Each node has a random name on the link. It is unique, so it needs no probing (§8.1).
 //!
-//! The node speaks on the interfaces where it listens. One that is bound to the loopback address speaks to this machine only.
+//! The node speaks on the interfaces where it listens. One that is bound to the loopback address speaks to this machine
+//! only.
 
 mod messages;
 
@@ -104,7 +106,8 @@ impl Link {
         self.poller.notify();
     }
 
-    /// The work of a thread, until [`Link::end`]. `here`: the addresses where this node listens, and nothing if it is no member.
+    /// The work of a thread, until [`Link::end`]. `here`: the addresses where this node listens, and nothing if it is
+    /// no member.
     pub(crate) fn run(&self, here: impl Fn() -> Vec<SocketAddr>) {
         let mut talk = Talk::new(self);
         let mut events = Events::new();
@@ -294,7 +297,8 @@ impl Talk<'_> {
         }
     }
 
-    /// Sends to the group on every interface where the node listens. An error means that the interface has no multicast, or is down.
+    /// Sends to the group on every interface where the node listens. An error means that the interface has no
+    /// multicast, or is down.
     fn say(&self, message: &[u8]) {
         for face in &self.faces {
             let _ = send(face.ip(), None, message);
@@ -316,8 +320,8 @@ fn shared_socket(ip: IpAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// A socket for what is sent to the group on the interface with that address. It hears nothing else, so nothing from beyond the link.
-/// On Windows it also hears unicast to the port.
+/// A socket for what is sent to the group on the interface with that address. It hears nothing else, so nothing from
+/// beyond the link. On Windows it also hears unicast to the port.
 fn ear(face: IpAddr) -> io::Result<UdpSocket> {
     let socket = shared_socket(face)?;
     match face {

@@ -36,8 +36,8 @@ pub(crate) fn look_up(node: &Arc<impl Context>, host: String, port: u16, done: R
     }
 }
 
-/// Makes an SRV target absolute (RFC 2782), so that the system's resolver does not apply its search list. The application's resolver
-/// gets the name as it is, and so does the hosts file, which matches no name with a final dot.
+/// Makes an SRV target absolute (RFC 2782), so that the system's resolver does not apply its search list. The
+/// application's resolver gets the name as it is, and so does the hosts file, which matches no name with a final dot.
 #[cfg(any(feature = "discovery", feature = "websocket"))]
 pub(crate) fn absolute(node: &impl crate::context::Context, host: &str) -> String {
     let hosts = bruit_os::interfaces::local_hosts();

@@ -5,8 +5,8 @@
 //! each other     the address of one member, as text
 //! ```
 //!
-//! A thread replaces the file atomically when the members change. An unreadable file is renamed and kept. No fault of the file
-//! stops the node. The application's [`PeerStore`] can take the file's place.
+//! A thread replaces the file atomically when the members change. An unreadable file is renamed and kept. No fault of
+//! the file stops the node. The application's [`PeerStore`] can take the file's place.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -31,8 +31,8 @@ const FORMAT: u8 = 1;
 
 const TITLE: &[u8] = b"members";
 
-/// The maximum number of addresses: enough that some are live after a long outage, and few enough that a cluster that restarts
-/// at once does not flood itself. Not derived.
+/// The maximum number of addresses: enough that some are live after a long outage, and few enough that a cluster that
+/// restarts at once does not flood itself. Not derived.
 const ADDRESSES_MAX: usize = 64;
 
 /// How often the thread checks for changes. A node that crashes sooner keeps the previous file. Not derived.
@@ -217,8 +217,8 @@ fn call<T>(node: Option<&impl Context>, f: impl FnOnce() -> T) -> Result<T, Stri
     }
 }
 
-/// Selects the addresses to save: live members, then dead ones. Each node starts after its own name, so that the files of a large
-/// cluster together cover all members.
+/// Selects the addresses to save: live members, then dead ones. Each node starts after its own name, so that the files
+/// of a large cluster together cover all members.
 fn choose(view: &View) -> Vec<SocketAddr> {
     let local = view.local();
     let (before, behind): (Vec<_>, Vec<_>) = view.members.iter().partition(|member| member.name < local.name);

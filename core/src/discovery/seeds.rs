@@ -92,8 +92,8 @@ struct LastResult {
 }
 
 impl Seeds {
-    /// Takes indices into the configured seeds, and returns the addresses that are known immediately. The others reach the driver
-    /// as they are found.
+    /// Takes indices into the configured seeds, and returns the addresses that are known immediately. The others reach
+    /// the driver as they are found.
     pub fn resolve(
         &self,
         node: &Arc<impl SeedHost>,
@@ -149,7 +149,8 @@ impl Seeds {
 
     /// Dispatches a seed to its source. A source that may block gets its own thread.
     ///
-    /// A seed from a file or a command has a `line` number, which failures give instead of its text: that may be any secret.
+    /// A seed from a file or a command has a `line` number, which failures give instead of its text: that may be any
+    /// secret.
     fn seek<N: SeedHost>(&self, node: &Arc<N>, search: Arc<Search<N>>, seed: &str, line: Option<usize>) {
         let rejected = |e: Error| match line {
             Some(line) if e.code == Code::Address => format!("line {line}: expected one seed, such as host:port"),
@@ -191,7 +192,8 @@ impl Seeds {
         }
     }
 
-    /// Caches the result of a seed's search and reports its failure. Returns the addresses to fall back on if it found none.
+    /// Caches the result of a seed's search and reports its failure. Returns the addresses to fall back on if it found
+    /// none.
     fn finish(
         &self,
         node: &Arc<impl Context>,
@@ -247,7 +249,8 @@ impl Seeds {
 }
 
 impl LastResult {
-    /// Records the outcome of a search, and returns its cause if a warning is due. With `is_quiet`, another warning will cover it.
+    /// Records the outcome of a search, and returns its cause if a warning is due. With `is_quiet`, another warning
+    /// will cover it.
     fn warning(&mut self, seed: &str, cause: Option<&str>, is_quiet: bool) -> Option<String> {
         let Some(cause) = cause else {
             (self.problems, self.causes) = (0, Vec::new());

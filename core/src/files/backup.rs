@@ -16,7 +16,8 @@ use bruit_store::segments::listing::names;
 /// An agent's rotated keys.
 const KEYRING: &str = "keyring";
 
-/// Whether to restore a voter's Raft store. An old one has forgotten votes and acknowledged writes, which is unsafe in a living group.
+/// Whether to restore a voter's Raft store. An old one has forgotten votes and acknowledged writes, which is unsafe in
+/// a living group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftStore {
     Omit,
@@ -49,11 +50,11 @@ pub fn save(data_dir: &Path, to: &Path) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// Returns the inventory of what it has restored. A keyring and revocations in `data_dir` stay, because older ones would readmit
-/// retired keys and revoked identities.
+/// Returns the inventory of what it has restored. A keyring and revocations in `data_dir` stay, because older ones
+/// would readmit retired keys and revoked identities.
 ///
-/// `E_CORRUPT` if the backup is damaged; `E_BUSY` if `data_dir` is in use; `E_STATE` if it is not empty; `E_INVALID`. Nothing has
-/// changed then. After `E_IO`, `data_dir` may have some of the stores, each of them complete.
+/// `E_CORRUPT` if the backup is damaged; `E_BUSY` if `data_dir` is in use; `E_STATE` if it is not empty; `E_INVALID`.
+/// Nothing has changed then. After `E_IO`, `data_dir` may have some of the stores, each of them complete.
 pub fn restore(backup: &Path, data_dir: &str, raft: RaftStore) -> Result<Vec<Entry>> {
     let skipped: &[&str] = if raft == RaftStore::Omit { &[RAFT] } else { &[] };
     let mut entries = inventory::read(backup)?;

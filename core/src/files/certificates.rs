@@ -12,7 +12,8 @@ use bruit_proto::time::Duration;
 use bruit_proto::wire::certificate::{Certificate, Revocation, Role};
 use bruit_proto::wire::identity::PublicKey;
 
-/// What a certificate's signature covers besides the identity. Its text has the three fields in hexadecimal, with dots between them.
+/// What a certificate's signature covers besides the identity. Its text has the three fields in hexadecimal, with dots
+/// between them.
 #[derive(Clone, Debug)]
 pub struct Subject {
     pub authority: PublicKey,
@@ -37,10 +38,12 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Issues a certificate that binds a name and a role to a public key, and returns it as text for [`install_certificate`].
+/// Issues a certificate that binds a name and a role to a public key, and returns it as text for
+/// [`install_certificate`].
 ///
-/// `authority` is an existing identity file, and `cluster` the option of that name. The holder can start for `lifetime`, or
-/// indefinitely with `None`. Fails like [`identity`](crate::runtime::identity), and with `E_INVALID` for a malformed key or name.
+/// `authority` is an existing identity file, and `cluster` the option of that name. The holder can start for
+/// `lifetime`, or indefinitely with `None`. Fails like [`identity`](crate::runtime::identity), and with `E_INVALID` for
+/// a malformed key or name.
 pub fn issue_certificate(
     authority: impl AsRef<Path>,
     public_key: &str,
@@ -62,7 +65,8 @@ pub fn issue_certificate(
 
 /// Stores a certificate in an existing identity file. A node uses it from its next start.
 ///
-/// Fails like [`identity`](crate::runtime::identity), and with `E_INVALID` if the certificate is damaged or for another identity.
+/// Fails like [`identity`](crate::runtime::identity), and with `E_INVALID` if the certificate is damaged or for another
+/// identity.
 pub fn install_certificate(file: impl AsRef<Path>, certificate: &str) -> Result<()> {
     let (path, parts) = (file.as_ref(), certificate.trim().rsplit_once('.'));
     let mut file = IdentityFile::open_existing(path)?;
@@ -83,8 +87,8 @@ pub fn install_certificate(file: impl AsRef<Path>, certificate: &str) -> Result<
     file.write()
 }
 
-/// Signs the revocation of a public key, and returns it as text for [`Node::revoke`](crate::runtime::Node::revoke). Fails like
-/// [`issue_certificate`].
+/// Signs the revocation of a public key, and returns it as text for [`Node::revoke`](crate::runtime::Node::revoke).
+/// Fails like [`issue_certificate`].
 pub fn issue_revocation(authority: impl AsRef<Path>, public_key: &str, cluster: &str) -> Result<String> {
     let authority = IdentityFile::open_existing(authority.as_ref())?.identity();
     Ok(hex(&Revocation::issue(&authority, cluster, &parse_key(public_key)?).0))

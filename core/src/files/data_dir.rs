@@ -1,11 +1,12 @@
 //! A node's exclusive ownership of its `data_dir`.
 //!
-//! The node locks the directory when it starts. Everything that writes there holds the node's [`Ownership`]: the running node, the
-//! threads that flush collections and logs, and calls that are opening something. The last of them closes the logs' stores and
-//! unlocks the directory. Handles of collections and logs hold no ownership, so they may outlive `stop`.
+//! The node locks the directory when it starts. Everything that writes there holds the node's [`Ownership`]: the
+//! running node, the threads that flush collections and logs, and calls that are opening something. The last of them
+//! closes the logs' stores and unlocks the directory. Handles of collections and logs hold no ownership, so they may
+//! outlive `stop`.
 //!
-//! Only another process's lock fails the start. After any other failure the node starts with a WARNING, and each attempt to open a
-//! collection or a log tries again and returns the error.
+//! Only another process's lock fails the start. After any other failure the node starts with a WARNING, and each
+//! attempt to open a collection or a log tries again and returns the error.
 
 use std::fs;
 use std::io::{
@@ -189,7 +190,8 @@ fn lock_after_handover(path: &Path) -> std::result::Result<FileLock, LockError> 
     }
 }
 
-/// Whether another process has a log of this directory open. Earlier releases lock only the log's own directory for that.
+/// Whether another process has a log of this directory open. Earlier releases lock only the log's own directory for
+/// that.
 fn has_foreign_log(path: &Path) -> bool {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let mut logs = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(LOG_PREFIX));

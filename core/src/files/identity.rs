@@ -8,8 +8,8 @@
 //! subject = whom it names (`certificates::Subject`); optional
 //! ```
 //!
-//! A node makes the file if there is none. Each start writes it anew, as a whole, unless it is read-only. Any identity can be the
-//! authority that certifies others.
+//! A node makes the file if there is none. Each start writes it anew, as a whole, unless it is read-only. Any identity
+//! can be the authority that certifies others.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -57,8 +57,8 @@ pub fn identity(path: impl AsRef<Path>) -> Result<String> {
 /// the file `authority`, and writes it to `member`. A node with `identity_authority` accepts only members certified by
 /// that authority.
 ///
-/// `cluster` is the value of the `cluster` option. The member can join for `lifetime`, or indefinitely with `None`. It creates
-/// missing files, and the certificate has no role; prefer [`issue_certificate`].
+/// `cluster` is the value of the `cluster` option. The member can join for `lifetime`, or indefinitely with `None`. It
+/// creates missing files, and the certificate has no role; prefer [`issue_certificate`].
 ///
 /// Fails like [`identity`], and with `E_INVALID` for an invalid member name. A failed call changes nothing.
 pub fn certify(
@@ -160,8 +160,8 @@ impl IdentityFile {
         Identity::new(&self.secret, self.certificate)
     }
 
-    /// A run begins. Returns its number, which is higher than that of all earlier runs, also if the clock has gone back.
-    /// If the file cannot be changed, as the secrets of a container cannot, the clock alone decides.
+    /// A run begins. Returns its number, which is higher than that of all earlier runs, also if the clock has gone
+    /// back. If the file cannot be changed, as the secrets of a container cannot, the clock alone decides.
     pub(crate) fn begin_run(&mut self) -> Result<u64> {
         self.start = clock::wall().0.max(self.start.saturating_add(1));
         // A rename would replace a file that is meant to be read-only.

@@ -1,8 +1,8 @@
 //! The option `keyring_file`: saves the keys that were changed at run time, so that a node restarts into its cluster.
 //!
-//! The file is a valid key file: one key per line, the primary first. Its first line is a comment that identifies the configured keys.
-//! If those change, they win, as in a reload, unless a rotation has already superseded them: the edit may be older than
-//! that rotation. A file that already is a JSON list, as Serf writes it, stays one and always wins.
+//! The file is a valid key file: one key per line, the primary first. Its first line is a comment that identifies the
+//! configured keys. If those change, they win, as in a reload, unless a rotation has already superseded them: the edit
+//! may be older than that rotation. A file that already is a JSON list, as Serf writes it, stays one and always wins.
 
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
@@ -28,7 +28,8 @@ use bruit_proto::hex::hex;
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::wire::encryption::Keyring;
 
-/// Followed by the digest of the configured keys, [`Keyring::changed`], [`Keyring::is_private`], and the digests of superseded keys.
+/// Followed by the digest of the configured keys, [`Keyring::changed`], [`Keyring::is_private`], and the digests of
+/// superseded keys.
 const HEADER: &str = "# bruit keyring 1 ";
 
 /// Beyond this, the oldest superseded key is forgotten. Not derived.

@@ -1,8 +1,9 @@
-//! The revocations that a node has learned, one per line in hexadecimal. The file is `revocations` in `data_dir`. A second copy,
-//! `IDENTITY.revocations` beside the identity file, outlasts a restore of that directory.
+//! The revocations that a node has learned, one per line in hexadecimal. The file is `revocations` in `data_dir`. A
+//! second copy, `IDENTITY.revocations` beside the identity file, outlasts a restore of that directory.
 //!
-//! The case of a line's letters is its checksum, as in Ethereum's EIP-55, because release 0.1.2 refuses any other addition. A
-//! signature is no substitute: it needs the cluster label, which may have changed and which an offline check does not know.
+//! The case of a line's letters is its checksum, as in Ethereum's EIP-55, because release 0.1.2 refuses any other
+//! addition. A signature is no substitute: it needs the cluster label, which may have changed and which an offline
+//! check does not know.
 
 use std::io;
 use std::io::ErrorKind::{NotADirectory, NotFound};
@@ -44,13 +45,14 @@ struct State {
     /// The most that this run has tried to store, and why that failed.
     all: Vec<Revocation>,
     failure: Option<Error>,
-    /// Loaded without a checksum or a valid signature. A checksum would hide their damage, so they never get one. Sorted.
+    /// Loaded without a checksum or a valid signature. A checksum would hide their damage, so they never get one.
+    /// Sorted.
     doubtful: Vec<Revocation>,
 }
 
 impl RevocationFile {
-    /// Reads both places, because the node may have had no `data_dir` before. It fails rather than readmit a revoked member.
-    /// Also returns a warning.
+    /// Reads both places, because the node may have had no `data_dir` before. It fails rather than readmit a revoked
+    /// member. Also returns a warning.
     pub fn load(&self, config: &Config) -> Result<(Vec<Revocation>, Option<String>)> {
         let in_data_dir = (!config.data_dir.is_empty()).then(|| Path::new(&config.data_dir).join(FILE));
         let (mut all, mut paths, mut warning) = (Vec::new(), Vec::new(), None);

@@ -20,8 +20,8 @@ use bruit_proto::wire::agreement::Entry;
 /// Not derived.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Saves the entries on a new thread, because the caller may be the event loop. That thread calls `share` to keep the directory
-/// locked while it writes.
+/// Saves the entries on a new thread, because the caller may be the event loop. That thread calls `share` to keep the
+/// directory locked while it writes.
 pub(crate) fn save<N: Context>(
     node: &Arc<N>,
     share: fn(&N) -> Result<Arc<Ownership>>,

@@ -84,8 +84,8 @@ impl Snapshot {
         self.0.lasting_keys()
     }
 
-    /// Creates the store of that voter. `E_BUSY` if `data_dir` is in use; `E_STATE` if it has a store; `E_IO`. No store was created
-    /// or changed then.
+    /// Creates the store of that voter. `E_BUSY` if `data_dir` is in use; `E_STATE` if it has a store; `E_IO`. No store
+    /// was created or changed then.
     pub fn restore(self, data_dir: &str, voter: NodeName) -> Result<()> {
         let owner = Ownership::default();
         let directory = owner.directory(data_dir)?;

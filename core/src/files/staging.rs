@@ -1,4 +1,5 @@
-//! An fsynced copy of a `data_dir` under a temporary name. Each store is copied by itself, as a crash could have left it.
+//! An fsynced copy of a `data_dir` under a temporary name. Each store is copied by itself, as a crash could have left
+//! it.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -20,7 +21,8 @@ pub(super) const LOST_AND_FOUND: &str = "lost+found";
 pub(super) struct Staging(pub PathBuf);
 
 impl Staging {
-    /// Copies the `data_dir` `from`, except for the names in `skipped`, to a new directory that only this user can enter.
+    /// Copies the `data_dir` `from`, except for the names in `skipped`, to a new directory that only this user can
+    /// enter.
     pub fn copy(from: &Path, to: PathBuf, skipped: &[&str]) -> Result<Staging> {
         let names = inventory::list(from)?;
         private::create_dir(&to).map_err(cannot("create", &to))?;

@@ -1,4 +1,5 @@
-//! The thread that writes a durable voter's store. It starts with the first flush, so a member that never votes has none.
+//! The thread that writes a durable voter's store. It starts with the first flush, so a member that never votes has
+//! none.
 
 use std::sync::{Arc, Weak};
 use std::time::Instant as Clock;

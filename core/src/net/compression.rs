@@ -92,8 +92,8 @@ impl Packing {
         }
     }
 
-    /// The frames of a packet that has arrived, as they were before packing. `None`: they are no valid block, or too large.
-    /// They are counted.
+    /// The frames of a packet that has arrived, as they were before packing. `None`: they are no valid block, or too
+    /// large. They are counted.
     pub(crate) fn unpacked<'a>(&self, tally: &Tally, packet: &Inbound<'a>) -> Option<Cow<'a, [u8]>> {
         let is_packed = packet.frames.first().is_some_and(|&kind| Frame::is_packed(kind));
         // The engine drops a frame PACKED, and counts it as one that its sender may not send.

@@ -10,12 +10,15 @@
 //! a thread has accepted ──────────▶ Command::Accepted { socket, from }
 //! ```
 //!
-//! [`dialer`](super::dialer) chooses the transport, so a new one plugs in there. Its thread reports each attempt once, and
-//! the driver drops a connection that arrives too late. A thread that blocks for long checks [`Attempt::is_over`] periodically.
+//! [`dialer`](super::dialer) chooses the transport, so a new one plugs in there. Its thread reports each attempt once,
+//! and the driver drops a connection that arrives too late. A thread that blocks for long checks [`Attempt::is_over`]
+//! periodically.
 //!
-//! A thread need not wait for a proxy. It begins to connect, and the driver says the [`Greeting`] when the socket is ready.
+//! A thread need not wait for a proxy. It begins to connect, and the driver says the [`Greeting`] when the socket is
+//! ready.
 //!
-//! The engine knows peers by IP addresses. A peer without one gets a stand-in address ([`stand_in`](bruit_proto::link::stand_in)).
+//! The engine knows peers by IP addresses. A peer without one gets a stand-in address
+//! ([`stand_in`](bruit_proto::link::stand_in)).
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};

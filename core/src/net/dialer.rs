@@ -37,8 +37,8 @@ use bruit_proto::time::{Duration, Instant};
 const WARN_AGAIN: Duration = Duration::from_secs(60);
 const REPEAT: Duration = Duration::from_secs(60 * 60);
 
-/// The maximum number of host names with a stand-in address. The oldest loses its address, and gets a new one on its next use.
-/// Far more than a node has seeds.
+/// The maximum number of host names with a stand-in address. The oldest loses its address, and gets a new one on its
+/// next use. Far more than a node has seeds.
 const NAMES_MAX: usize = 1024;
 
 /// What the dialer and its threads need of a node.
@@ -170,7 +170,8 @@ impl Dialer {
     }
 }
 
-/// Reports the result of an attempt to the driver. `ConnectionRefused` means that nothing listens at the member's address.
+/// Reports the result of an attempt to the driver. `ConnectionRefused` means that nothing listens at the member's
+/// address.
 fn dialed(node: &Arc<impl DialHost>, attempt: Attempt, made: io::Result<impl Into<Made>>) {
     node.command(Command::Dialed { node: node.clone(), attempt, made: made.map(Into::into) });
 }

@@ -3,8 +3,8 @@
 //!
 //! Usually it is our own thread. But if a thread waits for input, and waits again as soon as it has handled it, each
 //! message would wake two threads: ours to read the message, and then the other one to handle it. So such a thread runs
-//! the event loop while it waits, and ours stands by (the pattern Leader/Followers; Schmidt et al., 2000). A guest can be a
-//! thread of the application that waits for items, a reply or a lock, or the thread that runs callbacks.
+//! the event loop while it waits, and ours stands by (the pattern Leader/Followers; Schmidt et al., 2000). A guest can
+//! be a thread of the application that waits for items, a reply or a lock, or the thread that runs callbacks.
 //!
 //! ```text
 //!         a thread has asked for the loop, and its input has come       it waits again soon
@@ -15,11 +15,12 @@
 //!
 //! No thread is woken for a handoff. A thread that waits again within SOON asks for the loop. Our thread gives the loop
 //! away when it has read the input of that thread, which takes the loop if it waits again within SOON. A thread whose
-//! handler takes longer has lost the loop, and ours takes it back after PATIENCE at the latest. Then our thread keeps the
-//! loop until threads were fast enough CAUTION times, or more often if this happens again and again. So packets and timers
-//! are delayed by PATIENCE at most, and rarely.
+//! handler takes longer has lost the loop, and ours takes it back after PATIENCE at the latest. Then our thread keeps
+//! the loop until threads were fast enough CAUTION times, or more often if this happens again and again. So packets and
+//! timers are delayed by PATIENCE at most, and rarely.
 //!
-//! A guest does not keep the loop in a flood: then two threads, one that reads and one that handles, are faster than one.
+//! A guest does not keep the loop in a flood: then two threads, one that reads and one that handles, are faster than
+//! one.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -51,7 +52,8 @@ const CAUTION: u64 = 32;
 const CAUTION_MAX: u64 = 1024;
 const RUN: u64 = 256;
 
-/// A guest gives the loop up after this many rounds without its own input, because the input is then for another thread. Not derived.
+/// A guest gives the loop up after this many rounds without its own input, because the input is then for another
+/// thread. Not derived.
 const ROUNDS_MAX: u32 = 64;
 
 pub(crate) struct Handoff<N> {
@@ -177,9 +179,9 @@ impl<N: Driven> Handoff<N> {
 
     // --- waiting threads ---
 
-    /// Waits until `look` finds something. Meanwhile this thread runs the event loop if that is faster, and otherwise it
-    /// calls `sleep`, which must allow signals while it blocks. The argument of `look` says whether a signal handler has run on this thread. A thread that makes
-    /// something available must do so through [`Handoff::call`].
+    /// Waits until `look` finds something. Meanwhile this thread runs the event loop if that is faster, and otherwise
+    /// it calls `sleep`, which must allow signals while it blocks. The argument of `look` says whether a signal handler
+    /// has run on this thread. A thread that makes something available must do so through [`Handoff::call`].
     pub(crate) fn attend<T>(
         &self,
         awaited: Awaited,
@@ -198,8 +200,9 @@ impl<N: Driven> Handoff<N> {
         Ok(found.unwrap_or_else(sleep))
     }
 
-    /// This thread need not wait, because its input is there. On a single core that is usual: the receiver of its packet preempts it,
-    /// and then our thread reads the answer. So it asks for the event loop like a thread that waits.
+    /// This thread need not wait, because its input is there. On a single core that is usual: the receiver of its
+    /// packet preempts it, and then our thread reads the answer. So it asks for the event loop like a thread that
+    /// waits.
     fn pass_by(&self, awaited: Awaited) {
         if self.was_here_just_now() {
             self.state.lock().ask(awaited);
@@ -267,18 +270,18 @@ impl<N: Driven> Handoff<N> {
         self.ours.notify_one();
     }
 
-    /// Reports that the awaited input has arrived. `wake` wakes its thread. Returns true if a guest on another thread waits for it
-    /// while it runs the event loop, and must check now.
+    /// Reports that the awaited input has arrived. `wake` wakes its thread. Returns true if a guest on another thread
+    /// waits for it while it runs the event loop, and must check now.
     pub(crate) fn call(&self, awaited: Awaited, wake: impl FnOnce()) -> bool {
-        // The thread may handle its input and sleep again before `wake` returns. Then it must not get the loop, because nobody
-        // would run it. So the call is noted first, and the thread takes it back when it asks again.
+        // The thread may handle its input and sleep again before `wake` returns. Then it must not get the loop, because
+        // nobody would run it. So the call is noted first, and the thread takes it back when it asks again.
         self.state.lock().note_call(awaited);
         wake();
         matches!(self.state.lock().holder, Holder::Guest(thread, what) if what == awaited && thread != spawn::current())
     }
 
-    /// Calls `f` with the driver if no thread has the event loop. False otherwise. `f` must not panic. It runs without the lock,
-    /// because a log line about a broken link calls its reader.
+    /// Calls `f` with the driver if no thread has the event loop. False otherwise. `f` must not panic. It runs without
+    /// the lock, because a log line about a broken link calls its reader.
     pub(crate) fn while_free(&self, f: impl FnOnce(&mut Driver<N>) -> bool) -> bool {
         let mut state = self.state.lock();
         let Holder::Free { since, by, .. } = state.holder else { return false };
@@ -508,7 +511,8 @@ mod tests {
         });
     }
 
-    /// On one core a woken thread often runs at once. The loop used to be given to it afterwards, and stood still for PATIENCE.
+    /// On one core a woken thread often runs at once. The loop used to be given to it afterwards, and stood still for
+    /// PATIENCE.
     #[test]
     fn a_thread_that_sleeps_again_before_its_call_has_ended_does_not_get_the_loop() {
         let handoff = Handoff::<crate::node::Shared>::new();

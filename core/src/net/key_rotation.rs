@@ -48,8 +48,8 @@ pub(crate) fn configure(sockets: &Sockets, new: &Config, keys: Option<KeyVec<[u8
     envelope.set_keyring(ring);
 }
 
-/// Takes the key queries out of `out`, applies the keys that they carry, and answers them. Runs under the engine's lock.
-/// Returns whether one carried keys.
+/// Takes the key queries out of `out`, applies the keys that they carry, and answers them. Runs under the engine's
+/// lock. Returns whether one carried keys.
 #[inline]
 pub(crate) fn answer_queries(
     node: &Arc<impl Context>,

@@ -7,7 +7,8 @@ use bruit_os::lock::Mutex;
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Destination;
 
-/// Beyond this, the tool that has been quiet for longest loses its protection. Twice the requests that a node serves at once.
+/// Beyond this, the tool that has been quiet for longest loses its protection. Twice the requests that a node serves at
+/// once.
 const TOOLS_MAX: usize = 256;
 
 /// As long as a relay waits for the beginning of a response.
@@ -42,7 +43,8 @@ impl Pins {
         }
     }
 
-    /// A newly accepted link is the first to be evicted until its handshake ends. A request's own [`Pin`] does not cover that time.
+    /// A newly accepted link is the first to be evicted until its handshake ends. A request's own [`Pin`] does not
+    /// cover that time.
     pub fn add_relay(&self, member: Destination) {
         let relays = &mut self.0.lock().relays;
         relays.retain(|(other, _)| other.run != member.run);

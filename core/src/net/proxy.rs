@@ -7,8 +7,8 @@
 //!
 //! A [`Greeting`] does no I/O: it says what to write, and gets what was read. An answer is at most [`ANSWER_MAX`] long.
 //!
-//! The kind of an error identifies the cause. `ConnectionRefused`, `HostUnreachable` and the like: the member is away, as
-//! far as the proxy knows. All others: the proxy, or how it is configured here.
+//! The kind of an error identifies the cause. `ConnectionRefused`, `HostUnreachable` and the like: the member is away,
+//! as far as the proxy knows. All others: the proxy, or how it is configured here.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -221,7 +221,8 @@ fn http_connect(proxy: &Proxy, to: &str) -> Vec<u8> {
     format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{login}\r\n").into_bytes()
 }
 
-/// The code of an HTTP status line. The version is not checked, and the headers are never parsed, so that an unusual proxy still works.
+/// The code of an HTTP status line. The version is not checked, and the headers are never parsed, so that an unusual
+/// proxy still works.
 fn status_code(line: &str) -> Option<u16> {
     let (_version, rest) = line.split_once(' ')?;
     let line = format!("HTTP/1.1 {rest}\r\n");

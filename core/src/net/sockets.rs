@@ -150,7 +150,8 @@ impl Sockets {
             }
             return;
         }
-        // One of the program's connections may have its number by now, and would ignore the address. The driver fails the node.
+        // One of the program's connections may have its number by now, and would ignore the address. The driver fails
+        // the node.
         if !udp.is_ours() {
             return;
         }

@@ -117,12 +117,14 @@ impl<N: Driven> Threads<N> {
         self.handoff.attend(awaited, deadline, look, sleep)
     }
 
-    /// Writes the packets that a node has for links, if no thread is busy with the event loop. False: the driver has to be woken.
+    /// Writes the packets that a node has for links, if no thread is busy with the event loop. False: the driver has to
+    /// be woken.
     pub(crate) fn write(&self, slot: usize, node: &Arc<N>) -> bool {
         self.handoff.asleep.write(slot, node) || self.handoff.while_free(|driver| driver.write_for(slot, node))
     }
 
-    /// To be called when something has arrived for which a thread may wait in [`Threads::attend`]. `wake` ends its sleep.
+    /// To be called when something has arrived for which a thread may wait in [`Threads::attend`]. `wake` ends its
+    /// sleep.
     pub(crate) fn call(&self, awaited: Awaited, wake: impl FnOnce()) {
         if self.handoff.call(awaited, wake) {
             self.channel.poller.notify();
@@ -177,8 +179,8 @@ impl<N: Driven> Threads<N> {
         self.command(Command::Exit);
     }
 
-    /// Waits until both threads have ended. If one of them calls it, it waits only for the other one. Returns false after the
-    /// deadline.
+    /// Waits until both threads have ended. If one of them calls it, it waits only for the other one. Returns false
+    /// after the deadline.
     pub(crate) fn join(&self, deadline: Option<Instant>) -> bool {
         let mut living = self.living.lock();
         let own = usize::from(living.handles.iter().any(spawn::is_current));

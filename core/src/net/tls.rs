@@ -103,7 +103,8 @@ pub(crate) fn client(ca: &str) -> Result<Arc<ClientConfig>, String> {
     Ok(Arc::new(config))
 }
 
-/// ring is in the library already, for sealing packets. rustls would prefer aws-lc-rs, which is larger than all of bruit.
+/// ring is in the library already, for sealing packets. rustls would prefer aws-lc-rs, which is larger than all of
+/// bruit.
 #[allow(deprecated)]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
@@ -202,7 +203,8 @@ impl<S: Deref<Target = Socket>> Read for Wire<S> {
         loop {
             match tls.reader().read(buf) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-                // Many programs end without the alert that TLS wants. Frames have lengths, so nothing can be cut off unseen.
+                // Many programs end without the alert that TLS wants. Frames have lengths, so nothing can be cut off
+                // unseen.
                 Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 done => return done,
             }

@@ -17,8 +17,8 @@ use bruit_proto::wire::frame::Frames;
 
 const TARGET: &str = "bruit::frames";
 
-/// Describes the frames that a turn sends. It runs under the engine's lock, so pass the lines to [`log_sent`] afterwards. Without
-/// TRACE it allocates nothing.
+/// Describes the frames that a turn sends. It runs under the engine's lock, so pass the lines to [`log_sent`]
+/// afterwards. Without TRACE it allocates nothing.
 pub(crate) fn describe_sent(node: &impl Context, engine: &Engine, sockets: &Sockets, out: &Outbox) -> Vec<String> {
     if !node.logs(level::TRACE) {
         return Vec::new();

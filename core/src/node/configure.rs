@@ -33,7 +33,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Applies a whole configuration, which has only the fingerprints of `keys`. Returns the options that need a restart.
+    /// Applies a whole configuration, which has only the fingerprints of `keys`. Returns the options that need a
+    /// restart.
     pub fn reconfigure(self: &Arc<Self>, mut config: Config, keys: KeyVec<[u8; 32]>) -> Result<Vec<&'static str>> {
         self.optional.check(&config)?;
         let now = clock::now();

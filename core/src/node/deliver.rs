@@ -1,5 +1,5 @@
-//! Wakes the readers of what the [`Router`](crate::delivery::router::Router) has queued, and reports the runtime's own events and log
-//! lines.
+//! Wakes the readers of what the [`Router`](crate::delivery::router::Router) has queued, and reports the runtime's own
+//! events and log lines.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;

@@ -197,8 +197,8 @@ impl Shared {
         self.log(level::ERROR, "bruit::node", || format!("a handler of {what} panicked: {text}"));
     }
 
-    /// Passes the queued log lines to the sink, but not those added meanwhile, because a sink may itself cause lines. Returns
-    /// whether more are waiting.
+    /// Passes the queued log lines to the sink, but not those added meanwhile, because a sink may itself cause lines.
+    /// Returns whether more are waiting.
     fn drain_log(&self, pass: &Pass<'_>) -> bool {
         for _ in 0..self.delivery.log.len() {
             if !self.delivery.log.write_next(|line| pass.log(line.level, line.target, &line.text)) {

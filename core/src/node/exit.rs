@@ -16,14 +16,17 @@ use bruit_os::fork::PerProcess;
 use bruit_os::lock::Mutex;
 use bruit_os::{process_exit, progress, spawn, standby};
 
-/// The longest waits of a flush for other members, and of the exit for all flushes with their joins. Neither is derived.
+/// The longest waits of a flush for other members, and of the exit for all flushes with their joins. Neither is
+/// derived.
 pub(super) const FOR_PEERS: Duration = Duration::from_secs(2);
 pub(super) const IN_ALL: Duration = Duration::from_secs(15);
 
-/// How long queued idempotent appends and purges may wait for their log's catch-up. Chosen: it leaves time for a join and for peers.
+/// How long queued idempotent appends and purges may wait for their log's catch-up. Chosen: it leaves time for a join
+/// and for peers.
 pub(super) const FOR_CATCH_UP: Duration = Duration::from_secs(3);
 
-/// After an `exit` in a signal handler, a flush that waits this long for neither the disk nor other members is stuck. Chosen.
+/// After an `exit` in a signal handler, a flush that waits this long for neither the disk nor other members is stuck.
+/// Chosen.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
 /// Such an exit warns if a running replica has not confirmed the in-memory writes by then. Chosen: several round trips.
@@ -66,7 +69,8 @@ impl Shared {
     }
 }
 
-/// Prepares a teardown in a signal handler, which needs the event loop and the [`standby`] thread. It does not allocate.
+/// Prepares a teardown in a signal handler, which needs the event loop and the [`standby`] thread. It does not
+/// allocate.
 #[doc(hidden)]
 pub fn summon_standby() {
     let Some(registry) = REGISTRY.find() else { return };
@@ -77,7 +81,8 @@ pub fn summon_standby() {
     }
 }
 
-/// Begins an `exit` in a signal handler, before the program's exit handlers can destroy its log sink. It does not allocate.
+/// Begins an `exit` in a signal handler, before the program's exit handlers can destroy its log sink. It does not
+/// allocate.
 #[doc(hidden)]
 pub fn before_exit_handlers() {
     let Some(registry) = REGISTRY.find().filter(|_| standby::is_held()) else { return };
@@ -97,8 +102,8 @@ fn start_early_flushes(_: usize) {
     registry.finish(&registry.early_flushes);
 }
 
-/// The hook at `exit`, which may have been called in a callback, or in a signal handler whose thread holds one of bruit's locks or the
-/// allocator's. So other threads flush, and this one only waits for them.
+/// The hook at `exit`, which may have been called in a callback, or in a signal handler whose thread holds one of
+/// bruit's locks or the allocator's. So other threads flush, and this one only waits for them.
 fn at_exit() {
     let is_in_handler = standby::may_be_in_signal_handler();
     let Some(registry) = REGISTRY.find().filter(|_| !is_in_handler || standby::is_held()) else { return };

@@ -62,8 +62,8 @@ impl Shared {
         is_added
     }
 
-    /// Writes a lone packet on this thread, which saves waking the driver. Returns false during a burst, whose packets the driver
-    /// combines into few records.
+    /// Writes a lone packet on this thread, which saves waking the driver. Returns false during a burst, whose packets
+    /// the driver combines into few records.
     pub(super) fn write_to_links(self: &Arc<Self>, now: Instant) -> bool {
         let is_lone = !burst::goes_on(now);
         let Some(slot) = self.io.slot().filter(|_| is_lone && !self.io.poked.load(Relaxed)) else { return false };
@@ -121,8 +121,8 @@ impl Shared {
         }
     }
 
-    /// Lets voters and replicas on this machine prove that this process has exited. A node without the option `quorum` does not know at its start
-    /// that it will hold locks or data.
+    /// Lets voters and replicas on this machine prove that this process has exited. A node without the option `quorum`
+    /// does not know at its start that it will hold locks or data.
     pub fn mark_process(self: &Arc<Self>) {
         if let Some((sockets, run)) = self.peek(|live| (live.sockets.clone(), live.engine.local().run))
             && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))

@@ -86,8 +86,8 @@ impl Shared {
         }
     }
 
-    /// Fails the requests in queues that the application polls itself, since it may have stopped reading in order to leave.
-    /// Requests that a reader has taken are still answered, and so are those for the dispatcher's handlers.
+    /// Fails the requests in queues that the application polls itself, since it may have stopped reading in order to
+    /// leave. Requests that a reader has taken are still answered, and so are those for the dispatcher's handlers.
     fn refuse_unread_requests(self: &Arc<Self>) {
         let unread = self.delivery.take_unread_requests();
         let text = format!("{} is leaving; ask another member", self.name());

@@ -20,7 +20,8 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::view::{Event, EventKind};
 
-/// How long a stop waits for the log sink. A handler that blocks until the node stops delays the stop by this much. Not derived.
+/// How long a stop waits for the log sink. A handler that blocks until the node stops delays the stop by this much. Not
+/// derived.
 const LOG_FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// The progress of a start or a stop, and the threads that the node runs on.

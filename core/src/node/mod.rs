@@ -1,14 +1,17 @@
-//! The core of a node: its lifecycle, its configuration, the engine's lock, and the turn that connects the engine to everything else.
+//! The core of a node: its lifecycle, its configuration, the engine's lock, and the turn that connects the engine to
+//! everything else.
 //!
-//! [`Shared`] is what a node's handles and threads share. It owns the [`Services`], but not their state: each service has its own
-//! fields and locks, and sees the node only as a [`Context`](crate::context::Context). The public methods of [`Node`] are in `api`.
+//! [`Shared`] is what a node's handles and threads share. It owns the [`Services`], but not their state: each service
+//! has its own fields and locks, and sees the node only as a [`Context`](crate::context::Context). The public methods
+//! of [`Node`] are in `api`.
 //!
-//! One lock guards the engine. No system call, callback or encryption runs under it. Three things are passed on *under* the lock,
-//! because their order matters: events and messages to their queues, stream packets to the queues of their links, and results to
-//! the operations that are [`Pending`]. Sending and waking follow after the lock, on the same thread.
+//! One lock guards the engine. No system call, callback or encryption runs under it. Three things are passed on *under*
+//! the lock, because their order matters: events and messages to their queues, stream packets to the queues of their
+//! links, and results to the operations that are [`Pending`]. Sending and waking follow after the lock, on the same
+//! thread.
 //!
-//! Lock order: `control`, `config`, `live`, then the locks of the queues, the inbox and the outgoing packets. Callbacks run without
-//! any of them.
+//! Lock order: `control`, `config`, `live`, then the locks of the queues, the inbox and the outgoing packets. Callbacks
+//! run without any of them.
 //!
 //! | file | |
 //! |---|---|

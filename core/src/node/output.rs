@@ -20,8 +20,8 @@ use bruit_proto::time::Now;
 use bruit_proto::view::Event;
 
 impl Shared {
-    /// Runs under the engine's lock: refuses the messages and streams that have no subscriber, and completes pending operations.
-    /// Returns whether there will be items for readers.
+    /// Runs under the engine's lock: refuses the messages and streams that have no subscriber, and completes pending
+    /// operations. Returns whether there will be items for readers.
     pub(super) fn route_output(
         self: &Arc<Self>,
         live: &mut Live,
@@ -86,8 +86,8 @@ impl Shared {
         answers
     }
 
-    /// Runs under the engine's lock: queues events and messages for their readers, and stream packets for the driver, each in
-    /// order. Returns whether the driver has new work.
+    /// Runs under the engine's lock: queues events and messages for their readers, and stream packets for the driver,
+    /// each in order. Returns whether the driver has new work.
     pub(super) fn queue_output(self: &Arc<Self>, live: &Live, out: &mut Outbox) -> bool {
         // The driver keeps the sessions of members when it discards others, so it has to know which runs are members.
         let mut marks = Vec::new();

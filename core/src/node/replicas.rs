@@ -1,4 +1,5 @@
-//! The runtime's side of collections and logs: the locks, threads and wake-ups around the [`executor`], which makes all decisions.
+//! The runtime's side of collections and logs: the locks, threads and wake-ups around the [`executor`], which makes all
+//! decisions.
 //!
 //! | file | |
 //! |---|---|
@@ -84,8 +85,8 @@ pub(crate) struct Replicas {
 pub(crate) struct Member<'a>(pub &'a Arc<Shared>);
 
 impl Replicas {
-    /// Runs under the engine's lock in each turn, and takes the messages for collections and logs. Returns whether the caller must
-    /// run [`Collections::work`] after the lock.
+    /// Runs under the engine's lock in each turn, and takes the messages for collections and logs. Returns whether the
+    /// caller must run [`Collections::work`] after the lock.
     #[inline]
     pub fn note_turn(&self, node: &Shared, live: &Live, out: &mut Outbox) -> bool {
         self.logs.note_turn(node, &live.engine, out);
@@ -103,7 +104,8 @@ impl Replicas {
         executor::all(&Member(node)).iter().any(is_volatile) || self.logs.all().iter().any(has_progress)
     }
 
-    /// Whether it has written or consumed anything, or has a copy in memory. Other members would wait even for an empty one.
+    /// Whether it has written or consumed anything, or has a copy in memory. Other members would wait even for an empty
+    /// one.
     pub fn has_data_to_hand_over(&self, node: &Arc<Shared>) -> bool {
         let has_company = node.peek(|live| live.engine.live() > 1) == Some(true);
         let has_data = |open: &Replicated| {
@@ -194,13 +196,15 @@ impl Replicas {
         self.collections.join(deadline) && self.logs.join(deadline)
     }
 
-    /// Like [`Replicas::join`], for a process that exits. It skips the application's own stores, which may never return.
+    /// Like [`Replicas::join`], for a process that exits. It skips the application's own stores, which may never
+    /// return.
     pub fn await_last_flushes(&self, deadline: Clock) {
         self.collections.join(Some(deadline));
         self.logs.join_shared(deadline);
     }
 
-    /// The thread that parks collections and removes lingering sessions. It ends when nothing is left, or when the node leaves or stops.
+    /// The thread that parks collections and removes lingering sessions. It ends when nothing is left, or when the node
+    /// leaves or stops.
     fn run_reaper(&self, node: &Arc<Shared>) {
         let host = Member(node);
         self.progress.wait(None, || {

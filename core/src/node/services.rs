@@ -1,7 +1,7 @@
 //! The optional services of a node, as the node sees them.
 //!
-//! The node calls them only through these traits, and only `assembly` names their implementations. A program that creates only
-//! minimal members therefore does not link them.
+//! The node calls them only through these traits, and only `assembly` names their implementations. A program that
+//! creates only minimal members therefore does not link them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,7 +39,8 @@ pub(crate) trait DataService: Sync {
     /// Opens what the option `open` names.
     fn on_started(&self, node: &Arc<Shared>) -> Result<()>;
 
-    /// Runs under the engine's lock in each turn. Returns whether [`DataService::run`] must follow with [`Work::Input`].
+    /// Runs under the engine's lock in each turn. Returns whether [`DataService::run`] must follow with
+    /// [`Work::Input`].
     fn on_turn(&self, node: &Shared, live: &Live, out: &mut Outbox) -> bool;
 
     /// Runs without the engine's lock.

@@ -1,7 +1,8 @@
 //! One turn of the engine.
 //!
-//! A thread passes input to the engine under its lock ([`Shared::conclude`]). The same thread then sends the packets and wakes the
-//! waiters without the lock ([`Shared::carry_out`]). It is either the driver or one of the application's threads.
+//! A thread passes input to the engine under its lock ([`Shared::conclude`]). The same thread then sends the packets
+//! and wakes the waiters without the lock ([`Shared::carry_out`]). It is either the driver or one of the application's
+//! threads.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,5 @@
-//! Measures for how long things have stood still, for the health checks. The hot paths only count; observers read the clock.
+//! Measures for how long things have stood still, for the health checks. The hot paths only count; observers read the
+//! clock.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

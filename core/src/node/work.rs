@@ -9,11 +9,12 @@ use super::{Live, Shared};
 use crate::delivery::receive::receive;
 use bruit_proto::error::Result;
 
-/// How long `stop` waits for work under a lock, so that a handler that is just returning does not cost the next holder a lease.
-/// It cannot wait for long: the handler may be blocked in a call that only the stop interrupts. Not derived.
+/// How long `stop` waits for work under a lock, so that a handler that is just returning does not cost the next holder
+/// a lease. It cannot wait for long: the handler may be blocked in a call that only the stop interrupts. Not derived.
 const STOP_GRACE: Duration = Duration::from_millis(250);
 
-/// A guard that makes [`Node::leave`](crate::Node::leave) keep this node's claims valid. Created by [`Node::begin_work`](crate::Node::begin_work).
+/// A guard that makes [`Node::leave`](crate::Node::leave) keep this node's claims valid. Created by
+/// [`Node::begin_work`](crate::Node::begin_work).
 #[must_use = "the work ends when this is dropped"]
 pub struct Work(Weak<Shared>);
 
@@ -48,7 +49,8 @@ impl Shared {
 
 impl Work {
     /// Invalidates the node's claims immediately; other members acquire them when the lease expires. Call it before
-    /// calling [`Node::leave`](crate::Node::leave) from within the work, or `leave` waits for this guard until it times out.
+    /// calling [`Node::leave`](crate::Node::leave) from within the work, or `leave` waits for this guard until it times
+    /// out.
     pub fn abandon_claims(&self) {
         if let Some(node) = self.0.upgrade().filter(|node| !node.is_forked()) {
             // An error means that the node has stopped.

@@ -1,7 +1,8 @@
 //! Operations in flight, and the threads, tasks and handlers that wait for their results.
 //!
-//! All of this state is under the engine's lock, so a result cannot slip between a call and its wait. It is dropped with the engine,
-//! which disconnects the channels and so ends every wait. Nothing here wakes a thread: that is deferred as a [`Wake`].
+//! All of this state is under the engine's lock, so a result cannot slip between a call and its wait. It is dropped
+//! with the engine, which disconnects the channels and so ends every wait. Nothing here wakes a thread: that is
+//! deferred as a [`Wake`].
 //!
 //! | file | waits for |
 //! |---|---|

@@ -1,7 +1,8 @@
 //! Senders that are blocked by backpressure, and the detection of deadlocks between two members' callbacks.
 //!
-//! While a callback is blocked, its node tells the destination so in a TOPIC frame. If a callback there is blocked on this node, and
-//! only callbacks consume the two topics, neither wait can end. Cycles of three or more members are not detected, and time out.
+//! While a callback is blocked, its node tells the destination so in a TOPIC frame. If a callback there is blocked on
+//! this node, and only callbacks consume the two topics, neither wait can end. Cycles of three or more members are not
+//! detected, and time out.
 
 use super::Wake;
 use crate::delivery::oneshot;
@@ -56,8 +57,8 @@ impl Senders {
         self.callback = None;
     }
 
-    /// A callback of `by` is blocked until this node consumes more of `topic`. `is_answer` means that the member is answering our
-    /// own notice, so the topic that our callback is blocked on goes only to callbacks there.
+    /// A callback of `by` is blocked until this node consumes more of `topic`. `is_answer` means that the member is
+    /// answering our own notice, so the topic that our callback is blocked on goes only to callbacks there.
     pub fn on_stuck(
         &mut self,
         engine: &mut Engine,

@@ -22,11 +22,12 @@ const REQUEST_TIME: Duration = Duration::from_secs(5);
 /// How long a client may read nothing while something waits for it.
 const READ_TIME: Duration = Duration::from_secs(15);
 
-/// How long the client may take to close. Without this wait, data that it has sent and the server has not read would end the connection
-/// before the answer has arrived.
+/// How long the client may take to close. Without this wait, data that it has sent and the server has not read would
+/// end the connection before the answer has arrived.
 const FAREWELL_TIME: Duration = Duration::from_secs(2);
 
-/// How often a feed without news sends a comment, so that proxies keep the connection, and a client that is gone is noticed.
+/// How often a feed without news sends a comment, so that proxies keep the connection, and a client that is gone is
+/// noticed.
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
 
 pub(super) struct Connection {
@@ -78,7 +79,8 @@ impl Connection {
         matches!(self.stage, Stage::Following(_))
     }
 
-    /// Reads and writes as much as the socket allows. `answer` gets the request's path and whether it is authorized, once.
+    /// Reads and writes as much as the socket allows. `answer` gets the request's path and whether it is authorized,
+    /// once.
     pub fn advance(
         &mut self,
         now: Instant,

@@ -23,7 +23,8 @@ const LISTENER: usize = 0;
 /// How long the listener rests when the process has no free descriptors.
 const REST: Duration = Duration::from_millis(200);
 
-/// How many connections are accepted between two polls. Few enough that a burst cannot evict a request before it is read.
+/// How many connections are accepted between two polls. Few enough that a burst cannot evict a request before it is
+/// read.
 const ACCEPTS_MAX: usize = (CONNECTIONS_MAX - FOLLOWERS_MAX) / 4;
 
 pub(super) struct EventLoop {
@@ -118,7 +119,8 @@ impl EventLoop {
         Ok(wire)
     }
 
-    /// If the server is full, chooses the oldest connection of the address that has the most. Followers have their own limit.
+    /// If the server is full, chooses the oldest connection of the address that has the most. Followers have their own
+    /// limit.
     fn to_evict(&self) -> Option<usize> {
         if self.connections.len() < CONNECTIONS_MAX {
             return None;

@@ -13,8 +13,8 @@ const FIELDS_MAX: usize = 64;
 
 /// What the server requires of a request.
 pub(super) struct Policy {
-    /// The server listens on a loopback address. Then a name that is not this machine's own was made to lead here by an attacker,
-    /// so that a page of theirs can read the answer (DNS rebinding).
+    /// The server listens on a loopback address. Then a name that is not this machine's own was made to lead here by an
+    /// attacker, so that a page of theirs can read the answer (DNS rebinding).
     pub only_local: bool,
     pub token: Option<Token>,
 }

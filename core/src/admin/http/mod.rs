@@ -1,7 +1,7 @@
 //! A small web server for monitoring. It has one thread, and only if the option `http` is set.
 //!
-//! It answers GET and HEAD, one request on each connection. It knows nothing of nodes: a [`Site`] makes the answers, on the
-//! server's thread. A client that reads slowly costs memory for its answer, and no time of others.
+//! It answers GET and HEAD, one request on each connection. It knows nothing of nodes: a [`Site`] makes the answers, on
+//! the server's thread. A client that reads slowly costs memory for its answer, and no time of others.
 //!
 //! | file | |
 //! |---|---|

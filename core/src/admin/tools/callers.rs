@@ -1,7 +1,8 @@
 //! Authenticates and authorizes tool requests.
 //!
-//! A tool presents a [`Credential`]. The node pairs with the run key in it, and returns its own credential and a token under the pairwise
-//! key. Every later request carries the token, so a recorded credential is useless. A member that relays a request names its origin instead.
+//! A tool presents a [`Credential`]. The node pairs with the run key in it, and returns its own credential and a token
+//! under the pairwise key. Every later request carries the token, so a recorded credential is useless. A member that
+//! relays a request names its origin instead.
 
 use std::fmt;
 use std::net::SocketAddr;

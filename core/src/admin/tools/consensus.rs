@@ -1,7 +1,7 @@
 //! Handles CLI requests that go to the voters: agreed keys, the list of locks, changes of the voters, and snapshots.
 //!
-//! Lists and snapshots are streamed from a copy-on-write clone of a voter's state, so they show one revision, no node copies a
-//! namespace, and a slow tool delays nothing.
+//! Lists and snapshots are streamed from a copy-on-write clone of a voter's state, so they show one revision, no node
+//! copies a namespace, and a slow tool delays nothing.
 
 use std::time::Instant as Clock;
 

@@ -134,7 +134,8 @@ fn lock(node: &Node, job: &mut Job, name: &str, wait_ms: Option<u64>) -> Result<
     let fence = wait_while_connected(job, until, |wait| claimed.wait(wait))?;
     let delegation = Delegation::new(claimed)?;
     wait_while_connected(job, None, |wait| delegation.wait(wait))?;
-    // The tool learns of each renewal. It therefore knows when the lock expires, even if this node can no longer reach it.
+    // The tool learns of each renewal. It therefore knows when the lock expires, even if this node can no longer reach
+    // it.
     let mut told = None;
     loop {
         // An error means that the lock is lost.
@@ -150,7 +151,8 @@ fn lock(node: &Node, job: &mut Job, name: &str, wait_ms: Option<u64>) -> Result<
             break;
         }
     }
-    // A tool that is merely gone may have left its command running. The lock then stays taken until the reported lease ends.
+    // A tool that is merely gone may have left its command running. The lock then stays taken until the reported lease
+    // ends.
     if job.is_ended() { delegation.end(Wait::For(RELEASE)) } else { Ok(()) }
 }
 

@@ -3,8 +3,8 @@
 //! The engine forwards TOOL frames unparsed. Each request runs on its own thread and uses the public API, so a tool
 //! cannot delay a protocol or a handler. `wire/tools.rs` defines the framing.
 //!
-//! This file manages those threads. `callers` authenticates and authorizes, `request` lists the requests, `job` streams the responses,
-//! `relay` forwards to another member, and the other files are the handlers.
+//! This file manages those threads. `callers` authenticates and authorizes, `request` lists the requests, `job` streams
+//! the responses, `relay` forwards to another member, and the other files are the handlers.
 
 pub(super) mod answers;
 mod baseline;

@@ -20,7 +20,8 @@ use bruit_proto::time::Duration;
 use bruit_proto::view::MemberState;
 use bruit_proto::wire::tools::{ASK_MAX, Tool, WINDOW};
 
-/// A member begins to answer at once. One that does not is of a version without tools, is stalled, or cannot be reached.
+/// A member begins to answer at once. One that does not is of a version without tools, is stalled, or cannot be
+/// reached.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often to tell the other member that the tool is still reading, and to check that the member is alive.

@@ -99,8 +99,8 @@ pub enum Request {
     Agreed {
         name: String,
     },
-    /// Holds a lock until the tool ends the question. An item comes when the lock is granted, and with each renewal: the fence,
-    /// and how long the lease lasts. `wait_ms`: how long to wait for it; without it, indefinitely.
+    /// Holds a lock until the tool ends the question. An item comes when the lock is granted, and with each renewal:
+    /// the fence, and how long the lease lasts. `wait_ms`: how long to wait for it; without it, indefinitely.
     Lock {
         name: String,
         wait_ms: Option<u64>,
@@ -175,8 +175,8 @@ pub enum Request {
     },
     /// Items whose data are the digests of this member's unsigned values and events, and an item for each `problem`.
     Baseline {},
-    /// The data are the tool's credential. One item with a `token` for later requests, and the node's credential as data. Without data,
-    /// the item may name the node's `identity` file.
+    /// The data are the tool's credential. One item with a `token` for later requests, and the node's credential as
+    /// data. Without data, the item may name the node's `identity` file.
     Authenticate {},
     /// Asks another member, and passes its answer on.
     Relay {

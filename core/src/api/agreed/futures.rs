@@ -48,7 +48,8 @@ impl AgreedKeys {
         eager(async move { keys.get_consistent_task(&key, Wait::Forever).await })
     }
 
-    /// Async form of [`AgreedKeys::refresh`], for any executor. The read barrier starts immediately, and has no timeout.
+    /// Async form of [`AgreedKeys::refresh`], for any executor. The read barrier starts immediately, and has no
+    /// timeout.
     pub fn refresh_async(&self) -> impl Future<Output = Result<()>> + Send + use<> {
         let keys = self.clone();
         eager(async move { keys.refresh_task(Wait::Forever).await })
@@ -62,8 +63,8 @@ impl Claimed {
         eager(self.release_task(Wait::Forever))
     }
 
-    /// Async form of [`Claimed::hand_over`], for any executor. The transfer is submitted immediately, and the future has
-    /// no timeout. If you drop it, the transfer continues, and [`Claimed::wait_async`] awaits the outcome.
+    /// Async form of [`Claimed::hand_over`], for any executor. The transfer is submitted immediately, and the future
+    /// has no timeout. If you drop it, the transfer continues, and [`Claimed::wait_async`] awaits the outcome.
     pub fn hand_over_async<'a>(&'a self, to: &str) -> impl Future<Output = Result<()>> + Send + use<'a> {
         let to = to.to_owned();
         eager(async move { self.hand_over_task(&to, Wait::Forever).await })

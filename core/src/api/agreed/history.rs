@@ -1,7 +1,7 @@
 //! Watches of agreed keys that start at a revision, and yield every change.
 //!
-//! A watch long-polls the Raft leader for one page while the reader consumes the previous one. So a slow reader needs no memory here,
-//! and falls behind in the voters' history instead.
+//! A watch long-polls the Raft leader for one page while the reader consumes the previous one. So a slow reader needs
+//! no memory here, and falls behind in the voters' history instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ pub struct AgreedHistory(Subscription<Pages>);
 #[non_exhaustive]
 pub enum HistoryEvent {
     Change {
-        /// Its version is the revision to resume from. It has no value after a deletion or expiry, and lists no holders.
+        /// Its version is the revision to resume from. It has no value after a deletion or expiry, and lists no
+        /// holders.
         entry: AgreedEntry,
         /// No further change of the same transaction follows.
         ends_transaction: bool,
@@ -56,7 +57,8 @@ impl AgreedKeys {
     /// Watches every put and delete under `prefix` after a revision: a key's version, the result of a write or of
     /// [`AgreedKeys::revision`], or 0 for the beginning. It replicates nothing else to this node.
     ///
-    /// Can fail with `E_STATE`, `E_TOO_BIG` or `E_LIMIT`. Reading fails with `E_UNSUPPORTED` if a voter's release keeps no history.
+    /// Can fail with `E_STATE`, `E_TOO_BIG` or `E_LIMIT`. Reading fails with `E_UNSUPPORTED` if a voter's release keeps
+    /// no history.
     pub fn watch_since(&self, prefix: &[u8], revision: u64) -> Result<AgreedHistory> {
         self.node().check()?;
         let subscription = Subscription::new(self.node().clone(), |ready| Pages {
@@ -76,7 +78,8 @@ impl AgreedHistory {
         self.0.source.try_next()
     }
 
-    /// Returns the next event. Returns `Ok(None)` if `wait` expires, and `E_CANCELED` if the watch was closed or the node has stopped.
+    /// Returns the next event. Returns `Ok(None)` if `wait` expires, and `E_CANCELED` if the watch was closed or the
+    /// node has stopped.
     pub fn next(&self, wait: Wait) -> Result<Option<HistoryEvent>> {
         self.0.next(wait)
     }

@@ -9,7 +9,8 @@ use crate::node::Node;
 use bruit_proto::error::Result;
 
 impl Node {
-    /// Calls a handler with each event of `history`. An error is the last call. [`Node::unsubscribe`] removes the handler.
+    /// Calls a handler with each event of `history`. An error is the last call. [`Node::unsubscribe`] removes the
+    /// handler.
     #[doc(hidden)]
     pub fn on_history(
         &self,

@@ -11,13 +11,15 @@ use bruit_proto::time::Duration;
 const RECORD_TIMEOUT: Wait = Wait::For(Duration::from_secs(30));
 
 impl AgreedKeys {
-    /// Runs `job` under the lock `key`, unless a member has completed it. Returns its result, or `None` if it was already done.
+    /// Runs `job` under the lock `key`, unless a member has completed it. Returns its result, or `None` if it was
+    /// already done.
     ///
-    /// Success gives the key a value; delete it to run the job again. If the job fails, or its member dies or loses the lock, the next
-    /// caller runs it, so make its effects idempotent or guard them with the fencing token from [`Claimed::check`].
+    /// Success gives the key a value; delete it to run the job again. If the job fails, or its member dies or loses the
+    /// lock, the next caller runs it, so make its effects idempotent or guard them with the fencing token from
+    /// [`Claimed::check`].
     ///
-    /// `wait` is how long to wait for the lock. Besides the errors of `job` and [`AgreedKeys::lock`], the call can return `E_LOST`,
-    /// `E_TIMEOUT` or `E_NO_QUORUM` after the job has run, whose completion may then be unrecorded.
+    /// `wait` is how long to wait for the lock. Besides the errors of `job` and [`AgreedKeys::lock`], the call can
+    /// return `E_LOST`, `E_TIMEOUT` or `E_NO_QUORUM` after the job has run, whose completion may then be unrecorded.
     pub fn run_once<T, E: From<Error>>(
         &self,
         key: &[u8],

@@ -10,8 +10,8 @@ use bruit_proto::executor::collections::CollectionLock;
 const PAGE: usize = 256;
 
 impl Collection {
-    /// Iterates over a snapshot of the keys that start with `prefix`, in key order. It starts in constant time. Until it ends or is
-    /// dropped, it takes memory for each key ahead of it that changes.
+    /// Iterates over a snapshot of the keys that start with `prefix`, in key order. It starts in constant time. Until
+    /// it ends or is dropped, it takes memory for each key ahead of it that changes.
     pub fn keys(&self, prefix: &[u8]) -> Result<impl Iterator<Item = Blob> + Send + Sync + use<>> {
         self.0.node.check()?;
         self.kind().check_keys()?;
@@ -22,7 +22,8 @@ impl Collection {
         Ok(pages.next().into_iter().chain(pages).flatten())
     }
 
-    /// Returns up to `limit` entries in key order, from the key `first` up to `end`, which is excluded. `None` has no end.
+    /// Returns up to `limit` entries in key order, from the key `first` up to `end`, which is excluded. `None` has no
+    /// end.
     pub fn range(&self, first: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<DataEntry>> {
         let Handle { node, opened, .. } = &*self.0;
         node.check()?;

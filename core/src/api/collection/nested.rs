@@ -16,7 +16,8 @@ pub struct Nested<'a> {
 }
 
 impl Collection {
-    /// Treats this collection as a map of collections, and returns the one under `outer`. Python's and C++'s `map_of` share its data.
+    /// Treats this collection as a map of collections, and returns the one under `outer`. Python's and C++'s `map_of`
+    /// share its data.
     pub fn nested(&self, outer: &[u8]) -> Nested<'_> {
         Nested { all: self, prefix: prefix(outer) }
     }

@@ -78,9 +78,9 @@ impl SharedText {
         self.edit("", |replica| Ok((replica.delete_text(clock::now(), range.clone())?, range)))
     }
 
-    /// Inserts `text` at an anchor, so that a remote edit cannot move the target. Returns the write's sequence number, and the
-    /// anchor at the end of the insertion. Fails like [`SharedText::insert`], or with `E_NOT_FOUND` if the anchored character
-    /// has not reached this replica.
+    /// Inserts `text` at an anchor, so that a remote edit cannot move the target. Returns the write's sequence number,
+    /// and the anchor at the end of the insertion. Fails like [`SharedText::insert`], or with `E_NOT_FOUND` if the
+    /// anchored character has not reached this replica.
     pub fn insert_at(&self, anchor: Anchor, text: &str) -> Result<(u64, Anchor)> {
         self.edit(text, |replica| {
             let at = replica.resolve(anchor)?;
@@ -90,8 +90,9 @@ impl SharedText {
         })
     }
 
-    /// Deletes the `count` characters before an anchor, like the backspace key. If the anchored character is already deleted,
-    /// nothing changes, and a `count` above 1 gives `E_CHANGED`. Otherwise fails like [`SharedText::insert_at`].
+    /// Deletes the `count` characters before an anchor, like the backspace key. If the anchored character is already
+    /// deleted, nothing changes, and a `count` above 1 gives `E_CHANGED`. Otherwise fails like
+    /// [`SharedText::insert_at`].
     pub fn delete_at(&self, anchor: Anchor, count: usize) -> Result<u64> {
         self.edit("", |replica| {
             let range = replica.range_before(anchor, count)?;

@@ -112,8 +112,8 @@ impl Watch {
         self.0.next_async()
     }
 
-    /// Returns the position from which a later watch can resume. That watch repeats nothing if this one had caught up. It is 0, which
-    /// restarts from the beginning, until you have read the whole initial snapshot.
+    /// Returns the position from which a later watch can resume. That watch repeats nothing if this one had caught up.
+    /// It is 0, which restarts from the beginning, until you have read the whole initial snapshot.
     pub fn position(&self) -> Position {
         Position(self.0.source.position.load(Acquire))
     }

@@ -25,7 +25,8 @@ impl EventLog {
         let id = handler.register(self.0.id().0, &observer.backlog.queue, Box::new(next))?;
         log.add_observer(&observer);
         if let Err(e) = self.0.check() {
-            // A thread that closed the handle in the meantime may have looked for handlers before this one was registered.
+            // A thread that closed the handle in the meantime may have looked for handlers before this one was
+            // registered.
             node.delivery.callbacks.remove(id);
             return Err(e);
         }

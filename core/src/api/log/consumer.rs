@@ -70,7 +70,8 @@ impl Source for Jobs {
 }
 
 impl EventLog {
-    /// Joins a consumer group. Each event goes to one consumer of the group, at least once. See `docs/guides/work-queues.md`.
+    /// Joins a consumer group. Each event goes to one consumer of the group, at least once. See
+    /// `docs/guides/work-queues.md`.
     ///
     /// # Errors
     ///
@@ -84,8 +85,8 @@ impl EventLog {
         Ok(Consumer(jobs, self.clone()))
     }
 
-    /// Like [`EventLog::consume`], but calls a handler with each job. [`Node::unsubscribe`](crate::runtime::Node::unsubscribe) and
-    /// [`EventLog::close`] remove the handler.
+    /// Like [`EventLog::consume`], but calls a handler with each job.
+    /// [`Node::unsubscribe`](crate::runtime::Node::unsubscribe) and [`EventLog::close`] remove the handler.
     pub fn on_job(&self, group: &str, options: ConsumerOptions, mut f: JobHandler) -> Result<u64> {
         self.0.check()?;
         self.0.node.start_dispatcher()?;
@@ -98,8 +99,8 @@ impl EventLog {
         })
     }
 
-    /// Acknowledges, retries, extends or rejects a job, from any thread. Except for [`JobVerdict::Ack`], it fails with `E_LOST` if the job
-    /// has timed out or is already settled.
+    /// Acknowledges, retries, extends or rejects a job, from any thread. Except for [`JobVerdict::Ack`], it fails with
+    /// `E_LOST` if the job has timed out or is already settled.
     pub fn settle(&self, consumer: ConsumerId, job: JobId, verdict: JobVerdict) -> Result<()> {
         // The handle may be closing, and wait for the handler that calls this.
         check_running(&self.0.node)?;
@@ -130,7 +131,8 @@ impl EventLog {
 }
 
 impl Consumer {
-    /// Returns the next job, or `None` if `wait` expires. Its `ack_timeout` starts now. `E_CANCELED` once the consumer is closed.
+    /// Returns the next job, or `None` if `wait` expires. Its `ack_timeout` starts now. `E_CANCELED` once the consumer
+    /// is closed.
     pub fn next(&self, wait: Wait) -> Result<Option<Job>> {
         self.0.next(wait)
     }

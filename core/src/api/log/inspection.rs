@@ -1,4 +1,5 @@
-//! Statistics of a log, and the lookup of single events. They read this member's store, and never wait for other members.
+//! Statistics of a log, and the lookup of single events. They read this member's store, and never wait for other
+//! members.
 
 use super::{EventLog, LogEvent, io};
 use crate::node::replicas::OpenHandle;

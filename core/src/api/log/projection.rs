@@ -10,8 +10,9 @@ use bruit_proto::error::{Code, Error, Result};
 
 /// State computed from the events of a log, with each event applied exactly once.
 ///
-/// To take a snapshot, serialize the projection with serde. It holds the state together with the events that it covers, so a restored
-/// one neither repeats nor skips an event, also on another member's replica. To rebuild the state, start with a new one.
+/// To take a snapshot, serialize the projection with serde. It holds the state together with the events that it covers,
+/// so a restored one neither repeats nor skips an event, also on another member's replica. To rebuild the state, start
+/// with a new one.
 ///
 /// ```no_run
 /// # fn f(orders: bruit_core::runtime::EventLog) -> bruit_proto::Result<()> {
@@ -47,8 +48,8 @@ impl<S> Projection<S> {
         self.missing
     }
 
-    /// Applies the events that the log has now. Returns `E_TIMEOUT` if none arrives within `wait` before the end; those read so far
-    /// stay applied.
+    /// Applies the events that the log has now. Returns `E_TIMEOUT` if none arrives within `wait` before the end; those
+    /// read so far stay applied.
     pub fn catch_up(&mut self, log: &EventLog, wait: Wait, mut apply: impl FnMut(&mut S, &LogEvent)) -> Result<()> {
         let reader = log.read("", self.place())?;
         while let Some(news) = reader.next(wait)? {
@@ -63,7 +64,8 @@ impl<S> Projection<S> {
         ))
     }
 
-    /// Applies the next item from a reader of all topics, unless it was already applied. `place` is the reader's place after it.
+    /// Applies the next item from a reader of all topics, unless it was already applied. `place` is the reader's place
+    /// after it.
     pub fn take(&mut self, log: &EventLog, news: &LogNews, place: Place, apply: impl FnOnce(&mut S, &LogEvent)) {
         match news {
             LogNews::Event(event) => {

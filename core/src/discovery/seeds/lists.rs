@@ -9,8 +9,8 @@ use bruit_os::random::random;
 use bruit_proto::config::{self, Seed, line};
 use bruit_proto::time::Duration;
 
-/// The maximum number of seeds taken from a list: enough to find a live one among many stale ones, and few enough that a cluster
-/// that starts at once does not flood itself. Not derived.
+/// The maximum number of seeds taken from a list: enough to find a live one among many stale ones, and few enough that
+/// a cluster that starts at once does not flood itself. Not derived.
 const LISTED_MAX: usize = 64;
 
 /// The timeout of a command. Cloud CLIs take several seconds, and the node does not block on them. Not derived.

@@ -1,7 +1,7 @@
 //! One search for the addresses of a seed, or of a contact of a join.
 //!
-//! A search reports addresses as it finds them. Each lookup and each list-reading thread holds a reference, and the search ends
-//! when the last one is dropped.
+//! A search reports addresses as it finds them. Each lookup and each list-reading thread holds a reference, and the
+//! search ends when the last one is dropped.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::*};

@@ -15,8 +15,8 @@ use bruit_proto::config::websocket::split;
 use bruit_proto::sorted::SortedMap;
 use bruit_proto::time::Duration;
 
-/// The bounds of a cached TTL. Some servers send 0, and a node that is alone should find a new cluster within minutes, whatever
-/// the record says. Not derived.
+/// The bounds of a cached TTL. Some servers send 0, and a node that is alone should find a new cluster within minutes,
+/// whatever the record says. Not derived.
 const LIFETIME_MIN: Duration = Duration::from_secs(1);
 const LIFETIME_MAX: Duration = Duration::from_secs(5 * 60);
 
@@ -107,9 +107,9 @@ impl Services {
 
 /// Returns the URL of a target and the name that its certificate must have, or `None` if `host` is not a host name.
 ///
-/// DNS is not authenticated, so a record must not be able to name an arbitrary server as the recipient of the token. A target
-/// outside the seed's domain must therefore have a certificate for that domain. A single label may be a top-level domain, so
-/// no target counts as inside it.
+/// DNS is not authenticated, so a record must not be able to name an arbitrary server as the recipient of the token. A
+/// target outside the seed's domain must therefore have a certificate for that domain. A single label may be a
+/// top-level domain, so no target counts as inside it.
 fn target_url<'a>(seed: &'a str, host: &'a str, port: u16) -> Option<(String, &'a str)> {
     let (service, (scheme, _)) = (split(seed)?, seed.split_once("://")?);
     let host = host.trim_end_matches('.');

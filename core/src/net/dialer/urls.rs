@@ -13,8 +13,8 @@ use bruit_proto::id::RunId;
 use bruit_proto::link::{is_stand_in, stand_in};
 use bruit_proto::outbox::{Packet, Via};
 
-/// The maximum number of URLs with a stand-in address. The oldest loses its address, and gets a new one on its next use. Far more
-/// than a node has seeds.
+/// The maximum number of URLs with a stand-in address. The oldest loses its address, and gets a new one on its next
+/// use. Far more than a node has seeds.
 const URLS_MAX: usize = 1024;
 
 /// The first number of a stand-in address for a URL. Those of other peers begin at 1.

@@ -1,8 +1,8 @@
 //! Holds the driver while the thread that runs the event loop is blocked in its poll.
 //!
-//! Waking a thread often takes longer than delivering the packet, so other threads may use the driver there. They only write to open
-//! links: anything else needs node locks that they may already hold. And if a signal handler ends the poll and calls `exit`, the loop
-//! can move to another thread.
+//! Waking a thread often takes longer than delivering the packet, so other threads may use the driver there. They only
+//! write to open links: anything else needs node locks that they may already hold. And if a signal handler ends the
+//! poll and calls `exit`, the loop can move to another thread.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use bruit_os::clock;
 use bruit_os::process::ExitHandle;
 use bruit_proto::id::RunId;
 
-/// How many processes one voter watches. Each takes a descriptor. The claims of further ones end with their leases. Chosen: a
-/// quarter of the usual limit of descriptors.
+/// How many processes one voter watches. Each takes a descriptor. The claims of further ones end with their leases.
+/// Chosen: a quarter of the usual limit of descriptors.
 const WATCHED_MAX: usize = 256;
 
 impl<N: Driven> Driver<N> {

@@ -267,8 +267,9 @@ impl<N: Driven> Driver<N> {
         Some(id)
     }
 
-    /// Closes links until `spare` more fit within `max_links`: first those whose peer has not answered the challenge, and otherwise
-    /// the least recently used. Accepted connections without a valid record, and pinned links, have limits of their own.
+    /// Closes links until `spare` more fit within `max_links`: first those whose peer has not answered the challenge,
+    /// and otherwise the least recently used. Accepted connections without a valid record, and pinned links, have
+    /// limits of their own.
     fn evict(&mut self, slot: usize, spare: usize) {
         while let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) {
             let allowed = io.sockets.links.links.max(1) - spare;
@@ -573,7 +574,8 @@ impl<N: Driven> Driver<N> {
                 Ok(opened) => opened,
                 Err(reject) => {
                     io.node.reject(now.mono, peer, reject);
-                    // In a hot restart, either process may accept a connection. The sooner its peer dials again, the better.
+                    // In a hot restart, either process may accept a connection. The sooner its peer dials again, the
+                    // better.
                     let is_misdirected = matches!(reject, Reject::Tag | Reject::Checksum | Reject::Loopback);
                     foreign |= is_misdirected && io.sockets.is_adopted && !is_proven;
                     return false;
@@ -583,8 +585,8 @@ impl<N: Driven> Driver<N> {
             if foreign {
                 return false;
             }
-            // A packet without an addressed run may be a replay, so it does not prove which peer has the other end of this
-            // connection.
+            // A packet without an addressed run may be a replay, so it does not prove which peer has the other end of
+            // this connection.
             if !stranger {
                 owner = Some(run);
             }

@@ -14,8 +14,8 @@ use bruit_proto::time::Now;
 use bruit_proto::wire::encryption::{HEADER, Opened, sender_of};
 use bruit_proto::wire::frame::Frame;
 
-/// How deep packets may lie in each other. Between two members that accept no connections it is two, one for the relay of
-/// each. A member could pack thousands, and each takes space on this thread's stack.
+/// How deep packets may lie in each other. Between two members that accept no connections it is two, one for the relay
+/// of each. A member could pack thousands, and each takes space on this thread's stack.
 const NESTED_MAX: u8 = 2;
 
 impl<N: Driven> Io<N> {
@@ -79,7 +79,8 @@ impl<N: Driven> Io<N> {
 }
 
 impl<N: Driven> Driver<N> {
-    /// Whether a new connection comes from that address. Its answers take no relay, because only they can make it a link.
+    /// Whether a new connection comes from that address. Its answers take no relay, because only they can make it a
+    /// link.
     pub(super) fn is_new_connection(&self, slot: usize, addr: SocketAddr) -> bool {
         let link = self.nodes[slot].as_ref().and_then(|io| self.links.peek(*io.peers.by_addr.get(&addr)?));
         link.is_some_and(|link| matches!(link.stage, Stage::Stranger { .. } | Stage::Claimed { .. }))

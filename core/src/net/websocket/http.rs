@@ -20,7 +20,8 @@ pub(super) const HEAD_MAX: usize = 16 << 10;
 
 pub(super) const HEADERS_MAX: usize = 100;
 
-/// The content type of a tunnel's messages. A web page cannot send it without a CORS preflight, which the listener refuses.
+/// The content type of a tunnel's messages. A web page cannot send it without a CORS preflight, which the listener
+/// refuses.
 pub(super) const TUNNEL_TYPE: &str = "application/octet-stream";
 
 /// How much of a text from the other side an error may show.
@@ -137,8 +138,8 @@ impl Door {
         }
     }
 
-    /// RFC 6455 §10.2: a browser connects for any web page, even to loopback, and names the page in `Origin`. Members send none,
-    /// and some client libraries send the listener's own address.
+    /// RFC 6455 §10.2: a browser connects for any web page, even to loopback, and names the page in `Origin`. Members
+    /// send none, and some client libraries send the listener's own address.
     fn allows_origin(&self, headers: &[Header<'_>]) -> bool {
         let is_own = |host: &str| is_local(host) && value(headers, "Host") == Some(host.as_bytes());
         let is_allowed = |origin: &str| {

@@ -52,8 +52,8 @@ pub(crate) use tunnel::Greet;
 /// closes the oldest. As many as the TCP port has.
 const STRANGERS_MAX: usize = bruit_proto::link::STRANGERS_MAX;
 
-/// How many tunnels the listener serves beyond `max_links`: those of strangers, and those that are ending. Further ones are
-/// refused. Not derived.
+/// How many tunnels the listener serves beyond `max_links`: those of strangers, and those that are ending. Further ones
+/// are refused. Not derived.
 const SPARE_SESSIONS: usize = 4 * STRANGERS_MAX;
 
 /// How often the trusted authorities are read again, and how often the same warning is logged.
@@ -196,8 +196,8 @@ struct Thread {
     /// Whom this node trusts, and when that was read.
     client: Option<(Instant, Arc<ClientConfig>)>,
     connections: SortedMap<usize, Connection>,
-    /// The tunnels that this node has accepted, and those that it has dialed, with their URLs. They share the numbers of
-    /// the connections.
+    /// The tunnels that this node has accepted, and those that it has dialed, with their URLs. They share the numbers
+    /// of the connections.
     sessions: Sessions,
     tunnels: SortedMap<usize, (String, Box<Tunnel>)>,
     /// When a broken tunnel was logged last.
@@ -346,7 +346,8 @@ impl Thread {
             }
             Ok(false) => {}
             Err(Failure::Transient(why) | Failure::Permanent(why)) if !tunnel.is_open() => tunnel.cancel(&why),
-            // The next tunnel may open and fail in the same way, for example at a size limit, so the dialer would never warn.
+            // The next tunnel may open and fail in the same way, for example at a size limit, so the dialer would never
+            // warn.
             Err(Failure::Transient(why) | Failure::Permanent(why)) => {
                 if self.tunnel_warned.is_none_or(|at| now.since(at) >= REFRESH) {
                     self.tunnel_warned = Some(now);
@@ -432,7 +433,8 @@ impl Thread {
         self.add(id, Connection::dialed(id, wire, asked, done, until));
     }
 
-    /// Falls back to a tunnel after any failure, because proxies refuse upgrades with all kinds of statuses, or by closing.
+    /// Falls back to a tunnel after any failure, because proxies refuse upgrades with all kinds of statuses, or by
+    /// closing.
     fn or_tunnel(&self, url: String, origin: Origin, until: Instant, done: Done) -> Done {
         let (inner, poller) = (self.inner.clone(), self.poller.clone());
         Box::new(move |upgraded| match upgraded {

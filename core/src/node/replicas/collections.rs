@@ -1,7 +1,7 @@
 //! The list of open collections, and the scheduling of their worker.
 //!
-//! Messages for collections are queued under the engine's lock. One thread at a time then runs the worker: usually the I/O driver,
-//! after the turn in which they arrived. The engine's timer wakes it for the sessions' deadlines.
+//! Messages for collections are queued under the engine's lock. One thread at a time then runs the worker: usually the
+//! I/O driver, after the turn in which they arrived. The engine's timer wakes it for the sessions' deadlines.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -302,8 +302,9 @@ impl Collections {
 
     /// Makes the engine's timer fire by the earliest deadline of a session.
     ///
-    /// The timer is never postponed: firing early costs one idle visit, whereas advancing it again would wake the driver for each
-    /// batch of writes. Several threads may do this at once, so the engine takes the value that is wanted when it is called.
+    /// The timer is never postponed: firing early costs one idle visit, whereas advancing it again would wake the
+    /// driver for each batch of writes. Several threads may do this at once, so the engine takes the value that is
+    /// wanted when it is called.
     pub(super) fn rearm(&self, node: &Arc<Shared>) {
         let Some(next) = self.agenda.deadline() else { return };
         let mut armed = self.armed.lock();

@@ -1,7 +1,7 @@
 //! Reports the writes that an `exit` in a signal handler could not flush.
 //!
-//! The interrupted call may hold a collection's lock for good, and by then the log sink may be gone. So an empty file stands beside the
-//! journal during that flush. If the next opening finds it, the flush has not ended.
+//! The interrupted call may hold a collection's lock for good, and by then the log sink may be gone. So an empty file
+//! stands beside the journal during that flush. If the next opening finds it, the flush has not ended.
 
 use std::sync::Arc;
 

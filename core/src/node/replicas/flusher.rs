@@ -68,7 +68,8 @@ impl Flusher {
         }
     }
 
-    /// Starts the last flush, and does not wait for it. A later call must not keep the node, because no thread would release it.
+    /// Starts the last flush, and does not wait for it. A later call must not keep the node, because no thread would
+    /// release it.
     pub fn stop(&self, node: Arc<Shared>) {
         let mut state = self.state.lock();
         if !state.has_ended && state.last.is_none() {

@@ -1,7 +1,8 @@
-//! Keeps the worker, which usually runs on the network thread, away from a collection whose lock is held for a long time.
+//! Keeps the worker, which usually runs on the network thread, away from a collection whose lock is held for a long
+//! time.
 //!
-//! During a *bulk operation*, such as a listing, the worker leaves the collection's messages here. The session's lock alone keeps the
-//! data consistent.
+//! During a *bulk operation*, such as a listing, the worker leaves the collection's messages here. The session's lock
+//! alone keeps the data consistent.
 
 use std::time::{Duration, Instant as Clock};
 

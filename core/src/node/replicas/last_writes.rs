@@ -1,5 +1,5 @@
-//! Saves a node's writes when the program ends without `leave`: by calling `exit`, by returning from `main`, or by stopping
-//! or dropping the node.
+//! Saves a node's writes when the program ends without `leave`: by calling `exit`, by returning from `main`, or by
+//! stopping or dropping the node.
 
 use std::mem::ManuallyDrop;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use bruit_proto::session::{Home, Replicated, Session};
 /// How long `stop` waits for other members, and at least for the log sink after a loss. Chosen: several round trips.
 const AT_STOP: Duration = Duration::from_millis(200);
 
-/// The collections and logs of a stopping node. Once it has stopped, they tell which writes no other member has confirmed.
+/// The collections and logs of a stopping node. Once it has stopped, they tell which writes no other member has
+/// confirmed.
 #[derive(Default)]
 pub struct LastReplicas {
     open: Vec<OpenAt<Member<'static>>>,
@@ -95,7 +96,8 @@ fn expects_others(node: &Arc<Shared>) -> bool {
     Member(node).peek(|engine| engine.alone_since().is_none()) == Some(true)
 }
 
-/// Sends the in-memory writes, and warns if that stalls or misses some. Any lock may be stuck, so the flush gets a thread of its own.
+/// Sends the in-memory writes, and warns if that stalls or misses some. Any lock may be stuck, so the flush gets a
+/// thread of its own.
 fn flush_early(node: &Arc<Shared>) {
     let (own, (tx, rx)) = (ManuallyDrop::new(node.clone()), bounded(1));
     let flush = move || {
@@ -127,8 +129,8 @@ fn flush_at_exit(node: &Arc<Shared>, catch_up: Duration, on_unlocked: &dyn Fn())
     exiting::flush(&Member(node), for_peers);
 }
 
-/// Waits for the first join, if in-memory writes depend on it. It takes seconds after a predecessor has ended without `leave`,
-/// because the seed first probes the name's holder.
+/// Waits for the first join, if in-memory writes depend on it. It takes seconds after a predecessor has ended without
+/// `leave`, because the seed first probes the name's holder.
 fn await_join(member: &Member<'_>) {
     let until = Clock::now() + member.0.config.lock().joiner_patience();
     let is_at_stake = |session: &mut Session<dyn Replicated>| session.home() == Home::Memory && session.has_written();

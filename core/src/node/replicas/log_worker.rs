@@ -12,7 +12,8 @@ use bruit_proto::error::{Error, Result};
 use bruit_proto::message::Delivery;
 use bruit_proto::time::Instant;
 
-/// How many bytes of messages may wait for the thread. Further ones are dropped, and the log fetches their events later.
+/// How many bytes of messages may wait for the thread. Further ones are dropped, and the log fetches their events
+/// later.
 const ARRIVED_MAX: usize = 32 << 20;
 
 #[derive(Default)]

@@ -1,4 +1,5 @@
-//! The list of open logs, and their workers: one for all built-in stores, and one for each store of the application, which may be slow.
+//! The list of open logs, and their workers: one for all built-in stores, and one for each store of the application,
+//! which may be slow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
@@ -136,8 +137,8 @@ impl Logs {
         closing::close(&Member(node), &Open::Log(log.clone()))
     }
 
-    /// Waits until the logs whose home is `wanted` have stored their queued appends. Returns false if the deadline passes first.
-    /// They get `catch_up`, or half of the time that is left, to catch up.
+    /// Waits until the logs whose home is `wanted` have stored their queued appends. Returns false if the deadline
+    /// passes first. They get `catch_up`, or half of the time that is left, to catch up.
     pub fn await_appends(
         &self,
         node: &Shared,

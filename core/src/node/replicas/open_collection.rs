@@ -37,12 +37,13 @@ const BULK_MIN: usize = 2048;
 /// The heap is trimmed when a collection has shrunk by this many bytes, and by an eighth. Not derived.
 const TRIM_MIN: usize = 2 << 20;
 
-/// The position of entries that existed when a watch began. A watch that resumes from it starts over, because its reader has not
-/// seen all of them.
+/// The position of entries that existed when a watch began. A watch that resumes from it starts over, because its
+/// reader has not seen all of them.
 pub(crate) const BEGINNING: u64 = 0;
 
 thread_local! {
-    /// When this thread last wrote to any collection. A burst can go to many collections in turn, so that none of them sees it.
+    /// When this thread last wrote to any collection. A burst can go to many collections in turn, so that none of them
+    /// sees it.
     static WROTE: Cell<Instant> = const { Cell::new(Instant::ZERO) };
 }
 
@@ -186,7 +187,8 @@ impl OpenCollection {
         f(&self.inner.lock().session.replica)
     }
 
-    /// Runs `f` under the lock, on up to `limit` keys with that prefix. If they are many, the network thread does not wait for it.
+    /// Runs `f` under the lock, on up to `limit` keys with that prefix. If they are many, the network thread does not
+    /// wait for it.
     pub fn read_range<T>(&self, node: &Arc<Shared>, prefix: &[u8], limit: usize, f: impl FnOnce(&Replica) -> T) -> T {
         self.locked(node, |replica| limit >= BULK_MIN && has_many(replica, prefix), |inner| f(&inner.session.replica))
     }
@@ -356,7 +358,8 @@ impl OpenCollection {
         self.locked(node, |replica| has_many(replica, queue.prefix()), |inner| inner.add_watch(queue, from))
     }
 
-    /// Reads a key that a watch has taken from its queue at `position`. If no other change waits, the watch is up to date.
+    /// Reads a key that a watch has taken from its queue at `position`. If no other change waits, the watch is up to
+    /// date.
     pub fn read_change(&self, queue: &WatchQueue, key: &[u8], position: u64) -> (Option<DataEntry>, Position) {
         let Inner { session: Session { replica, .. }, changes, .. } = &*self.inner.lock();
         let entry = replica.entries().get(key).and_then(|entry| replica.view(entry, clock::mono)).map(DataEntry::from);

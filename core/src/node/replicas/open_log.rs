@@ -99,7 +99,8 @@ impl OpenLog {
         f(self.inner.lock().log.log())
     }
 
-    /// Appends a batch, and returns the number of its last event once the store has all of it, and whether it was a duplicate.
+    /// Appends a batch, and returns the number of its last event once the store has all of it, and whether it was a
+    /// duplicate.
     pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Appended> {
         let (host, now) = (Member(node), clock::precise());
         let mut inner = self.inner.lock();
@@ -181,8 +182,8 @@ impl OpenLog {
         rx.receive(deadline).await != Err(RecvTimeoutError::Timeout)
     }
 
-    /// [`OpenLog::barrier`] before the log closes. It ignores slow peers and the thread's cancel check. A change that still lacks the
-    /// log's history at `catch_up_by` fails, so that those behind it are stored.
+    /// [`OpenLog::barrier`] before the log closes. It ignores slow peers and the thread's cancel check. A change that
+    /// still lacks the log's history at `catch_up_by` fails, so that those behind it are stored.
     pub fn await_appends(&self, node: &Shared, deadline: Option<Clock>, catch_up_by: Instant) -> bool {
         if self.inner.lock().unreported == 0 {
             return true;
@@ -251,7 +252,8 @@ impl OpenLog {
         self.progressed.notify_all();
     }
 
-    /// Queues the changes under the lock, so that observers get events in order. Then releases it, and wakes their readers.
+    /// Queues the changes under the lock, so that observers get events in order. Then releases it, and wakes their
+    /// readers.
     fn deliver(&self, mut inner: MutexGuard<'_, Inner>) {
         let Some(news) = inner.log.session.take_news() else { return };
         let mut ready = report_exchanges(&inner.observers, &news.exchanged);

@@ -1,7 +1,7 @@
 //! The callers that wait for an acknowledgement or an exchange, alike for collections and logs.
 //!
-//! Their callbacks must not block, and run without any lock. A callback is dropped without a call if its handle, its session or the
-//! node is closed first, if the node has left, or if the wait can never succeed.
+//! Their callbacks must not block, and run without any lock. A callback is dropped without a call if its handle, its
+//! session or the node is closed first, if the node has left, or if the wait can never succeed.
 
 use std::sync::Arc;
 

@@ -168,8 +168,8 @@ impl Sessions {
 }
 
 impl Caller {
-    /// Returns whether the request is held in `slot`. A new request displaces the one there, which then gets its response,
-    /// so a session never holds more than two connections.
+    /// Returns whether the request is held in `slot`. A new request displaces the one there, which then gets its
+    /// response, so a session never holds more than two connections.
     fn hold(self, slot: &mut Option<usize>, must_wait: bool, woken: &mut Vec<usize>) -> bool {
         slot.take_if(|held| *held == self.connection);
         let is_held = must_wait && (self.turn == Turn::Arrived || self.turn == Turn::Woken && slot.is_none());

@@ -39,8 +39,8 @@ fn chunked(head: &str, body: &[u8]) -> Vec<u8> {
     message
 }
 
-/// A proxy that closes each connection after one request, without notice, and never answers an upgrade. `respond` gets the
-/// number and the body of each POST request.
+/// A proxy that closes each connection after one request, without notice, and never answers an upgrade. `respond` gets
+/// the number and the body of each POST request.
 fn proxy(respond: impl Fn(usize, &[u8]) -> Option<Vec<u8>> + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (at, count) = (listener.local_addr().unwrap(), AtomicUsize::new(0));
