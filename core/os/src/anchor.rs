@@ -1,7 +1,7 @@
 //! Paths that keep their meaning when the program calls `chdir` or `chroot`.
 //!
-//! An open directory would do that too, but it would also let an intruder out of the program's jail. So an anchor only remembers
-//! the identities of its ancestors, and recognizes the one that has become the root.
+//! An open directory would do that too, but it would also let an intruder out of the program's jail. So an anchor only
+//! remembers the identities of its ancestors, and recognizes the one that has become the root.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use crate::sys::fs::HAS_CHROOT;
 #[derive(Clone, Debug, Default)]
 pub struct Anchor {
     path: PathBuf,
-    /// The existing levels from the deepest to the root, each with the rest of the path. Empty on systems without `chroot`.
+    /// The existing levels from the deepest to the root, each with the rest of the path. Empty on systems without
+    /// `chroot`.
     levels: Vec<(FileId, PathBuf)>,
 }
 

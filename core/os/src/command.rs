@@ -79,7 +79,8 @@ enum Stop {
     System(io::Error),
 }
 
-/// Collects the output and waits for the exit. Not every system has timeouts for these, so a thread enforces the deadline.
+/// Collects the output and waits for the exit. Not every system has timeouts for these, so a thread enforces the
+/// deadline.
 fn supervise(child: &mut Child, group: &Arc<ProcessTree>, deadline: Instant) -> Result<Vec<u8>, Stop> {
     let exits = Arc::new(EventCount::default());
     let (awaited, doomed) = (exits.clone(), group.clone());

@@ -17,6 +17,7 @@ pub fn duplicate(descriptor: RawDescriptor) -> io::Result<Socket> {
     if from_c(to_c(descriptor)).is_err() {
         return Err(io::Error::from_raw_os_error(BAD_DESCRIPTOR));
     }
-    // SAFETY: it is borrowed for this call only. The application promised that it is open; if it is not, the call fails.
+    // SAFETY: it is borrowed for this call only. The application promised that it is open; if it is not, the call
+    // fails.
     unsafe { BorrowedDescriptor::borrow_raw(descriptor) }.try_clone_to_owned().map(Socket::from)
 }

@@ -1,10 +1,10 @@
 //! Creates and renames directory entries so that they survive a power failure.
 //!
-//! fsync(2) on a file does not persist its name. That takes an fsync of the directory that holds the name, and the same holds
-//! for the name of that directory.
+//! fsync(2) on a file does not persist its name. That takes an fsync of the directory that holds the name, and the same
+//! holds for the name of that directory.
 //!
-//! Every sync goes through std, which also empties the drive's cache: with `F_FULLFSYNC` on macOS, whose fsync(2) does not, and with
-//! `FlushFileBuffers` on Windows.
+//! Every sync goes through std, which also empties the drive's cache: with `F_FULLFSYNC` on macOS, whose fsync(2) does
+//! not, and with `FlushFileBuffers` on Windows.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -12,10 +12,11 @@ use std::path::Path;
 
 use crate::{private, sys};
 
-/// Creates a private directory and its missing ancestors, and syncs the parent of each. The ancestors follow the umask, because
-/// other users may keep their own directories there.
+/// Creates a private directory and its missing ancestors, and syncs the parent of each. The ancestors follow the umask,
+/// because other users may keep their own directories there.
 ///
-/// The parent of the deepest existing level is synced too: a process that created that level may have crashed before its sync.
+/// The parent of the deepest existing level is synced too: a process that created that level may have crashed before
+/// its sync.
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
     create_with(path, private::create_dir)
 }

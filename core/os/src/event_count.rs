@@ -17,8 +17,8 @@ impl EventCount {
         self.advanced.notify_all();
     }
 
-    /// Blocks until `is_done` returns true, or until the timeout. Returns its last result. It runs without the lock, so it may take
-    /// other locks and call [`EventCount::advance`].
+    /// Blocks until `is_done` returns true, or until the timeout. Returns its last result. It runs without the lock, so
+    /// it may take other locks and call [`EventCount::advance`].
     pub fn wait(&self, timeout: Option<Duration>, mut is_done: impl FnMut() -> bool) -> bool {
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
         loop {

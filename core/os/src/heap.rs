@@ -7,8 +7,8 @@ use crate::{fork, reclaimer, spawn, sys};
 /// The number of unserved requests in the lower half, and their process's fork generation in the upper.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
-/// Call it after freeing many small allocations, which glibc would keep. A short-lived thread does the work, because it takes
-/// time in proportion to the whole heap.
+/// Call it after freeing many small allocations, which glibc would keep. A short-lived thread does the work, because it
+/// takes time in proportion to the whole heap.
 pub fn trim_soon() {
     let Some(trim) = sys::TRIM_HEAP else { return };
     let idle = u64::from(fork::generation()) << 32;

@@ -48,7 +48,8 @@ struct WakeOnDrop<'a>(&'a Waiters);
 
 struct GaveUp;
 
-/// Runs `work`, and returns false if it was abandoned at a stuck [`Interruptible`]. It then unwinds, and releases its other locks.
+/// Runs `work`, and returns false if it was abandoned at a stuck [`Interruptible`]. It then unwinds, and releases its
+/// other locks.
 pub fn unless_stuck(work: impl FnOnce()) -> bool {
     let outer = MAY_GIVE_UP.replace(true);
     let result = catch_unwind(AssertUnwindSafe(work));

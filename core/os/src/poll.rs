@@ -8,8 +8,8 @@ use std::time::Duration;
 pub use crate::sys::poller::{Events, Poller};
 pub use crate::sys::readiness::{Interest, Ready};
 
-/// How often a thread checks that the program has not closed its descriptors. It never waits for longer, because a wait on a
-/// descriptor that was closed meanwhile ends only with its timeout.
+/// How often a thread checks that the program has not closed its descriptors. It never waits for longer, because a wait
+/// on a descriptor that was closed meanwhile ends only with its timeout.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Like [`Poller::wait`], but it also fails if the program closes the descriptors during the wait, which wakes nobody.

@@ -1,5 +1,5 @@
-//! Creates files and directories that only their owner can access, whatever the umask or the parent's ACL. Existing ones keep their
-//! permissions. Files are opened for reading and writing.
+//! Creates files and directories that only their owner can access, whatever the umask or the parent's ACL. Existing
+//! ones keep their permissions. Files are opened for reading and writing.
 
 use std::fs::File;
 use std::io;

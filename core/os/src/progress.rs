@@ -24,7 +24,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Whether an operation has been running since the last call. One that a signal has interrupted on this thread never ends.
+    /// Whether an operation has been running since the last call. One that a signal has interrupted on this thread
+    /// never ends.
     pub fn has_seen_any(&mut self) -> bool {
         std::mem::replace(&mut self.ended, ENDED.load(Relaxed)).wrapping_add(OWN.get()) != BEGUN.load(Relaxed)
     }

@@ -1,7 +1,7 @@
 //! Keeps the process able to send while writes wait for that, in case a signal handler calls `exit`.
 //!
-//! The handler's thread must then hold neither the event loop nor a lock that the loop needs. Deferring signals costs two system calls,
-//! so it is done only just after a write.
+//! The handler's thread must then hold neither the event loop nor a lock that the loop needs. Deferring signals costs
+//! two system calls, so it is done only just after a write.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

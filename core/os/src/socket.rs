@@ -30,7 +30,8 @@ pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     Ok(socket.into())
 }
 
-/// Prepares a connection of any origin for the event loop. Sends with [`NO_SIGPIPE`] then neither wait nor raise a signal.
+/// Prepares a connection of any origin for the event loop. Sends with [`NO_SIGPIPE`] then neither wait nor raise a
+/// signal.
 pub fn prepare(socket: &Socket) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     // It may be no TCP socket.

@@ -24,7 +24,8 @@ fn spawn_boxed(name: &str, f: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle
     })
 }
 
-/// Waits for a thread, and returns false if it has panicked. Unlike `JoinHandle::join`, it works in destructors that run late.
+/// Waits for a thread, and returns false if it has panicked. Unlike `JoinHandle::join`, it works in destructors that
+/// run late.
 pub fn join(thread: JoinHandle<()>) -> bool {
     thread::join(thread)
 }

@@ -1,8 +1,8 @@
 //! A thread that spawns threads for callers that must not allocate.
 //!
-//! Daemons call `exit` in signal handlers. If the signal has interrupted `malloc`, the next allocation on that thread blocks forever, and
-//! creating a thread allocates. So an idle thread stands by while the process has data to save at its exit. Otherwise an I/O driver
-//! starts it [on demand](summon).
+//! Daemons call `exit` in signal handlers. If the signal has interrupted `malloc`, the next allocation on that thread
+//! blocks forever, and creating a thread allocates. So an idle thread stands by while the process has data to save at
+//! its exit. Otherwise an I/O driver starts it [on demand](summon).
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering::*};
@@ -77,8 +77,8 @@ pub fn is_held() -> bool {
     SHARED.find().is_some_and(|shared| shared.state.try_lock().is_none_or(|state| state.holders > 0))
 }
 
-/// Has another thread start the standby thread, for the rest of the process's life. `wake` must make one call [`answer_summons`], and
-/// returns false if there is none. The caller does not allocate.
+/// Has another thread start the standby thread, for the rest of the process's life. `wake` must make one call
+/// [`answer_summons`], and returns false if there is none. The caller does not allocate.
 pub fn summon(deadline: Instant, wake: impl FnOnce() -> bool) {
     IS_SUMMONED.store(true, SeqCst);
     let is_coming = wake();
@@ -94,7 +94,8 @@ pub fn answer_summons() {
     }
 }
 
-/// Runs the task on a new thread, unless that cannot be arranged by the deadline. The caller allocates only if no thread stands by.
+/// Runs the task on a new thread, unless that cannot be arranged by the deadline. The caller allocates only if no
+/// thread stands by.
 pub fn spawn(task: Task, deadline: Instant) -> bool {
     let Some(shared) = SHARED.find() else { return start(task) };
     let Some(mut state) = shared.state.lock_until(deadline) else { return false };

@@ -136,7 +136,8 @@ impl Udp {
         Ok(())
     }
 
-    /// Sets an adopted socket's options again. In a hot restart, the old process restores the original ones when it stops.
+    /// Sets an adopted socket's options again. In a hot restart, the old process restores the original ones when it
+    /// stops.
     pub fn renew_options(&self) {
         self.changed.iter().flatten().for_each(|it| net::set_option(&*self.socket, it.level, it.option, it.new));
     }

@@ -55,7 +55,8 @@ impl EventCount {
             return Slept::TimedOut;
         }
         self.sleepers.fetch_add(1, SeqCst);
-        // A handler that runs just before the wait, or just after a wake-up, does not interrupt it. But it may have forked.
+        // A handler that runs just before the wait, or just after a wake-up, does not interrupt it. But it may have
+        // forked.
         let (process, timeout) = (fork::generation(), left.unwrap_or(LONGEST).min(LONGEST));
         let is_child = || fork::generation() != process;
         let wait = || if is_child() { Ok(()) } else { futex::wait(&self.notifications, count, timeout) };

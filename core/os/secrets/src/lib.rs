@@ -1,5 +1,5 @@
-//! The part of the platform layer that a configuration needs: memory for keys, and the permissions of their files. It is a crate of
-//! its own because `bruit-os` depends on `bruit-base`, which depends on this.
+//! The part of the platform layer that a configuration needs: memory for keys, and the permissions of their files. It
+//! is a crate of its own because `bruit-os` depends on `bruit-base`, which depends on this.
 
 #[cfg_attr(
     all(not(miri), any(target_os = "linux", target_os = "android", target_os = "freebsd")),

@@ -9,7 +9,8 @@ pub fn open_to_all(file: &File) -> io::Result<Option<String>> {
     finding(file, 0o006, "chmod o-rw")
 }
 
-/// Whether the file is too open for a private key. Its group may read it, because Kubernetes and systemd provide secrets that way.
+/// Whether the file is too open for a private key. Its group may read it, because Kubernetes and systemd provide
+/// secrets that way.
 pub fn open_to_others(file: &File) -> io::Result<Option<String>> {
     finding(file, 0o037, "chmod 600")
 }

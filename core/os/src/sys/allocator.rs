@@ -1,8 +1,9 @@
 //! libbruit's allocator: the system's, except for which thread frees.
 //!
-//! glibc gives each thread an arena with a lock, and a block returns to the arena that it came from. A thread that a signal interrupts
-//! inside `malloc` or `free` keeps that lock for good if the handler calls `exit`. So while the process has data to save, threads
-//! enter only their own arena, and list all other blocks for "bruit-free". Nothing depends on that thread, so it may get stuck.
+//! glibc gives each thread an arena with a lock, and a block returns to the arena that it came from. A thread that a
+//! signal interrupts inside `malloc` or `free` keeps that lock for good if the handler calls `exit`. So while the
+//! process has data to save, threads enter only their own arena, and list all other blocks for "bruit-free". Nothing
+//! depends on that thread, so it may get stuck.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -198,7 +199,8 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline(never)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller promises that `size` is valid with this alignment. The blocks are distinct, and both have the copied bytes.
+        // SAFETY: the caller promises that `size` is valid with this alignment. The blocks are distinct, and both have
+        // the copied bytes.
         unsafe {
             // `realloc` locks the arena of even the smallest block.
             if LEAKERS.load(Relaxed) == 0 && layout.size() >= size_of::<Block>() && !is_foreign(block, layout) {

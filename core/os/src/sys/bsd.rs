@@ -1,5 +1,5 @@
-//! The part of `kernel` that macOS and FreeBSD share. `linux/kernel.rs` documents the items; `unix` works without those that
-//! are empty here.
+//! The part of `kernel` that macOS and FreeBSD share. `linux/kernel.rs` documents the items; `unix` works without those
+//! that are empty here.
 
 use std::ffi::CStr;
 use std::io;
@@ -43,8 +43,8 @@ pub fn event_number(_fd: RawFd) -> io::Result<Option<u64>> {
     Ok(None)
 }
 
-/// Internet sockets all have inode 0. The kernel keeps a linger time even while lingering is off, so that serves as a tag. Duplicates
-/// and accepted sockets keep the tag of their origin.
+/// Internet sockets all have inode 0. The kernel keeps a linger time even while lingering is off, so that serves as a
+/// tag. Duplicates and accepted sockets keep the tag of their origin.
 pub fn tag_socket(fd: RawFd) {
     static TAGGED: AtomicU32 = AtomicU32::new(0);
     if linger(fd).is_some_and(|linger| linger.l_onoff == 0 && linger.l_linger == 0) {

@@ -23,7 +23,8 @@ pub mod futex {
         let _timeout = libc::timespec { tv_sec: time.as_secs() as _, tv_nsec: time.subsec_nanos() as _ };
         let mut time = libc::_umtx_time { _timeout, _flags: 0, _clockid: libc::CLOCK_MONOTONIC as u32 };
         let (operation, size) = (libc::UMTX_OP_WAIT_UINT_PRIVATE, ptr::without_provenance_mut(size_of_val(&time)));
-        // SAFETY: the word and the time exist until the call returns. The first pointer argument carries the time's size.
+        // SAFETY: the word and the time exist until the call returns. The first pointer argument carries the time's
+        // size.
         let rc =
             unsafe { libc::_umtx_op(word.as_ptr().cast(), operation, expected.into(), size, (&raw mut time).cast()) };
         if rc < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }

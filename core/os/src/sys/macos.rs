@@ -5,7 +5,8 @@ pub mod kernel {
 
     pub use crate::sys::bsd::*;
 
-    /// It counts sleep, unlike `CLOCK_UPTIME_RAW` behind std's `Instant`, and no time adjustment affects it (clock_gettime(3)).
+    /// It counts sleep, unlike `CLOCK_UPTIME_RAW` behind std's `Instant`, and no time adjustment affects it
+    /// (clock_gettime(3)).
     pub const LEASE_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC_RAW;
     pub const COARSE_WALL_CLOCK: libc::clockid_t = libc::CLOCK_REALTIME;
     pub const NO_SIGPIPE: libc::c_int = 0;

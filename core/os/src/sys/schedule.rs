@@ -1,6 +1,7 @@
 //! When a job that runs under a lease is asked to end, and when it is killed.
 //!
-//! The CLI and its watchdog both enforce the schedule, so either one suffices. All points in time are values of [`uptime`].
+//! The CLI and its watchdog both enforce the schedule, so either one suffices. All points in time are values of
+//! [`uptime`].
 
 use std::io;
 use std::process::ExitStatus;

@@ -100,7 +100,8 @@ pub fn stack_overhead() -> usize {
         0
     }
 
-    // It is fixed when the program starts. Measuring it takes the loader's lock, which a forked child may have inherited locked.
+    // It is fixed when the program starts. Measuring it takes the loader's lock, which a forked child may have
+    // inherited locked.
     static SIZE: AtomicUsize = AtomicUsize::new(0);
     let mut size = SIZE.load(Relaxed);
     if size == 0 {

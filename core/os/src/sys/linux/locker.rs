@@ -1,8 +1,8 @@
 //! [`Locker`]s in shared memory, which keep a writer id across a crash.
 //!
-//! All processes of a user share one table in `/dev/shm`. It ends with the boot, and is in no backup.
-//! A slot is claimed with an open file description lock, which lasts exactly as long as the mapping through which the slot is
-//! written. So whoever gets the lock has the kernel's proof that the slot is final.
+//! All processes of a user share one table in `/dev/shm`. It ends with the boot, and is in no backup. A slot is claimed
+//! with an open file description lock, which lasts exactly as long as the mapping through which the slot is written. So
+//! whoever gets the lock has the kernel's proof that the slot is final.
 
 use std::fs::File;
 use std::marker::PhantomData;
@@ -16,13 +16,14 @@ use crate::sys::clock;
 use bruit_data::crdt::writer_ids::{Buffers, Locker};
 use bruit_data::replication::version_vector::{Dot, Writer};
 
-/// Claims the slot of `key`, or else an empty one. `None` if the system has no such table. `copy` must change when the data is restored
-/// from a backup, so that no later write returns from the buffers.
+/// Claims the slot of `key`, or else an empty one. `None` if the system has no such table. `copy` must change when the
+/// data is restored from a backup, so that no later write returns from the buffers.
 pub fn claim(key: u64, copy: u64) -> Option<Box<dyn Locker>> {
     Some(Box::new(Claim::new(key, copy)?))
 }
 
-/// A key may use any slot of one bucket. If they are all taken, the least recently claimed free one is reused. Both chosen.
+/// A key may use any slot of one bucket. If they are all taken, the least recently claimed free one is reused. Both
+/// chosen.
 const BUCKETS: usize = 256;
 const WAYS: usize = 16;
 
@@ -204,7 +205,8 @@ impl<T> Mapping<T> {
 
     fn get(&self) -> &[T] {
         let first = std::ptr::with_exposed_provenance(self.pages.end - self.count * size_of::<T>());
-        // SAFETY: the mapping lives as long as `self`, and slots and lists consist of atomics, for which any bytes are valid.
+        // SAFETY: the mapping lives as long as `self`, and slots and lists consist of atomics, for which any bytes are
+        // valid.
         unsafe { std::slice::from_raw_parts(first, self.count) }
     }
 }

@@ -1,5 +1,5 @@
-//! epoll, with one system call per wait. The `polling` crate takes five to manage its timerfd and notifier, and an idle node does
-//! little but wait.
+//! epoll, with one system call per wait. The `polling` crate takes five to manage its timerfd and notifier, and an idle
+//! node does little but wait.
 
 use std::io;
 use std::mem::{ManuallyDrop, MaybeUninit};
@@ -17,7 +17,8 @@ pub struct Poller {
     /// It is closed only if it is still ours: see [`Poller::is_ours`].
     epoll: ManuallyDrop<OwnedFd>,
     notifier: Signal,
-    /// Stays set once the program has closed the descriptors, because one of its own eventfds may have the notifier's number.
+    /// Stays set once the program has closed the descriptors, because one of its own eventfds may have the notifier's
+    /// number.
     notified: AtomicBool,
     /// Whether the kernel supports timeouts in nanoseconds (5.11 and later).
     precise: AtomicBool,

@@ -1,8 +1,8 @@
 //! Keeps glibc's `pthread_exit` from unwinding through this library.
 //!
-//! glibc exits a thread by a forced unwind, which is undefined behaviour in Rust frames. Before each frame, it runs those
-//! handlers of `_pthread_cleanup_push` whose buffers do not lie in the remaining stack. A buffer on the heap therefore has
-//! its handler run before any frame is touched.
+//! glibc exits a thread by a forced unwind, which is undefined behaviour in Rust frames. Before each frame, it runs
+//! those handlers of `_pthread_cleanup_push` whose buffers do not lie in the remaining stack. A buffer on the heap
+//! therefore has its handler run before any frame is touched.
 
 use std::cell::OnceCell;
 use std::ffi::{c_int, c_void};
@@ -44,7 +44,8 @@ impl Handler {
 
 impl Drop for Handler {
     fn drop(&mut self) {
-        // SAFETY: the buffer is the box from `push`. The thread is ending, so the list is left empty: any previous buffer is gone.
+        // SAFETY: the buffer is the box from `push`. The thread is ending, so the list is left empty: any previous
+        // buffer is gone.
         unsafe {
             self.buffer.write(Buffer::default());
             (self.pop)(self.buffer, 0);

@@ -127,8 +127,8 @@ unsafe fn receive_many(socket: &Socket, heads: *mut libc::mmsghdr, count: usize)
     })
 }
 
-/// Makes a system call, or returns `None` if a filter forbids it. A filter chooses its own error number, so the test is whether an
-/// invalid descriptor fails as it should.
+/// Makes a system call, or returns `None` if a filter forbids it. A filter chooses its own error number, so the test is
+/// whether an invalid descriptor fails as it should.
 #[inline]
 fn unless_filtered(
     is_filtered: &AtomicBool,
@@ -241,7 +241,8 @@ impl Reader {
         Reader { names: Box::new([zeroed_storage(); BATCH]), controls: Box::new([[0; CONTROL / 8]; BATCH]) }
     }
 
-    /// Fills a prefix of `got`, and one chunk of `data` for each entry. Returns their number. Reports come by [`read_errors`].
+    /// Fills a prefix of `got`, and one chunk of `data` for each entry. Returns their number. Reports come by
+    /// [`read_errors`].
     #[inline]
     pub fn receive(
         &mut self,

@@ -95,7 +95,8 @@ impl Drop for Poller {
             // SAFETY: the number serves only as a key.
             let _ = self.queue.delete(unsafe { BorrowedDescriptor::borrow_raw(socket) });
         }
-        // On Windows, this frees the cancelled requests of deleted sockets. It fails if the descriptor is no longer a poller.
+        // On Windows, this frees the cancelled requests of deleted sockets. It fails if the descriptor is no longer a
+        // poller.
         if self.wait(&mut Events::new(), Some(Duration::ZERO)).is_ok() {
             // SAFETY: it is dropped only here, and not used afterwards.
             unsafe { ManuallyDrop::drop(&mut self.queue) };

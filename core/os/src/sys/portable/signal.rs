@@ -16,7 +16,8 @@ const TRANSIT_MAX: Duration = Duration::from_millis(250);
 pub struct Signal {
     writer: Owned<Socket>,
     reader: Owned<Socket>,
-    /// Over loopback TCP a byte can arrive after its send has returned. It must not raise a signal that was lowered since.
+    /// Over loopback TCP a byte can arrive after its send has returned. It must not raise a signal that was lowered
+    /// since.
     unread: AtomicIsize,
 }
 

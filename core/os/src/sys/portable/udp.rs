@@ -1,7 +1,8 @@
 //! UDP with one system call per datagram. The kernel chooses source addresses, and does not count overflows.
 //!
-//! Windows has no error queue. An ICMP error for a sent datagram fails one later receive instead, with `WSAECONNRESET` for a
-//! closed port, which is what every dead member causes. The socket is intact, and datagrams may wait behind the error.
+//! Windows has no error queue. An ICMP error for a sent datagram fails one later receive instead, with `WSAECONNRESET`
+//! for a closed port, which is what every dead member causes. The socket is intact, and datagrams may wait behind the
+//! error.
 
 use std::ffi::c_int;
 use std::io;

@@ -35,7 +35,8 @@ impl ProcessTree {
         Ok((child, tree))
     }
 
-    /// While the tree's handle lives, the tree is killed if this process dies, even of SIGKILL. Spawn `command` only once.
+    /// While the tree's handle lives, the tree is killed if this process dies, even of SIGKILL. Spawn `command` only
+    /// once.
     pub fn spawn_tethered(command: &mut Command) -> io::Result<(Child, ProcessTree)> {
         let mut watcher = shell("read group && { read _; kill -s KILL -- -$group; }");
         watcher.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);

@@ -40,7 +40,8 @@ static LAST: AtomicU32 = AtomicU32::new(0);
 /// harm, and both use the same page. No thread waits here, because in a forked child the other thread may not exist.
 pub fn install() {
     if MARK.load(Acquire).is_null() {
-        // SAFETY: `in_child` only uses atomics, a thread-local flag, fstat(2), close(2) and sigprocmask(2), which are async-signal-safe.
+        // SAFETY: `in_child` only uses atomics, a thread-local flag, fstat(2), close(2) and sigprocmask(2), which are
+        // async-signal-safe.
         unsafe { libc::pthread_atfork(None, None, Some(in_child)) };
         let page = wiped_page().unwrap_or(&raw const NO_PAGE as *mut AtomicU32);
         // The page of the slower thread is not used.

@@ -30,7 +30,8 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
 }
 
-/// Gives `path` the original's mode without any access for other users, and its group and owner as far as this user may.
+/// Gives `path` the original's mode without any access for other users, and its group and owner as far as this user
+/// may.
 pub fn copy_access(path: &Path, original: &Metadata) -> io::Result<()> {
     let _ =
         chown(path, Some(original.uid()), Some(original.gid())).or_else(|_| chown(path, None, Some(original.gid())));
@@ -70,8 +71,8 @@ pub fn sync_directory(directory: &File) -> io::Result<()> {
     directory.sync_all()
 }
 
-/// A flock(2) belongs to the open file, which fork(2) shares with the child. So the fork handler closes the child's descriptor, and
-/// the owner unlocks explicitly instead of relying on the last close.
+/// A flock(2) belongs to the open file, which fork(2) shares with the child. So the fork handler closes the child's
+/// descriptor, and the owner unlocks explicitly instead of relying on the last close.
 #[derive(Debug)]
 pub struct LockFile {
     process: u64,

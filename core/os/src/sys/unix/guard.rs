@@ -4,8 +4,8 @@
 //! therefore records which open file each of its descriptors refers to, and checks that before it closes or writes to
 //! one.
 //!
-//! On Linux each socket has its own inode; elsewhere it gets a tag. All eventfds share one, and differ by their `eventfd-id` in /proc (Linux 5.2). An
-//! epoll descriptor has no such ID; see [`Poller`](crate::poll::Poller).
+//! On Linux each socket has its own inode; elsewhere it gets a tag. All eventfds share one, and differ by their
+//! `eventfd-id` in /proc (Linux 5.2). An epoll descriptor has no such ID; see [`Poller`](crate::poll::Poller).
 //!
 //! The ID is unreadable if the process is out of descriptors or has called chroot. Then only the inode is compared: a
 //! process that is out of descriptors has not closed ours.
@@ -19,8 +19,9 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use crate::sys::kernel::{self, event_number};
 
-/// Fills closed standard descriptors with read-only placeholders, as SQLite does. Call it before each descriptor is created, or a
-/// stray print could write to that. Moving the descriptor afterwards would be too late for another thread's print.
+/// Fills closed standard descriptors with read-only placeholders, as SQLite does. Call it before each descriptor is
+/// created, or a stray print could write to that. Moving the descriptor afterwards would be too late for another
+/// thread's print.
 pub fn fill_standard() {
     // SAFETY: the call takes numbers only.
     while (0..3).any(|fd| unsafe { libc::fcntl(fd, libc::F_GETFD) } < 0) {
@@ -32,8 +33,8 @@ pub fn fill_standard() {
     }
 }
 
-/// A file that stays open, and is read and written only at explicit offsets. Its unused file position identifies it: a `stat` before
-/// each write would make Linux renew the timestamp, and the fsync would cost another block.
+/// A file that stays open, and is read and written only at explicit offsets. Its unused file position identifies it: a
+/// `stat` before each write would make Linux renew the timestamp, and the fsync would cost another block.
 #[derive(Debug)]
 pub struct StoredFile {
     file: ManuallyDrop<Owned<File>>,

@@ -1,5 +1,5 @@
-//! A job is a process group. [`supervisor`] enforces its deadlines, [`group`] knows when it is empty, and [`job_control`] shares the
-//! terminal with it.
+//! A job is a process group. [`supervisor`] enforces its deadlines, [`group`] knows when it is empty, and
+//! [`job_control`] shares the terminal with it.
 
 mod group;
 mod job_control;
@@ -25,7 +25,8 @@ pub struct Job {
 }
 
 impl Job {
-    /// Fails with `TimedOut` if the first deadline passes before the command can start. The process must have no other threads.
+    /// Fails with `TimedOut` if the first deadline passes before the command can start. The process must have no other
+    /// threads.
     pub fn start(command: &mut Command, deadlines: Deadlines, grace: Duration) -> io::Result<Job> {
         let control = JobControl::new(command);
         let supervisor =

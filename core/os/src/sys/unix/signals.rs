@@ -35,8 +35,8 @@ impl Signals<'_> {
         unsafe { libc::pthread_sigmask(libc::SIG_UNBLOCK, &self.set(), std::ptr::null_mut()) };
     }
 
-    /// Takes one of the signals, if one is pending. SIGCONT and the stop signals discard each other, so a set with one of
-    /// them must have all of them, or this may block.
+    /// Takes one of the signals, if one is pending. SIGCONT and the stop signals discard each other, so a set with one
+    /// of them must have all of them, or this may block.
     pub fn take_pending(self) -> Option<libc::c_int> {
         self.is_pending().then(|| self.wait())
     }

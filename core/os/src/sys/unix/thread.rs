@@ -24,7 +24,8 @@ pub fn as_library<T>(spawn: impl FnOnce() -> T) -> T {
     spawn()
 }
 
-/// Defers the host's signal handlers until the result is dropped. That costs two system calls, unless they are deferred already.
+/// Defers the host's signal handlers until the result is dropped. That costs two system calls, unless they are deferred
+/// already.
 pub fn defer_signals() -> Option<Deferred> {
     (!IS_OURS.get() && HOST_MASK.get().is_none()).then(|| {
         HOST_MASK.set(Some(block_signals()));
@@ -46,7 +47,8 @@ pub fn mark_as_ours() {
     IS_OURS.set(true);
 }
 
-/// For the child of a fork. A program that a callback executes would otherwise inherit bruit's mask, and ignore SIGTERM.
+/// For the child of a fork. A program that a callback executes would otherwise inherit bruit's mask, and ignore
+/// SIGTERM.
 pub fn unblock_signals_if_ours() {
     if IS_OURS.replace(false) {
         Signals::unblock_all();

@@ -1,7 +1,7 @@
 //! A zeroed buffer per thread, which never moves and is freed when the thread ends.
 //!
-//! A `thread_local!` would leak it if a destructor of the host's pthread keys used it first, because glibc runs those last. Static
-//! storage would come out of the stack of every thread in the process.
+//! A `thread_local!` would leak it if a destructor of the host's pthread keys used it first, because glibc runs those
+//! last. Static storage would come out of the stack of every thread in the process.
 
 use std::cell::Cell;
 use std::ffi::c_void;
@@ -17,7 +17,8 @@ struct Buffer {
 /// Calls `f` with this thread's buffer. Returns `None` if the process has run out of keys or memory.
 pub fn with<T>(f: impl FnOnce(&[Cell<u8>; SIZE]) -> T) -> Option<T> {
     let key = key()?;
-    // SAFETY: the key is never deleted. Its value is NULL or a `Buffer` that only this thread uses, and only its end frees.
+    // SAFETY: the key is never deleted. Its value is NULL or a `Buffer` that only this thread uses, and only its end
+    // frees.
     unsafe {
         let mut buffer = libc::pthread_getspecific(key);
         if buffer.is_null() {
@@ -31,7 +32,8 @@ pub fn with<T>(f: impl FnOnce(&[Cell<u8>; SIZE]) -> T) -> Option<T> {
     }
 }
 
-/// The destructors of the host's keys may run after this one and still read the buffer, so it survives their first round.
+/// The destructors of the host's keys may run after this one and still read the buffer, so it survives their first
+/// round.
 unsafe extern "C" fn free_in_next_round(buffer: *mut c_void) {
     // SAFETY: the C library passes the key's value, which is a `Buffer` from `calloc`.
     unsafe {

@@ -1,8 +1,8 @@
 //! Files under Windows' rules.
 //!
 //! - An open file can be renamed or removed only if every handle shares delete access. All of bruit's do.
-//! - Replacing an open file takes POSIX semantics, which std requests and NTFS has. Stores close a file before they replace it, so
-//!   only a concurrent backup depends on that.
+//! - Replacing an open file takes POSIX semantics, which std requests and NTFS has. Stores close a file before they
+//!   replace it, so only a concurrent backup depends on that.
 //! - `FlushFileBuffers` needs write access, also for a directory.
 //! - Locks are mandatory, so the locked byte is one that nobody reads.
 
@@ -128,7 +128,8 @@ pub fn remove(path: &Path) -> io::Result<()> {
     retry_while_shared(|| fs::remove_file(path))
 }
 
-/// Virus scanners and indexers briefly open new files without sharing delete access. Nothing signals when they are done.
+/// Virus scanners and indexers briefly open new files without sharing delete access. Nothing signals when they are
+/// done.
 fn retry_while_shared(change: impl Fn() -> io::Result<()>) -> io::Result<()> {
     for attempt in 0..RETRIES {
         match change() {
@@ -141,11 +142,12 @@ fn retry_while_shared(change: impl Fn() -> io::Result<()>) -> io::Result<()> {
     change()
 }
 
-/// Distinguishes the files of one directory. It omits the volume's number, which Wine forgets when an open file is renamed.
+/// Distinguishes the files of one directory. It omits the volume's number, which Wine forgets when an open file is
+/// renamed.
 pub type FileId = u64;
 
-/// `NotFound` if the file's deletion is pending. Without POSIX semantics it keeps its name until it is closed, and opening that name
-/// fails with `ERROR_ACCESS_DENIED`.
+/// `NotFound` if the file's deletion is pending. Without POSIX semantics it keeps its name until it is closed, and
+/// opening that name fails with `ERROR_ACCESS_DENIED`.
 pub fn id_of(file: &File) -> io::Result<FileId> {
     let mut about = win::FILE_STANDARD_INFO::default();
     let (buffer, size) = ((&raw mut about).cast(), size_of::<win::FILE_STANDARD_INFO>() as u32);

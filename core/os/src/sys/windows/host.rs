@@ -75,7 +75,8 @@ fn adapters() -> Vec<Adapter> {
     for _ in 0..4 {
         let mut buffer = vec![0u64; (size as usize).div_ceil(8)];
         let first = buffer.as_mut_ptr().cast::<IP_ADAPTER_ADDRESSES_LH>();
-        // SAFETY: the buffer is aligned, and has `size` bytes. After a success it holds the list and all that it points to.
+        // SAFETY: the buffer is aligned, and has `size` bytes. After a success it holds the list and all that it points
+        // to.
         unsafe {
             match GetAdaptersAddresses(AF_UNSPEC.into(), flags, ptr::null(), first, &mut size) {
                 NO_ERROR => {

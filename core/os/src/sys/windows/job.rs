@@ -1,8 +1,8 @@
 //! A job is a job object and a console process group.
 //!
-//! Ctrl-Break asks it to end, because that is the only event that can be sent to one group. A watchdog thread enforces the
-//! deadlines while the CLI's main thread is blocked. If the CLI is killed, the kernel kills the job at once. Nothing enforces them
-//! while the whole CLI is suspended, as by a debugger.
+//! Ctrl-Break asks it to end, because that is the only event that can be sent to one group. A watchdog thread enforces
+//! the deadlines while the CLI's main thread is blocked. If the CLI is killed, the kernel kills the job at once.
+//! Nothing enforces them while the whole CLI is suspended, as by a debugger.
 
 use std::os::windows::io::{AsHandle, OwnedHandle};
 use std::process::{Child, Command, ExitStatus};

@@ -53,7 +53,8 @@ pub fn to_c(descriptor: RawDescriptor) -> CDescriptor {
     descriptor as CDescriptor
 }
 
-/// Only 32 bits of a handle are significant. The others are ignored, so a binding may declare an `int` on every platform.
+/// Only 32 bits of a handle are significant. The others are ignored, so a binding may declare an `int` on every
+/// platform.
 pub fn from_c(descriptor: CDescriptor) -> Result<RawDescriptor, c_int> {
     (descriptor as c_int).try_into().map_err(|_| descriptor as c_int)
 }
@@ -74,14 +75,15 @@ pub fn pair() -> io::Result<(Socket, Socket)> {
     Err(io::Error::other("another program keeps connecting to a private loopback port"))
 }
 
-/// The default is right. `SO_REUSEADDR` would let others take the port, and with `SO_EXCLUSIVEADDRUSE` the connections of an earlier
-/// run would block it.
+/// The default is right. `SO_REUSEADDR` would let others take the port, and with `SO_EXCLUSIVEADDRUSE` the connections
+/// of an earlier run would block it.
 pub fn claim_tcp_port(_socket: &Socket) -> io::Result<()> {
     Ok(())
 }
 
-/// Call it before `connect`. Windows answers a reset by resending the SYN, so a refusal takes about 2 s. The same count limits the
-/// retransmissions of a lost SYN, so one remains for other machines; the caller dials again if both are lost.
+/// Call it before `connect`. Windows answers a reset by resending the SYN, so a refusal takes about 2 s. The same count
+/// limits the retransmissions of a lost SYN, so one remains for other machines; the caller dials again if both are
+/// lost.
 pub fn hasten_refusal(socket: &Socket, to: SocketAddr) {
     let limit = |retransmissions: u8| {
         // TCP_INITIAL_RTO_UNSPECIFIED_RTT keeps the administrator's setting.

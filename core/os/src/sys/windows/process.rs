@@ -1,10 +1,11 @@
 //! Kernel-level proof that a run's process has exited.
 //!
-//! A process id means nothing outside its machine. Each run therefore keeps a [`Marker`] open: an event named after its random run
-//! id. A witness opens the published process, and keeps that handle only if the process has the event under the published number.
-//! The handle is signalled when all threads of exactly that process have exited.
+//! A process id means nothing outside its machine. Each run therefore keeps a [`Marker`] open: an event named after its
+//! random run id. A witness opens the published process, and keeps that handle only if the process has the event under
+//! the published number. The handle is signalled when all threads of exactly that process have exited.
 //!
-//! This requires permission to duplicate the other process's handles (the same user). Otherwise the lease simply expires.
+//! This requires permission to duplicate the other process's handles (the same user). Otherwise the lease simply
+//! expires.
 
 use std::os::windows::io::{AsRawHandle, OwnedHandle};
 use std::{io, ptr};

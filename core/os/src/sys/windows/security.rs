@@ -12,8 +12,8 @@ use windows_sys::Win32::System::Threading::{GetCurrentProcess, OpenProcessToken}
 
 use super::win32::{check, owned, string, wide};
 
-/// Calls `create` with attributes that admit only this user, the system and administrators. The object inherits nothing from
-/// its parent, and a directory passes the same ACL on.
+/// Calls `create` with attributes that admit only this user, the system and administrators. The object inherits nothing
+/// from its parent, and a directory passes the same ACL on.
 pub fn privately<T>(create: impl FnOnce(&SECURITY_ATTRIBUTES) -> io::Result<T>) -> io::Result<T> {
     let text = wide(format!("D:P(A;OICI;FA;;;{})(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)", user()?));
     let mut descriptor = ptr::null_mut();

@@ -54,8 +54,8 @@ pub fn stack_overhead() -> usize {
     0
 }
 
-/// No thread can exit while the caller holds the loader lock, as it does in a thread-local destructor. It then suffices that the
-/// thread's function has returned.
+/// No thread can exit while the caller holds the loader lock, as it does in a thread-local destructor. It then suffices
+/// that the thread's function has returned.
 pub fn join(thread: JoinHandle<()>) -> bool {
     loop {
         let has_returned = thread.is_finished();

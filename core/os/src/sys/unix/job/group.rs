@@ -11,7 +11,8 @@ use libc::{c_int, pid_t};
 
 use crate::sys::uptime;
 
-/// The pause between scans of a `/proc` that does not show the group: it is missing, restricted, or of another namespace.
+/// The pause between scans of a `/proc` that does not show the group: it is missing, restricted, or of another
+/// namespace.
 const RESCAN: Duration = Duration::from_millis(500);
 
 pub struct Group {

@@ -23,7 +23,8 @@ use super::supervisor::Supervisor;
 use super::tripwire::Tripwire;
 use crate::sys::unix::signals::Signals;
 
-/// The CLI blocks these and takes them one by one. Blocking SIGTTOU also lets it move the foreground from the background.
+/// The CLI blocks these and takes them one by one. Blocking SIGTTOU also lets it move the foreground from the
+/// background.
 const HANDLED: Signals = Signals(&[SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGWINCH, SIGTSTP, SIGTTIN, SIGTTOU, SIGCONT]);
 
 /// How long a job may stay suspended. The node gives up on a CLI that is silent for 30 seconds.
@@ -38,8 +39,8 @@ pub struct JobControl {
     wants_terminal: bool,
     has_forwarded_stop: bool,
     has_forwarded_interrupt: bool,
-    /// Armed while the job is suspended. If the CLI is killed then, the kernel continues the orphaned group, whose lock may
-    /// have passed on. The watchdog would be too late.
+    /// Armed while the job is suspended. If the CLI is killed then, the kernel continues the orphaned group, whose lock
+    /// may have passed on. The watchdog would be too late.
     tripwire: Option<Tripwire>,
 }
 
@@ -125,8 +126,8 @@ impl JobControl {
         }
     }
 
-    /// Handles a stop of the command. If the job is suspended, this returns when the shell continues it, and the command
-    /// stays stopped until [`JobControl::resume`], for one `lease` at most.
+    /// Handles a stop of the command. If the job is suspended, this returns when the shell continues it, and the
+    /// command stays stopped until [`JobControl::resume`], for one `lease` at most.
     pub fn on_stop(&mut self, signal: c_int, supervisor: &Supervisor, lease: Duration) {
         // A stopped CLI could not release the lock after the grace period.
         if supervisor.schedule().is_suspended() || supervisor.schedule().time_until_kill().is_some() {

@@ -1,9 +1,9 @@
 //! Starts the command in a process group of its own, and ends that group in time whatever happens to the CLI.
 //!
-//! The CLI forks a watchdog. Both processes run [`Schedule::enforce`] on state in shared memory, so either one suffices,
-//! and the group gets SIGTERM only once. The watchdog has a process group of its own, blocks all signals and writes no
-//! output, so whatever stops or stalls the CLI does not affect it. It keeps the connection open until the group is
-//! empty. If both processes are killed, a [`Tripwire`] makes Linux kill the group.
+//! The CLI forks a watchdog. Both processes run [`Schedule::enforce`] on state in shared memory, so either one
+//! suffices, and the group gets SIGTERM only once. The watchdog has a process group of its own, blocks all signals and
+//! writes no output, so whatever stops or stalls the CLI does not affect it. It keeps the connection open until the
+//! group is empty. If both processes are killed, a [`Tripwire`] makes Linux kill the group.
 
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
@@ -54,7 +54,8 @@ impl Supervisor {
         let tripwire = Tripwire::new()?;
         let watchdog = Watchdog::fork(shared)?;
         let (cli, arm) = (process::id(), tripwire.armer());
-        // The child registers itself, so it never runs unsupervised, not even if the CLI is stopped right after the fork.
+        // The child registers itself, so it never runs unsupervised, not even if the CLI is stopped right after the
+        // fork.
         let register = move || {
             let leader = process::id() as pid_t;
             shared.leader.store(leader, SeqCst);

@@ -1,7 +1,7 @@
 //! Makes Linux send SIGKILL to a process group when the last process that holds a pipe exits.
 //!
-//! Whichever end is closed first raises an I/O signal on the other (fcntl(2): `O_ASYNC`, `F_SETOWN`, `F_SETSIG`). Other systems
-//! cannot choose the signal, and a tripwire does nothing there.
+//! Whichever end is closed first raises an I/O signal on the other (fcntl(2): `O_ASYNC`, `F_SETOWN`, `F_SETSIG`). Other
+//! systems cannot choose the signal, and a tripwire does nothing there.
 
 use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::AsRawFd;
