@@ -133,7 +133,7 @@ impl Engine {
         loop {
             let decoded;
             let frame = kept.next();
-            let frame = if frame.is_some() {
+            let frame = if frame.is_some() || rest.is_empty() {
                 frame
             } else {
                 decoded = rest.next();

@@ -414,6 +414,14 @@ impl<'a> Parser<'a> {
     }
 }
 
+impl Frames<'_> {
+    /// Cheaper than `next`, which moves a whole frame even to return `None`.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+}
+
 impl<'a> Iterator for Frames<'a> {
     type Item = Frame<'a>;
 

@@ -50,6 +50,7 @@ impl Engine {
     }
 
     /// Whether all packets between this node and that run go by stream.
+    #[inline]
     pub(in crate::engine) fn is_by_stream_only(&self, run: RunId) -> bool {
         self.config.has_streams_only() || !self.members.takes_datagrams(run)
     }
