@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::args::Args;
 use crate::connection::{Piece, Program};
-use crate::members::{about, is_live};
+use crate::members::{about, can_answer};
 use crate::settings::Settings;
 use crate::shared::{follow, shown};
 use crate::why::{PATIENCE, ask_each};
@@ -108,7 +108,8 @@ fn find(args: &Args, name: Option<&str>, one_suffices: bool) -> Result<Catalog> 
     if args.get("node").is_some() || one_suffices && !catalog.is_empty() {
         return Ok(catalog);
     }
-    let members = program.ask(&Request::Members { about: false })?.into_iter().map(|piece| piece.value).filter(is_live);
+    let members =
+        program.ask(&Request::Members { about: false })?.into_iter().map(|piece| piece.value).filter(can_answer);
     let names =
         members.filter_map(|member: Value| member["name"].as_str().map(String::from)).filter(|name| name != first);
     let mut silent = Vec::new();

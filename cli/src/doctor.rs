@@ -41,6 +41,8 @@ struct Finding {
     address: String,
     /// The member's `info` response, if it is reachable.
     info: Option<Value>,
+    /// A minimal member has no `info`, so only a TCP connection to it is checked.
+    is_minimal: bool,
     rtt: Option<Duration>,
     problems: Vec<String>,
 }
@@ -88,6 +90,11 @@ pub fn doctor(args: &Args) -> Result<u8> {
         "some writes have not arrived yet; see `bruit data list`",
     ));
     notes.extend(noted(|info| info["findings"].is_null(), "this release has no health checks; upgrade it"));
+    let minimal = Vec::from_iter(findings.iter().filter(|it| it.is_minimal).map(|it| &it.name));
+    if !minimal.is_empty() {
+        notes
+            .push(format!("{}: minimal members have no health checks; only TCP was tested", output::some_of(&minimal)));
+    }
     let is_well = problems.is_empty() && findings.iter().all(|finding| finding.problems.is_empty());
     if args.is_json()? {
         let members = findings.iter().map(|finding| {
@@ -130,7 +137,7 @@ fn print_members(findings: &[Finding]) -> Result<()> {
 
 /// Asks the members that accept no connections, or that this machine cannot reach.
 fn ask_through_node(program: &mut Program, findings: &mut [Finding]) -> Result<()> {
-    let unseen = Vec::from_iter(findings.iter_mut().filter(|finding| finding.info.is_none()));
+    let unseen = Vec::from_iter(findings.iter_mut().filter(|finding| finding.info.is_none() && !finding.is_minimal));
     let names = Vec::from_iter(unseen.iter().map(|finding| finding.name.clone()));
     for (finding, (_, answer)) in
         unseen.into_iter().zip(why::ask_each(program, &names, &Request::Info {}, why::PATIENCE)?)
@@ -161,7 +168,8 @@ fn visit_all(settings: &Settings, members: &[&Value]) -> Vec<Finding> {
 
 fn visit(settings: &Settings, member: &Value) -> Finding {
     let (name, address) = (output::text(member, "name"), output::text(member, "address"));
-    let mut finding = Finding { name, address, info: None, rtt: None, problems: Vec::new() };
+    let is_minimal = member["minimal"] == true;
+    let mut finding = Finding { name, address, info: None, is_minimal, rtt: None, problems: Vec::new() };
     let Some(to) = finding.address.parse::<SocketAddr>().ok().filter(|_| member["relayed"] != true) else {
         return finding;
     };
@@ -169,10 +177,11 @@ fn visit(settings: &Settings, member: &Value) -> Finding {
     let (begun, before) = (Instant::now(), wall());
     let info = Program::reach(&settings).and_then(|mut program| {
         finding.rtt = Some(begun.elapsed() / 2);
-        program.ask_one(&Request::Info {})
+        if is_minimal { Ok(None) } else { program.ask_one(&Request::Info {}).map(Some) }
     });
     let info = match info {
-        Ok(info) => info,
+        Ok(Some(info)) => info,
+        Ok(None) => return finding,
         Err(e) => {
             finding.problems.push(format!("TCP: {e}"));
             return finding;

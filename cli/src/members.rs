@@ -68,6 +68,11 @@ pub fn is_live(member: &Value) -> bool {
     matches!(member["state"].as_str(), Some("alive" | "suspect"))
 }
 
+/// Whether the member can answer a request. A minimal member refuses all of them.
+pub fn can_answer(member: &Value) -> bool {
+    is_live(member) && member["minimal"] != true
+}
+
 /// Adds the fields of `serf members -format=json`.
 fn as_serf(mut member: Value) -> Value {
     let (address, protocol) = (member["address"].clone(), member["protocol"].clone());

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::args::Args;
 use crate::connection::{Piece, Program};
-use crate::members::is_live;
+use crate::members::can_answer;
 use crate::settings::Settings;
 use crate::why::{PATIENCE, ask_each};
 use crate::{Failure, Result, WELL, output};
@@ -22,7 +22,7 @@ pub fn report(args: &Args) -> Result<u8> {
     let info = program.ask_one(&Request::Info {})?;
     let members: Vec<Value> =
         program.ask(&Request::Members { about: true })?.into_iter().map(|piece| without_values(piece.value)).collect();
-    let others = members.iter().filter(|member| is_live(member) && member["is_local"] != true);
+    let others = members.iter().filter(|member| can_answer(member) && member["is_local"] != true);
     let others: Vec<String> =
         others.take(ASKED_MAX).filter_map(|other| Some(other["name"].as_str()?.to_owned())).collect();
     let mut told = Map::new();

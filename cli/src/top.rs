@@ -187,7 +187,7 @@ fn look(
 fn asked(info: &Value, members: &[Value], column: usize, shown: Shown) -> Vec<String> {
     let is_voter = |member: &Value| info["voters"].as_array().is_some_and(|voters| voters.contains(&member["name"]));
     let mut others = sorted(members, column, Shown::Live);
-    others.retain(|member| member["state"] == "alive" && member["is_local"] != true);
+    others.retain(|member| member["state"] == "alive" && member["is_local"] != true && member["minimal"] != true);
     sort_by_key(&mut others, |member| (!is_voter(member), !shown.matches(member)));
     others.iter().take(ASKED_MAX).filter_map(|member| Some(member["name"].as_str()?.to_owned())).collect()
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::args::Args;
 use crate::connection::{Next, Piece, Program};
-use crate::members::{about, is_live, status};
+use crate::members::{about, can_answer, status};
 use crate::settings::Settings;
 use crate::{Failure, NO, Result, WELL, output};
 
@@ -67,7 +67,8 @@ pub fn why(args: &Args) -> Result<u8> {
     let mut records: Vec<Value> = program.ask(&request)?.into_iter().map(|piece| piece.value).collect();
     // Query the accusers first.
     let accusers: Vec<&Value> = records.iter().flat_map(accusers_of).map(|accuser| &accuser["name"]).collect();
-    let others = members.iter().map(|piece| &piece.value).filter(|other| is_live(other) && other["is_local"] != true);
+    let others =
+        members.iter().map(|piece| &piece.value).filter(|other| can_answer(other) && other["is_local"] != true);
     let mut others: Vec<&Value> = others.map(|other| &other["name"]).filter(|other| **other != name).collect();
     sort_by_key(&mut others, |other| !accusers.contains(other));
     let others: Vec<String> =

@@ -45,6 +45,8 @@ fn a_minimal_member_is_listed_but_refuses_requests() {
     small.start().unwrap();
     small.join(&[&cluster.nodes[0].address().unwrap().to_string()], PATIENCE).unwrap();
     assert!(cluster.run("members --expect-alive 2 --wait 20s").contains("small"));
+    assert_eq!(cluster.json("members")["members"][1]["minimal"], true);
+    assert!(cluster.run("doctor").contains("note: small: minimal members have no health checks"));
 
     let direct = cluster.command("members").env("BRUIT_ADDRESS", small.address().unwrap().to_string()).output();
     for (status, error) in [ended(&direct.unwrap()), cluster.fails("info small")] {

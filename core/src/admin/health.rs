@@ -220,6 +220,15 @@ impl Health {
         if let Some((cause, remedy)) = engine.voter_obstacle().filter(|_| is_voter) {
             return self.add(Check::VoterBehind, Readiness::Quorum, cause, remedy);
         }
+        if let Some((name, _)) = voters.iter().find(|(name, _)| engine.is_minimal_member(name)) {
+            let cause = format!("the voter {name} is a minimal member, and cannot vote");
+            let remedy =
+                "restart it as a full member, or name another one in the option quorum or with `bruit voters set`";
+            if !engine.roster().group.exists() || lacks_leader {
+                return self.add(Check::NoQuorum, Readiness::Quorum, &cause, remedy);
+            }
+            self.add(Check::VoterDown, None, &cause, remedy);
+        }
         if 2 * down.len() >= voters.len() || lacks_leader {
             let (cause, remedy) = match (down.is_empty(), engine.roster().group.exists()) {
                 (true, _) => (

@@ -26,8 +26,10 @@ impl Admin for NoAdmin {
                     if !is_member {
                         node.io().pins.add_tool(from);
                     }
-                    let text =
-                        format!("{} is a minimal member, which does not serve the CLI: ask a full member", node.name());
+                    let text = format!(
+                        "{} is a minimal member, which answers no requests of the CLI: choose a full member",
+                        node.name()
+                    );
                     node.tally.tools_refused.fetch_add(1, Relaxed);
                     refuse(node, from, id, &Error::new(Code::Unsupported, text));
                 }

@@ -17,8 +17,10 @@ impl Shared {
     /// Changes one live option.
     pub fn set_option(self: &Arc<Self>, key: &str, value: &str) -> Result<()> {
         self.check()?;
+        self.optional.check_option(key)?;
         let mut config = self.config.lock();
         let new = Arc::new(config.set_live(key, value)?);
+        self.optional.check(&new)?;
         match self.peek(|live| live.engine.reconfigure(clock::mono(), new.clone())) {
             // Not started yet: the node starts with the new value.
             None if self.state() != NodeState::New => return Err(self.state_error()),

@@ -11,13 +11,16 @@ use super::{Live, Shared};
 use crate::discovery::seeds::DnsDiscovery;
 use crate::net::dialer::UrlTransport;
 use crate::stats::RuntimeCounters;
-use bruit_proto::config::{Config, Seed, redact};
+use bruit_proto::config::{Config, Readiness, Seed, redact};
 use bruit_proto::engine::{Engine, unsupported};
 use bruit_proto::error::Result;
 use bruit_proto::id::NodeName;
 use bruit_proto::outbox::{Outbox, ToolNews};
 use bruit_proto::time::Now;
 use bruit_proto::wire::agreement::Entry;
+
+/// The options that a minimal member rejects.
+const FULL_OPTIONS: [&str; 5] = ["data_dir", "open", "quorum", "websocket", "http"];
 
 pub(crate) struct Optional {
     /// `None` on a minimal member.
@@ -135,13 +138,16 @@ impl Optional {
 
     /// Rejects the options and seeds that need a missing service.
     pub fn check(&self, config: &Config) -> Result<()> {
-        let Config { data_dir, open, quorum, websocket, http, .. } = config;
-        let options =
-            [("data_dir", data_dir), ("open", open), ("quorum", quorum), ("websocket", websocket), ("http", http)];
-        for (key, _) in options.iter().filter(|(_, value)| !value.is_empty()) {
-            self.require(&format!("the option {key}"))?;
+        let is_set = |key: &&&str| config.get(key).is_ok_and(|value| !value.is_empty());
+        FULL_OPTIONS.iter().filter(is_set).try_for_each(|key| self.check_option(key))?;
+        if config.readiness == Readiness::Quorum {
+            self.require("the option readiness = quorum")?;
         }
         config.seeds.iter().try_for_each(|seed| self.check_seed(seed))
+    }
+
+    pub fn check_option(&self, key: &str) -> Result<()> {
+        if FULL_OPTIONS.contains(&key) { self.require(&format!("the option {key}")) } else { Ok(()) }
     }
 
     pub fn check_seed(&self, seed: &str) -> Result<()> {

@@ -48,6 +48,8 @@ fn a_missing_feature_is_unsupported_and_the_error_has_the_remedy() {
     is_unsupported(node.set_voters(&["small"], SOON), "voters");
     is_unsupported(node.reset_voters(&["small"], SOON), "voters");
     is_unsupported(node.join(&["mdns+shop"], SOON), "mDNS");
+    is_unsupported(node.set("quorum", "small"), "quorum");
+    is_unsupported(node.set("readiness", "quorum"), "readiness");
     node.leave(SOON).unwrap();
 }
 
@@ -114,11 +116,26 @@ fn the_last_copy_is_parked_on_a_full_member_although_minimal_ones_are_younger() 
 }
 
 #[test]
-fn a_minimal_member_warns_if_others_name_it_as_a_voter() {
+fn a_replica_that_restarts_as_a_minimal_member_leaves_the_replica_set() {
+    let a = Witness::start(&options("a", None));
+    let nodes = [Witness::start(&options("b", Some(&a))), Witness::start(&options("x", Some(&a))), a];
+    all_list(&nodes, 3);
+    let maps = nodes.each_ref().map(|it| it.node.collection(Kind::Map, "m").unwrap());
+    let (map, [_b, x, a]) = (&maps[2], nodes);
+    map.wait(map.put(b"k", b"1", None).unwrap(), Copies::Others(2), SOON).unwrap();
+    x.crash();
+    let _x = minimal("x", Some(&a));
+    map.wait(map.put(b"k", b"2", None).unwrap(), Copies::All, SOON).unwrap();
+}
+
+#[test]
+fn all_members_warn_if_the_option_quorum_names_a_minimal_one() {
     let small = minimal("small", None);
-    let _voters = ["a", "b"].map(|name| voter(name, "a,b,small", &small));
+    let [a, b] = ["a", "b"].map(|name| voter(name, "a,b,small", &small));
     let is_warning = |event: &bruit_core::Event| {
         event.kind == EventKind::Warning && format!("{event:?}").contains("minimal member and cannot vote")
     };
-    small.until("it has warned", |small| small.events().iter().any(is_warning));
+    for member in [&a, &b, &small] {
+        member.until("it has warned", |it| it.events().iter().any(is_warning));
+    }
 }

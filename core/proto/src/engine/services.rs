@@ -72,6 +72,11 @@ impl Engine {
         self.services.is_empty()
     }
 
+    /// Whether the member with this name is a minimal one.
+    pub fn is_minimal_member(&self, name: &str) -> bool {
+        self.members.find_name(name).and_then(|peer| self.members.get(peer)).is_some_and(is_minimal)
+    }
+
     pub(super) fn must_be_full(&self, feature: &str) -> Result<()> {
         if self.is_minimal() { Err(unsupported(feature)) } else { Ok(()) }
     }

@@ -34,7 +34,7 @@ fn store<H: Host>(host: &H, open: &OpenAt<H>) {
     }
 }
 
-/// Like [`store`], for an exiting thread that may hold the engine's lock, so held writes cannot wait for their writer
+/// Like `store`, for an exiting thread that may hold the engine's lock, so held writes cannot wait for their writer
 /// ID. For the same reason, it may block forever after a collection's `on_written`.
 pub fn store_at_once<H: Host>(host: &H, open: &OpenAt<H>, on_written: impl FnOnce()) {
     let Open::Collection(collection) = open else { return store(host, open) };

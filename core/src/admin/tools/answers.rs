@@ -128,6 +128,9 @@ fn members(node: &Node, job: &mut Job, about: bool) -> Result<()> {
         if !binary.is_empty() {
             fields.insert("tags_base64".into(), binary.into());
         }
+        if node.shared().peek(|live| live.engine.is_minimal_member(&member.name)) == Some(true) {
+            fields.insert("minimal".into(), true.into());
+        }
         // A member may have been forgotten since the view was taken.
         if about && let Ok(about) = node.about(&member.name) {
             let accusers = node.shared().peek(|live| live.engine.accusers(member.run));

@@ -14,6 +14,7 @@ use super::option::{DEFEATED, names};
 use super::store::Abstention;
 use super::{Agreement, timing};
 use crate::engine::application::view::Warning;
+use crate::engine::services::is_minimal;
 use crate::engine::{Engine, Life};
 use bruit_base::config::Recovery;
 use bruit_base::id::{NodeName, Peer, RunId};
@@ -80,7 +81,7 @@ impl Engine {
         let (others, members) = (self.sightings(), &self.members);
         let seat = |name: &NodeName| match members.find_name(name).and_then(|peer| members.get(peer)) {
             Some(entry) if entry.run == members.local().run => Seat::Held,
-            Some(entry) if entry.is_live() => {
+            Some(entry) if entry.is_live() && !is_minimal(entry) => {
                 announcement(entry).and_then(|a| a.status).map_or(Seat::Legacy, |_| Seat::Held)
             }
             _ => Seat::Vacant,
@@ -123,6 +124,15 @@ impl Engine {
         self.agreement.groups.is_ancestor_working = verdict.is_ancestor_working;
         if let Some((cause, remedy)) = self.voter_obstacle().filter(|_| self.agreement.has_seat()) {
             self.views.warn(now, Warning::Abstention, || format!("{cause}; {remedy}"), out);
+        }
+        if let Some(seat) = roster.seats.iter().find(|seat| self.is_minimal_member(seat)) {
+            let text = || {
+                format!(
+                    "the voter {seat} is a minimal member and cannot vote, but the first start needs every voter: restart it as \
+                     a full member, or replace it in the option quorum or with set_voters"
+                )
+            };
+            self.views.warn(now, Warning::Quorum, text, out);
         }
         self.warn_of_no_store(now, &others, out);
         self.review_option(now, &before, out);

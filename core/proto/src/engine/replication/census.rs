@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use crate::engine::services::is_minimal;
 use crate::engine::{Engine, cx};
 use bruit_base::cx::Cx;
 use bruit_base::id::RunId;
@@ -147,8 +148,9 @@ impl Engine {
     fn listed(&self, entry: &Entry) -> Listed {
         let &Entry { run, epoch, status, .. } = entry;
         let state = if entry.is_live() && self.open.exits.has(run) { MemberState::Dead } else { status };
-        // A member that returns as read-only has given up its seats.
-        let state = if self.role_in(entry) == Role::ReadOnly && run != self.run() { MemberState::Left } else { state };
+        // A member that returns as a read-only or minimal one has given up its seats.
+        let holds_nothing = self.role_in(entry) == Role::ReadOnly || is_minimal(entry);
+        let state = if holds_nothing && run != self.run() { MemberState::Left } else { state };
         let refused_at = self.open.census.refusals.get(&run).copied();
         let (version, lists_replicas) = (entry.metadata.have(), entry.traits().flags & LISTS_REPLICAS != 0);
         let (is_resumed, holdings) = (entry.traits().flags & HAS_STORES != 0, Holdings(entry.metadata.holdings()));
