@@ -49,6 +49,9 @@ $(NATIVE_LIBS): Cargo.toml
 	@sed 's/-lgcc_s *//' $@.all >$@
 	@rm $@.all $@.a $@.log
 
+# Keeps ring's assembly routines in separate sections, so that --gc-sections can drop the unused ones. Only GNU ld has this option.
+KEEP_APART = $$($(LINKER) -Wl,--help 2>/dev/null | grep -q -e '--unique .=SECTION' && echo -Wl,--unique=.text)
+
 # The linker's arguments for the shared library, after bruit.o.
 LINK_SHARED = -shared -Wl,--version-script=ffi/bruit.map -Wl,-soname,$(SONAME) -Wl,-z,nodelete,-z,defs -Wl,-z,relro,-z,now \
               -Wl,--gc-sections -Wl,--as-needed
@@ -60,8 +63,7 @@ $(RELEASED): $(RUST_FILES) $(NATIVE_LIBS)
 	$(SAY) 'building the library that is installed: $(PROFILE)'
 	@$(CARGO) rustc --profile $(PROFILE) --package bruit-c --lib --crate-type staticlib $(FEATURES)
 	@sed -n 's/^ *\(bruit_.*\);$$/-Wl,--undefined=\1/p' ffi/bruit.map >$(@D)/roots
-	@# Without --unique, the assembly routines of ring would become one section, which --gc-sections keeps or drops as a whole.
-	@$(LINKER) -r -nostdlib -Wl,--unique=.text -o $(@D)/bruit.o @$(@D)/roots '$(COMPILED)/libbruit.a'
+	@$(LINKER) -r -nostdlib $(KEEP_APART) -o $(@D)/bruit.o @$(@D)/roots '$(COMPILED)/libbruit.a'
 	@$(OBJCOPY) --strip-debug --remove-section=.llvmbc --remove-section=.llvmcmd $(@D)/bruit.o
 	@# --keep-global-symbol would be shorter, but then the library would require functions that only newer C libraries have.
 	@$(NM) --extern-only --defined-only $(@D)/bruit.o | sed 's/.* //; /^bruit_/d' >$(@D)/inside

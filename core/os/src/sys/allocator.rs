@@ -187,7 +187,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe { System.alloc_zeroed(layout) }
     }
 
-    // LTO would copy this into every destructor, which adds 7 % to the library.
+    // LTO would copy this into every destructor, which adds hundreds of kilobytes.
     #[inline(never)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         if LEAKERS.load(Relaxed) > 0 {
