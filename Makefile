@@ -142,7 +142,7 @@ demo: build/demo/node $(VENV)/wheel
 include packaging/install.mk packaging/packages.mk packaging/cross/cross.mk bench/bench.mk tests/tests.mk tests/lint.mk
 
 doc: tools
-	@$(CARGO) doc --no-deps --document-private-items $(addprefix --package bruit-,base cache consensus core data gossip log os proto sim store)
+	@$(CARGO) doc --no-deps --document-private-items $(addprefix --package bruit-,base cache consensus core data dns gossip http log os proto sim store)
 	@echo 'target/doc/bruit_core/index.html'
 
 # The generator has requirements of its own.

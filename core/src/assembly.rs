@@ -24,7 +24,7 @@ impl Node {
             data: Some(&Data),
             admin: Box::<AdminService>::default(),
             #[cfg(feature = "websocket")]
-            websockets: Some(Box::<crate::net::websocket::WebSockets>::default()),
+            websockets: Some(Box::<bruit_http::websocket::WebSockets>::default()),
             #[cfg(not(feature = "websocket"))]
             websockets: None,
             #[cfg(feature = "discovery")]

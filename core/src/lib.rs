@@ -19,6 +19,8 @@
 //! | `bruit-os` | `core/os` | the platform layer: clocks, sockets, polling, files, processes. `sys.rs` lists the platforms |
 //! | `bruit-secrets` | `core/os/secrets` | its part below `bruit-base`: key memory, and the permissions of key files |
 //! | `bruit-store` | `core/store` | a log's segments, and the real disk |
+//! | `bruit-http` | `core/http` | the HTTP server, WebSockets, TLS and proxies |
+//! | `bruit-dns` | `core/dns` | SRV records and mDNS |
 //! | `bruit-core` | `core/src` | the runtime: threads, sockets, and the [`Node`] handle |
 //! | `bruit-sim` | `core/sim` | the simulator and the swarm. It does not depend on the runtime |
 //! | bindings | `rust`, `ffi`, `python`, `cli` | check, convert, call, report |
@@ -47,8 +49,8 @@
 //! | `delivery` | routes the engine's output to inboxes, queues and callbacks; the messages and streams that applications hold |
 //! | `pending` | operations in flight, and the callers that wait for them; under the engine's lock |
 //! | `context` | what a service may ask of its node |
-//! | `net` | the event loop, links, the dialer, proxies, WebSockets |
-//! | `discovery` | seeds, remembered members, host names, SRV records, mDNS |
+//! | `net` | the event loop, links, the dialer |
+//! | `discovery` | seeds, remembered members, host names |
 //! | `files` | the data directory and the identity file |
 //! | `node` | the handle, its lifecycle, the engine's lock, and the turn, which dispatches to the services |
 //! | `api` | the public methods and handles, by subject |

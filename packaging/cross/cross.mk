@@ -104,7 +104,7 @@ cross-arm32 cross-s390x:
 
 cross-windows-rust:
 	RUST_TEST_THREADS=2 $(WITH) $(WINDOWS) cargo test --quiet --profile plain --no-fail-fast \
-	  --package bruit-os --package bruit-core --package bruit-cli $(TEST_FLAGS)
+	  --package bruit-os --package bruit-http --package bruit-dns --package bruit-core --package bruit-cli $(TEST_FLAGS)
 
 # zig's dlltool writes the import library in MSVC's format.
 WINDOWS_MAKE = $(WITH) $(WINDOWS) $(MAKE) --no-print-directory DLLTOOL='$(ZIG) dlltool'

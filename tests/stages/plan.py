@@ -76,7 +76,7 @@ STAGES = [
     Stage("test-simulated-slow", "check", Lane.BACKGROUND, CHECKED),
     Stage("test-papers", "check", Lane.BACKGROUND, CHECKED),
     Stage("test-counts", "check", Lane.COMPUTE, CHECKED, needs_linux=True),
-    Stage("test-size", "check", Lane.COMPUTE, needs_linux=True),
+    Stage("test-size", "check", Lane.COMPUTE, CHECKED, needs_linux=True),
     Stage("test-cross", "check", Lane.BACKGROUND, needs_linux=True),
     Stage("test-compat-idle", "check", Lane.IDLE, PYTHON, needs_linux=True),
     Stage("lint-rust", "lint", Lane.CARGO),

@@ -17,6 +17,7 @@ pub mod hex;
 pub mod id;
 #[allow(unsafe_code)]
 pub mod key_memory;
+pub mod level;
 pub mod link;
 pub mod message;
 pub mod mutation;

@@ -73,6 +73,7 @@ pub mod symbols;
 #[allow(unsafe_code)]
 mod sys;
 pub mod tasks;
+pub mod tcp;
 pub mod udp;
 pub mod wakeup;
 

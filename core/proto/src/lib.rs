@@ -17,7 +17,7 @@ pub mod executor;
 pub mod session;
 
 pub use bruit_base::{
-    blob, config, cx, error, hex, id, key_memory, link, message, mutation, outbox, rng, sorted, storage, time,
+    blob, config, cx, error, hex, id, key_memory, level, link, message, mutation, outbox, rng, sorted, storage, time,
     vector_clock, view, wire,
 };
 pub use bruit_cache as cache;

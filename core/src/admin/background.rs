@@ -6,9 +6,9 @@ use std::thread::JoinHandle;
 
 use serde_json::{Value, json};
 
-use super::http::{Answer, News, Waker};
 use crate::node::Node;
 use crate::node::handle::InternalHandle;
+use bruit_http::server::{Answer, News, Waker};
 use bruit_os::lock::Mutex;
 use bruit_os::spawn;
 use bruit_proto::error::{Code, Error, Result};

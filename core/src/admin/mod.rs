@@ -6,7 +6,7 @@
 //! | `catalog` | lists and reads shared data of every kind |
 //! | `background` | HTTP responses that may wait for the disk or the voters |
 //! | `metrics` | the Prometheus text format |
-//! | `http`, `site`, `status` | the HTTP server; its endpoints; the data of the status page |
+//! | `site`, `status` | the endpoints of the HTTP server; the data of the status page |
 //! | `refusal` | error responses to the CLI, which are all that a minimal member has of this layer |
 //! | `tools` | the command server, which answers the CLI |
 
@@ -14,8 +14,6 @@
 mod background;
 mod catalog;
 mod health;
-#[cfg(feature = "http")]
-pub(crate) mod http;
 pub(crate) mod metrics;
 pub(crate) mod refusal;
 #[cfg(feature = "http")]
@@ -36,7 +34,7 @@ use bruit_proto::outbox::ToolNews;
 pub(crate) struct AdminService {
     tools: Arc<CommandServer>,
     #[cfg(feature = "http")]
-    http: http::Server,
+    http: bruit_http::server::Server,
 }
 
 impl Admin for AdminService {

@@ -11,21 +11,21 @@ use super::background::Background;
 use super::health::{Check, Finding, Health};
 use super::tools::answers::suspicions;
 
-use super::http::{Answer, Feed, News, Server, Waker};
 use super::status::{data, status, values};
-use crate::net::access::Token;
 use crate::net::bind::resolve_option;
-use crate::net::tls::Certificate;
 use crate::node::handle::InternalHandle;
 use crate::node::{Node, Shared};
 use crate::types::NodeState;
+use bruit_http::access::Token;
+use bruit_http::server::{Answer, Feed, News, Server, Waker};
+use bruit_http::tls::Certificate;
 use bruit_os::random::random;
 use bruit_proto::config::address::port_alone;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::view::EventKind;
 
 /// The status page. It is self-contained.
-const PAGE: &str = include_str!("http/page.html");
+const PAGE: &str = include_str!("page.html");
 
 /// The placeholder for the CSP nonce, which is new in each response.
 const NONCE: &str = "{nonce}";

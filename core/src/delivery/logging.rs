@@ -7,21 +7,11 @@ use std::time::Duration;
 
 use bruit_os::event_count::EventCount;
 use bruit_os::lock::Mutex;
+pub(crate) use bruit_proto::level;
 use bruit_proto::message::printable;
 
 /// How many lines may wait. Further ones are dropped and counted.
 const LINES_MAX: usize = 1024;
-
-/// The levels of syslog.
-pub(crate) mod level {
-    pub const CRITICAL: i32 = 2;
-    pub const ERROR: i32 = 3;
-    pub const WARNING: i32 = 4;
-    pub const INFO: i32 = 6;
-    pub const DEBUG: i32 = 7;
-    /// Not a level of syslog.
-    pub const TRACE: i32 = 8;
-}
 
 #[derive(Debug)]
 pub(crate) struct Line {

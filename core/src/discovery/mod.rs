@@ -7,12 +7,7 @@
 //! | `seeds/lists`, `seeds/srv`, `seeds/local_link` | the sources: files, commands and callbacks; SRV records; mDNS |
 //! | `remembered` | member addresses that persist across restarts |
 //! | `names`, `resolver` | host names, through the application's resolver or the system's |
-//! | `dns`, `mdns` | the DNS and mDNS clients |
 
-#[cfg(feature = "discovery")]
-pub(crate) mod dns;
-#[cfg(feature = "discovery")]
-pub(crate) mod mdns;
 pub(crate) mod names;
 pub(crate) mod remembered;
 #[allow(unsafe_code)]

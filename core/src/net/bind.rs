@@ -9,12 +9,13 @@ use std::time::Instant as Clock;
 use crossbeam_channel::bounded;
 use socket2::{Socket, Type};
 
-use super::tcp::{self, Lent};
+use super::tcp::Lent;
 use crate::context::Context;
 use crate::types::Adopt;
 use bruit_os::address::Target;
 use bruit_os::descriptors::{self, RawDescriptor};
 use bruit_os::fork::Listed;
+use bruit_os::tcp;
 use bruit_os::udp::{Udp, local};
 use bruit_proto::config::Config;
 use bruit_proto::error::{Code, Error, Result};

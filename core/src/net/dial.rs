@@ -25,7 +25,7 @@ use std::sync::{Arc, Weak};
 
 use socket2::Socket;
 
-use crate::net::proxy::Greeting;
+use bruit_http::proxy::Greeting;
 use bruit_os::clock;
 use bruit_proto::time::Instant;
 

@@ -17,15 +17,15 @@ use socket2::{SockRef, Socket, Type};
 
 use self::urls::{Url, Urls};
 use super::dial::{Attempt, Dialing, Made};
-use super::proxy::Greeting;
-use super::tcp::begin_to_connect;
 use super::threads::Command;
 use crate::context::Context;
+use bruit_http::proxy::Greeting;
 use bruit_os::address::Target;
 use bruit_os::clock;
 use bruit_os::descriptors::{self, BorrowedDescriptor};
 use bruit_os::lock::Mutex;
 use bruit_os::socket::NOT_A_SOCKET;
+use bruit_os::tcp::begin_to_connect;
 use bruit_os::udp::unmapped;
 use bruit_proto::config::proxy::{Proxy, place};
 use bruit_proto::config::{Config, redact};

@@ -14,9 +14,7 @@
 //! | `callback_thread` | the thread that runs callbacks |
 //! | `bind` | binding a node's port, or adopting the application's sockets |
 //! | `sockets` | the sockets of one node: sealing and sending |
-//! | `tcp`, `proxy`, `websocket` | links that carry records: direct, through a proxy, or over HTTP |
-//! | `access` | bearer tokens and host checks for both HTTP listeners |
-//! | `tls` | certificates, and the bytes of a connection with or without TLS |
+//! | `tcp` | links that carry records: direct, or through a proxy. Those over HTTP are in `bruit-http` |
 //! | `outgoing` | packets for links, which wait for the driver |
 //! | `compression` | compression of packets |
 //! | `key_rotation` | changes of the cluster's keys |
@@ -24,8 +22,6 @@
 //! | `partitions` | tests of applications break the network between nodes |
 //! | `driven` | what the threads need of a node |
 
-#[cfg(any(feature = "http", feature = "websocket"))]
-pub(crate) mod access;
 pub(crate) mod bind;
 pub(crate) mod burst;
 pub(crate) mod callback_thread;
@@ -42,15 +38,9 @@ pub(crate) mod outgoing;
 pub(crate) mod pairing;
 pub(crate) mod partitions;
 pub(crate) mod pins;
-pub(crate) mod proxy;
 pub(crate) mod sockets;
 pub(crate) mod tcp;
 pub(crate) mod threads;
 pub(crate) mod throughput;
-#[cfg(any(feature = "http", feature = "websocket"))]
-#[cfg_attr(not(feature = "websocket"), path = "no_tls.rs")]
-pub(crate) mod tls;
 pub(crate) mod trace;
 mod transport_thread;
-#[cfg(feature = "websocket")]
-pub(crate) mod websocket;

@@ -16,13 +16,14 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::Socket;
 
-use super::proxy::Greeting;
 use crate::delivery::carrier::{Carrier, Kind};
+use bruit_http::proxy::Greeting;
 use bruit_os::address::zoned;
 use bruit_os::fork::Listed;
-use bruit_os::socket::{self, NO_SIGPIPE, is_passing, is_shortage};
+use bruit_os::socket::{self, NO_SIGPIPE};
+use bruit_os::tcp::begin_to_connect;
 use bruit_os::udp::{local, unmapped};
 use bruit_proto::id::RunId;
 use bruit_proto::link::{LinkEnd, Stage};
@@ -33,45 +34,6 @@ use bruit_proto::wire::stream::{PREFIX, prefix_of};
 
 /// How many records one write has at most.
 const AT_ONCE: usize = 32;
-
-pub(crate) fn listen(addr: SocketAddr) -> io::Result<Listed<Socket>> {
-    bruit_os::descriptors::fill_standard();
-    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
-    socket::claim_tcp_port(&socket)?;
-    if addr.is_ipv6() && addr.ip().is_unspecified() {
-        socket.set_only_v6(false)?;
-    }
-    socket.bind(&addr.into())?;
-    adopt(socket)
-}
-
-/// `socket` is bound. If it listens already, its backlog does not change, except on macOS.
-pub(crate) fn adopt(socket: Socket) -> io::Result<Listed<Socket>> {
-    socket.set_nonblocking(true)?;
-    local(&socket)?;
-    if !socket::is_known_to_listen(&socket) {
-        socket.listen(128)?;
-    }
-    Ok(Listed::new(socket))
-}
-
-/// What happened to a connection that could not be accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unaccepted {
-    /// It ended before it was accepted, and the next one may work. accept(2) reports its error.
-    Ended,
-    /// It waits until there is a free descriptor, or memory.
-    Waits,
-    Failed,
-}
-
-pub(crate) fn unaccepted(e: &io::Error) -> Unaccepted {
-    match e {
-        _ if is_passing(e) => Unaccepted::Ended,
-        _ if is_shortage(e) => Unaccepted::Waits,
-        _ => Unaccepted::Failed,
-    }
-}
 
 pub(crate) struct Link {
     pub node: usize,
@@ -347,20 +309,6 @@ impl Link {
     }
 }
 
-/// Begins to connect. Returns an error if the system refuses at once.
-pub(crate) fn begin_to_connect(to: SocketAddr) -> io::Result<Socket> {
-    bruit_os::descriptors::fill_standard();
-    let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
-    socket::prepare(&socket)?;
-    socket::hasten_refusal(&socket, to);
-    match socket.connect(&to.into()) {
-        Ok(()) => {}
-        Err(e) if e.raw_os_error() == Some(socket::CONNECTING) => {}
-        Err(e) => return Err(e),
-    }
-    Ok(socket)
-}
-
 /// All links of a driver, by their numbers, which the poller uses as keys.
 #[derive(Default)]
 pub(crate) struct Links {
@@ -440,11 +388,13 @@ impl Drop for Lent {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bruit_os::tcp::{Unaccepted, listen, unaccepted};
     use bruit_proto::link::LinkLimits;
     use bruit_proto::outbox::{Destination, Packet, Via};
     use bruit_proto::time::Duration;
     use bruit_proto::wire::encryption::{HEADER, Limits};
     use bruit_proto::wire::stream::StreamReader;
+    use socket2::{Domain, Protocol, Type};
 
     fn packet(to: SocketAddr, len: usize) -> Packet {
         let to = Destination { addr: to, run: RunId::new(2), via: Via::Stream };

@@ -12,6 +12,7 @@ const BASE: Layers = &[
     "rng",
     "footprint",
     "hex",
+    "level",
     "blob",
     "sorted",
     "error",

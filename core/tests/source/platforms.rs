@@ -4,13 +4,15 @@ use std::fs;
 
 use super::layers::{code, files, root};
 
-const SHIPPED: [&str; 15] = [
+const SHIPPED: [&str; 17] = [
     "src",
     "base/src",
     "cache/src",
     "consensus/src",
     "data/src",
+    "dns/src",
     "gossip/src",
+    "http/src",
     "log/src",
     "os/src",
     "proto/src",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::SeedHost;
 use super::search::Search;
-use crate::discovery::mdns::Link;
+use bruit_dns::mdns::Link;
 use bruit_os::lock::Mutex;
 use bruit_os::udp::local;
 use bruit_proto::sorted::SortedMap;

@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::SeedHost;
 use super::lists::some_of;
 use super::search::Search;
-use crate::discovery::dns::{self, Answer};
+use bruit_dns::srv::{self, Answer};
 use bruit_os::lock::Mutex;
 use bruit_proto::config::websocket::split;
 use bruit_proto::sorted::SortedMap;
@@ -52,7 +52,7 @@ impl Services {
             Some((until, answer)) if Instant::now() < until => answer,
             known => {
                 let server = node.config().name_server();
-                match dns::look_up(name, server, || node.seeds().has_ended()) {
+                match srv::look_up(name, server, || node.seeds().has_ended()) {
                     Ok(answer) => {
                         self.store(name, &answer);
                         answer

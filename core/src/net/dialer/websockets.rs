@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant as Clock;
 
 use crossbeam_channel::bounded;
@@ -14,12 +15,11 @@ use crate::context::Context;
 use crate::delivery::logging::level;
 use crate::net::bind::resolve_option;
 use crate::net::dial::{Attempt, Dialing};
-use crate::net::proxy::Greeting;
-use crate::net::tcp;
-use crate::net::tls::Certificate;
-use crate::net::websocket::{self, Dial, Done, Greet, Listener, WebSockets};
-use crate::stats::Tally;
+use bruit_http::proxy::Greeting;
+use bruit_http::tls::Certificate;
+use bruit_http::websocket::{self, Counter, Dial, Done, Greet, Listener, WebSockets};
 use bruit_os::clock;
+use bruit_os::tcp;
 use bruit_proto::config::websocket::split;
 use bruit_proto::config::{Config, DEFAULT_PORT};
 use bruit_proto::error::{Code, Error, Result};
@@ -41,7 +41,7 @@ impl<N: DialHost> UrlTransport<N> for WebSockets {
         let socket = tcp::listen(at).map_err(|e| Error::io(format!("cannot bind websocket = {at}"), &e))?;
         let (sockets, node) = (self.clone(), node.clone());
         Ok(Some(Box::new(move || {
-            let (host, config): (Arc<dyn websocket::Host>, _) = (node.clone(), node.config());
+            let (host, config) = (host_of(&node), node.config());
             if let Err(e) = sockets.listen(&host, &config, Listener { socket, certificate }) {
                 node.warn(format!("cannot accept WebSockets: {e}"));
             }
@@ -62,7 +62,7 @@ impl<N: DialHost> UrlTransport<N> for WebSockets {
             if attempt.is_over() {
                 return;
             }
-            let (host, config): (Arc<dyn websocket::Host>, _) = (node.clone(), node.config());
+            let (host, config) = (host_of(&node), node.config());
             // Fail before the event loop times out, so that it learns the cause.
             let timeout = config.link_timeout * 7 / 8;
             match connect_to_host(&node, &url, name.is_some().then_some(&ips), Clock::now() + timeout) {
@@ -170,22 +170,36 @@ fn pass_proxy(mut stream: &TcpStream, mut greeting: Greeting, until: Clock) -> i
     }
 }
 
-impl<N: DialHost> websocket::Host for N {
+/// A node as the transport's thread sees it.
+struct Host<N>(Arc<N>);
+
+fn host_of(node: &Arc<impl DialHost>) -> Arc<dyn websocket::Host> {
+    Arc::new(Host(node.clone()))
+}
+
+impl<N: DialHost> websocket::Host for Host<N> {
     fn accepted(self: Arc<Self>, link: Socket, from: SocketAddr) {
-        Context::log(&self, level::DEBUG, TARGET, || format!("a WebSocket or tunnel from {from} is open"));
+        self.0.log(level::DEBUG, TARGET, || format!("a WebSocket or tunnel from {from} is open"));
         // `from` may be a reverse proxy, so it does not identify the member.
-        self.dialer().accepted(&self, link);
+        self.0.dialer().accepted(&self.0, link);
     }
 
-    fn tally(&self) -> &Tally {
-        Context::tally(self)
+    fn count(&self, counter: Counter, by: u64) {
+        let tally = self.0.tally();
+        let counter = match counter {
+            Counter::Accepted => &tally.websockets_accepted,
+            Counter::Refused => &tally.websockets_refused,
+            Counter::Failed => &tally.websockets_failed,
+            Counter::AcceptErrors => &tally.accept_errors,
+        };
+        counter.fetch_add(by, Relaxed);
     }
 
     fn log(self: Arc<Self>, level: i32, text: String) {
-        Context::log(&self, level, TARGET, || text);
+        self.0.log(level, TARGET, || text);
     }
 
     fn warn(self: Arc<Self>, text: String) {
-        Context::warn(&self, text);
+        self.0.warn(text);
     }
 }

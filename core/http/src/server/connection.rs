@@ -12,9 +12,9 @@ use socket2::Socket;
 
 use super::exchange::{HEAD_MAX, Policy, Request, head};
 use super::{Answer, Feed, News};
-use crate::net::tls::Wire;
+use crate::tls::Wire;
+use bruit_base::time::{Duration, Instant};
 use bruit_os::fork::Listed;
-use bruit_proto::time::{Duration, Instant};
 
 /// How long a request may take to arrive.
 const REQUEST_TIME: Duration = Duration::from_secs(5);

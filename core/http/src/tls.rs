@@ -26,7 +26,7 @@ const HTTP_1: &[u8] = b"http/1.1";
 
 /// The server's certificate. Its files are read again after they have changed, because certificates are renewed while
 /// programs run.
-pub(crate) struct Certificate {
+pub struct Certificate {
     /// The listener's option, which is the prefix of those for the files.
     listener: &'static str,
     /// The chain and the key.
@@ -40,13 +40,13 @@ type Version = (SystemTime, u64, bruit_os::file::FileId);
 
 impl Certificate {
     /// Reads the files. The error says which option is wrong, and why.
-    pub(crate) fn read(listener: &'static str, chain: &str, key: &str) -> Result<Certificate, String> {
+    pub fn read(listener: &'static str, chain: &str, key: &str) -> Result<Certificate, String> {
         let read = [version(chain), version(key)];
         Ok(Certificate { listener, files: [chain, key].map(Anchor::new), read, config: server(listener, chain, key)? })
     }
 
     /// After an error the old certificate stays in use, and the files are read again when they change once more.
-    pub(crate) fn refresh(&mut self) -> Result<(), String> {
+    pub fn refresh(&mut self) -> Result<(), String> {
         let [chain, key] = self.files.each_ref().map(current_path);
         let found = [version(&chain), version(&key)];
         if found != self.read {
@@ -58,7 +58,7 @@ impl Certificate {
     }
 }
 
-pub(crate) fn current_path(file: &Anchor) -> String {
+pub fn current_path(file: &Anchor) -> String {
     file.resolve_or_name().to_string_lossy().into()
 }
 
@@ -81,7 +81,7 @@ fn server(listener: &str, chain: &str, key: &str) -> Result<Arc<ServerConfig>, S
 }
 
 /// Whom a client trusts: the authorities in the file `ca`, or those of the system if `ca` is empty.
-pub(crate) fn client(ca: &str) -> Result<Arc<ClientConfig>, String> {
+pub fn client(ca: &str) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     if ca.is_empty() {
         let found = rustls_native_certs::load_native_certs();
@@ -138,36 +138,36 @@ fn unreadable(option: &str, file: &str, e: &pem::Error) -> String {
 }
 
 /// A connected socket, perhaps with TLS. SIGPIPE is blocked on the thread that uses it.
-pub(crate) struct Wire<S> {
+pub struct Wire<S> {
     pub socket: S,
     tls: Option<Box<Connection>>,
     is_finished: bool,
 }
 
 impl<S: Deref<Target = Socket>> Wire<S> {
-    pub(crate) fn plain(socket: S) -> Self {
+    pub fn plain(socket: S) -> Self {
         Wire { socket, tls: None, is_finished: false }
     }
 
-    pub(crate) fn server(socket: S, certificate: &Certificate) -> io::Result<Self> {
+    pub fn server(socket: S, certificate: &Certificate) -> io::Result<Self> {
         let tls = ServerConnection::new(certificate.config.clone()).map_err(io::Error::other)?;
         Ok(Wire { socket, tls: Some(Box::new(tls.into())), is_finished: false })
     }
 
     /// `host`: the name or IP address that the certificate must be for.
-    pub(crate) fn client(socket: S, config: Arc<ClientConfig>, host: &str) -> io::Result<Self> {
+    pub fn client(socket: S, config: Arc<ClientConfig>, host: &str) -> io::Result<Self> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
         Ok(Wire { socket, tls: Some(Box::new(tls.into())), is_finished: false })
     }
 
     /// Whether bytes wait for space in the socket.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
     /// Writes as much of `unsent` as possible, and removes that from it. Returns whether the socket is full.
-    pub(crate) fn send(&mut self, unsent: &mut Vec<u8>) -> io::Result<bool> {
+    pub fn send(&mut self, unsent: &mut Vec<u8>) -> io::Result<bool> {
         let result = loop {
             match if unsent.is_empty() { Ok(0) } else { self.write(unsent) } {
                 // During its handshake, TLS takes only what it can buffer.
@@ -183,7 +183,7 @@ impl<S: Deref<Target = Socket>> Wire<S> {
     }
 
     /// Tells the other side that nothing more will come. Returns false if it knows already.
-    pub(crate) fn finish(&mut self) -> bool {
+    pub fn finish(&mut self) -> bool {
         if std::mem::replace(&mut self.is_finished, true) {
             return false;
         }
@@ -245,7 +245,7 @@ fn write_out(tls: &mut Connection, socket: &Socket) -> io::Result<()> {
 }
 
 /// Why a connection failed, in plain words.
-pub(crate) fn cause(e: &io::Error) -> String {
+pub fn cause(e: &io::Error) -> String {
     let tls = e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
     match tls {
         Some(rustls::Error::InvalidCertificate(e)) => format!("its certificate {}", flaw(e)),

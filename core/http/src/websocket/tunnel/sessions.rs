@@ -4,15 +4,15 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use super::message::{Reply, Request, SessionId, decode, encode};
 use super::pipe::{Delivery, Pipe};
-use crate::net::websocket::Host;
-use crate::net::websocket::http::Refusal;
+use crate::websocket::Counter;
+use crate::websocket::Host;
+use crate::websocket::http::Refusal;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant};
 use bruit_os::poll::Poller;
-use bruit_proto::sorted::SortedMap;
-use bruit_proto::time::{Duration, Instant};
 
 /// A session ends after this time without a request. Longer than a request may take.
 pub(super) const IDLE: Duration = Duration::from_secs(60);
@@ -22,7 +22,7 @@ const MALFORMED: Refusal =
 const OUT_OF_RANGE: Refusal = Refusal { status: "400 Bad Request", why: "the offset is beyond the end of the stream" };
 const FULL: Refusal = Refusal { status: "429 Too Many Requests", why: "this member cannot open more tunnels" };
 
-pub(in crate::net::websocket) struct Sessions {
+pub(in crate::websocket) struct Sessions {
     host: Arc<dyn Host>,
     poller: Arc<Poller>,
     max: usize,
@@ -86,7 +86,7 @@ impl Sessions {
     /// Ends abandoned sessions, and returns the next deadline.
     pub fn expire(&mut self, now: Instant) -> Option<Instant> {
         let due: Vec<usize> = self.open.iter().filter(|(_, it)| it.until <= now).map(|(&number, _)| number).collect();
-        self.host.tally().websockets_failed.fetch_add(due.len() as u64, Relaxed);
+        self.host.count(Counter::Failed, due.len() as u64);
         due.into_iter().for_each(|number| self.remove(number));
         self.open.values().map(|it| it.until).min()
     }
@@ -148,7 +148,7 @@ impl Sessions {
         *next += 1;
         self.open.insert(number, Session { id, pipe, sender: None, receiver: None, until: now + IDLE });
         self.numbers.insert(id, number);
-        self.host.tally().websockets_accepted.fetch_add(1, Relaxed);
+        self.host.count(Counter::Accepted, 1);
         self.host.clone().accepted(link, from);
         Ok(number)
     }

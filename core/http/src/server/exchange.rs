@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use httparse::Header;
 
-use crate::net::access::{Token, credentials, is_local};
+use crate::access::{Token, credentials, is_local};
 
 /// The largest head of a request. Chosen: twice what browsers send.
 pub(super) const HEAD_MAX: usize = 8 << 10;

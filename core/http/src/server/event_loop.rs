@@ -9,13 +9,13 @@ use socket2::Socket;
 use super::connection::Connection;
 use super::exchange::Policy;
 use super::{Answer, CONNECTIONS_MAX, FOLLOWERS_MAX, Inner, Listener, PROBES, Site, WAITING_MAX, Waker, Warn};
-use crate::net::tcp::{Unaccepted, unaccepted};
-use crate::net::tls::{Certificate, Wire};
+use crate::tls::{Certificate, Wire};
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant};
 use bruit_os::clock;
 use bruit_os::fork::Listed;
 use bruit_os::poll::{Events, Interest, OwnPoller, wait_guarded};
-use bruit_proto::sorted::SortedMap;
-use bruit_proto::time::{Duration, Instant};
+use bruit_os::tcp::{Unaccepted, unaccepted};
 
 /// The poller's key of the listener. Connections count from 1, and no number is used twice.
 const LISTENER: usize = 0;

@@ -9,10 +9,11 @@ use std::thread;
 use super::http::{Failure, PostResponse, tunnel_request, tunnel_response};
 use super::message::{Reply, Request, SessionId, decode, encode};
 use super::sessions::{Caller, IDLE, Sessions, Turn};
-use crate::net::websocket::http::{Answer, Door};
-use crate::net::websocket::tests::{Side, exchange};
+use crate::websocket::Counter;
+use crate::websocket::http::{Answer, Door};
+use crate::websocket::tests::{Side, exchange};
+use bruit_base::time::Instant;
 use bruit_os::poll::Poller;
-use bruit_proto::time::Instant;
 
 const POST: &str = "POST / HTTP/1.1\r\nContent-Type: application/octet-stream\r\n";
 
@@ -89,7 +90,7 @@ fn all_bytes_arrive_once_through_a_proxy_that_repeats_loses_and_reframes() {
     });
     let near = client.dial("http://localhost/", at).unwrap();
     exchange(&near, &server.accept());
-    assert_eq!(server.node.tally.websockets_accepted.load(Relaxed), 1);
+    assert_eq!(server.count(Counter::Accepted), 1);
 }
 
 #[test]
@@ -140,10 +141,10 @@ fn invalid_requests_are_refused_and_counted() {
         let failure = call(at, format!("{POST}Authorization: Bearer {token}\r\n{rest}").as_bytes()).unwrap_err();
         assert!(matches!(&failure, Failure::Permanent(why) if why.contains(status)), "{failure:?}");
     }
-    server.wait_for(4, |tally| tally.websockets_refused.load(Relaxed));
+    server.wait_for(4, Counter::Refused);
     let truncated = format!("{POST}Authorization: Bearer secret\r\nContent-Length: 9\r\n\r\nx");
     TcpStream::connect(at).unwrap().write_all(truncated.as_bytes()).unwrap();
-    server.wait_for(1, |tally| tally.websockets_failed.load(Relaxed));
+    server.wait_for(1, Counter::Failed);
 }
 
 #[test]

@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use super::http::tunnel_response;
 use super::sessions::{Caller, Sessions, Turn};
 use super::{HOLD, REQUEST_TIME};
-use crate::net::tls::cause;
-use crate::net::websocket::Wire;
-use crate::net::websocket::body::Body;
-use crate::net::websocket::http::Refusal;
-use bruit_proto::time::Instant;
+use crate::tls::cause;
+use crate::websocket::Wire;
+use crate::websocket::body::Body;
+use crate::websocket::http::Refusal;
+use bruit_base::time::Instant;
 
-pub(in crate::net::websocket) struct Post {
+pub(in crate::websocket) struct Post {
     pub wire: Wire,
     pub from: SocketAddr,
     pub deadline: Instant,
@@ -30,7 +30,7 @@ enum Stage {
     Responding(Vec<u8>),
 }
 
-pub(in crate::net::websocket) enum Outcome {
+pub(in crate::websocket) enum Outcome {
     Pending,
     Answered {
         keeps_alive: bool,

@@ -2,12 +2,12 @@
 
 use httparse::{EMPTY_HEADER, Response, Status};
 
-use crate::net::websocket::body::{Body, BodyError};
-use crate::net::websocket::http::{HEAD_MAX, HEADERS_MAX, TUNNEL_TYPE, cause_of, keeps_alive, status_of};
+use crate::websocket::body::{Body, BodyError};
+use crate::websocket::http::{HEAD_MAX, HEADERS_MAX, TUNNEL_TYPE, cause_of, keeps_alive, status_of};
 
 /// Why a request has failed.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::net::websocket) enum Failure {
+pub(in crate::websocket) enum Failure {
     /// A retry may succeed.
     Transient(String),
     Permanent(String),

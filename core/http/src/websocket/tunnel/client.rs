@@ -12,9 +12,9 @@ use super::http::Failure;
 use super::message::{Reply, Request, SessionId, decode, encode};
 use super::pipe::{Delivery, Pipe};
 use super::requester::{Origin, Requester};
-use crate::net::websocket::Done;
+use crate::websocket::Done;
+use bruit_base::time::{Duration, Instant, earliest};
 use bruit_os::poll::Poller;
-use bruit_proto::time::{Duration, Instant, earliest};
 
 /// The bounds of the exponential backoff between requests that achieve nothing. Not derived.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
@@ -24,7 +24,7 @@ const FOREIGN: &str =
     "the response does not belong to this tunnel: another server, a captive portal or a cache answers there";
 const SCATTERED: &str = "consecutive requests reach different members; give each member its own URL";
 
-pub(in crate::net::websocket) struct Tunnel {
+pub(in crate::websocket) struct Tunnel {
     poller: Arc<Poller>,
     /// The key of all its sockets in the poller.
     key: usize,

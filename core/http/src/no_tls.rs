@@ -6,7 +6,7 @@ use std::ops::Deref;
 
 use socket2::Socket;
 
-pub(crate) enum Certificate {}
+pub enum Certificate {}
 
 impl Certificate {
     pub fn read(listener: &str, _: &str, _: &str) -> Result<Certificate, String> {
@@ -18,7 +18,7 @@ impl Certificate {
     }
 }
 
-pub(crate) struct Wire<S> {
+pub struct Wire<S> {
     pub socket: S,
 }
 

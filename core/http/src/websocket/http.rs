@@ -11,9 +11,9 @@ use httparse::{EMPTY_HEADER, Header, Request, Response, Status};
 use ring::digest;
 
 use super::body::{Body, BodyError};
-use crate::net::access::{Token, is_local};
-use bruit_proto::config::redact;
-use bruit_proto::config::websocket::WebSocketUrl;
+use crate::access::{Token, is_local};
+use bruit_base::config::redact;
+use bruit_base::config::websocket::WebSocketUrl;
 
 /// The longest head of a request or an answer. Chosen: nginx accepts 8 KiB for each line.
 pub(super) const HEAD_MAX: usize = 16 << 10;
@@ -326,7 +326,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use bruit_proto::config::websocket::split;
+    use bruit_base::config::websocket::split;
 
     fn asked(url: &str, token: &str) -> Asked {
         Asked::new(&split(url).unwrap(), token, *b"the sample nonce")

@@ -14,7 +14,7 @@
 
 mod body;
 mod connection;
-pub(crate) mod http;
+pub mod http;
 mod tunnel;
 mod watched;
 
@@ -22,35 +22,33 @@ use std::io;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use rustls::ClientConfig;
 use socket2::Socket;
 
-use crate::delivery::logging::level;
-use crate::net::tcp::{Unaccepted, unaccepted};
-use crate::net::tls::{self, Certificate};
-use crate::stats::Tally;
+use crate::tls::{self, Certificate};
+use bruit_base::config::websocket::{WebSocketUrl, allows_post, split};
+use bruit_base::config::{Config, redact};
+use bruit_base::level;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Duration, Instant};
 use bruit_os::anchor::Anchor;
 use bruit_os::fork::Listed;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::poll::{Events, Poller, wait_guarded};
+use bruit_os::tcp::{Unaccepted, unaccepted};
 use bruit_os::{clock, spawn};
-use bruit_proto::config::websocket::{WebSocketUrl, allows_post, split};
-use bruit_proto::config::{Config, redact};
-use bruit_proto::sorted::SortedMap;
-use bruit_proto::time::{Duration, Instant};
 use connection::{Connection, Context, LINGER, MESSAGE_MAX};
 use http::{Asked, Door, request_head};
 use tunnel::{Failure, Origin, Sessions, Tunnel};
 use watched::Watched;
 
-pub(crate) use connection::Done;
-pub(crate) use tunnel::Greet;
+pub use connection::Done;
+pub use tunnel::Greet;
 
 /// How many connections may be without a link, because their request is not complete or they are ending. A further one
 /// closes the oldest. As many as the TCP port has.
-const STRANGERS_MAX: usize = bruit_proto::link::STRANGERS_MAX;
+const STRANGERS_MAX: usize = bruit_base::link::STRANGERS_MAX;
 
 /// How many tunnels the listener serves beyond `max_links`: those of strangers, and those that are ending. Further ones
 /// are refused. Not derived.
@@ -70,23 +68,32 @@ const LISTENER: usize = 0;
 type Wire = tls::Wire<Watched>;
 
 /// What the thread needs of a node.
-pub(crate) trait Host: Send + Sync {
+pub trait Host: Send + Sync {
     /// A member has connected. `link` is a connected socket for its records.
     fn accepted(self: Arc<Self>, link: Socket, from: SocketAddr);
-    fn tally(&self) -> &Tally;
+    fn count(&self, counter: Counter, by: u64);
     fn log(self: Arc<Self>, level: i32, text: String);
     /// Reports a WARNING event.
     fn warn(self: Arc<Self>, text: String);
 }
 
+/// The node's counters that this transport advances.
+#[derive(Clone, Copy)]
+pub enum Counter {
+    Accepted,
+    Refused,
+    Failed,
+    AcceptErrors,
+}
+
 /// Where a node accepts WebSockets.
-pub(crate) struct Listener {
+pub struct Listener {
     pub socket: Listed<Socket>,
     pub certificate: Option<Certificate>,
 }
 
 /// A link to open.
-pub(crate) struct Dial {
+pub struct Dial {
     /// A valid address with the scheme `ws`, `wss`, `http` or `https`.
     pub url: String,
     /// Replaces the host of `url` in the request and in the check of the certificate.
@@ -101,7 +108,7 @@ pub(crate) struct Dial {
 
 /// The WebSockets of a node.
 #[derive(Clone, Default)]
-pub(crate) struct WebSockets(Arc<Inner>);
+pub struct WebSockets(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -130,12 +137,12 @@ enum Command {
 }
 
 impl WebSockets {
-    pub(crate) fn listen(&self, host: &Arc<dyn Host>, config: &Config, listener: Listener) -> io::Result<()> {
+    pub fn listen(&self, host: &Arc<dyn Host>, config: &Config, listener: Listener) -> io::Result<()> {
         self.command(host, config, Command::Listen(listener))
     }
 
     /// After an error `done` is not called.
-    pub(crate) fn dial(&self, host: &Arc<dyn Host>, config: &Config, dial: Dial) -> io::Result<()> {
+    pub fn dial(&self, host: &Arc<dyn Host>, config: &Config, dial: Dial) -> io::Result<()> {
         self.command(host, config, Command::Dial(dial))
     }
 
@@ -156,14 +163,14 @@ impl WebSockets {
     }
 
     /// From here on nothing new begins. The thread ends when the other sides have the last bytes.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         let mut state = self.0.state.lock();
         state.closed = true;
         state.poller.iter().for_each(|poller| poller.notify());
     }
 
     /// Waits until the thread has ended.
-    pub(crate) fn wait(&self, deadline: Option<std::time::Instant>) -> bool {
+    pub fn wait(&self, deadline: Option<std::time::Instant>) -> bool {
         let mut state = self.0.state.lock();
         while state.is_running {
             match deadline {
@@ -475,7 +482,7 @@ impl Thread {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
                 Err(e) if unaccepted(&e) == Unaccepted::Ended => continue,
                 Err(e) => {
-                    self.host.tally().accept_errors.fetch_add(1, Relaxed);
+                    self.host.count(Counter::AcceptErrors, 1);
                     if self.warned.is_none_or(|at| now.since(at) >= REFRESH) {
                         self.warned = Some(now);
                         self.host.clone().log(level::WARNING, format!("cannot accept WebSockets: {e}"));

@@ -13,7 +13,7 @@ use domain::rdata::{A, Aaaa, Srv};
 
 use bruit_os::address::Target;
 
-use bruit_proto::sorted::{SortedMap, sort_by_key};
+use bruit_base::sorted::{SortedMap, sort_by_key};
 
 /// How long a server may take to answer. Chosen: the system's resolver waits for 5 seconds, and asks twice.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 const DATAGRAM_MAX: usize = 512;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Service {
+pub struct Service {
     /// Services with the lowest value are contacted first.
     pub priority: u16,
     pub host: String,
@@ -41,7 +41,7 @@ pub(crate) struct Service {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub struct Answer {
     /// The lowest priority value first.
     pub services: Vec<Service>,
     /// How long the answer is valid.
@@ -50,7 +50,7 @@ pub(crate) struct Answer {
 
 /// The service records of a name. The error says what is wrong, for people. `has_ended`: the answer is no longer
 /// needed.
-pub(crate) fn look_up(name: &str, server: Option<SocketAddr>, has_ended: impl Fn() -> bool) -> Result<Answer, String> {
+pub fn look_up(name: &str, server: Option<SocketAddr>, has_ended: impl Fn() -> bool) -> Result<Answer, String> {
     let system = match server {
         Some(_) => resolv_conf::Config::new(),
         // Without a file the server is on this machine (resolv.conf(5)).

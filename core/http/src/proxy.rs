@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bruit_proto::config::proxy::{Proxy, ProxyKind, place};
+use bruit_base::config::proxy::{Proxy, ProxyKind, place};
 
 /// The longest answer. A longer one is no answer to CONNECT.
 const ANSWER_MAX: usize = 16 << 10;
@@ -24,7 +24,7 @@ const ANSWER_MAX: usize = 16 << 10;
 /// How much of a proxy's own words an error quotes.
 const QUOTED_MAX: usize = 60;
 
-pub(crate) struct Greeting {
+pub struct Greeting {
     proxy: Arc<Proxy>,
     host: String,
     port: u16,
@@ -47,7 +47,7 @@ enum Stage {
 
 impl Greeting {
     /// `host`: a name, or an IP address without brackets.
-    pub(crate) fn new(proxy: Arc<Proxy>, host: &str, port: u16) -> Greeting {
+    pub fn new(proxy: Arc<Proxy>, host: &str, port: u16) -> Greeting {
         let (stage, output) = match proxy.kind {
             ProxyKind::Socks5 if proxy.login.is_some() => (Stage::Method, vec![5, 2, 0, 2]),
             ProxyKind::Socks5 => (Stage::Method, vec![5, 1, 0]),
@@ -57,16 +57,16 @@ impl Greeting {
     }
 
     /// What is to be written next.
-    pub(crate) fn output(&self) -> &[u8] {
+    pub fn output(&self) -> &[u8] {
         &self.output
     }
 
-    pub(crate) fn wrote(&mut self, n: usize) {
+    pub fn wrote(&mut self, n: usize) {
         self.output.drain(..n);
     }
 
     /// Takes what was read. True: the connection to the member stands, and the proxy says nothing more.
-    pub(crate) fn read(&mut self, bytes: &[u8]) -> io::Result<bool> {
+    pub fn read(&mut self, bytes: &[u8]) -> io::Result<bool> {
         if self.answer.len() + bytes.len() > ANSWER_MAX {
             return Err(self.fault("its answer is too long"));
         }
@@ -82,7 +82,7 @@ impl Greeting {
     }
 
     /// The proxy has closed the connection.
-    pub(crate) fn closed(&self) -> io::Error {
+    pub fn closed(&self) -> io::Error {
         match self.stage {
             // Some proxies do so if they cannot reach the address.
             Stage::Connect => io::Error::new(ErrorKind::HostUnreachable, "the proxy has closed the connection"),
@@ -91,7 +91,7 @@ impl Greeting {
     }
 
     /// Nothing was connected to the proxy itself.
-    pub(crate) fn unreachable(&self, why: &io::Error) -> io::Error {
+    pub fn unreachable(&self, why: &io::Error) -> io::Error {
         self.fault(&format!("cannot connect to it: {why}"))
     }
 
@@ -340,7 +340,7 @@ mod tests {
     fn no_answer_causes_a_panic() {
         for url in ["socks5://me:secret@p.test:1", "http://p.test:1"] {
             for seed in 0..20_000_u64 {
-                let (mut rng, mut greeting) = (bruit_proto::rng::Rng::new(seed), greeting(url, "node.test"));
+                let (mut rng, mut greeting) = (bruit_base::rng::Rng::new(seed), greeting(url, "node.test"));
                 for _ in 0..8 {
                     let mut bytes: Vec<u8> = (0..rng.below(12)).map(|_| rng.below(256) as u8).collect();
                     if rng.below(2) == 0 {

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
@@ -9,7 +10,7 @@ use super::connection::{KEEPALIVE, MESSAGE_MAX};
 use super::*;
 
 pub(super) struct Node {
-    pub tally: Tally,
+    counters: [AtomicU64; 4],
     links: Mutex<Sender<Socket>>,
     lines: Mutex<Vec<String>>,
 }
@@ -19,8 +20,8 @@ impl Host for Node {
         self.links.lock().send(link).unwrap();
     }
 
-    fn tally(&self) -> &Tally {
-        &self.tally
+    fn count(&self, counter: Counter, by: u64) {
+        self.counters[counter as usize].fetch_add(by, Relaxed);
     }
 
     fn log(self: Arc<Self>, _: i32, text: String) {
@@ -43,7 +44,7 @@ pub(super) struct Side {
 impl Side {
     pub fn new(change: impl FnOnce(&mut Config)) -> Side {
         let (links, accepted) = channel();
-        let node = Node { tally: Tally::default(), links: Mutex::new(links), lines: Mutex::default() };
+        let node = Node { counters: Default::default(), links: Mutex::new(links), lines: Mutex::default() };
         let mut config = Config::new();
         change(&mut config);
         Side { sockets: WebSockets::default(), node: Arc::new(node), config, links: accepted }
@@ -85,10 +86,17 @@ impl Side {
         link
     }
 
+    pub fn count(&self, counter: Counter) -> u64 {
+        self.node.counters[counter as usize].load(Relaxed)
+    }
+
     /// Waits until a counter has this value.
-    pub fn wait_for(&self, count: u64, counter: impl Fn(&Tally) -> u64) {
-        crate::until::until(|| counter(&self.node.tally) >= count);
-        assert_eq!(counter(&self.node.tally), count);
+    pub fn wait_for(&self, count: u64, counter: Counter) {
+        let until = clock::mono() + Duration::from_secs(60);
+        while self.count(counter) < count && clock::mono() < until {
+            thread::yield_now();
+        }
+        assert_eq!(self.count(counter), count);
     }
 }
 
@@ -158,7 +166,7 @@ fn all_bytes_arrive_in_order_with_and_without_tls() {
         let mut last = Vec::new();
         (&far).read_to_end(&mut last).unwrap();
         assert_eq!(last, b"bye");
-        assert_eq!(server.node.tally.websockets_accepted.load(Relaxed), 1);
+        assert_eq!(server.count(Counter::Accepted), 1);
     }
 }
 
@@ -188,19 +196,19 @@ fn a_client_learns_why_it_is_refused_and_the_server_counts_it() {
     let plain = Side::new(|config| (config.websocket_path, config.websocket_token) = ("/a".into(), "b".into()));
     assert!(refused(&plain, "ws://localhost/a", "").contains("websocket_token"));
     assert!(refused(&plain, "ws://localhost/b", "").contains("websocket_path"));
-    plain.wait_for(2, |tally| tally.websockets_refused.load(Relaxed));
+    plain.wait_for(2, Counter::Refused);
     let ca = file("ca");
     assert!(refused(&plain, "wss://localhost/a", &ca).contains("does not speak TLS"));
 
     let secure = Side::new(with_certificate);
     assert!(refused(&secure, "wss://localhost/", &file("other-ca")).contains("unknown authority"));
-    secure.wait_for(1, |tally| tally.websockets_failed.load(Relaxed));
+    secure.wait_for(1, Counter::Failed);
     let name = refused(&secure, "wss://127.0.0.1/", &ca);
     assert!(name.contains("localhost"), "{name}");
-    secure.wait_for(2, |tally| tally.websockets_failed.load(Relaxed));
+    secure.wait_for(2, Counter::Failed);
     let plain = refused(&secure, "ws://localhost/", "");
     assert!(plain.contains("wss://"), "{plain}");
-    secure.wait_for(3, |tally| tally.websockets_failed.load(Relaxed));
+    secure.wait_for(3, Counter::Failed);
     assert!(refused(&secure, "wss://localhost/", "/no such file").contains("websocket_ca"));
 }
 
@@ -229,12 +237,12 @@ fn a_browser_gets_a_page_and_the_connection_ends() {
     let mut page = String::new();
     browser.read_to_string(&mut page).unwrap();
     assert!(page.starts_with("HTTP/1.1 200 OK\r\n") && page.ends_with("by WebSocket.\n"), "{page}");
-    assert_eq!(server.node.tally.websockets_refused.load(Relaxed), 0);
+    assert_eq!(server.count(Counter::Refused), 0);
 }
 
 #[test]
 fn silent_strangers_are_closed_in_time_and_beyond_a_number() {
-    let failed = |tally: &Tally| tally.websockets_failed.load(Relaxed);
+    let failed = Counter::Failed;
     let closed = |mut stranger: TcpStream| stranger.read(&mut [0]).map_or(true, |n| n == 0);
     let server = Side::new(|config| config.link_timeout = Duration::from_millis(10));
     let mut slow = TcpStream::connect(server.listen()).unwrap();
@@ -255,7 +263,7 @@ fn silent_strangers_are_closed_in_time_and_beyond_a_number() {
 #[test]
 fn a_silent_connection_is_pinged_and_then_closed() {
     let (links, _accepted) = channel();
-    let node = Node { tally: Tally::default(), links: Mutex::new(links), lines: Mutex::default() };
+    let node = Node { counters: Default::default(), links: Mutex::new(links), lines: Mutex::default() };
     let host: Arc<dyn Host> = Arc::new(node);
     let (poller, door) = (Arc::new(Poller::new().unwrap()), Door::new("/", ""));
     let step = |connection: Connection, now, f: fn(Connection, &mut Context<'_>) -> Option<Connection>| {

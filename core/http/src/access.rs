@@ -6,7 +6,7 @@ use httparse::Header;
 use ring::hmac;
 
 /// Verifies a token without keeping it. The comparison takes the same time for every wrong one.
-pub(crate) struct Token {
+pub struct Token {
     key: hmac::Key,
     tag: hmac::Tag,
 }
@@ -29,7 +29,7 @@ impl Token {
 }
 
 /// The credentials in the `Authorization` header, if it uses this scheme.
-pub(crate) fn credentials<'a>(headers: &[Header<'a>], scheme: &str) -> Option<&'a [u8]> {
+pub fn credentials<'a>(headers: &[Header<'a>], scheme: &str) -> Option<&'a [u8]> {
     let header = headers.iter().find(|header| header.name.eq_ignore_ascii_case("Authorization"))?;
     let (used, rest) = header.value.trim_ascii().split_at_checked(scheme.len())?;
     rest.strip_prefix(b" ").filter(|_| used.eq_ignore_ascii_case(scheme.as_bytes()))
@@ -37,7 +37,7 @@ pub(crate) fn credentials<'a>(headers: &[Header<'a>], scheme: &str) -> Option<&'
 
 /// Whether a Host field has an IP address, or a name that never leaves this machine (RFC 6761 §6.3).
 /// DNS rebinding cannot produce such a field.
-pub(crate) fn is_local(host: &str) -> bool {
+pub fn is_local(host: &str) -> bool {
     let without_port = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
         _ => host,

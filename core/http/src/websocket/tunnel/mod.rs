@@ -19,14 +19,14 @@ mod post;
 mod requester;
 mod sessions;
 
-use bruit_proto::time::Duration;
+use bruit_base::time::Duration;
 
 pub(super) use client::Tunnel;
 pub(super) use http::Failure;
 #[cfg(feature = "testing")]
 pub(super) use http::fuzz;
 pub(super) use post::{Outcome, Post};
-pub(crate) use requester::Greet;
+pub use requester::Greet;
 pub(super) use requester::Origin;
 pub(super) use sessions::Sessions;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use socket2::Socket;
 
 use super::message::DATA_MAX;
-use crate::net::websocket::watched::Watched;
+use crate::websocket::watched::Watched;
 use bruit_os::poll::Poller;
 
 pub(super) struct Pipe {

@@ -14,7 +14,6 @@
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use socket2::Socket;
 use tungstenite::protocol::{Role, WebSocketConfig};
@@ -25,10 +24,11 @@ use super::Wire;
 use super::http::{Answer, Asked, Door, HEAD_MAX};
 use super::tunnel::{Outcome, Post, Sessions};
 use super::watched::Watched;
-use crate::delivery::logging::level;
-use crate::net::tls::cause;
+use crate::tls::cause;
+use crate::websocket::Counter;
+use bruit_base::level;
+use bruit_base::time::{Duration, Instant};
 use bruit_os::poll::Poller;
-use bruit_proto::time::{Duration, Instant};
 
 /// The largest binary message. It is part of the protocol: a member refuses larger ones.
 pub(super) const MESSAGE_MAX: usize = 64 << 10;
@@ -47,7 +47,7 @@ const PINGS: u32 = 2;
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 
 /// Gets the node's end of the link, or the cause of the failure.
-pub(crate) type Done = Box<dyn FnOnce(Result<Socket, String>) + Send>;
+pub type Done = Box<dyn FnOnce(Result<Socket, String>) + Send>;
 
 /// What a connection needs from its thread.
 pub(super) struct Context<'a> {
@@ -383,7 +383,7 @@ impl Opening {
         };
         let role = match side {
             Side::Server { from, .. } => {
-                cx.host.tally().websockets_accepted.fetch_add(1, Relaxed);
+                cx.host.count(Counter::Accepted, 1);
                 cx.host.clone().accepted(theirs, from);
                 Role::Server
             }
@@ -520,7 +520,7 @@ fn say(wire: &mut Wire, text: &str) -> io::Result<()> {
 }
 
 fn refuse(cx: &Context<'_>, mut wire: Wire, from: SocketAddr, response: &str, why: &str) -> Stage {
-    cx.host.tally().websockets_refused.fetch_add(1, Relaxed);
+    cx.host.count(Counter::Refused, 1);
     log(cx, || format!("refused an HTTP request from {from}: {why}"));
     let _ = say(&mut wire, response);
     Stage::Parting(wire)
@@ -528,7 +528,7 @@ fn refuse(cx: &Context<'_>, mut wire: Wire, from: SocketAddr, response: &str, wh
 
 /// A stranger's connection has failed before it had a complete request.
 fn fail(cx: &Context<'_>, from: SocketAddr, why: &str) {
-    cx.host.tally().websockets_failed.fetch_add(1, Relaxed);
+    cx.host.count(Counter::Failed, 1);
     log(cx, || format!("a connection from {from} to the WebSocket port has failed: {why}"));
 }
 

@@ -6,7 +6,7 @@
 //!
 //! Nothing travels in the URL or in custom headers, which proxies log or drop.
 
-use crate::net::websocket::body::BODY_MAX;
+use crate::websocket::body::BODY_MAX;
 
 const VERSION: u8 = 1;
 

@@ -27,6 +27,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 #[cfg(feature = "testing")]
 pub use self::messages::fuzz;
 use self::messages::{Names, Read, Records};
+use bruit_base::rng::Rng;
+use bruit_base::sorted::SortedMap;
 use bruit_os::address::{zone_of, zoned};
 use bruit_os::descriptors;
 use bruit_os::fork::Listed;
@@ -34,8 +36,6 @@ use bruit_os::interfaces;
 use bruit_os::lock::Mutex;
 use bruit_os::poll::{Events, Interest, Poller, wait_guarded};
 use bruit_os::socket::{BINDS_TO_GROUPS, share_multicast_port};
-use bruit_proto::rng::Rng;
-use bruit_proto::sorted::SortedMap;
 
 const PORT: u16 = 5353;
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
@@ -69,7 +69,7 @@ const SIMPLE_MAX: usize = 32;
 type Found = Box<dyn Fn(io::Result<Vec<SocketAddr>>) + Send>;
 
 /// The search for members with one name, and the answers to theirs.
-pub(crate) struct Link {
+pub struct Link {
     names: Names,
     poller: Poller,
     state: Mutex<State>,
@@ -84,7 +84,7 @@ struct State {
 
 impl Link {
     /// `name`: letters, digits and hyphens.
-    pub(crate) fn new(name: &str) -> io::Result<Link> {
+    pub fn new(name: &str) -> io::Result<Link> {
         let mut random = [0; 8];
         getrandom::fill(&mut random).map_err(|e| io::Error::other(e.to_string()))?;
         let names = Names::new(name, u64::from_ne_bytes(random))?;
@@ -92,7 +92,7 @@ impl Link {
     }
 
     /// Calls `found` with the addresses of members, and drops it after some time.
-    pub(crate) fn ask(&self, found: Found) {
+    pub fn ask(&self, found: Found) {
         let mut state = self.state.lock();
         if !state.has_ended {
             state.searches.push(found);
@@ -101,14 +101,14 @@ impl Link {
         }
     }
 
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         self.state.lock().has_ended = true;
         self.poller.notify();
     }
 
     /// The work of a thread, until [`Link::end`]. `here`: the addresses where this node listens, and nothing if it is
     /// no member.
-    pub(crate) fn run(&self, here: impl Fn() -> Vec<SocketAddr>) {
+    pub fn run(&self, here: impl Fn() -> Vec<SocketAddr>) {
         let mut talk = Talk::new(self);
         let mut events = Events::new();
         loop {

@@ -10,20 +10,20 @@ use rustls::ClientConfig;
 
 use super::http::{Failure, PostResponse, tunnel_request};
 use super::{HOLD, REQUEST_TIME};
-use crate::net::proxy::Greeting;
-use crate::net::tcp::begin_to_connect;
-use crate::net::tls::cause;
-use crate::net::websocket::Wire;
-use crate::net::websocket::watched::Watched;
+use crate::proxy::Greeting;
+use crate::tls::cause;
+use crate::websocket::Wire;
+use crate::websocket::watched::Watched;
+use bruit_base::time::Instant;
 use bruit_os::fork::Listed;
 use bruit_os::poll::Poller;
-use bruit_proto::time::Instant;
+use bruit_os::tcp::begin_to_connect;
 
 /// Starts the handshake with a forward proxy.
-pub(crate) type Greet = Box<dyn Fn() -> Greeting + Send + Sync>;
+pub type Greet = Box<dyn Fn() -> Greeting + Send + Sync>;
 
 /// Where a tunnel's requests go.
-pub(in crate::net::websocket) struct Origin {
+pub(in crate::websocket) struct Origin {
     /// The server or the forward proxy. It never changes: other addresses of the name may lead to other members.
     pub addr: SocketAddr,
     pub greet: Option<Greet>,

@@ -22,7 +22,7 @@
 
 mod connection;
 mod event_loop;
-pub(crate) mod exchange;
+pub mod exchange;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
@@ -32,15 +32,15 @@ use std::time::Instant as Clock;
 
 use socket2::Socket;
 
-use crate::net::access::Token;
-use crate::net::tcp;
-use crate::net::tls::Certificate;
+use crate::access::Token;
+use crate::tls::Certificate;
+use bruit_base::error::{Error, Result};
 use bruit_os::fork::Listed;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::poll::{OwnPoller, Poller};
 use bruit_os::spawn;
+use bruit_os::tcp;
 use bruit_os::udp::local;
-use bruit_proto::error::{Error, Result};
 use event_loop::EventLoop;
 use exchange::Policy;
 
@@ -57,12 +57,12 @@ const FOLLOWERS_MAX: usize = CONNECTIONS_MAX / 2;
 const WAITING_MAX: usize = 64 << 20;
 
 /// Makes the answer for a path. `Waker`: for an [`Answer::Feed`] that has news later.
-pub(crate) type Site = Box<dyn Fn(&str, &Waker) -> Answer + Send>;
+pub type Site = Box<dyn Fn(&str, &Waker) -> Answer + Send>;
 
 /// Reports a problem that the server survives.
-pub(crate) type Warn = Box<dyn Fn(String) + Send>;
+pub type Warn = Box<dyn Fn(String) + Send>;
 
-pub(crate) enum Answer {
+pub enum Answer {
     Whole {
         status: u16,
         /// The media type.
@@ -76,17 +76,17 @@ pub(crate) enum Answer {
 }
 
 impl Answer {
-    pub(crate) fn text(status: u16, body: impl Into<String>) -> Answer {
+    pub fn text(status: u16, body: impl Into<String>) -> Answer {
         let body = body.into().into_bytes();
         Answer::Whole { status, kind: "text/plain; charset=utf-8", fields: String::new(), body }
     }
 }
 
 /// Is called when the client has read everything so far, and after each wake-up.
-pub(crate) type Feed = Box<dyn FnMut() -> News + Send>;
+pub type Feed = Box<dyn FnMut() -> News + Send>;
 
 /// The next part of a feed.
-pub(crate) enum News {
+pub enum News {
     Text(String),
     /// Nothing now. The waker says when to ask again.
     Nothing,
@@ -96,17 +96,17 @@ pub(crate) enum News {
 
 /// Makes the server ask its feeds for news. Any thread may call it.
 #[derive(Clone, Default)]
-pub(crate) struct Waker(Weak<Poller>);
+pub struct Waker(Weak<Poller>);
 
 impl Waker {
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         self.0.upgrade().iter().for_each(|poller| poller.notify());
     }
 }
 
 /// The server of a node. It does nothing until it is opened.
 #[derive(Default)]
-pub(crate) struct Server(Arc<Inner>);
+pub struct Server(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -135,7 +135,7 @@ struct Listener {
 
 impl Server {
     /// Binds the port, unless it is bound already. Connections wait until [`Server::start`].
-    pub(crate) fn open(&self, at: SocketAddr, token: Option<Token>, certificate: Option<Certificate>) -> Result<()> {
+    pub fn open(&self, at: SocketAddr, token: Option<Token>, certificate: Option<Certificate>) -> Result<()> {
         let mut state = self.0.state.lock();
         if state.address.is_some() {
             return Ok(());
@@ -149,7 +149,7 @@ impl Server {
     }
 
     /// Releases the port: the node has not started.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         let mut state = self.0.state.lock();
         if state.thread.is_none() {
             (state.listener, state.address) = (None, None);
@@ -157,7 +157,7 @@ impl Server {
     }
 
     /// Starts the thread, if the server is open.
-    pub(crate) fn start(&self, site: Site, warn: Warn) -> Result<()> {
+    pub fn start(&self, site: Site, warn: Warn) -> Result<()> {
         let mut state = self.0.state.lock();
         let Some(listener) = state.listener.take() else { return Ok(()) };
         if self.0.is_over.load(Acquire) {
@@ -177,7 +177,7 @@ impl Server {
     }
 
     /// Asks the thread to end. Never blocks.
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         self.0.is_over.store(true, Release);
         let mut state = self.0.state.lock();
         state.listener = None;
@@ -185,7 +185,7 @@ impl Server {
     }
 
     /// Waits until the thread has ended. Returns false after the deadline.
-    pub(crate) fn join(&self, deadline: Option<Clock>) -> bool {
+    pub fn join(&self, deadline: Option<Clock>) -> bool {
         let mut state = self.0.state.lock();
         while state.thread.is_some() && !state.has_ended {
             match deadline {
@@ -204,12 +204,12 @@ impl Server {
     }
 
     /// Where the server listens.
-    pub(crate) fn address(&self) -> Option<SocketAddr> {
+    pub fn address(&self) -> Option<SocketAddr> {
         self.0.state.lock().address
     }
 
     /// How many requests were answered, and how many requests and connections were refused because of a bound.
-    pub(crate) fn counts(&self) -> (u64, u64) {
+    pub fn counts(&self) -> (u64, u64) {
         (self.0.requests.load(Relaxed), self.0.refused.load(Relaxed))
     }
 }
