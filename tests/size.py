@@ -52,7 +52,8 @@ def toolchain() -> str:
 
 def main() -> int:
     sizes, made, page = measure(pathlib.Path(sys.argv[1])), toolchain(), PAGE.read_text()
-    table = f"{made}\n\n| stripped file | bytes |\n|---|---:|\n" + "".join(f"| {name} | {size:,} |\n" for name, size in sizes.items())
+    rows = "".join(f"| {name} | {size:,} |\n" for name, size in sizes.items())
+    table = f"{made}\n\n| stripped file | bytes |\n|---|---:|\n{rows}"
     print(table)
     if os.environ.get("BRUIT_UPDATE") == "1":
         PAGE.write_text(TABLE.sub(lambda _: table, page))
