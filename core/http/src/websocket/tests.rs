@@ -109,7 +109,7 @@ impl Drop for Side {
 
 /// A file of `tests/samples/certificates`.
 fn file(name: &str) -> String {
-    format!("{}/tests/samples/certificates/{name}.pem", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/../tests/samples/certificates/{name}.pem", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn with_certificate(config: &mut Config) {
