@@ -36,7 +36,7 @@ impl Node {
     }
 
     /// Like [`Node::new`], but creates a *minimal member*, which has membership, metadata and messaging, and shares a
-    /// cluster with full members. A program that creates no other kind of node is about a third of the size.
+    /// cluster with full members. A program that creates no other kind of node does not link the other features.
     ///
     /// Collections, logs, caches, locks and agreed keys return `E_UNSUPPORTED`. So do the options `data_dir`, `open`,
     /// `quorum`, `websocket` and `http`, seeds that are URLs or need SRV records or mDNS, and requests from the CLI.

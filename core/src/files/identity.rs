@@ -8,7 +8,7 @@
 //! subject = whom it names (`certificates::Subject`); optional
 //! ```
 //!
-//! A node makes the file if there is none. Each start writes it anew, as a whole, unless it is read-only. Any identity
+//! A node creates the file if there is none. Each start rewrites the whole file, unless it is read-only. Any identity
 //! can be the authority that certifies others.
 
 use std::fmt::Write as _;

@@ -2,7 +2,7 @@
 //!
 //! All processes of a user share one table in `/dev/shm`. It ends with the boot, and is in no backup. A slot is claimed
 //! with an open file description lock, which lasts exactly as long as the mapping through which the slot is written. So
-//! whoever gets the lock has the kernel's proof that the slot is final.
+//! the next holder has the kernel's proof that the slot is final.
 
 use std::fs::File;
 use std::marker::PhantomData;
