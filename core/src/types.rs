@@ -2,6 +2,7 @@
 
 use std::time::Instant as Clock;
 
+use bruit_os::clock;
 use bruit_os::descriptors::RawDescriptor;
 use bruit_proto::id::NodeName;
 use bruit_proto::time::Duration;
@@ -19,8 +20,8 @@ impl Wait {
     /// `None`: there is no deadline.
     pub(crate) fn deadline(self) -> Option<Clock> {
         match self {
-            Wait::Now => Some(Clock::now()),
-            Wait::For(d) => Clock::now().checked_add(d),
+            Wait::Now => Some(clock::instant()),
+            Wait::For(d) => clock::instant().checked_add(d),
             Wait::Forever => None,
         }
     }

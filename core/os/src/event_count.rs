@@ -1,7 +1,8 @@
 //! An event count (Reed and Kanodia 1979): waiting for a condition that no single mutex guards.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crate::clock;
 use crate::lock::{Condvar, Mutex};
 
 #[derive(Default)]
@@ -20,7 +21,7 @@ impl EventCount {
     /// Blocks until `is_done` returns true, or until the timeout. Returns its last result. It runs without the lock, so
     /// it may take other locks and call [`EventCount::advance`].
     pub fn wait(&self, timeout: Option<Duration>, mut is_done: impl FnMut() -> bool) -> bool {
-        let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        let deadline = timeout.map(|timeout| clock::instant() + timeout);
         loop {
             let seen = *self.count.lock();
             if is_done() {
@@ -28,7 +29,7 @@ impl EventCount {
             }
             let mut count = self.count.lock();
             match deadline {
-                Some(at) if Instant::now() >= at => return false,
+                Some(at) if clock::instant() >= at => return false,
                 _ if *count != seen => {}
                 Some(at) => _ = self.advanced.wait_until(&mut count, at),
                 None => self.advanced.wait(&mut count),

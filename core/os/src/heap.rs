@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use crate::{fork, reclaimer, spawn, sys};
+use crate::{fork, reclaimer, simulated, spawn, sys};
 
 /// The number of unserved requests in the lower half, and their process's fork generation in the upper.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
@@ -10,7 +10,7 @@ static REQUESTS: AtomicU64 = AtomicU64::new(0);
 /// Call it after freeing many small allocations, which glibc would keep. A short-lived thread does the work, because it
 /// takes time in proportion to the whole heap.
 pub fn trim_soon() {
-    let Some(trim) = sys::TRIM_HEAP else { return };
+    let Some(trim) = sys::TRIM_HEAP.filter(|_| !simulated::is_active()) else { return };
     let idle = u64::from(fork::generation()) << 32;
     let (Ok(before) | Err(before)) = REQUESTS.fetch_update(SeqCst, SeqCst, |requests| Some(requests.max(idle) + 1));
     let serve = move || {

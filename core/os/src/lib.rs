@@ -15,6 +15,8 @@
 //! | `tasks` | the wakers of async tasks |
 //! | `signal` | a readiness descriptor for the application's own poll loop |
 //! | `spawn` | starting and identifying threads |
+//! | `worker` | a thread that takes turns when it is woken |
+//! | `simulated` | clocks, threads and waits inside a simulation |
 //! | `standby` | starting a thread from a signal handler |
 //! | `interruptible` | locks that an `exit` in a signal handler may leave held |
 //! | `recent_writes` | when such an `exit` would cost unsent writes |
@@ -66,6 +68,7 @@ pub mod random;
 pub mod recent_writes;
 mod reclaimer;
 pub mod signal;
+pub mod simulated;
 pub mod socket;
 pub mod spawn;
 pub mod standby;
@@ -76,5 +79,6 @@ pub mod tasks;
 pub mod tcp;
 pub mod udp;
 pub mod wakeup;
+pub mod worker;
 
 pub use sys::{allocator, locker, process, process_exit, terminal, thread_buffer, thread_exit};

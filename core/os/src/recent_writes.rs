@@ -6,9 +6,9 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::clock;
 use crate::lock::{Mutex, MutexGuard};
 use crate::standby::{Deferred, defer_signals};
+use crate::{clock, simulated};
 use bruit_base::time::{Duration, Instant};
 
 /// Twice the time that a write waits for its batch and for the longest default `gossip_flush`.
@@ -28,7 +28,7 @@ pub struct Guard<'a, T>(MutexGuard<'a, T>, #[allow(dead_code)] Option<Deferred>)
 #[inline]
 pub fn note(now: Instant) {
     // Writers on several cores would contend for a store each.
-    if UNTIL.load(Relaxed) < (now + (UNSENT_FOR - SLACK)).as_nanos() {
+    if UNTIL.load(Relaxed) < (now + (UNSENT_FOR - SLACK)).as_nanos() && !simulated::is_active() {
         UNTIL.store((now + UNSENT_FOR).as_nanos(), Relaxed);
     }
 }
@@ -36,7 +36,7 @@ pub fn note(now: Instant) {
 #[inline]
 fn may_be_unsent() -> bool {
     let until = UNTIL.load(Relaxed);
-    until != 0 && !expire(until)
+    until != 0 && !simulated::is_active() && !expire(until)
 }
 
 /// Defers signals if writes may be unsent.

@@ -15,6 +15,10 @@ pub fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> io::Result<JoinHa
 
 /// Not generic, because each instance of `Builder::spawn` takes several kilobytes.
 fn spawn_boxed(name: &str, f: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
+    let f = match crate::simulated::current() {
+        Some(process) => process.adopt(f),
+        None => f,
+    };
     let builder = Builder::new().name(name.into()).stack_size(STACK + thread::stack_overhead());
     thread::as_library(|| {
         builder.spawn(|| {

@@ -24,7 +24,7 @@ static HAS_INTERRUPTION: AtomicBool = AtomicBool::new(false);
 thread_local!(static IS_INTERRUPTED: Cell<bool> = const { Cell::new(false) });
 
 /// Keeps the thread alive. Dropping the last one joins it.
-pub struct Standby(&'static Shared);
+pub struct Standby(Option<&'static Shared>);
 
 /// A thread's function and its argument. A boxed closure would allocate.
 pub type Task = (fn(usize), usize);
@@ -120,7 +120,11 @@ fn start((run, argument): Task) -> bool {
 }
 
 impl Standby {
+    /// A simulated process needs none.
     pub fn hold() -> Standby {
+        if crate::simulated::is_active() {
+            return Standby(None);
+        }
         let shared = SHARED.find_or_create();
         let mut state = shared.state.lock();
         state.holders += 1;
@@ -128,22 +132,21 @@ impl Standby {
             state.thread = spawn::spawn("bruit-standby", || shared.serve()).ok();
             state.reclaimer = state.reclaimer.take().or_else(Reclaimer::start);
         }
-        Standby(shared)
+        Standby(Some(shared))
     }
 }
 
 impl Drop for Standby {
     fn drop(&mut self) {
-        if SHARED.find().is_none_or(|own| !std::ptr::eq(own, self.0)) {
-            return;
-        }
-        let mut state = self.0.state.lock();
+        let is_own = |held: &&Shared| SHARED.find().is_some_and(|own| std::ptr::eq(own, *held));
+        let Some(shared) = self.0.filter(is_own) else { return };
+        let mut state = shared.state.lock();
         state.holders -= 1;
         let (thread, reclaimer) =
             if state.holders == 0 { (state.thread.take(), state.reclaimer.take()) } else { (None, None) };
         reclaimer.iter().for_each(Reclaimer::retire);
         drop(state);
-        self.0.changed.notify_all();
+        shared.changed.notify_all();
         thread.map(spawn::join);
     }
 }

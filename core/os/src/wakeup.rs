@@ -12,11 +12,14 @@ use std::time::{Duration, Instant};
 
 use crate::sys::thread::allowing_signals;
 use crate::sys::{fork, futex};
+use crate::{clock, simulated};
 
 #[derive(Debug, Default)]
 pub struct EventCount {
     notifications: AtomicU32,
     sleepers: AtomicU32,
+    /// Simulated sleepers. Waking them takes a lock, which no signal handler may do.
+    parked: AtomicU32,
 }
 
 /// Why a sleep has ended.
@@ -32,7 +35,7 @@ pub enum Slept {
 
 impl EventCount {
     pub const fn new() -> EventCount {
-        EventCount { notifications: AtomicU32::new(0), sleepers: AtomicU32::new(0) }
+        EventCount { notifications: AtomicU32::new(0), sleepers: AtomicU32::new(0), parked: AtomicU32::new(0) }
     }
 
     /// Read this before checking the condition.
@@ -46,13 +49,22 @@ impl EventCount {
         if self.sleepers.load(SeqCst) > 0 {
             futex::wake_all(&self.notifications);
         }
+        if self.parked.load(SeqCst) > 0 {
+            simulated::unpark(&raw const *self as usize);
+        }
     }
 
     /// Sleeps unless `notify` was called since `count` was read, until `deadline` at most (`None`: for ever).
     pub fn sleep(&self, count: u32, deadline: Option<Instant>) -> Slept {
-        let left = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+        let left = deadline.map(clock::until);
         if left.is_some_and(|left| left.is_zero()) {
             return Slept::TimedOut;
+        }
+        if let Some(process) = simulated::current() {
+            self.parked.fetch_add(1, SeqCst);
+            let is_woken = self.count() != count || simulated::park(&*process, &raw const *self as usize, deadline);
+            self.parked.fetch_sub(1, SeqCst);
+            return if is_woken { Slept::Notified } else { Slept::TimedOut };
         }
         self.sleepers.fetch_add(1, SeqCst);
         // A handler that runs just before the wait, or just after a wake-up, does not interrupt it. But it may have

@@ -15,6 +15,7 @@ use crate::delivery::task::block_on;
 use crate::node::turn::Origin;
 use crate::node::{Live, Shared};
 use crate::types::Wait;
+use bruit_os::clock;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Duration, Now};
@@ -88,7 +89,7 @@ pub(super) fn send_in_callback<T>(
             let sent = send(Wait::Now);
             break if is_busy(&sent) { Err(Error::new(Code::Deadlock, text)) } else { sent };
         }
-        let left = deadline.map_or(CHECK_INTERVAL, |at| at.saturating_duration_since(Clock::now()).min(CHECK_INTERVAL));
+        let left = deadline.map_or(CHECK_INTERVAL, |at| clock::until(at).min(CHECK_INTERVAL));
         if left.is_zero() {
             break sent;
         }

@@ -13,6 +13,7 @@ use crate::node::replicas::check_running;
 use crate::node::{Node, Shared};
 use crate::pending::caches::Outcomes;
 use crate::types::Wait;
+use bruit_os::clock;
 use bruit_proto::cache::{Settings, Stats};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
@@ -196,7 +197,7 @@ impl CacheCall {
     /// Blocks until each operation has its outcome.
     pub fn wait(mut self, wait: Wait) -> Outcomes {
         let outcomes = cancel_check::sleep(wait.deadline(), |until| self.wait_until(until))?;
-        outcomes.unwrap_or_else(|| task::block_on(self.finish_task(Some(Instant::now()))))
+        outcomes.unwrap_or_else(|| task::block_on(self.finish_task(Some(clock::instant()))))
     }
 
     /// Async form of [`CacheCall::wait`], for any executor. Use your executor's timeout.

@@ -1,12 +1,12 @@
 //! Starting, stopping and pausing a node.
 
 use std::net::SocketAddr;
-use std::time::Instant as Clock;
 
 use crate::node::Node;
 use crate::node::replicas::last_writes::LastReplicas;
 use crate::node::services::Flush;
 use crate::types::{NodeState, Wait};
+use bruit_os::clock;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 
@@ -46,7 +46,7 @@ impl Node {
         }
         let deadline = wait.deadline();
         self.shared().flush(Flush::Stop { deadline });
-        self.shut_down(deadline.map_or(Wait::Forever, |at| Wait::For(at.saturating_duration_since(Clock::now()))))
+        self.shut_down(deadline.map_or(Wait::Forever, |at| Wait::For(clock::until(at))))
     }
 
     /// Begins a stop without blocking: no further callback starts, and pending completions end on this thread. Returns

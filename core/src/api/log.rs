@@ -107,10 +107,8 @@ impl Handle {
         self.check()?;
         block_on(async { Ok(self.log.barrier(&self.node, None).await) })?;
         let is_over = || self.check().is_err() || self.log.read(Log::has_history);
-        let wait = |until: Option<Clock>| {
-            Member(&self.node).wait(until?.saturating_duration_since(Clock::now()), is_over).then_some(())
-        };
-        if is_over() || cancel_check::sleep(Some(Clock::now() + CATCH_UP), wait)?.is_some() {
+        let wait = |until: Option<Clock>| Member(&self.node).wait(clock::until(until?), is_over).then_some(());
+        if is_over() || cancel_check::sleep(Some(clock::instant() + CATCH_UP), wait)?.is_some() {
             self.check()
         } else {
             self.not_caught_up()
@@ -293,9 +291,9 @@ impl EventLog {
     /// The wait with which [`EventLog::append_once`] and [`EventLog::purge`] begin.
     #[doc(hidden)]
     pub async fn catch_up_task(&self) -> Result<()> {
-        let began = Clock::now();
+        let began = clock::instant();
         while self.0.check().is_ok() && !self.0.log.read(Log::has_history) {
-            if began.elapsed() >= CATCH_UP {
+            if (clock::instant() - began) >= CATCH_UP {
                 return self.0.not_caught_up();
             }
             sleep(CATCH_UP_POLL).await;

@@ -421,15 +421,8 @@ impl Callbacks {
             return false;
         }
         let mut gate = self.gate.lock();
-        while gate.busy {
-            match deadline {
-                None => self.left.wait(&mut gate),
-                Some(at) => {
-                    if self.left.wait_until(&mut gate, at).timed_out() && gate.busy {
-                        return false;
-                    }
-                }
-            }
+        if !self.left.wait_for(&mut gate, deadline, |gate| !gate.busy) {
+            return false;
         }
         gate.busy = true;
         drop(gate);

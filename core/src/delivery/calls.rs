@@ -85,18 +85,7 @@ impl Calls {
 
     /// Waits until no call runs any more.
     pub(crate) fn wait(&self, deadline: Option<Instant>) -> bool {
-        let mut state = self.0.state.lock();
-        while state.running > 0 {
-            match deadline {
-                None => self.0.ended.wait(&mut state),
-                Some(at) => {
-                    if self.0.ended.wait_until(&mut state, at).timed_out() && state.running > 0 {
-                        return false;
-                    }
-                }
-            }
-        }
-        true
+        self.0.ended.wait_for(&mut self.0.state.lock(), deadline, |state| state.running == 0)
     }
 }
 

@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use bruit_os::clock;
 use bruit_os::standby::allowing_signals;
 use bruit_proto::error::{Code, Error, Result};
 
@@ -23,7 +24,7 @@ pub fn set_cancel_check(check: Option<fn() -> bool>) {
 #[inline]
 pub(crate) fn next_check(deadline: Option<Instant>) -> Result<Option<Instant>> {
     let Some(is_canceled) = CHECK.get() else { return Ok(deadline) };
-    let now = Instant::now();
+    let now = clock::instant();
     if deadline.is_none_or(|at| now < at) && allowing_signals(is_canceled) {
         let text = "the thread's cancel check has ended the wait; as after a timeout, a write or a request may still take effect";
         return Err(Error::new(Code::Canceled, text));

@@ -21,7 +21,6 @@
 //! | `cancel` | ends such a call from outside |
 //! | `cancel_check` | lets a host end the calls that block one of its threads |
 //! | `oneshot` | the channel that carries a result to such a call |
-//! | `receive` | a blocking receive that survives a fork |
 //! | `watch` | the coalescing queue behind a subscription |
 //! | `backlog` | the bounded queue of an observer |
 //! | `inbox` | the bounded queue of events and messages for one reader |
@@ -57,7 +56,6 @@ pub(crate) mod message;
 pub(crate) mod notifier;
 pub(crate) mod oneshot;
 pub(crate) mod queue;
-pub(crate) mod receive;
 pub(crate) mod recent;
 pub(crate) mod registry;
 pub(crate) mod router;

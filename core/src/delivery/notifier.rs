@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use super::cancel_check;
 use super::watch::ReadyFn;
 use crate::types::Wait;
+use bruit_os::clock;
 use bruit_os::fork;
 use bruit_os::lock::Mutex;
 use bruit_os::tasks::Tasks;
@@ -108,7 +109,7 @@ impl Notifier {
     pub(super) fn sleep(&self, count: u32, deadline: Option<Instant>) -> bool {
         let sleep = || self.park(count, deadline);
         // A thread that only polls must not be given the loop.
-        match self.event_loop().filter(|_| deadline.is_none_or(|at| Instant::now() < at)) {
+        match self.event_loop().filter(|_| deadline.is_none_or(|at| clock::instant() < at)) {
             Some(event_loop) => event_loop.wait(self.key(), deadline, &|| self.count() != count, &sleep),
             None => sleep(),
         }
@@ -117,7 +118,7 @@ impl Notifier {
     fn park(&self, count: u32, deadline: Option<Instant>) -> bool {
         let process = fork::generation();
         while self.count() == count && fork::generation() == process {
-            let now = Instant::now();
+            let now = clock::instant();
             if deadline.is_some_and(|at| at <= now) {
                 return false;
             }

@@ -3,13 +3,15 @@
 //! Only the engine holds the sender, so the wait ends when the node does.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::task::timeout;
+use super::notifier::Notifier;
+use super::task::{Polled, poll, timeout};
 use bruit_os::fork;
 use bruit_os::recent_writes::Protected;
 
@@ -67,6 +69,18 @@ impl<T> Receiver<T> {
             Poll::Pending
         });
         timeout(deadline, received).await.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Disconnected)
+    }
+
+    /// Like [`Receiver::receive`], for a thread. It ignores the thread's cancel check.
+    pub fn block(&self, deadline: Option<Instant>) -> Result<T, RecvTimeoutError> {
+        let (notifier, mut task) = (Arc::<Notifier>::default(), pin!(self.receive(deadline)));
+        loop {
+            let count = notifier.count();
+            match poll(task.as_mut(), &notifier.clone().into()) {
+                Polled::Ready(result) => return result,
+                Polled::Pending(deadline) => _ = notifier.sleep(count, deadline),
+            }
+        }
     }
 
     /// Whether [`Receiver::receive`] would return at once.

@@ -5,6 +5,7 @@
 use std::time::Instant;
 
 use crate::types::Wait;
+use bruit_os::clock;
 use bruit_os::lock::Mutex;
 use bruit_proto::error::{Code, Error, Result};
 
@@ -108,7 +109,7 @@ impl Framing {
 
 fn left(wait: Wait, deadline: Option<Instant>) -> Wait {
     match (wait, deadline) {
-        (Wait::For(_), Some(at)) => Wait::For(at.saturating_duration_since(Instant::now())),
+        (Wait::For(_), Some(at)) => Wait::For(clock::until(at)),
         _ => wait,
     }
 }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use super::cancel_check;
 use super::notifier::Notifier;
+use bruit_os::clock;
 use bruit_proto::error::Result;
 
 thread_local! {
@@ -42,7 +43,7 @@ pub async fn timeout<T>(deadline: Option<Instant>, future: impl Future<Output = 
     let mut future = pin!(future);
     poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(result) => Poll::Ready(Some(result)),
-        Poll::Pending if deadline.is_some_and(|at| at <= Instant::now()) => Poll::Ready(None),
+        Poll::Pending if deadline.is_some_and(|at| at <= clock::instant()) => Poll::Ready(None),
         Poll::Pending => {
             DEADLINE.set(deadline);
             Poll::Pending
@@ -52,7 +53,7 @@ pub async fn timeout<T>(deadline: Option<Instant>, future: impl Future<Output = 
 }
 
 pub(crate) async fn sleep(time: Duration) {
-    timeout(Some(Instant::now() + time), pending::<()>()).await;
+    timeout(Some(clock::instant() + time), pending::<()>()).await;
 }
 
 /// Runs `task` until it first waits, and returns a future of the rest.

@@ -12,6 +12,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use super::task::{Polled, poll};
+use bruit_os::clock;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_os::spawn;
 use bruit_proto::error::{Error, Result};
@@ -88,12 +89,8 @@ impl TaskRunner {
     /// Waits for the thread after [`TaskRunner::close`]. Returns false if the deadline passes first.
     pub fn join(&self, deadline: Option<Instant>) -> bool {
         let mut state = self.0.state.lock();
-        while state.is_running {
-            match deadline {
-                None => self.0.changed.wait(&mut state),
-                Some(at) if at <= Instant::now() => return false,
-                Some(at) => _ = self.0.changed.wait_until(&mut state, at),
-            }
+        if !self.0.changed.wait_for(&mut state, deadline, |state| !state.is_running) {
+            return false;
         }
         let thread = state.thread.take();
         drop(state);
@@ -147,7 +144,7 @@ impl RunQueue {
         let mut state = self.state.lock();
         while !state.is_closed {
             match timer {
-                Some((at, id)) if at <= Instant::now() => return Some(Runnable::Woken(id)),
+                Some((at, id)) if at <= clock::instant() => return Some(Runnable::Woken(id)),
                 _ if !state.ready.is_empty() => return state.ready.pop_front(),
                 Some((at, _)) => _ = self.changed.wait_until(&mut state, at),
                 None => self.changed.wait(&mut state),

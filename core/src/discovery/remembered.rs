@@ -118,18 +118,7 @@ impl Remembered {
 
     /// Waits for the thread. Returns whether it ended before the deadline.
     pub fn join(&self, deadline: Option<Clock>) -> bool {
-        let mut state = self.0.state.lock();
-        while state.has_thread {
-            match deadline {
-                None => self.0.changed.wait(&mut state),
-                Some(at) => {
-                    if self.0.changed.wait_until(&mut state, at).timed_out() && state.has_thread {
-                        return false;
-                    }
-                }
-            }
-        }
-        true
+        self.0.changed.wait_for(&mut self.0.state.lock(), deadline, |state| !state.has_thread)
     }
 }
 

@@ -242,9 +242,7 @@ impl Seeds {
     /// Sleeps for `time`, or until the node ends.
     #[cfg(feature = "discovery")]
     fn pause(&self, time: std::time::Duration) {
-        let until = std::time::Instant::now() + time;
-        let mut has_ended = self.has_ended.lock();
-        while !*has_ended && !self.ended.wait_until(&mut has_ended, until).timed_out() {}
+        self.ended.wait_for(&mut self.has_ended.lock(), Some(std::time::Instant::now() + time), |has| *has);
     }
 }
 

@@ -1,27 +1,26 @@
 //! The thread that writes a durable voter's store. It starts with the first flush, so a member that never votes has
 //! none.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Instant as Clock;
 
 use super::data_dir::Ownership;
 use crate::context::Context;
-use bruit_os::lock::{Condvar, Mutex};
-use bruit_os::{clock, spawn};
+use bruit_os::clock;
+use bruit_os::lock::Mutex;
+use bruit_os::worker::Worker;
 use bruit_proto::consensus::durability::store::{Flush, SLACK, VoterStore};
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::storage::StoreError;
+use bruit_proto::time::Instant;
 use bruit_store::directory::Directory;
 
 #[derive(Default)]
-pub(crate) struct VoterWriter(Arc<Inner>);
-
-#[derive(Default)]
-struct Inner {
-    state: Mutex<State>,
-    changed: Condvar,
+pub(crate) struct VoterWriter {
+    state: Arc<Mutex<State>>,
+    thread: Arc<Worker>,
 }
 
 #[derive(Default)]
@@ -45,31 +44,28 @@ impl VoterWriter {
     ) -> Result<Option<String>> {
         let files = Arc::new(Directory::of_owner(owner.directory(data_dir)?));
         let (store, recovery) = VoterStore::open(files, name.clone(), SLACK).map_err(|e| Error::new(Code::Io, e.0))?;
-        self.0.state.lock().store = Some(Box::new(store));
+        self.state.lock().store = Some(Box::new(store));
         Ok(engine.attach_voter_store(clock::now(), recovery))
     }
 
     /// The engine has a flush. `share` keeps the directory locked for the thread.
     pub fn wake(&self, node: &Arc<impl Context>, share: impl FnOnce() -> Result<Arc<Ownership>>) {
-        let mut state = self.0.state.lock();
+        let mut state = self.state.lock();
         state.is_due = true;
-        if state.has_thread || state.last.is_some() {
-            drop(state);
-            self.0.changed.notify_all();
-            return;
-        }
+        let mut started = Ok(());
         // An error means that the node is stopping.
-        let Ok(ownership) = share() else { return };
-        let (inner, weak) = (self.0.clone(), Arc::downgrade(node));
-        let spawned = spawn::spawn("bruit-raft", move || {
-            inner.run(&weak);
-            drop(ownership);
-            inner.state.lock().has_thread = false;
-            inner.changed.notify_all();
-        });
-        state.has_thread = spawned.is_ok();
+        if let Some(Ok(ownership)) = (!state.has_thread && state.last.is_none()).then(share) {
+            let (own, shared, mut store) = (node.clone(), self.state.clone(), None);
+            let turn = move |is_last| {
+                let _held = &ownership;
+                take_turn(&own, &shared, &mut store, is_last).then_some(Instant::ZERO)
+            };
+            started = self.thread.start("bruit-raft", Box::new(turn));
+            state.has_thread = started.is_ok();
+        }
         drop(state);
-        if let Err(e) = spawned {
+        self.thread.wake_at(Instant::ZERO);
+        if let Err(e) = started {
             // The engine warns, and asks again later.
             let _ = node.call_engine(|engine, out, now| {
                 engine.take_voter_flush();
@@ -80,56 +76,42 @@ impl VoterWriter {
 
     /// The engine has ended.
     pub fn end(&self, last: Option<Flush>) {
-        let mut state = self.0.state.lock();
+        let mut state = self.state.lock();
         state.last.get_or_insert(last.map(Box::new));
         if !state.has_thread {
             (state.store, state.last) = (None, Some(None));
         }
-        self.0.changed.notify_all();
+        self.thread.stop();
     }
 
     /// Waits for the last flush. Returns `false` at the deadline.
     pub fn join(&self, deadline: Option<Clock>) -> bool {
-        let mut state = self.0.state.lock();
-        while state.has_thread && deadline.is_none_or(|at| Clock::now() < at) {
-            match deadline {
-                None => self.0.changed.wait(&mut state),
-                Some(at) => _ = self.0.changed.wait_until(&mut state, at),
-            }
-        }
-        !state.has_thread
+        self.thread.join(deadline)
     }
 }
 
-impl Inner {
-    fn run(&self, node: &Weak<impl Context>) {
-        let Some(mut store) = self.state.lock().store.take() else { return };
-        let mut is_compacting = false;
-        loop {
-            let mut state = self.state.lock();
-            while !state.is_due && state.last.is_none() && !is_compacting {
-                self.changed.wait(&mut state);
-            }
-            let (is_due, last) = (std::mem::take(&mut state.is_due), state.last.as_mut().map(Option::take));
-            drop(state);
-            if let Some(last) = last {
-                // It has nothing that was acknowledged, so an error loses nothing.
-                last.into_iter().for_each(|flush| _ = store.write(*flush));
-                let _ = store.close();
-                return;
-            }
-            let Some(node) = node.upgrade() else { continue };
-            if is_due && let Some(flush) = node.with_engine(Engine::take_voter_flush).flatten() {
-                let result = store.write(flush);
-                // An error means that the node has stopped.
-                let _ = node.call_engine(|engine, out, now| engine.on_voter_flushed(now, result, out));
-            }
-            is_compacting = store.compact().unwrap_or_else(|error| {
-                node.warn(format!(
-                    "the Raft store cannot be compacted, and keeps growing: {error}; free space or repair the disk"
-                ));
-                false
-            });
-        }
+/// Returns whether a compaction is in progress.
+fn take_turn(node: &Arc<impl Context>, state: &Mutex<State>, own: &mut Option<Box<VoterStore>>, is_last: bool) -> bool {
+    let mut state = state.lock();
+    *own = own.take().or_else(|| state.store.take());
+    let (is_due, last) =
+        (std::mem::take(&mut state.is_due), state.last.as_mut().and_then(|it| it.take_if(|_| is_last)));
+    drop(state);
+    if let Some(mut store) = own.take_if(|_| is_last) {
+        // It has nothing that was acknowledged, so an error loses nothing.
+        let _ = last.map(|flush| store.write(*flush));
+        let _ = store.close();
     }
+    let Some(store) = own else { return false };
+    if is_due && let Some(flush) = node.with_engine(Engine::take_voter_flush).flatten() {
+        let result = store.write(flush);
+        // An error means that the node has stopped.
+        let _ = node.call_engine(|engine, out, now| engine.on_voter_flushed(now, result, out));
+    }
+    store.compact().unwrap_or_else(|error| {
+        node.warn(format!(
+            "the Raft store cannot be compacted, and keeps growing: {error}; free space or repair the disk"
+        ));
+        false
+    })
 }

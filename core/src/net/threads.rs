@@ -184,15 +184,8 @@ impl<N: Driven> Threads<N> {
     pub(crate) fn join(&self, deadline: Option<Instant>) -> bool {
         let mut living = self.living.lock();
         let own = usize::from(living.handles.iter().any(spawn::is_current));
-        while living.count > own {
-            match deadline {
-                None => self.ended.wait(&mut living),
-                Some(at) => {
-                    if self.ended.wait_until(&mut living, at).timed_out() && living.count > own {
-                        return false;
-                    }
-                }
-            }
+        if !self.ended.wait_for(&mut living, deadline, |living| living.count <= own) {
+            return false;
         }
         let handles = std::mem::take(&mut living.handles);
         drop(living);

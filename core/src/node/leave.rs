@@ -1,15 +1,15 @@
 //! The graceful leave: hands over data, tells the cluster, and waits for its acknowledgement.
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crossbeam_channel::RecvTimeoutError;
 
 use super::services::Work;
 use super::{FOREVER, Shared};
 use crate::delivery::inbox::Item;
-use crate::delivery::receive::receive;
+use crate::delivery::oneshot;
 use crate::types::{NodeState, Wait};
+use bruit_os::clock;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::time::Duration;
 
@@ -31,15 +31,16 @@ impl Shared {
             Wait::For(d) => d.min(FOREVER),
             Wait::Forever => FOREVER,
         };
-        let (began, for_disk) = (Instant::now(), if wait == Wait::Now { DRAIN_TIME } else { timeout - timeout / 10 });
+        let (began, for_disk) = (clock::instant(), if wait == Wait::Now { DRAIN_TIME } else { timeout - timeout / 10 });
         let is_stored = self.optional.data.is_none_or(|data| data.await_appends(self, began + for_disk));
-        let timeout =
-            timeout.saturating_sub(Duration::from_millis(began.elapsed().as_millis() as u64)).max(timeout / 10);
+        let timeout = timeout
+            .saturating_sub(Duration::from_millis((clock::instant() - began).as_millis() as u64))
+            .max(timeout / 10);
         // Sends the unsent writes. The other half of the timeout is for their acknowledgement.
         let for_writes = if wait == Wait::Now { DRAIN_TIME } else { timeout / 2 };
         let is_all = self.optional.data.is_none_or(|data| data.drain(self, for_writes));
         self.work_while_callbacks_run();
-        let (tx, rx) = bounded(1);
+        let (tx, rx) = oneshot::channel();
         let begun = self.call(|live, out, now| match self.state() {
             NodeState::Left => Ok(false),
             NodeState::Leaving => {
@@ -67,7 +68,7 @@ impl Shared {
             return Ok(());
         }
         // The engine measures the timeout, so that the node is LEFT already when the caller gets E_TIMEOUT.
-        let left = receive(&rx, deadline.and_then(|at| at.checked_add(GRACE)));
+        let left = rx.block(deadline.and_then(|at| at.checked_add(GRACE)));
         if matches!(left, Ok(false) | Err(RecvTimeoutError::Timeout)) {
             self.run(Work::EndHandOvers);
         }

@@ -198,7 +198,7 @@ impl Shared {
     /// A stop discards queued log lines, and the last ones may be the only report of lost writes.
     pub(super) fn await_warnings(&self, deadline: Option<Clock>) {
         if !self.delivery.is_manual && self.delivery.callbacks.is_open() && self.control.lock().phase == Phase::Live {
-            let half = deadline.map(|at| at.saturating_duration_since(Clock::now()) / 2);
+            let half = deadline.map(|at| clock::until(at) / 2);
             self.delivery.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));
         }
     }
@@ -294,15 +294,9 @@ impl Shared {
             return false;
         }
         let mut control = self.control.lock();
-        while !(control.phase == Phase::Stopped || control.phase == Phase::Stopping && control.driver_done) {
-            match deadline {
-                None => self.changed.wait(&mut control),
-                Some(at) => {
-                    if self.changed.wait_until(&mut control, at).timed_out() {
-                        return false;
-                    }
-                }
-            }
+        let is_done = |it: &Control| it.phase == Phase::Stopped || it.phase == Phase::Stopping && it.driver_done;
+        if !self.changed.wait_for(&mut control, deadline, is_done) {
+            return false;
         }
         let ending = control.ending.clone();
         drop(control);

@@ -130,7 +130,7 @@ impl Shared {
                 Wake::Joined(waiter, answered) => waiter.send(answered),
                 Wake::Left(waiter, told) => {
                     self.services.replicas.cancel_waits();
-                    _ = waiter.try_send(told);
+                    waiter.send(told);
                 }
                 Wake::Settled(waiter, answer) => waiter.send(answer),
                 Wake::Answered(waiter, answer) => waiter.send(answer),

@@ -3,10 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::bounded;
-
 use super::{Live, Shared};
-use crate::delivery::receive::receive;
+use crate::delivery::oneshot;
+use bruit_os::clock;
 use bruit_proto::error::Result;
 
 /// How long `stop` waits for work under a lock, so that a handler that is just returning does not cost the next holder
@@ -34,13 +33,13 @@ impl Shared {
 
     /// Gives work under a claim a moment to finish before a stop.
     pub(super) fn await_work(self: &Arc<Self>, deadline: Option<Instant>) {
-        let until = deadline.into_iter().fold(Instant::now() + STOP_GRACE, Instant::min);
+        let until = deadline.into_iter().fold(clock::instant() + STOP_GRACE, Instant::min);
         loop {
-            let (tx, rx) = bounded(1);
+            let (tx, rx) = oneshot::channel();
             let listen = |live: &mut Live| {
                 live.engine.is_working_under_claims().then(|| live.pending.agreements.add_stopper(tx))
             };
-            if self.peek(listen).flatten().is_none() || receive(&rx, Some(until)).is_err() {
+            if self.peek(listen).flatten().is_none() || rx.block(Some(until)).is_err() {
                 return;
             }
         }
@@ -67,7 +66,7 @@ impl Drop for Work {
                 live.engine.end_work(now, out);
                 live.pending.agreements.take_stoppers()
             });
-            stoppers.into_iter().flatten().for_each(|stopper| _ = stopper.try_send(()));
+            stoppers.into_iter().flatten().for_each(|stopper| stopper.send(()));
         }
     }
 }

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::Wake;
 use crate::delivery::notifier::Notifier;
+use crate::delivery::oneshot;
 use crate::delivery::oneshot::Sender;
 use crate::delivery::watch::{Note, WatchQueue};
 use bruit_proto::blob::Blob;
@@ -26,7 +27,7 @@ pub(crate) struct Agreements {
     /// Callers that wait for a change of the voters.
     voter_waiters: Vec<Sender<()>>,
     /// `stop` calls that wait for the application's work under a claim.
-    stoppers: Vec<crossbeam_channel::Sender<()>>,
+    stoppers: Vec<oneshot::Sender<()>>,
 }
 
 /// The recipient of a linearizable read.
@@ -144,11 +145,11 @@ impl Agreements {
         self.voter_waiters.retain(Sender::is_awaited);
     }
 
-    pub fn add_stopper(&mut self, waiter: crossbeam_channel::Sender<()>) {
+    pub fn add_stopper(&mut self, waiter: oneshot::Sender<()>) {
         self.stoppers.push(waiter);
     }
 
-    pub fn take_stoppers(&mut self) -> Vec<crossbeam_channel::Sender<()>> {
+    pub fn take_stoppers(&mut self) -> Vec<oneshot::Sender<()>> {
         std::mem::take(&mut self.stoppers)
     }
 

@@ -1,7 +1,5 @@
 //! The callers that wait for a join, a leave or the initial view.
 
-use crossbeam_channel::Sender;
-
 use super::Wake;
 use crate::delivery::oneshot;
 use bruit_proto::engine::Engine;
@@ -11,7 +9,7 @@ use bruit_proto::sorted::SortedMap;
 #[derive(Default)]
 pub(crate) struct Membership {
     joins: SortedMap<u64, oneshot::Sender<JoinResult>>,
-    leavers: Vec<Sender<bool>>,
+    leavers: Vec<oneshot::Sender<bool>>,
     settlers: SortedMap<u64, oneshot::Sender<Result<()>>>,
 }
 
@@ -36,7 +34,7 @@ impl Membership {
     }
 
     /// `waiter` learns whether enough peers acknowledged the leave.
-    pub fn add_leaver(&mut self, waiter: Sender<bool>) {
+    pub fn add_leaver(&mut self, waiter: oneshot::Sender<bool>) {
         self.leavers.push(waiter);
     }
 

@@ -24,8 +24,6 @@ pub(crate) mod streams;
 
 use std::sync::Arc;
 
-use crossbeam_channel::Sender;
-
 use self::agreements::Agreements;
 use self::caches::{CacheCalls, Outcomes};
 use self::membership::{JoinResult, Membership};
@@ -60,7 +58,7 @@ pub(crate) struct Pending {
 /// Work that a turn defers until it has released the engine's lock.
 pub(crate) enum Wake {
     Joined(oneshot::Sender<JoinResult>, JoinResult),
-    Left(Sender<bool>, bool),
+    Left(oneshot::Sender<bool>, bool),
     Settled(oneshot::Sender<Result<()>>, Result<()>),
     /// Run the admission handlers.
     Admission,

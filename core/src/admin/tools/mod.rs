@@ -101,15 +101,8 @@ impl CommandServer {
         let mut work = self.work.lock();
         // A request may itself have stopped the node.
         let own = work.threads.iter().any(spawn::is_current);
-        while work.jobs.len() > usize::from(own) {
-            match deadline {
-                None => self.ended.wait(&mut work),
-                Some(at) => {
-                    if self.ended.wait_until(&mut work, at).timed_out() {
-                        return work.jobs.len() <= usize::from(own);
-                    }
-                }
-            }
+        if !self.ended.wait_for(&mut work, deadline, |work| work.jobs.len() <= usize::from(own)) {
+            return false;
         }
         let threads = std::mem::take(&mut work.threads);
         drop(work);

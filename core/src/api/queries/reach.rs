@@ -1,10 +1,9 @@
 //! Acknowledged broadcasts: counts the members that delivered a message to their applications.
 
-use std::time::Instant as Clock;
-
 use crate::delivery::task::block_on;
 use crate::node::{FOREVER, Node};
 use crate::types::{Reach, Wait};
+use bruit_os::clock;
 use bruit_proto::engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::message::{Body, ToAll};
@@ -61,7 +60,7 @@ impl Node {
 
     async fn count_receipts(&self, body: &Body, how: ToAll, wait: Wait) -> Result<Reach> {
         let deadline = wait.deadline();
-        let left = || deadline.map_or(FOREVER, |at| at.saturating_duration_since(Clock::now()).min(FOREVER));
+        let left = || deadline.map_or(FOREVER, |at| clock::until(at).min(FOREVER));
         let receipts =
             self.gather_task(wait, &|live, now, out| live.engine.broadcast_wait(now, body, how, left(), out)).await?;
         let until = deadline.and_then(|at| at.checked_add(GRACE));

@@ -176,12 +176,12 @@ impl Collections {
 
     pub(super) fn stop(&self, node: &Arc<Shared>) {
         collections::stop(&Member(node));
-        self.flusher.lock().iter().for_each(|flusher| flusher.stop(node.clone()));
+        self.flusher.lock().iter().for_each(|flusher| flusher.thread.stop());
     }
 
     pub(super) fn join(&self, deadline: Option<Clock>) -> bool {
         let flusher = self.flusher.lock().clone();
-        flusher.is_none_or(|flusher| flusher.join(deadline))
+        flusher.is_none_or(|flusher| flusher.thread.join(deadline))
     }
 
     /// Adds the counters of the listed collections.

@@ -4,8 +4,9 @@
 //! During a *bulk operation*, such as a listing, the worker leaves the collection's messages here. The session's lock
 //! alone keeps the data consistent.
 
-use std::time::{Duration, Instant as Clock};
+use std::time::Duration;
 
+use bruit_os::clock;
 use bruit_os::lock::{Condvar, Mutex};
 use bruit_proto::message::Delivery;
 
@@ -65,11 +66,9 @@ impl Gate {
     /// Bulk operations take turns, so that overlapping ones cannot starve the worker.
     pub fn begin_bulk(&self) {
         let mut state = self.state.lock();
-        while state.bulk_operations > 0 {
-            self.changed.wait(&mut state);
-        }
-        let until = Clock::now() + YIELD_MAX;
-        while (state.has_worker || state.owes_visit) && !self.changed.wait_until(&mut state, until).timed_out() {}
+        self.changed.wait_for(&mut state, None, |state| state.bulk_operations == 0);
+        let until = clock::instant() + YIELD_MAX;
+        self.changed.wait_for(&mut state, Some(until), |state| !state.has_worker && !state.owes_visit);
         state.bulk_operations += 1;
     }
 

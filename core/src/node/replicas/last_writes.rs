@@ -5,16 +5,15 @@ use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::time::{Duration, Instant as Clock};
 
-use crossbeam_channel::bounded;
-
 use super::Member;
 use super::exit_mark::ExitMark;
 use crate::delivery::logging::level;
-use crate::delivery::receive::receive;
+use crate::delivery::oneshot;
 use crate::node::Shared;
 use crate::node::exit::{FOR_CATCH_UP, FOR_PEERS, IN_ALL, POLL, WARN_AFTER};
 use crate::node::services::Flush;
 use crate::types::NodeState;
+use bruit_os::clock;
 use bruit_os::{progress, spawn};
 use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
@@ -56,7 +55,7 @@ pub(in crate::node) fn flush(node: &Arc<Shared>, flush: Flush<'_>) {
         }),
         // Only in-memory writes, in at most half of the time until the deadline.
         Flush::Stop { deadline } => {
-            let timeout = deadline.map_or(AT_STOP, |at| AT_STOP.min(at.saturating_duration_since(Clock::now()) / 2));
+            let timeout = deadline.map_or(AT_STOP, |at| AT_STOP.min(clock::until(at) / 2));
             flush_and_warn(node, deadline, &|member| exiting::before_stop(member, timeout));
         }
         Flush::BeforeExitHandlers => flush_early(node),
@@ -87,7 +86,7 @@ fn flush_and_warn(node: &Arc<Shared>, deadline: Option<Clock>, flush: &dyn Fn(&M
     }
     if !unconfirmed.is_empty() {
         // The wait takes half of the time that is left. A short timeout must not discard the only report of a loss.
-        node.await_warnings(deadline.map(|at| at.max(Clock::now() + AT_STOP * 2)));
+        node.await_warnings(deadline.map(|at| at.max(clock::instant() + AT_STOP * 2)));
     }
 }
 
@@ -99,13 +98,13 @@ fn expects_others(node: &Arc<Shared>) -> bool {
 /// Sends the in-memory writes, and warns if that stalls or misses some. Any lock may be stuck, so the flush gets a
 /// thread of its own.
 fn flush_early(node: &Arc<Shared>) {
-    let (own, (tx, rx)) = (ManuallyDrop::new(node.clone()), bounded(1));
+    let (own, (tx, rx)) = (ManuallyDrop::new(node.clone()), oneshot::channel());
     let flush = move || {
         exiting::before_stop(&Member(&own), WARN_AFTER * 5 / 4);
-        let _ = tx.send(());
+        tx.send(());
     };
-    let deadline = Clock::now() + WARN_AFTER;
-    let has_ended = spawn::spawn("bruit-exit", flush).is_ok() && receive(&rx, Some(deadline)).is_ok();
+    let deadline = clock::instant() + WARN_AFTER;
+    let has_ended = spawn::spawn("bruit-exit", flush).is_ok() && rx.block(Some(deadline)).is_ok();
     if !has_ended || node.services.replicas.has_stuck_in_memory() {
         let text = "exit in a signal handler keeps this node from sending its last writes, and unconfirmed ones may be lost; \
                         set a flag in the handler, and exit from the main loop";
@@ -119,7 +118,7 @@ fn flush_at_exit(node: &Arc<Shared>, catch_up: Duration, on_unlocked: &dyn Fn())
         NodeState::Running | NodeState::Leaving => FOR_PEERS,
         NodeState::Left => Duration::ZERO,
         // A released node flushes in the background.
-        NodeState::Stopped => return node.services.replicas.await_last_flushes(Clock::now() + IN_ALL),
+        NodeState::Stopped => return node.services.replicas.await_last_flushes(clock::instant() + IN_ALL),
         NodeState::New | NodeState::Failed => return,
     };
     node.services.replicas.logs.await_appends(node, None, catch_up, |home| home != Home::Application);
@@ -132,11 +131,11 @@ fn flush_at_exit(node: &Arc<Shared>, catch_up: Duration, on_unlocked: &dyn Fn())
 /// Waits for the first join, if in-memory writes depend on it. It takes seconds after a predecessor has ended without
 /// `leave`, because the seed first probes the name's holder.
 fn await_join(member: &Member<'_>) {
-    let until = Clock::now() + member.0.config.lock().joiner_patience();
+    let until = clock::instant() + member.0.config.lock().joiner_patience();
     let is_at_stake = |session: &mut Session<dyn Replicated>| session.home() == Home::Memory && session.has_written();
     if executor::all(member).iter().any(|open| open.session(is_at_stake)) {
         let is_joining = |engine: &mut Engine| engine.is_staying() && engine.live() == 1 && !engine.has_first_view();
-        while !member.wait(POLL, || member.peek(is_joining) != Some(true)) && Clock::now() < until {
+        while !member.wait(POLL, || member.peek(is_joining) != Some(true)) && clock::instant() < until {
             progress::during(|| ());
         }
     }

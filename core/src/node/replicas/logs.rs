@@ -109,9 +109,12 @@ impl Logs {
         }
         // A node stops when its last handle is dropped, and then the thread ends.
         let (own, mut held) = (node.clone(), Some((node.services.data_dir.share()?, Standby::hold())));
-        let worker = LogWorker::start(move |worker, arrived, is_last| {
-            let (host, mut open) = (Member(&own), own.services.replicas.logs.all());
-            open.retain(|log| Arc::ptr_eq(&log.worker, worker));
+        let worker = Arc::<LogWorker>::default();
+        let same = worker.clone();
+        let turn = move |is_last| {
+            // The messages first, so that the list has all their logs.
+            let (host, arrived, mut open) = (Member(&own), same.take(), own.services.replicas.logs.all());
+            open.retain(|log| Arc::ptr_eq(&log.worker, &same));
             open.iter().for_each(|log| log.begin_turn(&own));
             let next = logs::work_for(&host, &open, arrived);
             if is_last {
@@ -121,10 +124,11 @@ impl Logs {
             open.iter().for_each(|log| log.end_turn(is_last));
             held.take_if(|_| is_last);
             next
-        })?;
+        };
+        worker.thread.start("bruit-log", Box::new(turn)).map_err(|e| Error::io("cannot start a thread", &e))?;
         self.workers.lock().push((worker.clone(), is_shared));
         // A concurrent stop may have missed it.
-        check_running(node).inspect_err(|_| worker.stop())?;
+        check_running(node).inspect_err(|_| worker.thread.stop())?;
         Ok(worker)
     }
 
@@ -146,7 +150,7 @@ impl Logs {
         catch_up: Duration,
         wanted: fn(Home) -> bool,
     ) -> bool {
-        let half = deadline.map_or(catch_up, |at| at.saturating_duration_since(Clock::now()) / 2);
+        let half = deadline.map_or(catch_up, |at| clock::until(at) / 2);
         let catch_up_by = clock::mono() + catch_up.min(half);
         let is_wanted = |log: &&Arc<OpenLog>| wanted(log.session(|session| session.home()));
         self.all().iter().filter(is_wanted).all(|log| log.await_appends(node, deadline, catch_up_by))
@@ -156,9 +160,9 @@ impl Logs {
         self.open.lock().remove(&log.id());
         self.workers.lock().retain(|(worker, is_shared)| {
             if !is_shared && Arc::ptr_eq(worker, &log.worker) {
-                worker.stop();
+                worker.thread.stop();
             }
-            *is_shared || !worker.has_ended()
+            *is_shared || !worker.thread.has_ended()
         });
         let (tally, counts) = (&node.tally, log.read(Log::counts));
         tally.event_log_in.fetch_add(counts.events_in, Relaxed);
@@ -197,20 +201,20 @@ impl Logs {
     /// The workers write what is left.
     pub(super) fn stop(&self) {
         self.all().iter().for_each(|log| log.disconnect());
-        self.workers.lock().iter().for_each(|(worker, _)| worker.stop());
+        self.workers.lock().iter().for_each(|(worker, _)| worker.thread.stop());
     }
 
     /// Waits for the workers. Returns whether they have ended before the deadline.
     pub(super) fn join(&self, deadline: Option<Clock>) -> bool {
         let workers = self.workers.lock().clone();
-        workers.iter().all(|(worker, _)| worker.join(deadline))
+        workers.iter().all(|(worker, _)| worker.thread.join(deadline))
     }
 
     /// Waits only for the worker that serves bruit's own stores.
     pub(super) fn join_shared(&self, deadline: Clock) {
         let shared = self.workers.lock().iter().find(|(_, is_shared)| *is_shared).cloned();
         if let Some((worker, _)) = shared {
-            worker.join(Some(deadline));
+            worker.thread.join(Some(deadline));
         }
     }
 
@@ -231,11 +235,12 @@ impl Logs {
             }
         }
         if has_data || has_news {
-            self.workers.lock().iter().for_each(|(worker, _)| worker.wake(has_news));
+            let workers = self.workers.lock();
+            workers.iter().filter(|(it, _)| has_news || it.has_messages()).for_each(|(it, _)| it.thread.wake());
         }
     }
 
     pub(super) fn wake(&self) {
-        self.workers.lock().iter().for_each(|(worker, _)| worker.wake(true));
+        self.workers.lock().iter().for_each(|(worker, _)| worker.thread.wake());
     }
 }

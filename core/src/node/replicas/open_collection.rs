@@ -309,7 +309,7 @@ impl OpenCollection {
 
     fn schedule_flush(&self, at: Option<Instant>) {
         if let (Some(at), Some((_, flusher))) = (at, &self.journal) {
-            flusher.schedule(at);
+            flusher.thread.wake_at(at);
         }
     }
 

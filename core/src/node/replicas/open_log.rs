@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Instant as Clock;
 
-use crossbeam_channel::{RecvTimeoutError, bounded};
+use crossbeam_channel::RecvTimeoutError;
 
 use super::log_worker::LogWorker;
 use super::waiters::Waiters;
 use super::{Member, check_running};
 use crate::delivery::log_activity::{Observer, report_events, report_exchanges};
-use crate::delivery::receive::receive;
 use crate::delivery::task::block_on;
 use crate::delivery::watch::WatchQueue;
 use crate::delivery::{cancel_check, oneshot};
@@ -188,11 +187,11 @@ impl OpenLog {
         if self.inner.lock().unreported == 0 {
             return true;
         }
-        let (tx, rx) = bounded(1);
-        self.queue(node, Change::Barrier, Box::new(move |_| _ = tx.try_send(())));
+        let (tx, rx) = oneshot::channel();
+        self.queue(node, Change::Barrier, Box::new(move |_| tx.send(())));
         self.inner.lock().log.hurry_changes(catch_up_by);
         self.wake_worker();
-        receive(&rx, deadline) != Err(RecvTimeoutError::Timeout)
+        rx.block(deadline) != Err(RecvTimeoutError::Timeout)
     }
 
     /// The worker takes over what callers have left to it.
@@ -214,7 +213,7 @@ impl OpenLog {
     }
 
     pub fn wake_worker(&self) {
-        self.worker.wake(true);
+        self.worker.thread.wake();
     }
 
     pub fn add_reader(&self, queue: &Arc<WatchQueue>) {
