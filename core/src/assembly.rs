@@ -7,9 +7,12 @@ use crate::admin::refusal::NoAdmin;
 use crate::delivery::callbacks::LogSink;
 use crate::node::data_service::Data;
 use crate::node::services::Optional;
+use crate::node::simulated::Simulation;
 use crate::node::{Node, Runtime, Shared};
 use crate::types::Adopt;
-use bruit_proto::config::Config;
+use bruit_os::simulated::Process;
+use bruit_proto::config::{Config, Dispatch};
+use bruit_proto::engine::Engine;
 use bruit_proto::error::Result;
 
 impl Node {
@@ -31,6 +34,7 @@ impl Node {
             dns: Some(Box::<crate::discovery::seeds::Dns>::default()),
             #[cfg(not(feature = "discovery"))]
             dns: None,
+            simulation: None,
         };
         Ok(Node::from_shared(Arc::new(Shared::new(config, runtime, adopt, log, optional)?)))
     }
@@ -46,7 +50,23 @@ impl Node {
 
     /// Like [`Node::new_with`], but creates a [minimal member](Node::minimal).
     pub fn minimal_with(config: &Config, runtime: Option<Runtime>, adopt: Adopt, log: Option<LogSink>) -> Result<Node> {
-        let optional = Optional { data: None, admin: Box::new(NoAdmin), websockets: None, dns: None };
+        let optional = Optional { data: None, admin: Box::new(NoAdmin), websockets: None, dns: None, simulation: None };
         Ok(Node::from_shared(Arc::new(Shared::new(config, runtime, adopt, log, optional)?)))
+    }
+
+    /// Creates a running node around the engine of a simulated machine. The caller must have entered `process`.
+    #[doc(hidden)]
+    pub fn simulated(config: &Config, engine: Box<Engine>, process: Arc<dyn Process>) -> Result<Node> {
+        let mut config = config.clone();
+        // The machine's disk takes the place of the directory.
+        (config.name, config.data_dir, config.dispatch) =
+            (engine.local().name.to_string(), String::new(), Dispatch::Thread);
+        let simulation = Some(Simulation::new(process));
+        let optional =
+            Optional { data: Some(&Data), admin: Box::new(NoAdmin), websockets: None, dns: None, simulation };
+        let node = Node::from_shared(Arc::new(Shared::new(&config, None, Adopt::default(), None, optional)?));
+        node.shared().take_over(engine)?;
+        node.shared().services.replicas.open_configured(node.shared())?;
+        Ok(node)
     }
 }

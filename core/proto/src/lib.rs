@@ -14,6 +14,8 @@ pub mod application;
 pub mod endpoint;
 pub mod engine;
 pub mod executor;
+#[doc(hidden)]
+pub mod guest;
 pub mod session;
 
 pub use bruit_base::{

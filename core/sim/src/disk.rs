@@ -90,7 +90,12 @@ impl Disk {
 
     /// The same for the files whose names begin with `prefix`, which ends in a slash.
     pub fn subdirectory(&self, prefix: &str) -> Arc<dyn Files> {
-        Arc::new(Directory { disk: self.clone(), life: self.life(), prefix: prefix.into() })
+        self.files_of(self.life(), prefix)
+    }
+
+    /// The same for the program of that [life](Disk::life), which may have died.
+    pub(crate) fn files_of(&self, life: u64, prefix: &str) -> Arc<dyn Files> {
+        Arc::new(Directory { disk: self.clone(), life, prefix: prefix.into() })
     }
 
     /// Rises whenever the program that uses the disk dies.
@@ -446,6 +451,7 @@ impl File for OpenFile {
     }
 
     fn sync(&self) -> Stored<()> {
+        crate::world::process::await_sync();
         let mut content = self.disk.enter(self.life)?;
         while content.is_stalled {
             content.waiting += 1;

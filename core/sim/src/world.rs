@@ -9,14 +9,17 @@
 //! as long.
 //!
 //! This file covers the network and time. Submodules cover machines (`machine`), engine turns (`turn`), packets in
-//! flight (`packets`), broadcasts (`broadcasts`), locks (`claims`), and inspection and counters (`seen`).
+//! flight (`packets`), broadcasts (`broadcasts`), locks (`claims`), inspection and counters (`seen`), and machines that
+//! run the real runtime (`guests`, `process`).
 
 mod broadcasts;
 mod claims;
+mod guests;
 pub mod identities;
 mod machine;
 mod packets;
 mod prefetch;
+pub(crate) mod process;
 mod replicas;
 mod seen;
 mod turn;
@@ -26,6 +29,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -136,6 +140,8 @@ pub struct World {
     pub doorkeeper: Option<Doorkeeper>,
     /// If set, a line for each frame is appended here.
     pub transcript: Option<Vec<String>>,
+    /// Exists once a machine has a guest.
+    scheduler: Option<Arc<process::Scheduler>>,
     forger: Option<RunId>,
     now: Instant,
     rng: Rng,
@@ -179,6 +185,8 @@ enum Entry {
     Ready(u32),
     Arrival(u32),
     Plan(u32),
+    /// The wait of a guest's thread times out.
+    Threads(u32),
 }
 
 impl World {
@@ -187,6 +195,7 @@ impl World {
             clock: Clock::default(),
             has_disks: false,
             sealed: false,
+            scheduler: None,
             forger: None,
             later: false,
             names: BTreeMap::new(),
@@ -369,7 +378,7 @@ impl World {
                 return Some(self.now.since(start));
             }
             let Some(next) = self.queue.not_before().filter(|at| *at <= end) else {
-                self.now = end;
+                self.advance_to(end);
                 return None;
             };
             // Call `done` at most once in a millisecond, and not between two entries with the same time.
@@ -381,13 +390,22 @@ impl World {
     /// Processes the next queue entry if it is due by `end`. Otherwise advances the clock to `end` and returns `None`.
     pub fn step(&mut self, end: Instant) -> Option<Step> {
         let Some((at, entry)) = self.queue.pop(end) else {
-            self.now = self.now.max(end);
+            self.advance_to(end);
             return None;
         };
-        self.now = self.now.max(at);
+        self.advance_to(at);
         self.steps += 1;
         self.prefetch();
-        Some(Step { node: self.happen(at, entry) })
+        let node = self.happen(at, entry);
+        self.serve_guests();
+        Some(Step { node })
+    }
+
+    fn advance_to(&mut self, at: Instant) {
+        self.now = self.now.max(at);
+        if let Some(scheduler) = &self.scheduler {
+            scheduler.now.store(self.now.as_nanos(), core::sync::atomic::Ordering::SeqCst);
+        }
     }
 
     fn happen(&mut self, at: Instant, entry: Entry) -> Option<NodeIndex> {
@@ -415,6 +433,10 @@ impl World {
                 self.nodes[i].up.then_some(i)
             }
             Entry::Arrival(parcel) => self.arrive(parcel),
+            Entry::Threads(i) => {
+                self.on_thread_timer(i as usize, at);
+                None
+            }
             Entry::Plan(plan) => {
                 let plan = self.plans[plan as usize].take().expect("planned once");
                 plan(self);

@@ -9,6 +9,7 @@ use crate::delivery::answer::Progress;
 use crate::delivery::task::{Finally, block_on};
 use crate::net::key_rotation;
 use crate::net::sockets::Sockets;
+use crate::node::simulated::not_simulated;
 use crate::node::{FOREVER, Node};
 use crate::types::Wait;
 use bruit_os::clock;
@@ -150,6 +151,9 @@ impl Node {
 
     fn sockets(&self) -> Result<Arc<Sockets>> {
         self.shared().check()?;
+        if self.shared().process().is_some() {
+            return Err(not_simulated("key rotation"));
+        }
         self.shared().peek(|live| live.sockets.clone()).ok_or_else(|| self.shared().state_error())
     }
 

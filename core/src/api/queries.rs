@@ -207,6 +207,14 @@ impl Query {
         self.inbox().as_fd().map_err(|e| Error::io("cannot create an event descriptor", &e))
     }
 
+    /// Like [`Reader::on_ready`](crate::runtime::Reader::on_ready).
+    #[doc(hidden)]
+    pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
+        if !self.born.elsewhere() {
+            self.inbox().on_ready(Box::new(f));
+        }
+    }
+
     /// Awaits the next answer or notification. Returns `None` at the deadline, or if the query is over.
     pub(super) async fn await_progress(&self, deadline: Option<Clock>) -> Option<Progress> {
         let next = || match self.progress(Wait::Now) {

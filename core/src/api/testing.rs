@@ -79,5 +79,8 @@ fn separate(from: &Node, to: &Node, back: Dropped) -> Result<()> {
 fn end(node: &Node) -> Result<Option<(RunId, Arc<Sockets>)>> {
     let shared = node.shared();
     shared.check()?;
+    if shared.process().is_some() {
+        return Err(Error::new(Code::Unsupported, "this node is simulated: partition its World instead"));
+    }
     Ok(shared.peek(|live| (live.engine.local().run, live.sockets.clone())))
 }

@@ -25,6 +25,7 @@ use super::taps::Taps;
 use super::task_runner::TaskRunner;
 use super::view_watches::ViewWatches;
 use crate::stats::Tally;
+use bruit_os::simulated;
 use bruit_proto::config::{Config, Dispatch};
 use bruit_proto::engine::Engine;
 use bruit_proto::error::Code;
@@ -120,6 +121,7 @@ impl Router {
             return;
         }
         self.taps.on_messages(&out.messages);
+        simulated::current().inspect(|process| process.on_messages(&out.messages));
         let mut messages = std::mem::take(&mut out.messages);
         let mut unheard = Read::default();
         let (queues, listeners) = (self.queues.lock(), self.callbacks.listeners());

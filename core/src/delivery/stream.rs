@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::Instant;
 
 use super::host::{Host, StreamCall};
@@ -229,6 +230,15 @@ impl Stream {
     pub fn as_write_fd(&self) -> Result<BorrowedDescriptor<'_>> {
         self.check()?;
         self.pipe.may_write.as_fd(|| self.pipe.state.lock().would_write()).map_err(no_descriptor)
+    }
+
+    /// Ready if a write, or else a read, would not block.
+    #[doc(hidden)]
+    pub fn poll_ready(&self, cx: &mut Context<'_>, is_write: bool) -> Poll<()> {
+        let (tasks, is_ready): (_, fn(&State) -> bool) =
+            if is_write { (&self.pipe.writers, State::would_write) } else { (&self.pipe.readers, State::would_read) };
+        let is_ready = || self.check().is_err() || is_ready(&self.pipe.state.lock());
+        tasks.poll(cx, || if is_ready() { Poll::Ready(()) } else { Poll::Pending })
     }
 
     /// No handler takes the stream.

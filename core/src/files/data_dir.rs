@@ -29,11 +29,15 @@ use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::replication::ack_messages::StoreKey;
 use bruit_proto::replication::store_names::{self, LOG_PREFIX};
 use bruit_proto::sorted::SortedMap;
+use bruit_proto::storage::files::Files;
 use bruit_proto::time::Duration;
 use bruit_store::segments::Segments;
 
 /// How long a node waits for a stopping node of the same process to finish its flush. Not derived.
 const HANDOVER: Duration = Duration::from_secs(10);
+
+/// Small, because a simulated disk keeps its preallocated files in memory.
+const SIMULATED_SEGMENTS: std::ops::RangeInclusive<u64> = 4 << 10..=256 << 10;
 
 /// The number of nodes in this process that are stopping and still own their directory.
 static STOPPING: AtomicUsize = AtomicUsize::new(0);
@@ -127,12 +131,22 @@ impl Ownership {
         self.try_lock(data_dir).map_err(|cause| error(data_dir, cause))
     }
 
-    /// Opens the store of a log. Errors as for [`Ownership::directory`].
-    pub fn open_log(&self, data_dir: &str, name: &str, keep_bytes: u64) -> Result<Arc<Segments>> {
-        let directory = self.directory(data_dir)?.join(store_names::log_directory(name));
-        let store = Arc::new(
-            Segments::open_sized(directory, Segments::sizes_for(keep_bytes)).map_err(|e| Error::new(Code::Io, e.0))?,
-        );
+    /// Opens the store of a log, in `data_dir` or in its `simulated` directory. Errors as for [`Ownership::directory`].
+    pub fn open_log(
+        &self,
+        data_dir: &str,
+        name: &str,
+        keep_bytes: u64,
+        simulated: Option<Arc<dyn Files>>,
+    ) -> Result<Arc<Segments>> {
+        let store = match simulated {
+            Some(files) => Segments::open_on(files, SIMULATED_SEGMENTS),
+            None => {
+                let directory = self.directory(data_dir)?.join(store_names::log_directory(name));
+                Segments::open_sized(directory, Segments::sizes_for(keep_bytes))
+            }
+        };
+        let store = Arc::new(store.map_err(|e| Error::new(Code::Io, e.0))?);
         let mut stores = self.stores.lock();
         stores.retain(|_, store| store.strong_count() > 0);
         stores.insert(name.into(), Arc::downgrade(&store));

@@ -162,7 +162,7 @@ impl Key {
     pub(super) fn socket(self, sockets: &Sockets) -> Option<&Socket> {
         match self {
             Key::Udp(_) => sockets.udp.as_ref().map(Udp::socket),
-            Key::Listener(_) => Some(&sockets.listener),
+            Key::Listener(_) => sockets.listener.as_deref(),
             Key::Link(_) | Key::Exit(_) => None,
         }
     }

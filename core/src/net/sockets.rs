@@ -19,11 +19,13 @@ use bruit_os::process::Marker;
 use bruit_os::random::random;
 use bruit_os::udp::{Called, Route, Udp, local};
 use bruit_os::{clock, interfaces};
+use bruit_proto::config::Config;
+use bruit_proto::error::Result;
 use bruit_proto::id::RunId;
 use bruit_proto::link::LinkLimits;
 use bruit_proto::outbox::{Destination, Outbox, Packet, Via};
 use bruit_proto::time::{Duration, Now};
-use bruit_proto::wire::encryption::{Envelope, HEADER, Replies, Sessions, TAG};
+use bruit_proto::wire::encryption::{Envelope, HEADER, Limits, Replies, Sessions, TAG, datagram_max};
 
 /// The sockets that a node gives to its driver. Other threads send through them, too.
 pub(crate) struct Sockets {
@@ -33,7 +35,8 @@ pub(crate) struct Sockets {
     pub envelope: RwLock<Envelope>,
     /// `None`: all packets go by stream.
     pub udp: Option<Udp>,
-    pub listener: Listed<Socket>,
+    /// `None` on a simulated node.
+    pub listener: Option<Listed<Socket>>,
     /// The listener is the application's, so another process may accept from it too.
     pub is_adopted: bool,
     pub links: LinkLimits,
@@ -55,9 +58,37 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
+    /// Without any socket, and with an envelope that is never used. The simulator seals and carries the packets.
+    pub(crate) fn simulated(config: &Config, run: RunId) -> Result<Sockets> {
+        let limits = Limits { max_sessions: config.max_sessions, derive_rate: config.derive_rate };
+        let envelope = Envelope::new(&config.cluster, &[], run, [0; 32], limits);
+        Ok(Sockets::new(config, envelope, Packing::new(&Config::new(), None)?))
+    }
+
+    /// The caller adds the sockets.
+    pub(crate) fn new(config: &Config, envelope: Envelope, packing: Packing) -> Sockets {
+        Sockets {
+            _lent: None,
+            envelope: RwLock::new(envelope),
+            udp: None,
+            listener: None,
+            is_adopted: false,
+            links: LinkLimits::of(config),
+            datagram_max: datagram_max(config),
+            is_reachable: config.reachable,
+            stall_threshold: config.stall_threshold,
+            packing,
+            pairing: None,
+            cuts: Cuts::default(),
+            carrier: OnceLock::new(),
+            zone: AtomicU32::new(0),
+            marker: OnceLock::new(),
+        }
+    }
+
     /// Whether the program has closed none of the node's sockets.
     pub(crate) fn is_ours(&self) -> bool {
-        self.listener.is_ours() && self.udp.as_ref().is_none_or(Udp::is_ours)
+        self.listener.as_ref().is_none_or(Listed::is_ours) && self.udp.as_ref().is_none_or(Udp::is_ours)
     }
 
     #[inline]
@@ -110,9 +141,10 @@ impl Sockets {
 
     /// The addresses of this machine at which the sockets can be reached.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
-        match local(&self.listener) {
+        let Some(listener) = &self.listener else { return Vec::new() };
+        match local(listener) {
             Ok(bound) if bound.ip().is_unspecified() => {
-                let both = bound.is_ipv6() && self.listener.only_v6().is_ok_and(|only| !only);
+                let both = bound.is_ipv6() && listener.only_v6().is_ok_and(|only| !only);
                 interfaces::addresses().into_iter().filter(|ip| both || ip.is_ipv4() == bound.is_ipv4()).collect()
             }
             Ok(bound) => vec![bound.ip()],

@@ -46,7 +46,10 @@ impl DataService for Data {
         match work {
             Work::Input => replicas.collections.work(node),
             Work::Deferred => replicas.collections.resume(node),
-            Work::VoterStore => voter.wake(node, || data_dir.share()),
+            Work::VoterStore => match node.process() {
+                Some(process) => process.flush_voter(),
+                None => voter.wake(node, || data_dir.share()),
+            },
             Work::SetAside(generation, entries) => {
                 set_aside::save(node, |node| node.services.data_dir.share(), generation, entries);
             }

@@ -64,7 +64,7 @@ impl Shared {
         if self.delivery.is_manual {
             return self.poke_reader();
         }
-        self.with_threads(|threads| threads.post(self));
+        self.post_now();
     }
 
     /// Schedules the handler of a watch.
@@ -75,14 +75,23 @@ impl Shared {
 
     fn post(self: &Arc<Self>) {
         if !self.io.posted.load(Acquire) {
-            self.with_threads(|threads| threads.post(self));
+            self.post_now();
+        }
+    }
+
+    fn post_now(self: &Arc<Self>) {
+        match &self.optional.simulation {
+            Some(simulation) => simulation.dispatcher.wake(),
+            None => self.with_threads(|threads| threads.post(self)),
         }
     }
 
     /// Starts the thread that runs handlers, if the node is running and dispatch is not manual.
-    pub fn start_dispatcher(&self) -> Result<()> {
+    pub fn start_dispatcher(self: &Arc<Self>) -> Result<()> {
         let mut ready = Ok(());
-        if !self.delivery.is_manual {
+        if let Some(simulation) = &self.optional.simulation {
+            ready = simulation.start_dispatcher(self);
+        } else if !self.delivery.is_manual {
             self.with_threads(|threads| ready = threads.start_dispatcher());
         }
         ready.map_err(|e| Error::io("cannot start a thread", &e))

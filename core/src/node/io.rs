@@ -30,7 +30,9 @@ impl Shared {
 
     /// Makes the driver re-read the engine's deadline and take the outgoing packets.
     pub(super) fn poke_driver(self: &Arc<Self>) {
-        if let Some(slot) = self.io.slot()
+        if let Some(process) = self.process() {
+            process.poke();
+        } else if let Some(slot) = self.io.slot()
             && !self.io.poked.swap(true, SeqCst)
         {
             self.command(Command::Poke { slot, node: self.clone() });
@@ -124,7 +126,8 @@ impl Shared {
     /// Lets voters and replicas on this machine prove that this process has exited. A node without the option `quorum`
     /// does not know at its start that it will hold locks or data.
     pub fn mark_process(self: &Arc<Self>) {
-        if let Some((sockets, run)) = self.peek(|live| (live.sockets.clone(), live.engine.local().run))
+        if self.process().is_none()
+            && let Some((sockets, run)) = self.peek(|live| (live.sockets.clone(), live.engine.local().run))
             && let Some(marker) = sockets.marker.get_or_init(|| Marker::new(run))
         {
             let process = marker.process();

@@ -27,7 +27,7 @@ const LOG_FLUSH_MAX: Duration = Duration::from_secs(2);
 /// The progress of a start or a stop, and the threads that the node runs on.
 #[derive(Default)]
 pub(super) struct Control {
-    phase: Phase,
+    pub phase: Phase,
     pub threads: Option<Arc<Threads>>,
     /// The driver was told to release the node.
     removed: bool,
@@ -38,7 +38,7 @@ pub(super) struct Control {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Phase {
+pub(super) enum Phase {
     #[default]
     New,
     /// The sockets are being opened, outside the lock. A concurrent stop takes effect at the end of the start.
@@ -228,7 +228,7 @@ impl Shared {
                 Phase::Live => {
                     control.phase = Phase::Stopping;
                     self.remove_from_driver(&mut control);
-                    control.ending = self.runtime.leave();
+                    control.ending = control.threads.as_ref().and_then(|_| self.runtime.leave());
                 }
                 Phase::Stopping | Phase::Stopped => {}
             }
@@ -258,6 +258,11 @@ impl Shared {
     }
 
     fn remove_from_driver(self: &Arc<Self>, control: &mut Control) {
+        if let Some(simulation) = &self.optional.simulation {
+            control.driver_done = true;
+            simulation.dispatcher.stop();
+            simulation.process.poke();
+        }
         if let Some(threads) = control.threads.as_ref().filter(|_| !control.removed) {
             control.removed = true;
             control.driver_done |= !threads.remove(self);

@@ -27,6 +27,7 @@
 //! | `deliver`, `dispatch` | wakes the readers of events and log lines; runs the application's handlers |
 //! | `traits`, `services` | the node as the layers below see it; the optional services as the node sees them |
 //! | `data_service` | connects collections, logs and the voter's store to the node |
+//! | `simulated` | a node inside the simulator |
 //! | `vitals` | how long handlers, replicas and the event loop have stood still |
 //! | `replicas` | the locks, threads and waits around the sessions of collections and logs |
 
@@ -44,6 +45,7 @@ mod output;
 pub(crate) mod replicas;
 pub(crate) mod runtime;
 pub(crate) mod services;
+pub(crate) mod simulated;
 mod state;
 mod traits;
 pub(crate) mod turn;

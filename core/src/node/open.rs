@@ -2,8 +2,8 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, OnceLock, RwLock};
 
 use zeroize::Zeroizing;
 
@@ -14,7 +14,6 @@ use crate::files::identity::IdentityFile;
 use crate::net::bind::{Bound, bind_sockets, resolve_option};
 use crate::net::compression::Packing;
 use crate::net::pairing::Pairing;
-use crate::net::partitions::Cuts;
 use crate::net::sockets::Sockets;
 use crate::types::Adopt;
 use bruit_os::address::{DEFAULT_PORT, zone_of};
@@ -29,9 +28,8 @@ use bruit_proto::engine::{Engine, Identity};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::{Epoch, NodeName};
 use bruit_proto::key_memory::KeyVec;
-use bruit_proto::link::LinkLimits;
 use bruit_proto::wire::certificate::{Certificate, Role};
-use bruit_proto::wire::encryption::{Envelope, Limits, datagram_max, run_key};
+use bruit_proto::wire::encryption::{Envelope, Limits, run_key};
 use bruit_proto::wire::identity::Verifier;
 
 pub(super) struct Opened {
@@ -111,22 +109,15 @@ pub(super) fn open(
         envelope.require_certificates();
     }
     let pairing = || Pairing::new(Verifier::of(config, &authorities));
+    let packing = Packing::new(config, node.delivery.callbacks.finders.compressor().as_ref())?;
     let sockets = Sockets {
         pairing: identity.as_ref().map(|_| pairing()),
-        envelope: RwLock::new(envelope),
         _lent: lent,
         is_adopted: adopt.tcp.is_some(),
         zone: AtomicU32::new(zone_of(bound)),
         udp,
-        listener,
-        links: LinkLimits::of(config),
-        datagram_max: datagram_max(config),
-        is_reachable: config.reachable,
-        stall_threshold: config.stall_threshold,
-        packing: Packing::new(config, node.delivery.callbacks.finders.compressor().as_ref())?,
-        cuts: Cuts::default(),
-        carrier: OnceLock::new(),
-        marker: OnceLock::new(),
+        listener: Some(listener),
+        ..Sockets::new(config, envelope, packing)
     };
     let mut engine = Box::new(Engine::minimal(config.clone(), me, now, random()?));
     if let Some(data) = node.optional.data {

@@ -100,6 +100,10 @@ impl Shared {
         }
         self.delivery.queue_for_validation(self, out);
         self.delivery.queue_messages(self, out);
+        if let Some(process) = self.process() {
+            process.on_output(out);
+            return false;
+        }
         out.packets().iter_mut().filter(|p| is_stand_in(p.to.addr)).for_each(|p| p.to.via = Via::Stream);
         let relays = if live.engine.has_relays() { find_relays(&live.engine, out) } else { Vec::new() };
         self.services.dialer.urls.send_by_url(out.packets());

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant as Clock};
 
+use super::simulated::{Simulation, not_simulated};
 use super::{Live, Shared};
-use crate::discovery::seeds::DnsDiscovery;
+use crate::discovery::seeds::{DnsDiscovery, literal};
 use crate::net::dialer::UrlTransport;
 use crate::stats::RuntimeCounters;
 use bruit_proto::config::{Config, Readiness, Seed, redact};
@@ -28,6 +29,8 @@ pub(crate) struct Optional {
     pub admin: Box<dyn Admin>,
     pub websockets: Option<Box<dyn UrlTransport<Shared>>>,
     pub dns: Option<Box<dyn DnsDiscovery<Shared>>>,
+    /// `None` on a real node.
+    pub simulation: Option<Simulation>,
 }
 
 /// Collections, logs, caches and consensus.
@@ -151,6 +154,9 @@ impl Optional {
     }
 
     pub fn check_seed(&self, seed: &str) -> Result<()> {
+        if self.simulation.is_some() && literal(seed).is_none() {
+            return Err(not_simulated(&format!("the lookup of {:?}", redact(seed))));
+        }
         let kind = match Seed::parse(seed) {
             Ok(Seed::Service(_)) => "SRV",
             Ok(Seed::Link(_)) => "mDNS",

@@ -32,7 +32,7 @@ const BASE: Layers = &[
 ];
 const GOSSIP: Layers = &["membership", "messaging", "plumtree"];
 const DATA: Layers = &["replication", "crdt", "rate_limit"];
-const PROTO: Layers = &["session", "engine", "executor", "application", "endpoint"];
+const PROTO: Layers = &["session", "engine", "executor", "application", "guest", "endpoint"];
 
 const RUNTIME: Layers = &[
     "until",

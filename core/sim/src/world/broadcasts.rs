@@ -8,6 +8,7 @@ use super::{NodeIndex, World};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::RunId;
 use bruit_proto::message::{Body, ToAll};
+use bruit_proto::rng::mix;
 use bruit_proto::time::Instant;
 
 /// The number of a message that [`World::publish`] has sent.
@@ -77,6 +78,7 @@ impl World {
 
     /// Node `i` delivers a broadcast to its application.
     pub(super) fn on_broadcast(&mut self, i: NodeIndex, run: RunId, number: u64) {
+        self.trace = mix(self.trace ^ run.get() ^ number.rotate_left(32) ^ self.now.as_nanos());
         self.fates.new_messages += u64::from(run != self.nodes[i].run);
         let Published { messages, places } = &mut self.published;
         if let Some(&message) = places.get(&(run, number)) {

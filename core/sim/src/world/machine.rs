@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use super::guests::Hosted;
 use super::packets::Unsent;
 use super::replicas::Replicas;
 use super::voter_store::VoterWriter;
@@ -64,6 +65,8 @@ impl Clock {
 
 pub(super) struct Node {
     pub engine: Engine,
+    /// The guest that has taken over the engine.
+    pub hosted: Option<Box<Hosted>>,
     pub name: NodeName,
     pub addr: SocketAddr,
     pub run: RunId,
@@ -122,6 +125,12 @@ pub(super) enum Machine {
 impl World {
     /// Kills the process without a graceful leave. Its machine reports the port as closed.
     pub fn kill(&mut self, i: NodeIndex) {
+        self.close_sockets(i);
+        self.disks.get(&i).into_iter().for_each(Disk::kill_program);
+        self.nodes[i].hosted.iter().for_each(|hosted| hosted.kill());
+    }
+
+    pub(super) fn close_sockets(&mut self, i: NodeIndex) {
         if self.nodes[i].up {
             let run = self.nodes[i].run;
             for j in self.paths.linked_with(i) {
@@ -129,7 +138,6 @@ impl World {
             }
         }
         self.end(i);
-        self.disks.get(&i).into_iter().for_each(Disk::kill_program);
     }
 
     fn end(&mut self, i: NodeIndex) {
@@ -150,6 +158,7 @@ impl World {
         self.end(i);
         self.nodes[i].dark = true;
         self.disks.get(&i).into_iter().for_each(Disk::lose_power);
+        self.nodes[i].hosted.iter().for_each(|hosted| hosted.kill());
     }
 
     /// Starts a new run with the same name and no state except its disk, at a new address if you pass one.
@@ -187,11 +196,13 @@ impl World {
     /// SIGSTOP: suspends the node while its packets queue up.
     pub fn pause(&mut self, i: NodeIndex) {
         self.nodes[i].state = Machine::Paused;
+        self.review_pause(i);
     }
 
     /// The anomaly of Lifeguard §V: sends and receives block while timers keep running. `resume` ends it.
     pub fn block(&mut self, i: NodeIndex) {
         self.nodes[i].state = Machine::Blocked;
+        self.review_pause(i);
     }
 
     /// The anomaly of Lifeguard §V as it affects memberlist: the prober blocks in its first send, and the probe fails
@@ -204,6 +215,7 @@ impl World {
     pub fn resume(&mut self, i: NodeIndex) {
         let stuck = self.nodes[i].state == (Machine::Hung { stuck: true }) && self.nodes[i].up;
         self.nodes[i].state = Machine::Running;
+        self.review_pause(i);
         for Unsent { parcel, mut fate, since } in core::mem::take(&mut self.nodes[i].unsent) {
             for at in fate.arrivals.iter_mut().flatten() {
                 // The packet takes as long as it would have taken.
@@ -288,6 +300,7 @@ impl World {
             (!config.identity.is_empty()).then(|| identities::prove(&mut engine, &config, &name, number, self.runs));
         Node {
             engine,
+            hosted: None,
             name,
             addr,
             run,

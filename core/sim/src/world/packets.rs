@@ -94,6 +94,8 @@ impl World {
     }
 
     pub(super) fn send(&mut self, i: NodeIndex, to: Destination, buf: &[u8]) {
+        let to =
+            if self.nodes[i].config.transport == Transport::Tcp { Destination { via: Via::Stream, ..to } } else { to };
         if self.nodes[i].later {
             let mut later = buf[..encryption::HEADER].to_vec();
             in_later_words(self.nodes[i].run, &buf[encryption::HEADER..], &mut later);
@@ -231,7 +233,7 @@ impl World {
     /// After some time node `i` notices that its link with that run has ended.
     pub(super) fn break_link(&mut self, i: NodeIndex, run: RunId, after: Duration) {
         // It makes no difference to a node that has nothing under way on the link.
-        if !self.nodes[i].engine.minds_link(run) || !self.breaking.insert((i, run)) {
+        if !self.nodes[i].inspect(|engine| engine.minds_link(run)) || !self.breaking.insert((i, run)) {
             return;
         }
         let sender = self.nodes[i].run;
@@ -289,7 +291,7 @@ impl World {
         if overflowed && self.candid && self.nodes[i].up {
             // The lost datagrams may have been answers. So the node must not blame others for missing answers.
             let lost = self.nodes[i].config.stall_threshold;
-            self.nodes[i].engine.stalled(lost);
+            self.with_engine(i, |engine| engine.stalled(lost));
         }
         // Reading packets must not move the deadline, or the engine would not learn how late its tick is.
         let deadline = self.nodes[i].deadline;

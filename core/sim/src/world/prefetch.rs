@@ -152,7 +152,7 @@ impl World {
                     prefetcher.want(up);
                     next.push(Stage::Timer(i as usize));
                 }
-                Entry::Ready(_) | Entry::Plan(_) => {}
+                Entry::Ready(_) | Entry::Plan(_) | Entry::Threads(_) => {}
             }
         }
         prefetcher.stages = [next, due];

@@ -130,7 +130,8 @@ fn share(part: u64, all: u64) -> f64 {
 impl World {
     pub fn view(&mut self, i: NodeIndex) -> Arc<View> {
         let now = self.nodes[i].clock.now(self.now);
-        self.nodes[i].engine.view(now)
+        let of_guest = self.nodes[i].hosted.as_ref().and_then(|hosted| hosted.call(|guest| guest.view()));
+        of_guest.unwrap_or_else(|| self.nodes[i].engine.view(now))
     }
 
     /// The fencing token of a claim that node `i` believes it still holds.
@@ -294,7 +295,8 @@ impl World {
 
     /// Whether all running nodes that have not left list exactly each other and suspect none.
     pub fn agree(&mut self) -> bool {
-        let stays = |i: &NodeIndex| self.is_running(*i) && self.nodes[*i].engine.local().state == MemberState::Alive;
+        let stays =
+            |i: &NodeIndex| self.is_running(*i) && self.nodes[*i].inspect(Engine::local).state == MemberState::Alive;
         let nodes: Vec<NodeIndex> = (0..self.nodes.len()).filter(stays).collect();
         let mut right = None;
         nodes.iter().all(|&i| self.lists_exactly(i, &nodes, &mut right))
@@ -303,17 +305,18 @@ impl World {
     /// Whether `i` lists exactly `nodes` and suspects none of them. `right` caches the fingerprint of a table known to
     /// be correct, so tables that match it skip the check.
     pub fn lists_exactly(&self, i: NodeIndex, nodes: &[NodeIndex], right: &mut Option<u64>) -> bool {
-        let engine = &self.nodes[i].engine;
-        if engine.live() != nodes.len() || engine.suspects() > 0 {
-            return false;
-        }
-        let fingerprint = Some(engine.fingerprint());
-        let alive = |&j: &NodeIndex| engine.state(&self.nodes[j].name) == Some(MemberState::Alive);
-        if fingerprint != *right && !nodes.iter().all(alive) {
-            return false;
-        }
-        *right = fingerprint;
-        true
+        self.nodes[i].inspect(|engine| {
+            if engine.live() != nodes.len() || engine.suspects() > 0 {
+                return false;
+            }
+            let fingerprint = Some(engine.fingerprint());
+            let alive = |&j: &NodeIndex| engine.state(&self.nodes[j].name) == Some(MemberState::Alive);
+            if fingerprint != *right && !nodes.iter().all(alive) {
+                return false;
+            }
+            *right = fingerprint;
+            true
+        })
     }
 
     /// How many events of one kind `i` reported about one member.

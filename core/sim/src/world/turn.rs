@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use super::machine::{Machine, Node};
 use super::packets::Unsent;
 use super::{Entry, Happening, NodeIndex, World};
-use bruit_proto::config::Transport;
 use bruit_proto::engine::{Engine, Input};
 use bruit_proto::id::RunId;
 use bruit_proto::message::{Delivery, Manner, Verdict};
-use bruit_proto::outbox::{Agreed, Completion, Destination, Outbox, Via};
+use bruit_proto::outbox::{Agreed, Completion, Outbox};
 use bruit_proto::rng::mix;
 use bruit_proto::time::{Duration, Instant, Now};
+use bruit_proto::view::Event;
 use bruit_proto::wire::encryption;
 use bruit_proto::wire::frame::{Frame, Frames};
 
@@ -57,7 +57,23 @@ impl World {
 
     /// Makes one call into an engine, and handles its output.
     pub(super) fn turn(&mut self, i: NodeIndex, call: impl FnOnce(&mut Engine, Now, &mut Outbox)) {
-        self.turn_of_node(i, |node, now, out| call(&mut node.engine, now, out));
+        let mut call = Some(call);
+        if self.nodes[i].hosted.is_some() {
+            self.turn_of_guest(i, &mut |engine, now, out| {
+                call.take().into_iter().for_each(|call| call(engine, now, out))
+            });
+        }
+        if let Some(call) = call {
+            self.turn_of_node(i, |node, now, out| call(&mut node.engine, now, out));
+        }
+    }
+
+    /// Changes an engine without a turn, unless a guest has it.
+    pub(super) fn with_engine<T>(&mut self, i: NodeIndex, change: impl FnOnce(&mut Engine) -> T) -> T {
+        match self.nodes[i].hosted {
+            Some(_) => self.call(i, |engine, _, _| change(engine)),
+            None => change(&mut self.nodes[i].engine),
+        }
     }
 
     pub(super) fn turn_of_node(&mut self, i: NodeIndex, call: impl FnOnce(&mut Node, Now, &mut Outbox)) {
@@ -75,9 +91,7 @@ impl World {
             claims.note_lease(engine.claims_valid_until());
         }
         for p in 0..out.len() {
-            let to = out.destination(p);
-            let via = if self.nodes[i].config.transport == Transport::Tcp { Via::Stream } else { to.via };
-            self.send(i, Destination { via, ..to }, &out.packets()[p].buf);
+            self.send(i, out.destination(p), &out.packets()[p].buf);
         }
         self.out = Some(out);
         self.prefetcher.go_on();
@@ -113,24 +127,10 @@ impl World {
             unread.is_any |= !(out.events.is_empty() && out.messages.is_empty() && out.completions.is_empty());
         }
         for event in out.events.drain(..) {
-            self.trace = mix(self.trace ^ event.kind as u64 ^ event.view.rotate_left(17) ^ self.now.as_nanos());
-            if let Some(watcher) = &mut self.watcher {
-                watcher(self.now, i, &event);
-            }
-            if let Some(log) = &mut self.log {
-                log.push((self.now, Happening::Event(i, self.nodes[i].run, event.clone())));
-            }
-            if let Some(sessions) = &mut self.nodes[i].sessions {
-                // Like the driver of a real node, which keeps the sessions of members.
-                event.runs().for_each(|(run, is_member)| sessions.set_member(now.mono, run, is_member));
-            }
-            if self.keep_events {
-                self.nodes[i].events.push((self.now, event));
-            }
+            self.record_event(i, event);
         }
         for message in out.messages.drain(..) {
             if let Manner::Broadcast { seq } = message.manner {
-                self.trace = mix(self.trace ^ message.run.get() ^ seq.rotate_left(32) ^ self.now.as_nanos());
                 self.on_broadcast(i, message.run, seq);
             }
             if let Manner::Query(query) = message.manner {
@@ -166,6 +166,24 @@ impl World {
         }
         for run in out.hang_up.drain(..) {
             self.hang_up(i, run);
+        }
+    }
+
+    pub(super) fn record_event(&mut self, i: NodeIndex, event: Event) {
+        self.trace = mix(self.trace ^ event.kind as u64 ^ event.view.rotate_left(17) ^ self.now.as_nanos());
+        if let Some(watcher) = &mut self.watcher {
+            watcher(self.now, i, &event);
+        }
+        if let Some(log) = &mut self.log {
+            log.push((self.now, Happening::Event(i, self.nodes[i].run, event.clone())));
+        }
+        let now = self.nodes[i].clock.mono(self.now);
+        if let Some(sessions) = &mut self.nodes[i].sessions {
+            // Like the driver of a real node, which keeps the sessions of members.
+            event.runs().for_each(|(run, is_member)| sessions.set_member(now, run, is_member));
+        }
+        if self.keep_events {
+            self.nodes[i].events.push((self.now, event));
         }
     }
 
@@ -259,13 +277,23 @@ impl World {
 
     pub(super) fn set_deadline(&mut self, i: NodeIndex) {
         let node = &mut self.nodes[i];
+        if let Some(hosted) = &node.hosted {
+            let deadline = hosted.call(|guest| guest.deadline()).map(|at| hosted.process.world_time(at));
+            return self.arm(i, deadline);
+        }
         let deadline = match node.state {
             Machine::Hung { stuck: true } => node.engine.deadline_while_hung(),
             _ => node.engine.deadline(node.clock.mono(self.now)),
         };
+        let deadline = deadline.map(|at| node.clock.world(at));
+        self.arm(i, deadline);
+    }
+
+    fn arm(&mut self, i: NodeIndex, deadline: Option<Instant>) {
+        let node = &mut self.nodes[i];
         // Like the driver of a real node: a deadline that has passed when it is set makes no tick late.
         let earliest = node.deadline.map_or(self.now, |before| before.min(self.now));
-        node.deadline = deadline.map(|at| node.clock.world(at).max(earliest));
+        node.deadline = deadline.map(|at| at.max(earliest));
         if let Some(at) = node.deadline {
             self.set_timer(i, at);
         }

@@ -1,6 +1,7 @@
 //! The storage thread of a simulated voter. A flush takes time, so a crash can come before, during or after it.
 
 use bruit_proto::consensus::durability::store::VoterStore;
+use bruit_proto::engine::Engine;
 use bruit_proto::time::Duration;
 use bruit_proto::view::{Event, EventKind};
 
@@ -46,7 +47,7 @@ impl World {
 
     fn flush_voter(&mut self, i: NodeIndex) {
         let (is_due, latency) = (core::mem::take(&mut self.voter(i).is_due), self.voter(i).latency);
-        let flush = is_due.then(|| self.nodes[i].engine.take_voter_flush()).flatten();
+        let flush = is_due.then(|| self.with_engine(i, Engine::take_voter_flush)).flatten();
         self.on_voter_thread(i, latency, move |world| {
             if let Some(result) = flush.map(|flush| world.voter(i).store.write(flush))
                 && !world.nodes[i].replicas.has_lost_power()

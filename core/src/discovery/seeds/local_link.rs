@@ -65,6 +65,6 @@ impl Links {
 /// Returns the addresses to announce: none once the node is leaving.
 fn listens_at(node: &Arc<impl SeedHost>) -> Vec<SocketAddr> {
     let Some(sockets) = node.joinable_sockets() else { return Vec::new() };
-    let Ok(bound) = local(&sockets.listener) else { return Vec::new() };
+    let Some(Ok(bound)) = sockets.listener.as_deref().map(local) else { return Vec::new() };
     sockets.addresses().into_iter().map(|ip| SocketAddr::new(ip, bound.port())).collect()
 }

@@ -411,8 +411,8 @@ impl<N: Driven> Driver<N> {
         let mut ended = 0;
         for _ in 0..ACCEPTS_MAX {
             let Some(io) = self.nodes.get(slot).and_then(Option::as_ref) else { return };
-            let now = clock::mono();
-            match Link::accept(slot, &io.sockets.listener, now, now + io.sockets.links.timeout) {
+            let (Some(listener), now) = (&io.sockets.listener, clock::mono()) else { return };
+            match Link::accept(slot, listener, now, now + io.sockets.links.timeout) {
                 Ok(None) => return,
                 Ok(Some(link)) => self.take_in(slot, link),
                 Err(e) if unaccepted(&e) == Unaccepted::Ended => ended += 1,

@@ -103,6 +103,7 @@ impl Collections {
             flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.state_error())).transpose()?;
         let (mut session, journal) =
             open_collection(&host, (kind, window), &opening, flusher.as_ref().map(|one| one.files()))?;
+        let ownership = ownership.filter(|_| node.process().is_none());
         let directory = ownership.and_then(|ownership| ownership.directory(&config.data_dir).ok());
         if let Some(directory) = directory.filter(|_| journal.is_some()) {
             let key = BuildHasherDefault::<DefaultHasher>::new().hash_one((id, directory.canonicalize().ok()));
@@ -150,8 +151,9 @@ impl Collections {
 
     fn flusher(&self, node: &Arc<Shared>, data_dir: &str) -> Result<Option<Arc<Flusher>>> {
         let mut flusher = self.flusher.lock();
-        if flusher.is_none() && !data_dir.is_empty() {
-            *flusher = Some(Flusher::start(node, data_dir)?);
+        let simulated = node.process().and_then(|process| process.directory(""));
+        if flusher.is_none() && (!data_dir.is_empty() || simulated.is_some()) {
+            *flusher = Some(Flusher::start(node, data_dir, simulated)?);
         }
         Ok(flusher.clone())
     }

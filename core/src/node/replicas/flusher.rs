@@ -22,9 +22,12 @@ pub(super) struct Flusher {
 
 impl Flusher {
     /// `E_IO` if the directory cannot be created or written, `E_BUSY` if another node uses it.
-    pub fn start(node: &Arc<Shared>, data_dir: &str) -> Result<Arc<Flusher>> {
+    pub fn start(node: &Arc<Shared>, data_dir: &str, simulated: Option<Arc<dyn Files>>) -> Result<Arc<Flusher>> {
         let ownership = node.services.data_dir.share()?;
-        let files = Arc::new(Directory::of_owner(ownership.directory(data_dir)?));
+        let files = match simulated {
+            Some(files) => files,
+            None => Arc::new(Directory::of_owner(ownership.directory(data_dir)?)),
+        };
         let flusher = Flusher { thread: Arc::default(), files, ownership: Arc::downgrade(&ownership) };
         // The node and its directory stay until everything is written.
         let (node, held) = (node.clone(), (ownership, Standby::hold()));

@@ -10,6 +10,7 @@ use super::log_worker::LogWorker;
 use super::{Member, OpenLog, check_opening, check_running, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
+use crate::node::simulated::not_simulated;
 use crate::stats::RuntimeCounters;
 use bruit_os::clock;
 use bruit_os::lock::Mutex;
@@ -26,6 +27,7 @@ use bruit_proto::log::replica::Log;
 use bruit_proto::log::store::Store;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
+use bruit_proto::replication::store_names::log_directory;
 use bruit_proto::session::{Home, Phase};
 use bruit_proto::sorted::SortedMap;
 use bruit_store::memory::Memory;
@@ -86,11 +88,13 @@ impl Logs {
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;
         let is_shared = store.is_none();
+        let simulated = node.process().and_then(|process| process.directory(&format!("{}/", log_directory(name))));
         let home = match store {
+            Some(_) if node.process().is_some() => return Err(not_simulated("a log with a custom store")),
             Some(store) => LogHome::Application(store),
-            None if config.data_dir.is_empty() => LogHome::Memory(Arc::new(Memory::default())),
+            None if config.data_dir.is_empty() && simulated.is_none() => LogHome::Memory(Arc::new(Memory::default())),
             None => {
-                let segments = ownership.open_log(&config.data_dir, name, merged.keep_bytes as u64)?;
+                let segments = ownership.open_log(&config.data_dir, name, merged.keep_bytes as u64, simulated)?;
                 LogHome::Directory(segments.clone(), segments.files())
             }
         };

@@ -16,7 +16,7 @@ use crate::delivery::watch::{Note, WatchQueue};
 use crate::node::Shared;
 use bruit_os::interruptible::{Guard, Interruptible};
 use bruit_os::lock::Mutex;
-use bruit_os::{clock, heap, recent_writes, standby};
+use bruit_os::{clock, heap, recent_writes, simulated, standby};
 use bruit_proto::blob::Blob;
 use bruit_proto::broadcast::window::BULK_KEEP;
 use bruit_proto::crdt::batch::{Operation, Write};
@@ -286,7 +286,9 @@ impl OpenCollection {
     fn on_write(&self, inner: &mut Inner) -> Wrote {
         let now = clock::mono();
         recent_writes::note(now);
-        let wrote = inner.session.on_write(now, now < WROTE.replace(now) + BURST_GAP);
+        // Simulated nodes share a thread, but no clock.
+        let is_burst = now < WROTE.replace(now) + BURST_GAP && !simulated::is_active();
+        let wrote = inner.session.on_write(now, is_burst);
         if wrote.dispatch == Dispatch::Scheduled {
             self.review(inner);
         }

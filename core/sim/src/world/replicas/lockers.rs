@@ -3,8 +3,9 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use crate::world::process::lock;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::writer_ids::{Buffers, Locker};
 use bruit_proto::replication::version_vector::Dot;
@@ -70,8 +71,4 @@ impl Buffers for Slot {
     fn clear(&mut self, list: usize) {
         lock(&self.0).lists[list].clear();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
