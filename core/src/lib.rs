@@ -22,7 +22,7 @@
 //! | `bruit-http` | `core/http` | the HTTP server, WebSockets, TLS and proxies |
 //! | `bruit-dns` | `core/dns` | SRV records and mDNS |
 //! | `bruit-core` | `core/src` | the runtime: threads, sockets, and the [`Node`] handle |
-//! | `bruit-sim` | `core/sim` | the simulator and the swarm. It does not depend on the runtime |
+//! | `bruit-sim` | `core/sim` | the simulator and the swarm. It does not depend on the runtime, but can drive one: see `guest` |
 //! | bindings | `rust`, `ffi`, `python`, `cli` | check, convert, call, report |
 //!
 //! # Layers
@@ -42,6 +42,7 @@
 //! | [`engine`] | the only place where protocols meet |
 //! | [`executor`] | carries out the sessions' actions, for the runtime, the simulator and the endpoint |
 //! | [`application`] | the `App` traits, which run on a real node and in the simulator |
+//! | `guest` | how the simulator drives a real [`Node`], whose clock and threads `bruit_os::simulated` then supplies. Python's simulated nodes use it |
 //! | [`endpoint`] | the public sans-I/O member |
 //!
 //! | `bruit-core` | |

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
-use std::time::Instant;
 
 use bruit_core::error::{Code, Result};
 use bruit_core::message::Body;
@@ -14,7 +13,7 @@ use crate::log_event::{RawEvent, raw_event};
 use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::owner::Owner;
 use crate::subscription::{Next, ReadyFn, Source, converted};
-use crate::wait::{canceled, channel, receive, seconds};
+use crate::wait::{canceled, channel, deadline, receive};
 
 /// (received, sent, seconds, peer)
 pub type RawExchange = (u64, u64, f64, String);
@@ -49,7 +48,7 @@ pub fn exchange(
     begin: impl FnOnce(ExchangedFn) -> Result<u64> + Send,
     stop: impl FnOnce(u64) + Send,
 ) -> PyResult<RawExchange> {
-    let until = seconds(timeout)?.map(|time| Instant::now() + time);
+    let until = deadline(timeout)?;
     let (sender, mut receiver) = channel(py)?;
     let id = py.detach(|| begin(Box::new(move |result| sender.send(result)))).or_raise()?;
     match receive(py, owner, &mut receiver, until, move || stop(id))? {

@@ -17,36 +17,18 @@ use pyo3::prelude::*;
 use crate::errors::OrRaise;
 use crate::greenlet::Greenlet;
 use crate::loop_waker::LoopWaker;
-use crate::owner::Owner;
+use crate::owner::{Owned, Owner};
 use crate::pending::Pending;
 use crate::subscription::{Next, ReadyFn, Source, Subscription, converted};
-use crate::wait::{SLICE, left, seconds, wait};
+use crate::wait::{SLICE, deadline, left, seconds, wait};
 
 /// The agreed keys under one name.
 #[pyclass(frozen, module = "bruit._native")]
-pub struct Agreed {
-    /// None only while it is being dropped.
-    keys: Option<AgreedKeys>,
-    owner: Arc<Owner>,
-}
-
-impl Drop for Agreed {
-    fn drop(&mut self) {
-        let keys = self.keys.take();
-        if self.owner.is_forked() {
-            std::mem::forget(keys);
-        }
-    }
-}
+pub struct Agreed(pub Owned<AgreedKeys>);
 
 impl Agreed {
     pub fn open(node: &runtime::Node, owner: &Arc<Owner>, name: &str) -> PyResult<Agreed> {
-        Ok(Agreed { keys: Some(node.agreed(name).or_raise()?), owner: owner.clone() })
-    }
-
-    pub fn keys(&self) -> PyResult<&AgreedKeys> {
-        self.owner.check()?;
-        Ok(self.keys.as_ref().expect("there until dropped"))
+        Ok(Agreed(Owned::new(node.agreed(name).or_raise()?, owner)))
     }
 }
 
@@ -63,83 +45,73 @@ fn raw(entry: AgreedEntry) -> RawEntry {
 impl Agreed {
     /// Submits a claim on a key, without waiting for the grant.
     fn claim(&self, py: Python<'_>, key: &[u8], permits: u32, priority: u32, waits: bool) -> PyResult<Claim> {
-        let keys = self.keys()?;
+        let keys = self.0.act()?;
         let claimed = py.detach(|| keys.claim(key, engine::Claim { permits, priority, waits })).or_raise()?;
-        let claimed = Arc::new(Mutex::new(Some(Arc::new(claimed))));
-        Ok(Claim { claimed, owner: self.owner.clone() })
+        Ok(Claim(Owned::new(Mutex::new(Some(Arc::new(claimed))), &self.0.owner)))
     }
 
     /// Joins the election for a key.
     fn stand(&self, py: Python<'_>, key: &[u8], priority: u32) -> PyResult<Candidacy> {
-        let keys = self.keys()?;
-        py.detach(|| keys.candidacy(key, priority)).map(Candidacy).or_raise()
+        let keys = self.0.act()?;
+        py.detach(|| keys.candidacy(key, priority)).map(|it| Candidacy(Owned::new(it, &self.0.owner))).or_raise()
     }
 
     fn with_lock_delay(&self, delay: f64) -> PyResult<Agreed> {
-        let keys = self.keys()?.with_lock_delay(seconds(Some(delay))?.unwrap_or_default());
-        Ok(Agreed { keys: Some(keys), owner: self.owner.clone() })
+        let keys = self.0.get()?.with_lock_delay(seconds(Some(delay))?.unwrap_or_default());
+        Ok(Agreed(Owned::new(keys, &self.0.owner)))
     }
 
     fn revision(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
-        let (keys, wait) = (self.keys()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move { keys.revision_task(wait).await }))
+        let (keys, wait) = (self.0.act()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, &self.0.owner, async move { keys.revision_task(wait).await }))
     }
 
     fn consistent_entry(&self, py: Python<'_>, key: &[u8], timeout: Option<f64>) -> PyResult<Pending> {
-        let (keys, key, wait) = (self.keys()?.clone(), key.to_vec(), wait(timeout)?);
-        Ok(Pending::begin(py, async move { Ok(keys.get_consistent_task(&key, wait).await?.map(raw)) }))
+        let (keys, key, wait) = (self.0.act()?.clone(), key.to_vec(), wait(timeout)?);
+        Ok(Pending::begin(py, &self.0.owner, async move { Ok(keys.get_consistent_task(&key, wait).await?.map(raw)) }))
     }
 
     fn refresh(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
-        let (keys, wait) = (self.keys()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move { keys.refresh_task(wait).await }))
+        let (keys, wait) = (self.0.act()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, &self.0.owner, async move { keys.refresh_task(wait).await }))
     }
 
     fn entry(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<RawEntry>> {
-        let keys = self.keys()?;
+        let keys = self.0.get()?;
         let entry = py.detach(|| keys.get(key)).or_raise()?;
         Ok(entry.map(raw))
     }
 
     fn entries(&self, py: Python<'_>, prefix: &[u8]) -> PyResult<Vec<RawEntry>> {
-        let keys = self.keys()?;
+        let keys = self.0.get()?;
         let entries = py.detach(|| keys.list(prefix)).or_raise()?;
         Ok(entries.into_iter().map(raw).collect())
     }
 
     fn watch_since(&self, py: Python<'_>, prefix: &[u8], revision: u64) -> PyResult<Subscription> {
-        let keys = self.keys()?;
-        Ok(Subscription::new(py.detach(|| keys.watch_since(prefix, revision)).or_raise()?, &self.owner))
+        let keys = self.0.get()?;
+        Ok(Subscription::new(py.detach(|| keys.watch_since(prefix, revision)).or_raise()?, &self.0.owner))
     }
 
     fn watch(&self, py: Python<'_>, prefix: &[u8]) -> PyResult<Subscription> {
-        let keys = self.keys()?;
+        let keys = self.0.get()?;
         let begin = || {
             let watch = keys.watch()?;
             // A key that changes meanwhile is reported twice, its newer state last.
             Ok(AgreedWatch { watch, prefix: prefix.to_vec(), existing: Mutex::new(keys.list(prefix)?.into()) })
         };
-        Ok(Subscription::new(py.detach(begin).or_raise()?, &self.owner))
+        Ok(Subscription::new(py.detach(begin).or_raise()?, &self.0.owner))
     }
 }
 
 /// A claim on a key. Dropping it releases it, so `bruit._claims` holds a reference until the explicit release.
 #[pyclass(frozen, module = "bruit._native")]
-pub struct Claim {
-    /// None after release. A thread that waits for the claim holds its own reference.
-    claimed: Arc<Mutex<Option<Arc<Claimed>>>>,
-    owner: Arc<Owner>,
-}
+pub struct Claim(Owned<Held>);
 
-impl Drop for Claim {
-    fn drop(&mut self) {
-        if self.owner.is_forked() {
-            std::mem::forget(self.claimed.clone());
-        }
-    }
-}
+/// None after release. A thread that waits for the claim holds its own reference.
+type Held = Mutex<Option<Arc<Claimed>>>;
 
-fn of(claimed: &Mutex<Option<Arc<Claimed>>>) -> Result<Arc<Claimed>> {
+fn of(claimed: &Held) -> Result<Arc<Claimed>> {
     let claimed = claimed.lock().expect("no thread panics under this lock").clone();
     claimed.ok_or_else(released)
 }
@@ -155,8 +127,8 @@ fn slice(claimed: &Claimed, until: Option<Instant>) -> Option<Result<u64>> {
 
 impl Claim {
     fn poll_with(&self, waker: &Waker) -> PyResult<Option<u64>> {
-        self.owner.check()?;
-        let claimed = of(&self.claimed).or_raise()?;
+        let held = self.0.get()?;
+        let claimed = of(&held).or_raise()?;
         let polled = pin!(claimed.wait_async()).poll(&mut Context::from_waker(waker));
         match polled {
             Poll::Ready(granted) => granted.map(Some).or_raise(),
@@ -169,14 +141,14 @@ impl Claim {
 impl Claim {
     /// Returns the fencing token. Raises `LostError` if the claim is lost, or `BusyError` if it is not granted yet.
     fn check(&self) -> PyResult<u64> {
-        self.owner.check()?;
-        of(&self.claimed).and_then(|claimed| claimed.check_with(OnExpiry::Remember)).or_raise()
+        let held = self.0.get()?;
+        of(&held).and_then(|claimed| claimed.check_with(OnExpiry::Remember)).or_raise()
     }
 
     /// Waits for the grant and returns the fencing token.
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
-        self.owner.check()?;
-        let until = seconds(timeout)?.map(|time| Instant::now() + time);
+        let held = self.0.get()?;
+        let until = deadline(timeout)?;
         if let Some(greenlet) = Greenlet::current(py)? {
             // The loop below then has the outcome without waiting.
             while self.poll_with(&greenlet.waker)?.is_none() && !left(until).is_zero() {
@@ -185,19 +157,19 @@ impl Claim {
         }
         loop {
             // Another thread may release the claim meanwhile.
-            let claimed = of(&self.claimed).or_raise()?;
+            let claimed = of(&held).or_raise()?;
             if let Some(done) = py.detach(move || slice(&claimed, until)) {
                 return done.or_raise();
             }
             py.check_signals()?;
-            self.owner.check()?;
+            self.0.owner.check()?;
         }
     }
 
     /// Returns whether a try-lock was refused because the voters grant nothing yet, and not because the key is held.
     fn is_premature(&self) -> PyResult<bool> {
-        self.owner.check()?;
-        Ok(of(&self.claimed).or_raise()?.is_premature())
+        let held = self.0.get()?;
+        Ok(of(&held).or_raise()?.is_premature())
     }
 
     /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `waker` once
@@ -208,16 +180,16 @@ impl Claim {
 
     /// Transfers the key to another member that is waiting for it.
     fn hand_over(&self, py: Python<'_>, to: String, timeout: Option<f64>) -> PyResult<Pending> {
-        self.owner.check()?;
-        let (claimed, wait) = (of(&self.claimed).or_raise()?, wait(timeout)?);
-        Ok(Pending::begin(py, async move { claimed.hand_over_task(&to, wait).await }))
+        let held = self.0.get()?;
+        let (claimed, wait) = (of(&held).or_raise()?, wait(timeout)?);
+        Ok(Pending::begin(py, &self.0.owner, async move { claimed.hand_over_task(&to, wait).await }))
     }
 
     /// Releases the key or withdraws the pending claim, without blocking.
     fn release(&self, py: Python<'_>) -> PyResult<()> {
-        self.owner.check()?;
+        let held = self.0.get()?;
         py.detach(|| {
-            let claimed = self.claimed.lock().expect("no thread panics under this lock").take();
+            let claimed = held.lock().expect("no thread panics under this lock").take();
             drop(claimed);
         });
         Ok(())
@@ -226,7 +198,7 @@ impl Claim {
 
 /// A candidate in an election, which the node keeps standing until it withdraws or is dropped.
 #[pyclass(frozen, module = "bruit._native")]
-pub struct Candidacy(runtime::Candidacy);
+pub struct Candidacy(Owned<runtime::Candidacy>);
 
 #[pymethods]
 impl Candidacy {
@@ -234,30 +206,32 @@ impl Candidacy {
     /// next grant.
     fn check(&self, py: Python<'_>) -> PyResult<u64> {
         // Only a failing check can need the engine's lock.
-        self.0.claim().and_then(|claim| claim.check()).or_else(|_| py.detach(|| self.0.check())).or_raise()
+        let own = self.0.unchecked();
+        own.claim().and_then(|claim| claim.check()).or_else(|_| py.detach(|| own.check())).or_raise()
     }
 
     /// Transfers the leadership to another candidate.
     fn hand_over(&self, py: Python<'_>, to: String, timeout: Option<f64>) -> PyResult<Pending> {
-        let (claimed, wait) = (self.0.claim().or_raise()?, wait(timeout)?);
-        Ok(Pending::begin(py, async move { claimed.hand_over_task(&to, wait).await }))
+        let (claimed, wait) = (self.0.act()?.claim().or_raise()?, wait(timeout)?);
+        Ok(Pending::begin(py, &self.0.owner, async move { claimed.hand_over_task(&to, wait).await }))
     }
 
     /// Leaves the election, without blocking. Does nothing in a forked child.
     fn withdraw(&self, py: Python<'_>) {
-        py.detach(|| self.0.withdraw());
+        let own = self.0.unchecked();
+        py.detach(|| own.withdraw());
     }
 }
 
 /// A running handler or job, for which `leave` keeps the node's claims valid.
 #[pyclass(frozen, module = "bruit._native")]
-pub struct Work(Mutex<Option<runtime::Work>>, Arc<Owner>);
+pub struct Work(Owned<Mutex<Option<runtime::Work>>>);
 
 impl Work {
     /// A node that does not run has no claims, so its work is empty.
     pub fn begin(py: Python<'_>, node: &runtime::Node, owner: &Arc<Owner>) -> PyResult<Work> {
         let work = py.detach(|| node.begin_work().ok());
-        Ok(Work(Mutex::new(work), owner.clone()))
+        Ok(Work(Owned::new(Mutex::new(work), owner)))
     }
 }
 
@@ -265,17 +239,17 @@ impl Work {
 impl Work {
     /// This work is about to block in `leave`: invalidates the node's claims without releasing them.
     fn abandon_claims(&self, py: Python<'_>) {
-        if !self.1.is_forked() {
+        if let Some(work) = self.0.here() {
             py.detach(|| {
-                self.0.lock().expect("no thread panics under this lock").iter().for_each(runtime::Work::abandon_claims)
+                work.lock().expect("no thread panics under this lock").iter().for_each(runtime::Work::abandon_claims)
             });
         }
     }
 
     /// Marks the work as finished. Idempotent.
     fn release(&self, py: Python<'_>) {
-        if !self.1.is_forked() {
-            py.detach(|| drop(self.0.lock().expect("no thread panics under this lock").take()));
+        if let Some(work) = self.0.here() {
+            py.detach(|| drop(work.lock().expect("no thread panics under this lock").take()));
         }
     }
 }

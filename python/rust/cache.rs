@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bruit_core::Config;
 use bruit_core::error::{Code, Result};
 use bruit_core::runtime::{self, CacheAction, CacheCall, CacheOperation, CacheOutcome, Wait};
+use bruit_os::clock;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -15,7 +16,7 @@ use crate::bytes::{key_bytes, written};
 use crate::errors::{OrRaise, error};
 use crate::greenlet::Greenlet;
 use crate::node::Node;
-use crate::owner::Owner;
+use crate::owner::Owned;
 use crate::pending::Pending;
 use crate::rate::{RateVerdict, events};
 use crate::wait::{SLICE, left, seconds};
@@ -27,10 +28,8 @@ type Object<'py> = Bound<'py, PyAny>;
 pub struct CacheHandle(Arc<Opened>);
 
 struct Opened {
-    /// None only while it is being dropped.
-    cache: Option<runtime::Cache>,
+    cache: Owned<runtime::Cache>,
     is_closed: AtomicBool,
-    owner: Owner,
 }
 
 /// The operations of a cache. Each blocks for its result, or returns a `Pending`.
@@ -60,16 +59,15 @@ enum Shape {
 impl CacheHandle {
     #[new]
     fn new(py: Python<'_>, node: &Bound<'_, Node>, name: &str, options: Vec<(String, String)>) -> PyResult<Self> {
-        let (node, owner, mut config) = (node.get().node()?, Owner::default(), Config::new());
+        let (node, owner, mut config) = (node.get().acting()?, node.get().owner(), Config::new());
         options.iter().try_for_each(|(key, value)| config.set(key, value)).or_raise()?;
         let cache = py.detach(|| node.cache_with(name, Some(&config))).or_raise()?;
-        owner.started_here();
-        Ok(CacheHandle(Arc::new(Opened { cache: Some(cache), is_closed: AtomicBool::new(false), owner })))
+        Ok(CacheHandle(Arc::new(Opened { cache: Owned::new(cache, owner), is_closed: AtomicBool::new(false) })))
     }
 
     #[getter]
     fn name(&self) -> &str {
-        self.0.cache().name()
+        self.0.cache.constant().name()
     }
 
     #[getter]
@@ -82,13 +80,13 @@ impl CacheHandle {
     }
 
     fn stats(&self, py: Python<'_>) -> PyResult<(u64, u64, u64, u64, u64, u64, bool)> {
-        let stats = py.detach(|| self.0.cache().stats()).or_raise()?;
+        let stats = py.detach(|| self.0.cache.unchecked().stats()).or_raise()?;
         Ok((stats.entries, stats.bytes, stats.hits, stats.misses, stats.evictions, stats.members, stats.is_settled))
     }
 
     fn close(&self, py: Python<'_>) {
         self.0.is_closed.store(true, Release);
-        py.detach(|| self.0.cache().close());
+        py.detach(|| self.0.cache.unchecked().close());
     }
 }
 
@@ -184,13 +182,13 @@ impl CacheClient {
         begin: impl FnOnce(&runtime::Cache) -> Result<CacheCall> + Send + 'static,
         shape: Shape,
     ) -> PyResult<Py<PyAny>> {
-        self.opened.owner.check()?;
-        let until = self.timeout.map(|time| Instant::now() + time);
+        let cache = self.opened.cache.act()?;
+        let until = self.timeout.map(|time| clock::instant() + time);
         if self.is_blocking && Greenlet::current(py)?.is_none() {
             return Answer(self.block(py, begin, until)?, shape).into_py_any(py);
         }
-        let cache = self.opened.cache().clone();
-        let pending = Pending::begin(py, async move {
+        let cache = cache.clone();
+        let pending = Pending::begin(py, &self.opened.cache.owner, async move {
             let call = begin(&cache)?;
             Ok(Answer(call.finish_task(until).await?, shape))
         });
@@ -204,15 +202,15 @@ impl CacheClient {
         begin: impl FnOnce(&runtime::Cache) -> Result<CacheCall> + Send,
         until: Option<Instant>,
     ) -> PyResult<Vec<CacheOutcome>> {
-        let slice = |mut call: CacheCall| (call.wait_until(Some(Instant::now() + left(until).min(SLICE))), call);
-        let (mut outcomes, mut call) = py.detach(|| begin(self.opened.cache()).map(slice)).or_raise()?;
+        let slice = |mut call: CacheCall| (call.wait_until(Some(clock::instant() + left(until).min(SLICE))), call);
+        let (mut outcomes, mut call) = py.detach(|| begin(self.opened.cache.constant()).map(slice)).or_raise()?;
         loop {
             if let Some(outcomes) = outcomes {
                 return outcomes.or_raise();
             }
             let signals = py.check_signals();
             // A signal handler may have forked.
-            if let Err(forked) = self.opened.owner.check() {
+            if let Err(forked) = self.opened.cache.owner.check() {
                 std::mem::forget(call);
                 return Err(forked);
             }
@@ -221,20 +219,6 @@ impl CacheClient {
                 return signals.and_then(|()| last.or_raise());
             }
             (outcomes, call) = py.detach(|| slice(call));
-        }
-    }
-}
-
-impl Opened {
-    fn cache(&self) -> &runtime::Cache {
-        self.cache.as_ref().expect("there until dropped")
-    }
-}
-
-impl Drop for Opened {
-    fn drop(&mut self) {
-        if self.owner.is_forked() {
-            std::mem::forget(self.cache.take());
         }
     }
 }

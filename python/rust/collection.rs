@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bruit_core::Config;
 use bruit_core::crdt::messages::KEY_MAX;
@@ -20,41 +20,34 @@ use crate::activity::{RawExchange, choice, exchange, tell};
 use crate::bytes::{key_bytes, written};
 use crate::errors::{OrRaise, error};
 use crate::loop_waker::{LoopWaker, Wakeups};
-use crate::owner::Owner;
+use crate::owner::{Access, Owned, Owner};
 use crate::pending::Pending;
 use crate::subscription::Subscription;
-use crate::wait::{acknowledgement, canceled, seconds};
+use crate::wait::{acknowledgement, canceled, deadline, seconds};
 use crate::watch::{RawEntry, Watch, key_text, raw_entry, shown, value_bytes};
 
 /// An open collection, shared by the node and all Python objects that refer to it.
 struct Opened {
-    /// None only while it is being dropped.
-    collection: Option<runtime::Collection>,
+    collection: Owned<runtime::Collection>,
     /// Makes reads fail after a close. They would otherwise return stale data silently.
     is_closed: AtomicBool,
-    owner: Arc<Owner>,
 }
 
 impl Opened {
-    fn collection(&self) -> PyResult<&runtime::Collection> {
-        let collection = self.collection.as_ref().expect("there until dropped");
+    fn collection(&self) -> PyResult<Access<'_, runtime::Collection>> {
+        let collection = self.collection.unchecked();
         if self.is_closed() {
             return Err(error(Code::State, &format!("{:?} is closed; nothing changed", collection.name())));
         }
         Ok(collection)
     }
 
+    fn writable(&self) -> PyResult<Access<'_, runtime::Collection>> {
+        self.collection.owner.check_awake().and_then(|()| self.collection())
+    }
+
     fn is_closed(&self) -> bool {
         self.is_closed.load(Acquire)
-    }
-}
-
-impl Drop for Opened {
-    fn drop(&mut self) {
-        let collection = self.collection.take();
-        if self.owner.is_forked() {
-            std::mem::forget(collection);
-        }
     }
 }
 
@@ -87,16 +80,22 @@ impl KeyIterator {
     }
 
     fn __next__<'py>(&mut self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyString>>> {
-        self.of.0.owner.check()?;
+        let _access = self.of.0.collection.get()?;
         self.keys.next().map(|key| key_text(py, &key[self.of.1.len()..])).transpose()
     }
 }
 
 impl Collection {
     /// Returns the collection, for calls that do not check for a fork themselves.
-    pub fn checked(&self) -> PyResult<&runtime::Collection> {
-        self.0.owner.check()?;
+    pub fn checked(&self) -> PyResult<Access<'_, runtime::Collection>> {
+        self.0.collection.owner.check()?;
         self.0.collection()
+    }
+
+    /// Like `checked`, for a write.
+    pub fn acting(&self) -> PyResult<Access<'_, runtime::Collection>> {
+        self.0.collection.owner.check()?;
+        self.0.writable()
     }
 
     pub fn same(&self) -> Collection {
@@ -110,7 +109,7 @@ impl Collection {
     }
 
     fn kind(&self) -> CollectionKind {
-        self.0.collection.as_ref().expect("there until dropped").kind()
+        self.0.collection.constant().kind()
     }
 
     /// Reads an entry in place. `f` runs under the collection's lock, so it must be short and must not call Python code.
@@ -138,11 +137,8 @@ impl Collection {
         for limit in ["collection_bytes", "collection_own_bytes"] {
             options.set(limit, &node.get(limit).or_raise()?).or_raise()?;
         }
-        let collection = Some(node.collection_with(kind, name, Some(&options)).or_raise()?);
-        Ok(Collection(
-            Arc::new(Opened { collection, is_closed: AtomicBool::new(false), owner: owner.clone() }),
-            Inside::default(),
-        ))
+        let collection = Owned::new(node.collection_with(kind, name, Some(&options)).or_raise()?, owner);
+        Ok(Collection(Arc::new(Opened { collection, is_closed: AtomicBool::new(false) }), Inside::default()))
     }
 
     fn dict<'py>(&self, py: Python<'py>, entries: &[DataEntry]) -> PyResult<Bound<'py, PyDict>> {
@@ -191,7 +187,7 @@ impl Collection {
 
     #[getter]
     fn _name(&self) -> &str {
-        self.0.collection.as_ref().expect("there until dropped").name()
+        self.0.collection.constant().name()
     }
 
     #[getter]
@@ -206,10 +202,10 @@ impl Collection {
 
     fn _close(&self, py: Python<'_>) -> PyResult<()> {
         // In a forked child, the collection belongs to the parent.
-        if self.0.is_closed.swap(true, AcqRel) || self.0.owner.is_forked() {
+        if self.0.is_closed.swap(true, AcqRel) || self.0.collection.owner.is_forked() {
             return Ok(());
         }
-        let collection = self.0.collection.as_ref().expect("there until dropped");
+        let collection = self.0.collection.unchecked();
         py.detach(|| collection.close()).or_raise()
     }
 
@@ -277,7 +273,7 @@ impl Collection {
     ) -> PyResult<u64> {
         let (key, value, life) = (self.key(key)?, written(value)?, seconds(ttl)?);
         let (key, value) = (key.as_bytes(), value.as_bytes());
-        let collection = self.0.collection()?;
+        let collection = self.0.writable()?;
         match if_local_version {
             None => collection.put(key, value, life).or_raise(),
             Some(version) => collection.put_if_local(key, version, value, life).or_raise(),
@@ -286,7 +282,7 @@ impl Collection {
 
     fn _insert(&self, element: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<u64> {
         let (element, life) = (self.key(element)?, seconds(ttl)?);
-        self.0.collection()?.insert(element.as_bytes(), life).or_raise()
+        self.0.writable()?.insert(element.as_bytes(), life).or_raise()
     }
 
     /// For a set, `value` is ignored.
@@ -302,11 +298,11 @@ impl Collection {
             if self.kind() == CollectionKind::Set { Operation::Insert } else { Operation::Put(value.as_bytes()) };
         let mut write = Write::new(key.as_bytes(), operation);
         (write.is_ephemeral, write.life, write.if_version) = (true, seconds(ttl)?, if_local_version);
-        self.0.collection()?.write_all(&[write]).or_raise()
+        self.0.writable()?.write_all(&[write]).or_raise()
     }
 
     fn _clear(&self, key: &Bound<'_, PyAny>) -> PyResult<u64> {
-        self.0.collection()?.write_all(&[Write::new(self.key(key)?.as_bytes(), Operation::Clear)]).or_raise()
+        self.0.writable()?.write_all(&[Write::new(self.key(key)?.as_bytes(), Operation::Clear)]).or_raise()
     }
 
     fn _ttl(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
@@ -314,23 +310,23 @@ impl Collection {
     }
 
     fn _touch(&self, key: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<u64> {
-        self.0.collection()?.touch(self.key(key)?.as_bytes(), seconds(ttl)?).or_raise()
+        self.0.writable()?.touch(self.key(key)?.as_bytes(), seconds(ttl)?).or_raise()
     }
 
     fn _add(&self, key: &Bound<'_, PyAny>, number: i64) -> PyResult<u64> {
         let key = self.key(key)?;
-        self.0.collection()?.add(key.as_bytes(), number).or_raise()
+        self.0.writable()?.add(key.as_bytes(), number).or_raise()
     }
 
     /// Returns None if there was nothing to delete.
     fn _delete(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<u64>> {
         let key = self.key(key)?;
-        self.0.collection()?.delete(key.as_bytes()).or_raise()
+        self.0.writable()?.delete(key.as_bytes()).or_raise()
     }
 
     /// Deletes all of this object's keys in one write. Returns None if there was nothing to delete.
     fn _delete_all(&self, py: Python<'_>) -> PyResult<Option<u64>> {
-        let collection = self.0.collection()?;
+        let collection = self.0.writable()?;
         let is_empty = self.__len__()? == 0;
         if is_empty && collection.is_complete() {
             return Ok(None);
@@ -360,10 +356,10 @@ impl Collection {
     /// Waits for `others` members to acknowledge a write: a count, -1 for a majority, or -2 for all.
     fn _wait(&self, py: Python<'_>, write: u64, others: i64, durable: bool, timeout: Option<f64>) -> PyResult<()> {
         let (others, collection) = (copies(others), self.0.collection()?);
-        let begin = |f| wait_start(collection, write, others, durable, f);
+        let begin = |f| wait_start(&collection, write, others, durable, f);
         let wait = if durable { runtime::Collection::wait_durable } else { runtime::Collection::wait };
-        let check = || wait(collection, write, others, Wait::Now);
-        acknowledgement(py, &self.0.owner, timeout, begin, |id| collection.stop_waiting(id), check)
+        let check = || wait(&collection, write, others, Wait::Now);
+        acknowledgement(py, &self.0.collection.owner, timeout, begin, |id| collection.stop_waiting(id), check)
     }
 
     /// The event loop version of `_wait`: `waker` gets `token` on acknowledgement, or with an exception if the wait is
@@ -379,12 +375,12 @@ impl Collection {
     ) -> PyResult<Option<u64>> {
         let (others, collection) = (copies(others), self.0.collection()?);
         let mut waiter = Waiter::new(waker.get(), token);
-        py.detach(|| wait_start(collection, write, others, durable, move || waiter.end(None))).or_raise()
+        py.detach(|| wait_start(&collection, write, others, durable, move || waiter.end(None))).or_raise()
     }
 
     fn _stop_waiting(&self, wait: u64) {
-        if !self.0.owner.is_forked() {
-            self.0.collection.as_ref().expect("there until dropped").stop_waiting(wait);
+        if let Some(collection) = self.0.collection.here() {
+            collection.stop_waiting(wait);
         }
     }
 
@@ -393,7 +389,7 @@ impl Collection {
         let collection = self.checked()?;
         exchange(
             py,
-            &self.0.owner,
+            &self.0.collection.owner,
             timeout,
             |f| collection.exchange_start(member, f),
             |id| collection.stop_exchange(id),
@@ -413,8 +409,8 @@ impl Collection {
     }
 
     fn _stop_exchange(&self, exchange: u64) {
-        if !self.0.owner.is_forked() {
-            self.0.collection.as_ref().expect("there until dropped").stop_exchange(exchange);
+        if let Some(collection) = self.0.collection.here() {
+            collection.stop_exchange(exchange);
         }
     }
 
@@ -424,9 +420,9 @@ impl Collection {
 
     /// Waits until `is_complete` is true.
     fn _settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
-        let until = seconds(timeout)?.and_then(|time| Instant::now().checked_add(time));
-        let collection = self.0.collection()?.clone();
-        Ok(Pending::begin(py, async move {
+        let open = self.0.collection()?;
+        let (until, collection) = (deadline(timeout)?, open.clone());
+        Ok(Pending::begin(py, &self.0.collection.owner, async move {
             // No key has such a long prefix, so the watch reports only that the replica is complete.
             let watch = collection.watch(&[0; KEY_MAX + 1], None)?;
             match runtime::task::timeout(until, watch.next_async()).await {
@@ -441,7 +437,7 @@ impl Collection {
         let (prefix, collection) = (self.key(prefix)?, self.0.collection()?);
         let prefix = prefix.as_bytes();
         let watch = py.detach(|| collection.watch(prefix, position.map(runtime::Position::from))).or_raise()?;
-        Ok(Subscription::new(Watch::new(watch, collection.kind(), self.1.len(), position)?, &self.0.owner))
+        Ok(Subscription::new(Watch::new(watch, collection.kind(), self.1.len(), position)?, &self.0.collection.owner))
     }
 }
 

@@ -3,17 +3,17 @@
 //! Appends wait for the disk and reads may too, so both release the GIL.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use bruit_core::Config;
-use bruit_core::error::{Code, Error};
+use bruit_core::error::Code;
 use bruit_core::log::store::Store;
 use bruit_core::message::Body;
 use bruit_core::replication::version_vector::{Dot, Writer};
 use bruit_core::runtime::{
-    self, ActivityFilter, ConsumerId, ConsumerOptions, JobId, JobVerdict, LogAccess, Place, Selection, Wait,
+    self, ActivityFilter, ConsumerId, ConsumerOptions, JobId, JobVerdict, LogAccess, Place, Selection, StoredFn, Wait,
 };
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
@@ -25,9 +25,9 @@ use crate::errors::{OrRaise, error};
 use crate::log_event::{RawEvent, raw_event};
 use crate::log_reader::LogReader;
 use crate::log_store::OwnStore;
-use crate::loop_waker::{LoopWaker, Wakeups};
+use crate::loop_waker::LoopWaker;
 use crate::node::Node;
-use crate::owner::Owner;
+use crate::owner::{Access, Owned};
 use crate::pending::Pending;
 use crate::subscription::Subscription;
 use crate::wait::{acknowledgement, seconds};
@@ -35,34 +35,30 @@ use crate::wait::{acknowledgement, seconds};
 /// An open log, shared by all Python objects that refer to it.
 #[pyclass(frozen, module = "bruit._native")]
 pub struct EventLog {
-    /// None only while it is being dropped.
-    log: Option<runtime::EventLog>,
+    log: Owned<runtime::EventLog>,
     is_closed: Arc<AtomicBool>,
-    appending: Arc<Appending>,
-    owner: Arc<Owner>,
     /// The store, if it is written in Python.
     store: Option<Arc<OwnStore>>,
 }
 
 impl EventLog {
-    fn log(&self) -> PyResult<&runtime::EventLog> {
-        self.owner.check()?;
-        let log = self.log.as_ref().expect("there until dropped");
+    fn log(&self) -> PyResult<Access<'_, runtime::EventLog>> {
+        let log = self.log.get()?;
         if self.is_closed.load(Acquire) {
             return Err(error(Code::State, &format!("{:?} is closed; nothing changed", log.name())));
         }
         Ok(log)
     }
+
+    fn writable(&self) -> PyResult<Access<'_, runtime::EventLog>> {
+        self.log.owner.check_awake().and_then(|()| self.log())
+    }
 }
 
 impl Drop for EventLog {
     fn drop(&mut self) {
-        let log = self.log.take();
-        if self.owner.is_forked() {
-            std::mem::forget(log);
-        } else if self.store.is_some() {
-            // Closing waits for threads that may be calling the store, which needs the GIL.
-            let _ = Python::try_attach(|py| py.detach(|| drop(log)));
+        if self.store.is_some() {
+            self.log.drop_detached();
         }
     }
 }
@@ -95,7 +91,7 @@ impl EventLog {
         rules: Vec<(String, String, String)>,
         store: Option<Py<PyAny>>,
     ) -> PyResult<EventLog> {
-        let (node, owner) = (node.get().node()?, Arc::new(Owner::default()));
+        let (node, owner) = (node.get().acting()?, node.get().owner());
         let mut config = Config::new();
         options.iter().try_for_each(|(key, value)| config.set(key, value)).or_raise()?;
         let config = (!options.is_empty()).then_some(&config);
@@ -104,19 +100,17 @@ impl EventLog {
         let store = store.map(|store| Arc::new(OwnStore::new(store)));
         let own = store.clone().map(|store| store as Arc<dyn Store>);
         let log = py.detach(|| node.log_for(name, access, config, own)).or_raise()?;
-        owner.started_here();
-        let (log, is_closed) = (Some(log), Arc::default());
-        Ok(EventLog { log, is_closed, appending: Arc::default(), owner, store })
+        Ok(EventLog { log: Owned::new(log, owner), is_closed: Arc::default(), store })
     }
 
     #[getter]
     fn is_ordered(&self) -> bool {
-        self.log.as_ref().is_some_and(|log| log.is_ordered())
+        self.log.constant().is_ordered()
     }
 
     #[getter]
     fn name(&self) -> &str {
-        self.log.as_ref().expect("there until dropped").name()
+        self.log.constant().name()
     }
 
     #[getter]
@@ -138,10 +132,10 @@ impl EventLog {
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
-        if self.owner.is_forked() || self.is_closed.swap(true, AcqRel) {
+        if self.log.owner.is_forked() || self.is_closed.swap(true, AcqRel) {
             return Ok(());
         }
-        let log = self.log.as_ref().expect("there until dropped");
+        let log = self.log.unchecked();
         let closed = py.detach(|| log.close());
         self.end_store(py);
         closed.or_raise()
@@ -149,7 +143,7 @@ impl EventLog {
 
     /// Closes the application's store, after the log or the node has closed.
     fn end_store(&self, py: Python<'_>) {
-        if let Some(store) = self.store.as_ref().filter(|_| !self.owner.is_forked()) {
+        if let Some(store) = self.store.as_ref().filter(|_| !self.log.owner.is_forked()) {
             py.detach(|| store.end());
         }
     }
@@ -165,11 +159,17 @@ impl EventLog {
         .or_raise()
     }
 
-    /// The event loop version of `append`: `waker` gets `token` with the number as eight bytes, or an exception.
-    fn append_start(&self, events: Events<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
-        let log = self.log()?;
-        let events = read(&events)?.into_iter().map(|(topic, data)| (topic, data.as_bytes().to_vec())).collect();
-        self.appending.add(log, Job { events, to: (waker.get().wakeups().clone(), token) });
+    /// The event loop version of `append`: `waker` gets `token` with the encoded result or an exception.
+    fn append_start(
+        &self,
+        events: Events<'_>,
+        key: Option<&[u8]>,
+        waker: &Bound<'_, LoopWaker>,
+        token: u64,
+    ) -> PyResult<()> {
+        let (log, events, stored) = (self.writable()?, read(&events)?, on_stored(waker.get(), token));
+        let events: Vec<(&str, &[u8])> = events.iter().map(|(topic, data)| (&**topic, data.as_bytes())).collect();
+        waker.py().detach(|| log.append_start(key, &events, stored));
         Ok(())
     }
 
@@ -178,7 +178,7 @@ impl EventLog {
         let (others, log) = (copies(others), self.log()?);
         let begin = |f| log.wait_start(event, others, f);
         let check = || log.wait(event, others, Wait::Now);
-        acknowledgement(py, &self.owner, timeout, begin, |id| log.stop_waiting(id), check)
+        acknowledgement(py, &self.log.owner, timeout, begin, |id| log.stop_waiting(id), check)
     }
 
     /// The event loop version of `wait`: `waker` gets `token` on acknowledgement, or with an exception if the wait is aborted.
@@ -197,15 +197,15 @@ impl EventLog {
     }
 
     fn stop_waiting(&self, wait: u64) {
-        if !self.owner.is_forked() {
-            self.log.as_ref().expect("there until dropped").stop_waiting(wait);
+        if let Some(log) = self.log.here() {
+            log.stop_waiting(wait);
         }
     }
 
     /// Runs an anti-entropy exchange with a member and returns the result.
     fn exchange(&self, py: Python<'_>, member: Option<&str>, timeout: Option<f64>) -> PyResult<RawExchange> {
         let log = self.log()?;
-        exchange(py, &self.owner, timeout, |f| log.exchange_start(member, f), |id| log.stop_exchange(id))
+        exchange(py, &self.log.owner, timeout, |f| log.exchange_start(member, f), |id| log.stop_exchange(id))
     }
 
     /// The event loop version of `exchange`: `waker` gets `token` with the result. Returns an ID for `stop_exchange`.
@@ -221,8 +221,8 @@ impl EventLog {
     }
 
     fn stop_exchange(&self, exchange: u64) {
-        if !self.owner.is_forked() {
-            self.log.as_ref().expect("there until dropped").stop_exchange(exchange);
+        if let Some(log) = self.log.here() {
+            log.stop_exchange(exchange);
         }
     }
 
@@ -241,7 +241,7 @@ impl EventLog {
         let (log, mut filter) = (self.log()?, ActivityFilter::default());
         (filter.created, filter.received, filter.exchanged) = wanted;
         (filter.topic, filter.member) = (topic, member);
-        Ok(Subscription::new(py.detach(|| log.activity(filter)).or_raise()?, &self.owner))
+        Ok(Subscription::new(py.detach(|| log.activity(filter)).or_raise()?, &self.log.owner))
     }
 
     /// Returns the causal order of two events, each given as (writer, number).
@@ -268,7 +268,7 @@ impl EventLog {
         selection.writer = Writer::new(raw.4);
         (selection.topic, selection.since, selection.until, selection.member, _, selection.after, selection.last) = raw;
         let reader = py.detach(|| log.select(selection, position.map(Place::from))).or_raise()?;
-        Ok(Subscription::new(LogReader::new(self.is_closed.clone(), reader, is_own, to_end), &self.owner))
+        Ok(Subscription::new(LogReader::new(self.is_closed.clone(), reader, is_own, to_end), &self.log.owner))
     }
 
     /// A named reader's last `done` position.
@@ -297,7 +297,7 @@ impl EventLog {
     /// The wait with which `purge` and an append with a key begin.
     fn catch_up(&self, py: Python<'_>) -> PyResult<Pending> {
         let log = self.log()?.clone();
-        Ok(Pending::begin(py, async move { log.catch_up_task().await }))
+        Ok(Pending::begin(py, &self.log.owner, async move { log.catch_up_task().await }))
     }
 
     fn purge(&self, py: Python<'_>) -> PyResult<()> {
@@ -305,11 +305,19 @@ impl EventLog {
         py.detach(|| log.purge()).or_raise()
     }
 
+    /// The event loop version of `purge`.
+    fn purge_start(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
+        let (log, stored) = (self.writable()?, on_stored(waker.get(), token));
+        waker.py().detach(|| log.purge_start(stored));
+        Ok(())
+    }
+
     fn consume(&self, group: &str, raw: RawOptions) -> PyResult<Subscription> {
         let (mut all, timeout) = (ConsumerOptions::default(), seconds(raw.1)?);
         (all.topic, _, all.max_attempts, all.dead_letter, all.max_unacked, all.concurrency, all.ordered) = raw;
         all.ack_timeout = timeout.unwrap_or(std::time::Duration::MAX);
-        Ok(Subscription::new(self.log()?.consume(group, all).or_raise()?, &self.owner))
+        let log = self.writable()?;
+        Ok(Subscription::new(log.consume(group, all).or_raise()?, &self.log.owner))
     }
 
     fn settle(&self, job: (u64, (u64, u64), u32), verdict: &str, time: Option<f64>) -> PyResult<()> {
@@ -320,11 +328,11 @@ impl EventLog {
             "extend" => JobVerdict::Extend(time),
             _ => JobVerdict::Reject,
         };
-        self.log()?.settle(ConsumerId(consumer), JobId { dot: dot(id)?, attempt }, verdict).or_raise()
+        self.writable()?.settle(ConsumerId(consumer), JobId { dot: dot(id)?, attempt }, verdict).or_raise()
     }
 
     fn done(&self, reader: &str, position: u64) -> PyResult<()> {
-        self.log()?.done(reader, Place::from(position)).or_raise()
+        self.writable()?.done(reader, Place::from(position)).or_raise()
     }
 }
 
@@ -334,81 +342,9 @@ fn dot((writer, seq): (u64, u64)) -> PyResult<Dot> {
     Ok(Dot { writer, seq })
 }
 
-// --- appending for event loops ---
-
-/// Group commit for coroutines: one thread writes all queued appends together, to share an fsync. It exits when idle.
-#[derive(Default)]
-struct Appending(Mutex<Waiting>);
-
-#[derive(Default)]
-struct Waiting {
-    jobs: Vec<Job>,
-    has_thread: bool,
-}
-
-struct Job {
-    events: Vec<(String, Vec<u8>)>,
-    to: (Arc<Wakeups>, u64),
-}
-
-impl Job {
-    fn events(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.events.iter().map(|(topic, data)| (&**topic, &**data))
-    }
-
-    fn end(self, result: Result<u64, Error>) {
-        let (wakeups, token) = self.to;
-        wakeups.push(token, Some(result.and_then(|number| Body::new("", &number.to_le_bytes()))));
-    }
-}
-
-impl Appending {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.0.lock().expect("no thread panics under this lock")
-    }
-
-    fn add(self: &Arc<Self>, log: &runtime::EventLog, job: Job) {
-        let mut waiting = self.waiting();
-        waiting.jobs.push(job);
-        if waiting.has_thread {
-            return;
-        }
-        let (own, log) = (self.clone(), log.clone());
-        match std::thread::Builder::new().name("bruit-append".into()).spawn(move || own.run(&log)) {
-            Ok(_) => waiting.has_thread = true,
-            Err(e) => {
-                let failed = Error::io("cannot start a thread; nothing was added", &e);
-                waiting.jobs.drain(..).for_each(|job| job.end(Err(failed.clone())));
-            }
-        }
-    }
-
-    fn run(&self, log: &runtime::EventLog) {
-        loop {
-            let jobs = {
-                let mut waiting = self.waiting();
-                waiting.has_thread = !waiting.jobs.is_empty();
-                std::mem::take(&mut waiting.jobs)
-            };
-            if jobs.is_empty() {
-                return;
-            }
-            let all: Vec<(&str, &[u8])> = jobs.iter().flat_map(Job::events).collect();
-            match log.append_all(&all) {
-                Ok(last) => {
-                    let mut number = last - all.len() as u64;
-                    for job in jobs {
-                        number += job.events.len() as u64;
-                        job.end(Ok(number));
-                    }
-                }
-                // Nothing was appended, or the store has failed for good. Retry each job alone, since one may have failed the
-                // batch.
-                Err(_) => jobs.into_iter().for_each(|job| {
-                    let result = log.append_all(&job.events().collect::<Vec<_>>());
-                    job.end(result);
-                }),
-            }
-        }
-    }
+/// Passes on the last event's number in eight bytes, and in a ninth whether the key was known.
+fn on_stored(waker: &LoopWaker, token: u64) -> StoredFn {
+    let wakeups = waker.wakeups().clone();
+    let encode = |(last, is_known): (u64, bool)| Body::new("", &[&last.to_le_bytes()[..], &[is_known.into()]].concat());
+    Box::new(move |result| wakeups.push(token, Some(result.and_then(encode))))
 }

@@ -4,10 +4,11 @@
 //! forwarding log records.
 
 use std::collections::VecDeque;
-use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use bruit_core::runtime::Born;
 use bruit_core::view;
+use bruit_os::lock::{Condvar, Mutex};
 use pyo3::prelude::*;
 
 use crate::members::Member;
@@ -19,7 +20,17 @@ pub type Decision = Result<(), String>;
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Joiner {
     member: Arc<view::Member>,
-    decision: Sender<Decision>,
+    born: Born,
+    decision: Arc<(Mutex<Option<Decision>>, Condvar)>,
+}
+
+impl Drop for Joiner {
+    fn drop(&mut self) {
+        // In a forked child, a thread of the parent may hold the lock.
+        if !self.born.elsewhere() {
+            self.decide(None);
+        }
+    }
 }
 
 #[pymethods]
@@ -32,8 +43,8 @@ impl Joiner {
     /// Accepts the joiner, or refuses it if there is a reason.
     #[pyo3(signature = (refusal = None))]
     fn decide(&self, refusal: Option<String>) {
-        // An error means that the node has stopped.
-        let _ = self.decision.send(refusal.map_or(Ok(()), Err));
+        self.decision.0.lock().get_or_insert(refusal.map_or(Ok(()), Err));
+        self.decision.1.notify_all();
     }
 }
 
@@ -49,22 +60,25 @@ impl Default for Joiners {
 impl Joiners {
     /// Queues a joiner, calls `wake` to wake the reader, and waits for the decision.
     pub fn ask(&self, member: &view::Member, wake: impl FnOnce()) -> Decision {
-        let (decision, decided) = channel();
-        {
-            let mut waiting = self.0.lock().expect("no thread panics under this lock");
-            let Some(waiting) = &mut *waiting else { return Ok(()) };
-            waiting.push_back(Joiner { member: Arc::new(member.clone()), decision });
+        let joiner = Joiner { member: Arc::new(member.clone()), born: Born::default(), decision: Arc::default() };
+        joiner.born.here();
+        let decision = joiner.decision.clone();
+        match &mut *self.0.lock() {
+            Some(waiting) => waiting.push_back(joiner),
+            None => return Ok(()),
         }
         wake();
-        decided.recv().unwrap_or(Ok(()))
+        let mut decided = decision.0.lock();
+        decision.1.wait_for(&mut decided, None, |decided| decided.is_some());
+        decided.clone().unwrap_or(Ok(()))
     }
 
     pub fn pop(&self) -> Option<Joiner> {
-        self.0.lock().expect("no thread panics under this lock").as_mut()?.pop_front()
+        self.0.lock().as_mut()?.pop_front()
     }
 
     pub fn close(&self) {
-        let waiting = self.0.lock().expect("no thread panics under this lock").take();
+        let waiting = self.0.lock().take();
         // Not under the lock: dropping the joiners wakes the threads that wait for a decision.
         drop(waiting);
     }

@@ -95,11 +95,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<queue::Queue>()?;
     module.add_class::<rate::Rate>()?;
     module.add_class::<rate::RateVerdict>()?;
-    module.add_class::<sim::SimAgreed>()?;
-    module.add_class::<sim::SimCandidacy>()?;
-    module.add_class::<sim::SimNode>()?;
-    module.add_class::<sim::SimReader>()?;
-    module.add_class::<sim::SimReplica>()?;
     module.add_class::<sim::SimReport>()?;
     module.add_class::<sim::SimWorld>()?;
     module.add_class::<stream::Stream>()?;

@@ -33,6 +33,10 @@ impl LoopWaker {
         &self.wakeups
     }
 
+    pub fn has_wakeups(&self) -> bool {
+        !self.wakeups.new.lock().expect("no thread panics under this lock").is_empty()
+    }
+
     /// Returns a waker that signals `token`, with which an event loop can poll a Rust future.
     pub fn for_token(&self, token: u64) -> Waker {
         Arc::new(Signal(self.wakeups.clone(), token)).into()

@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
 use crate::errors::{OrRaise, error};
-use crate::owner::Owner;
+use crate::owner::{Owned, Owner};
 use crate::wait::channel;
 
 /// A message from a member.
@@ -20,34 +20,23 @@ use crate::wait::channel;
 /// you drop a request without calling `reply` or `fail`, the requester gets a `NoReplyError`. A message may outlive its node.
 #[pyclass(frozen, module = "bruit")]
 pub struct Message {
-    /// None only while it is being dropped.
-    inner: Option<runtime::Message>,
-    owner: Arc<Owner>,
+    inner: Owned<runtime::Message>,
     data: OnceLock<Py<PyBytes>>,
     /// The application must validate it.
     needs_verdict: bool,
 }
 
 impl Message {
-    pub fn new(inner: runtime::Message, owner: Arc<Owner>) -> Message {
-        Message { inner: Some(inner), owner, data: OnceLock::new(), needs_verdict: false }
+    pub fn new(inner: runtime::Message, owner: &Arc<Owner>) -> Message {
+        Message { inner: Owned::new(inner, owner), data: OnceLock::new(), needs_verdict: false }
     }
 
-    pub fn to_validate(inner: runtime::Message, owner: Arc<Owner>) -> Message {
-        Message { inner: Some(inner), owner, data: OnceLock::new(), needs_verdict: true }
+    pub fn to_validate(inner: runtime::Message, owner: &Arc<Owner>) -> Message {
+        Message { inner: Owned::new(inner, owner), data: OnceLock::new(), needs_verdict: true }
     }
 
     fn inner(&self) -> &runtime::Message {
-        self.inner.as_ref().expect("there until dropped")
-    }
-}
-
-impl Drop for Message {
-    fn drop(&mut self) {
-        let inner = self.inner.take();
-        if self.owner.is_forked() {
-            std::mem::forget(inner);
-        }
+        self.inner.constant()
     }
 }
 
@@ -103,7 +92,7 @@ impl Message {
     /// The arrival time as `time.time()` on this machine, accurate to a few milliseconds.
     #[getter]
     fn received(&self) -> f64 {
-        timestamp(self.inner().received())
+        timestamp(self.inner.unchecked().received())
     }
 
     /// When a broadcast or a query was sent, as `time.time()` on this machine and independent of the sender's clock.
@@ -111,7 +100,7 @@ impl Message {
     /// None for direct messages.
     #[getter]
     fn sent(&self) -> Option<f64> {
-        self.inner().sent().map(timestamp)
+        self.inner.unchecked().sent().map(timestamp)
     }
 
     /// The name of the member that this node received the message from. For a broadcast, that is the last hop.
@@ -119,8 +108,8 @@ impl Message {
     /// None if it came from this node, or from a member that is no longer listed.
     #[getter]
     fn through(&self, py: Python<'_>) -> PyResult<Option<String>> {
-        self.owner.check()?;
-        Ok(py.detach(|| self.inner().through()).map(|name| name.to_string()))
+        let message = self.inner.get()?;
+        Ok(py.detach(|| message.through()).map(|name| name.to_string()))
     }
 
     /// Internal: the listener whose history this broadcast belongs to, or 0.
@@ -145,10 +134,10 @@ impl Message {
     ///
     /// Raises `StateError` if the message is not a request or is already answered. Other errors are as for `Node.send`.
     fn reply(&self, py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<()> {
-        self.owner.check()?;
-        let data = self.owner.payload(data)?;
+        let message = self.inner.act()?;
+        let data = self.inner.owner.payload(data)?;
         let data = data.as_bytes();
-        py.detach(|| self.inner().reply(data)).or_raise()
+        py.detach(|| message.reply(data)).or_raise()
     }
 
     /// Reply to a request with an error.
@@ -157,11 +146,11 @@ impl Message {
     /// node or objects (`StateError`, `DeadlockError`, …) arrive as `RemoteError`.
     #[pyo3(signature = (text = "", *, code = Code::Remote as i32))]
     fn fail(&self, py: Python<'_>, text: &str, code: i32) -> PyResult<()> {
-        self.owner.check()?;
+        let message = self.inner.act()?;
         let code = Code::from_number(code.into());
         let code =
             code.ok_or_else(|| error(Code::Invalid, "code: expected an error code from bruit.BruitError.codes()"))?;
-        py.detach(|| self.inner().fail(code, text)).or_raise()
+        py.detach(|| message.fail(code, text)).or_raise()
     }
 
     /// Internal: true for a broadcast to validate, false for a message to handle.
@@ -173,12 +162,12 @@ impl Message {
     /// Internal: submits the validation verdict.
     #[pyo3(signature = (accept, here = false))]
     fn _validate(&self, py: Python<'_>, accept: bool, here: bool) -> PyResult<()> {
-        self.owner.check()?;
+        let message = self.inner.get()?;
         if here {
-            self.inner().keep_here();
+            message.keep_here();
         }
         let verdict = if accept { Verdict::Accept } else { Verdict::Reject };
-        py.detach(|| self.inner().judge(verdict)).or_raise()
+        py.detach(|| message.judge(verdict)).or_raise()
     }
 
     fn __repr__(&self) -> String {

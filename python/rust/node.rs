@@ -5,7 +5,7 @@ mod plugins;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bruit_core::config::Config;
 use bruit_core::engine::{Question, Sending};
@@ -30,14 +30,14 @@ use crate::log::LogRing;
 use crate::loop_waker::LoopWaker;
 use crate::members::{Member, Members};
 use crate::message::{self, Message};
-use crate::owner::Owner;
+use crate::owner::{Access, Owned, Owner};
 use crate::packets::Packets;
 use crate::pending::{Pending, on_thread};
 use crate::query::Query;
 use crate::queue::{Of, Queue};
 use crate::stream::Stream;
 use crate::subscription::Subscription;
-use crate::wait::{SLICE, seconds, wait};
+use crate::wait::{SLICE, deadline, left, seconds, wait};
 
 /// Background threads that several nodes share. Pass it to each node as `runtime`. The threads exit with the last node.
 #[pyclass(frozen, module = "bruit")]
@@ -68,9 +68,8 @@ type RawAbout = (
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Node {
-    /// None only while it is being dropped.
-    node: Option<runtime::Node>,
-    owner: Arc<Owner>,
+    /// `NodeBase.__del__` releases it, so dropping it does not block.
+    node: Owned<runtime::Node>,
     /// The capacity of the handler queue, in events.
     handlers_capacity: usize,
     /// The name in log lines. A generated name is final only after the start.
@@ -78,26 +77,30 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn node(&self) -> PyResult<&runtime::Node> {
-        self.owner.check()?;
-        Ok(self.node.as_ref().expect("there until dropped"))
+    pub fn of(node: runtime::Node, config: &Config, owner: &Arc<Owner>, name: Arc<Mutex<String>>) -> Node {
+        // Sized like the core's inbox. Under load, membership events about one member are merged, so they all fit; but other
+        // events count toward this queue too.
+        let handlers_capacity = config.inbox_capacity.max(4 * config.max_members);
+        Node { node: Owned::new(node, owner), handlers_capacity, name }
     }
-}
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let node = self.node.take();
-        if self.owner.is_forked() {
-            std::mem::forget(node);
-        }
-        // Otherwise `NodeBase.__del__` has released the node, so dropping it does not block.
+    pub fn node(&self) -> PyResult<Access<'_, runtime::Node>> {
+        self.node.get()
+    }
+
+    pub fn acting(&self) -> PyResult<Access<'_, runtime::Node>> {
+        self.node.act()
+    }
+
+    pub fn owner(&self) -> &Arc<Owner> {
+        &self.node.owner
     }
 }
 
 #[pymethods]
 impl Node {
     #[new]
-    #[allow(clippy::too_many_arguments)] // They wakeups as one tuple from Python, see `_Made`.
+    #[allow(clippy::too_many_arguments)] // They come as one tuple from Python, see `_Made`.
     fn new(
         options: Vec<(String, String)>,
         seeds: Vec<String>,
@@ -118,19 +121,16 @@ impl Node {
             })
         });
         let runtime = runtime.map(|r| r.get().0.clone());
-        // Sized like the core's inbox. Under load, membership events about one member are merged, so they all fit; but other
-        // events count toward this queue too.
-        let handlers_capacity = config.inbox_capacity.max(4 * config.max_members);
         let node =
             runtime::Node::new_with(&config, runtime, Adopt { udp: sockets.0, tcp: sockets.1 }, sink).or_raise()?;
         *name.lock().expect("no thread panics under this lock") = node.name().to_string();
-        Ok(Node { node: Some(node), owner: Arc::new(Owner::new(config.str_payloads)), handlers_capacity, name })
+        Ok(Node::of(node, &config, &Owner::new(config.str_payloads, None), name))
     }
 
     /// Starts the node on a thread, because `bind` may be a host name that has to be resolved.
     fn start(&self, py: Python<'_>) -> PyResult<Pending> {
-        let (node, owner, name) = (self.node()?.clone(), self.owner.clone(), self.name.clone());
-        Pending::spawn(py, move || {
+        let (node, owner, name) = (self.node()?.clone(), self.owner().clone(), self.name.clone());
+        Pending::spawn(py, self.owner(), move || {
             node.start()?;
             owner.started_here();
             *name.lock().expect("no thread panics under this lock") = node.name().to_string();
@@ -140,8 +140,8 @@ impl Node {
 
     /// Joins through these addresses. With a `timeout` of 0, the result is 0 immediately.
     fn join(&self, py: Python<'_>, addresses: Vec<String>, timeout: Option<f64>) -> PyResult<Pending> {
-        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move {
+        let (node, wait) = (self.acting()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, self.owner(), async move {
             let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
             node.join_task(&addresses, wait).await
         }))
@@ -208,19 +208,19 @@ impl Node {
     /// Waits until the initial membership view is complete.
     fn settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move { node.settled_task(wait).await }))
+        Ok(Pending::begin(py, self.owner(), async move { node.settled_task(wait).await }))
     }
 
     /// Pings a member. The result is the round-trip time in seconds.
     fn ping(&self, py: Python<'_>, member: String, timeout: Option<f64>) -> PyResult<Pending> {
-        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move { Ok(node.ping_task(&member, wait).await?.as_secs_f64()) }))
+        let (node, wait) = (self.acting()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, self.owner(), async move { Ok(node.ping_task(&member, wait).await?.as_secs_f64()) }))
     }
 
     /// Synchronizes with the given member, or with a random one. The result is (member, learned, told, broadcasts, seconds).
     fn sync(&self, py: Python<'_>, member: Option<String>, timeout: Option<f64>) -> PyResult<Pending> {
-        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move {
+        let (node, wait) = (self.acting()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, self.owner(), async move {
             let synced = node.sync_task(member.as_deref(), wait).await?;
             Ok((synced.member.to_string(), synced.learned, synced.told, synced.broadcasts, synced.took.as_secs_f64()))
         }))
@@ -329,7 +329,7 @@ impl Node {
     /// another thread does the work. The wait is bounded, and never yields to a greenlet.
     fn hand_over(&self, py: Python<'_>, leave_timeout: f64, stop_timeout: f64) -> PyResult<()> {
         let (node, leave, stop) = (self.node()?.clone(), wait(Some(leave_timeout))?, wait(Some(stop_timeout))?);
-        let until = seconds(Some(leave_timeout + stop_timeout))?.map(|time| Instant::now() + time);
+        let until = deadline(Some(leave_timeout + stop_timeout))?;
         let finished = on_thread(Box::new(move || {
             if !node.needs_leave() {
                 return Ok(());
@@ -344,9 +344,9 @@ impl Node {
     }
 
     fn leave(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
-        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
+        let (node, wait) = (self.acting()?.clone(), wait(timeout)?);
         if wait == Wait::Now {
-            return Ok(Pending::begin(py, async move { node.leave(wait) }));
+            return Ok(Pending::begin(py, self.owner(), async move { node.leave(wait) }));
         }
         let same = node.clone();
         let check = move || match same.state() {
@@ -355,11 +355,11 @@ impl Node {
             NodeState::Leaving => None,
             _ => Some(same.leave(Wait::Now)),
         };
-        Ok(Pending::spawn_or_poll(py, wait, move || node.leave(wait), check))
+        Ok(Pending::spawn_or_poll(py, self.owner(), wait, move || node.leave(wait), check))
     }
 
     fn stop(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
-        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
+        let (node, wait) = (self.acting()?.clone(), wait(timeout)?);
         let same = node.clone();
         let check = move || match same.stop(Wait::Now) {
             Err(Error { code: Code::Timeout, .. }) => None,
@@ -367,9 +367,9 @@ impl Node {
         };
         if wait == Wait::Now {
             // The node may still be stopping. That is not an error, because the caller asked not to wait.
-            return Ok(Pending::begin(py, async move { check().unwrap_or(Ok(())) }));
+            return Ok(Pending::begin(py, self.owner(), async move { check().unwrap_or(Ok(())) }));
         }
-        Ok(Pending::spawn_or_poll(py, wait, move || node.stop(wait), check))
+        Ok(Pending::spawn_or_poll(py, self.owner(), wait, move || node.stop(wait), check))
     }
 
     /// Stops the node. Never waits, and is allowed anywhere.
@@ -444,7 +444,7 @@ impl Node {
             _ => None,
         };
         let scope = if everywhere { KeyScope::Everywhere(wait) } else { KeyScope::Here };
-        Ok(Pending::begin(py, keys::call(node, change, scope)))
+        Ok(Pending::begin(py, self.owner(), keys::call(node, change, scope)))
     }
 
     fn get(&self, py: Python<'_>, key: &str) -> PyResult<String> {
@@ -460,7 +460,7 @@ impl Node {
         changes: Vec<(String, Option<Bound<'_, PyBytes>>)>,
         ttl: Option<f64>,
     ) -> PyResult<()> {
-        let (node, ttl) = (self.node()?, seconds(ttl)?);
+        let (node, ttl) = (self.acting()?, seconds(ttl)?);
         let changes: Vec<(&str, Option<&[u8]>)> =
             changes.iter().map(|(key, value)| (key.as_str(), value.as_ref().map(|v| v.as_bytes()))).collect();
         py.detach(|| match ttl {
@@ -477,14 +477,15 @@ impl Node {
     }
 
     fn watch_gossip(&self, mask: u32) -> PyResult<Subscription> {
-        Ok(Subscription::new(self.node()?.watch_gossip_with(mask).or_raise()?, &self.owner))
+        let node = self.node()?;
+        Ok(Subscription::new(node.watch_gossip_with(mask).or_raise()?, self.owner()))
     }
 
     /// With `own`, reports only this node's changes.
     fn watch_meta(&self, prefix: &str, own: bool) -> PyResult<Subscription> {
         let node = self.node()?;
         let watch = if own { node.watch_own_meta(prefix) } else { node.watch_meta(prefix) };
-        Ok(Subscription::new(watch.or_raise()?, &self.owner))
+        Ok(Subscription::new(watch.or_raise()?, self.owner()))
     }
 
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
@@ -514,7 +515,7 @@ impl Node {
         receipt: bool,
         timeout: Option<f64>,
     ) -> PyResult<Option<u64>> {
-        let (node, data) = (self.node()?, self.owner.payload(data)?);
+        let (node, data) = (self.acting()?, self.owner().payload(data)?);
         let data = data.as_bytes();
         patiently(py, timeout, |wait| node.send(to, topic, data, sending(reliable, receipt), wait))
     }
@@ -531,7 +532,7 @@ impl Node {
         reliable: bool,
         receipt: bool,
     ) -> PyResult<Vec<SentRaw<'py>>> {
-        let (node, data) = (self.node()?, self.owner.payload(data)?);
+        let (node, data) = (self.acting()?, self.owner().payload(data)?);
         let body = Body::new(topic, data.as_bytes()).or_raise()?;
         let names: Vec<&str> = members.iter().flatten().map(String::as_str).collect();
         let to = tag.as_deref().map_or(To::Members(&names), To::Holders);
@@ -560,13 +561,13 @@ impl Node {
         acks: bool,
         loopback: bool,
     ) -> PyResult<Query> {
-        let (node, data) = (self.node()?, self.owner.payload(data)?);
+        let (node, data) = (self.acting()?, self.owner().payload(data)?);
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
         let (data, timeout) = (data.as_bytes(), seconds(timeout)?);
         let question = Question { topic, data, names: &names, tags: &tags, timeout, relay, acks, loopback };
         let query = py.detach(|| node.query(&question, Wait::Now)).or_raise()?;
-        Ok(Query::new(query, self.owner.clone()))
+        Ok(Query::new(query, self.owner()))
     }
 
     /// Broadcasts to all members except `exclude`, waiting up to `timeout` for queue space (None waits forever).
@@ -581,7 +582,7 @@ impl Node {
         exclude: Vec<String>,
         timeout: Option<f64>,
     ) -> PyResult<u64> {
-        let (node, data) = (self.node()?, self.owner.payload(data)?);
+        let (node, data) = (self.acting()?, self.owner().payload(data)?);
         let (data, how) = (data.as_bytes(), ToAll { loopback, ordered });
         let exclude: Vec<&str> = exclude.iter().map(String::as_str).collect();
         patiently(py, timeout, |wait| match exclude.is_empty() {
@@ -600,7 +601,7 @@ impl Node {
         timeout: Option<f64>,
     ) -> PyResult<Vec<u64>> {
         let (node, messages) =
-            (self.node()?, messages.iter().map(|data| self.owner.payload(data)).collect::<PyResult<Vec<_>>>()?);
+            (self.acting()?, messages.iter().map(|data| self.owner().payload(data)).collect::<PyResult<Vec<_>>>()?);
         let messages = Vec::from_iter(messages.iter().map(|data| (topic, data.as_bytes())));
         patiently(py, timeout, |wait| node.broadcast_many(&messages, ToAll { loopback, ordered }, wait))
     }
@@ -617,8 +618,9 @@ impl Node {
         exclude: Vec<String>,
         timeout: Option<f64>,
     ) -> PyResult<Pending> {
-        let (node, data, wait) = (self.node()?.clone(), self.owner.payload(data)?.as_bytes().to_vec(), wait(timeout)?);
-        Ok(Pending::begin(py, async move {
+        let (node, data, wait) =
+            (self.acting()?.clone(), self.owner().payload(data)?.as_bytes().to_vec(), wait(timeout)?);
+        Ok(Pending::begin(py, self.owner(), async move {
             let exclude: Vec<&str> = exclude.iter().map(String::as_str).collect();
             let reach = node.broadcast_task(&topic, &data, ToAll { loopback, ordered }, &exclude, wait).await?;
             Ok((reach.listed, reach.reached))
@@ -634,8 +636,8 @@ impl Node {
         topic: &str,
         timeout: Option<f64>,
     ) -> PyResult<Bound<'py, PyBytes>> {
-        let (node, data) = (self.node()?, self.owner.payload(data)?);
-        message::request(py, node, (to, topic, data.as_bytes()), seconds(timeout)?)
+        let (node, data) = (self.acting()?, self.owner().payload(data)?);
+        message::request(py, &node, (to, topic, data.as_bytes()), seconds(timeout)?)
     }
 
     /// Sends a request. `waker` gets `token` with the reply. Returns an ID for `cancel`.
@@ -650,10 +652,10 @@ impl Node {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
-        let (node, data, timeout) = (self.node()?, self.owner.payload(data)?, seconds(timeout)?);
+        let (node, data, timeout) = (self.acting()?, self.owner().payload(data)?, seconds(timeout)?);
         let (data, wakeups) = (data.as_bytes(), waker.get().wakeups().clone());
         let on_answer = move |answer| wakeups.push(token, Some(answer));
-        py.detach(|| message::ask(node, (to, topic, data), timeout, on_answer)).or_raise()
+        py.detach(|| message::ask(&node, (to, topic, data), timeout, on_answer)).or_raise()
     }
 
     fn cancel(&self, py: Python<'_>, request: u64) -> PyResult<()> {
@@ -664,7 +666,7 @@ impl Node {
     fn queue(&self, py: Python<'_>, mask: u32, capacity: usize) -> PyResult<Queue> {
         let node = self.node()?;
         let queue = py.detach(|| node.queue(mask, capacity)).or_raise()?;
-        Ok(Queue::new(Of::Events(queue), self.owner.clone()))
+        Ok(Queue::new(Of::Events(queue), self.owner()))
     }
 
     /// With `history`, the queue starts with the broadcasts that the cluster still retains.
@@ -672,14 +674,14 @@ impl Node {
         let node = self.node()?;
         let open = || if history { node.message_queue_with_history(topic) } else { node.message_queue(topic) };
         let queue = py.detach(open).or_raise()?;
-        Ok(Queue::new(Of::Messages(queue), self.owner.clone()))
+        Ok(Queue::new(Of::Messages(queue), self.owner()))
     }
 
     /// Returns the broadcasts that this node retains.
     fn kept(&self, py: Python<'_>, topic: &str) -> PyResult<Vec<Message>> {
         let node = self.node()?;
         let kept = py.detach(|| node.kept(topic)).or_raise()?;
-        Ok(kept.into_iter().map(|message| Message::new(message, self.owner.clone())).collect())
+        Ok(kept.into_iter().map(|message| Message::new(message, self.owner())).collect())
     }
 
     /// The handler queue: all events, plus the messages and streams selected with `listen`. It is large enough never to drop a
@@ -687,7 +689,7 @@ impl Node {
     fn handler_queue(&self, py: Python<'_>) -> PyResult<Queue> {
         let (node, capacity) = (self.node()?, self.handlers_capacity);
         let queue = py.detach(|| node.mixed_queue(u32::MAX, capacity)).or_raise()?;
-        Ok(Queue::new(Of::Mixed(queue), self.owner.clone()))
+        Ok(Queue::new(Of::Mixed(queue), self.owner()))
     }
 
     /// A queue of incoming byte streams on a topic.
@@ -697,7 +699,7 @@ impl Node {
             let queue = node.mixed_queue(0, 1)?;
             queue.listen_to_streams(topic).map(|()| queue)
         });
-        Ok(Queue::new(Of::Mixed(queue.or_raise()?), self.owner.clone()))
+        Ok(Queue::new(Of::Mixed(queue.or_raise()?), self.owner()))
     }
 
     /// A queue of other members' broadcasts on a topic, before this node forwards them.
@@ -707,7 +709,7 @@ impl Node {
             let queue = node.mixed_queue(0, 1)?;
             queue.validate(topic).map(|()| queue)
         });
-        Ok(Queue::new(Of::Mixed(queue.or_raise()?), self.owner.clone()))
+        Ok(Queue::new(Of::Mixed(queue.or_raise()?), self.owner()))
     }
 
     /// Routes join requests to a queue, where each waits for a decision.
@@ -719,8 +721,8 @@ impl Node {
     /// Opens a map (1), a set (2), counters (3) or a text (6). Counters may have a `window` in seconds.
     #[pyo3(signature = (kind, name, window = None))]
     fn collection(&self, py: Python<'_>, kind: u32, name: &str, window: Option<f64>) -> PyResult<Collection> {
-        let (node, owner, window) = (self.node()?, &self.owner, seconds(window)?);
-        py.detach(|| Collection::open(node, owner, kind, name, window))
+        let (node, owner, window) = (self.acting()?, self.owner(), seconds(window)?);
+        py.detach(|| Collection::open(&node, owner, kind, name, window))
     }
 
     #[getter]
@@ -738,8 +740,8 @@ impl Node {
 
     /// `reset` forms a new Raft group, after a majority of the old ones is lost.
     fn set_voters(&self, py: Python<'_>, names: Vec<String>, reset: bool, timeout: Option<f64>) -> PyResult<Pending> {
-        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, async move {
+        let (node, wait) = (self.acting()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, self.owner(), async move {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             if reset { node.reset_voters_task(&names, wait).await } else { node.set_voters_task(&names, wait).await }
         }))
@@ -747,17 +749,19 @@ impl Node {
 
     /// `leave` keeps this node's claims until the result is released.
     fn begin_work(&self, py: Python<'_>) -> PyResult<Work> {
-        Work::begin(py, self.node()?, &self.owner)
+        Work::begin(py, &*self.node()?, self.owner())
     }
 
     /// The agreed keys under a name.
     fn agreed(&self, name: &str) -> PyResult<Agreed> {
-        Agreed::open(self.node()?, &self.owner, name)
+        Agreed::open(&*self.node()?, self.owner(), name)
     }
 
     fn open_stream(&self, py: Python<'_>, member: &str, topic: &str, compress: bool) -> PyResult<Stream> {
-        let node = self.node()?;
-        py.detach(|| node.open_stream(member, topic, compress)).map(Stream).or_raise()
+        let node = self.acting()?;
+        py.detach(|| node.open_stream(member, topic, compress))
+            .map(|stream| Stream::new(stream, self.owner()))
+            .or_raise()
     }
 }
 
@@ -802,10 +806,10 @@ const SEND_RETRY: Duration = Duration::from_millis(5);
 
 /// Waits for queue space in time slices, checking for signals after each. If a signal handler raises, nothing is sent.
 fn patiently<T: Send>(py: Python<'_>, timeout: Option<f64>, send: impl Fn(Wait) -> Result<T> + Sync) -> PyResult<T> {
-    let until = seconds(timeout)?.map(|d| Instant::now() + d);
+    let until = deadline(timeout)?;
     let greenlet = if timeout == Some(0.0) { None } else { Greenlet::current(py)? };
     loop {
-        let left = until.map_or(Duration::MAX, |u| u.saturating_duration_since(Instant::now()));
+        let left = left(until);
         let wait = if left.is_zero() || greenlet.is_some() { Wait::Now } else { Wait::For(left.min(SLICE)) };
         match py.detach(|| send(wait)) {
             Err(Error { code: Code::Busy, .. }) if !left.is_zero() => match &greenlet {

@@ -7,19 +7,22 @@ use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::task::{self, Polled};
 use bruit_core::runtime::{Born, Wait};
+use bruit_os::clock;
+use bruit_os::simulated::{self, Process};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error, exception};
 use crate::greenlet::Greenlet;
 use crate::loop_waker::LoopWaker;
+use crate::owner::Owner;
 use crate::readiness::Readiness;
-use crate::wait::seconds;
+use crate::wait::{check_may_block, deadline, left};
 
 /// How often `leave` or `stop` is checked if no thread can be started for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -34,6 +37,7 @@ pub struct Pending {
     state: Mutex<State>,
     readiness: Arc<Readiness>,
     born: Born,
+    simulated: Option<Arc<dyn Process>>,
 }
 
 enum State {
@@ -45,7 +49,7 @@ enum State {
 
 impl Pending {
     /// Runs `task` until it first waits, so the call begins even if nobody waits for it.
-    pub fn begin<T>(py: Python<'_>, task: impl Future<Output = Result<T>> + Send + 'static) -> Pending
+    pub fn begin<T>(py: Python<'_>, owner: &Owner, task: impl Future<Output = Result<T>> + Send + 'static) -> Pending
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
@@ -54,48 +58,57 @@ impl Pending {
             Ok(Box::new(move |py: Python<'_>| value.into_py_any(py)) as Value)
         };
         let state = Mutex::new(State::Running(Box::pin(task)));
-        let pending = Pending { state, readiness: Arc::default(), born: Born::default() };
+        let pending =
+            Pending { state, readiness: Arc::default(), born: Born::default(), simulated: owner.simulated.clone() };
         pending.born.here();
         py.detach(|| pending.advance());
         pending
     }
 
     /// Runs `call` on a thread.
-    pub fn spawn(py: Python<'_>, call: impl FnOnce() -> Result<()> + Send + 'static) -> PyResult<Pending> {
+    pub fn spawn(
+        py: Python<'_>,
+        owner: &Owner,
+        call: impl FnOnce() -> Result<()> + Send + 'static,
+    ) -> PyResult<Pending> {
+        let _entered = owner.enter();
         let finished = on_thread(Box::new(call)).map_err(|e| exception(&Error::io("cannot start a thread", &e)))?;
-        Ok(Pending::begin(py, finished))
+        Ok(Pending::begin(py, owner, finished))
     }
 
     /// Runs `call` on a thread. If none can be started, calls `check` until it has a result or `wait` expires.
     pub fn spawn_or_poll(
         py: Python<'_>,
+        owner: &Owner,
         wait: Wait,
         call: impl FnOnce() -> Result<()> + Send + 'static,
         check: impl Fn() -> Option<Result<()>> + Send + 'static,
     ) -> Pending {
+        let _entered = owner.enter();
         if let Ok(finished) = on_thread(Box::new(call)) {
-            return Pending::begin(py, finished);
+            return Pending::begin(py, owner, finished);
         }
-        let until = if let Wait::For(time) = wait { Instant::now().checked_add(time) } else { None };
-        Pending::begin(py, async move {
+        let until = if let Wait::For(time) = wait { clock::instant().checked_add(time) } else { None };
+        Pending::begin(py, owner, async move {
             loop {
                 if let Some(result) = check() {
                     return result;
                 }
-                if until.is_some_and(|until| Instant::now() >= until) {
+                if until.is_some_and(|until| clock::instant() >= until) {
                     return Err(Error::new(Code::Timeout, "the call timed out"));
                 }
-                task::timeout(Some(Instant::now() + POLL_INTERVAL), pending::<()>()).await;
+                task::timeout(Some(clock::instant() + POLL_INTERVAL), pending::<()>()).await;
             }
         })
     }
 
     /// Polls the task. Returns the longest time until the next poll, or None once the call has finished.
     fn advance(&self) -> Option<Duration> {
+        let _entered = simulated::enter(self.simulated.as_ref());
         let mut state = self.state.lock().expect("no thread panics under this lock");
         let State::Running(task) = &mut *state else { return None };
         match task::poll(task.as_mut(), &Waker::from(self.readiness.clone())) {
-            Polled::Pending(at) => Some(at.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()))),
+            Polled::Pending(at) => Some(left(at)),
             Polled::Ready(result) => {
                 *state = State::Finished(result);
                 None
@@ -121,10 +134,14 @@ impl Pending {
     /// and the call continues on a thread.
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<bool> {
         self.check_process()?;
-        let until = seconds(timeout)?.map(|time| Instant::now() + time);
+        let _entered = simulated::enter(self.simulated.as_ref());
+        if timeout != Some(0.0) {
+            check_may_block()?;
+        }
+        let until = deadline(timeout)?;
         let greenlet = Greenlet::current(py)?;
         loop {
-            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+            let left = left(until);
             let block = |next: &Duration| self.readiness.block(left.min(*next));
             let next = if greenlet.is_some() {
                 py.detach(|| self.advance())
@@ -173,6 +190,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
+        let _entered = simulated::enter(self.simulated.as_ref());
         let Ok(state) = self.state.get_mut() else { return };
         match std::mem::replace(state, State::Taken) {
             state if self.born.elsewhere() => std::mem::forget(state),
@@ -187,12 +205,14 @@ impl Drop for Pending {
 pub fn on_thread(call: Box<dyn FnOnce() -> Result<()> + Send>) -> std::io::Result<impl Future<Output = Result<()>>> {
     let slot = Arc::new(Mutex::new((None, Waker::noop().clone())));
     let shared = slot.clone();
-    std::thread::Builder::new().name("bruit-wait".into()).spawn(move || {
+    let body = move || {
         let result = call();
         let (stored, waker) = &mut *shared.lock().expect("no thread panics under this lock");
         *stored = Some(result);
         waker.wake_by_ref();
-    })?;
+    };
+    let body = if let Some(process) = simulated::current() { process.adopt(Box::new(body)) } else { Box::new(body) };
+    std::thread::Builder::new().name("bruit-wait".into()).spawn(body)?;
     Ok(poll_fn(move |cx| {
         let (stored, waker) = &mut *slot.lock().expect("no thread panics under this lock");
         waker.clone_from(cx.waker());

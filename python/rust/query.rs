@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use bruit_core::runtime::{self, Progress, Wait};
-use bruit_os::descriptors::RawDescriptor;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::errors::{OrRaise, exception};
+use crate::errors::exception;
 use crate::greenlet::Greenlet;
-use crate::owner::Owner;
-use crate::wait::{SLICE, seconds};
+use crate::loop_waker::LoopWaker;
+use crate::owner::{Access, Owned, Owner};
+use crate::readiness::Readiness;
+use crate::wait::{SLICE, check_may_block, deadline, left};
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Query {
-    /// None only while it is being dropped.
-    query: Option<runtime::Query>,
-    owner: Arc<Owner>,
+    query: Owned<runtime::Query>,
+    signal: Arc<Readiness>,
     closed: AtomicBool,
 }
 
@@ -26,12 +25,19 @@ pub struct Query {
 type Answer<'py> = (String, Bound<'py, PyBytes>, Option<Bound<'py, PyAny>>);
 
 impl Query {
-    pub fn new(query: runtime::Query, owner: Arc<Owner>) -> Query {
-        Query { query: Some(query), owner, closed: AtomicBool::new(false) }
+    pub fn new(query: runtime::Query, owner: &Arc<Owner>) -> Query {
+        Query { query: Owned::new(query, owner), signal: Arc::default(), closed: AtomicBool::new(false) }
     }
 
-    fn query(&self) -> &runtime::Query {
-        self.query.as_ref().expect("there until dropped")
+    fn query(&self) -> Access<'_, runtime::Query> {
+        self.query.unchecked()
+    }
+
+    /// Sets the signal now, and whenever the query has news.
+    fn connect_signal(&self) {
+        let signal = self.signal.clone();
+        self.query().on_ready(move || signal.set());
+        self.signal.set();
     }
 
     fn is_over(&self) -> bool {
@@ -57,64 +63,69 @@ impl Query {
     }
 }
 
-impl Drop for Query {
-    fn drop(&mut self) {
-        let query = self.query.take();
-        if self.owner.is_forked() {
-            std::mem::forget(query);
-        }
-    }
-}
-
 #[pymethods]
 impl Query {
     /// Returns the next reply, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> PyResult<Option<Answer<'py>>> {
-        self.owner.check()?;
-        Ok(self.pop(py, Wait::Now))
+        self.query.owner.check()?;
+        self.signal.event_loop.rearm();
+        let was_over = self.is_over();
+        let answer = self.pop(py, Wait::Now);
+        if !was_over && self.is_over() {
+            // This call has read the end, which the event loop has not seen yet.
+            self.signal.set();
+        }
+        Ok(answer)
+    }
+
+    /// Signals `token` on `waker` when there is news after a `try_next`.
+    fn set_waker(&self, waker: &LoopWaker, token: u64) -> PyResult<()> {
+        self.query.owner.check()?;
+        self.signal.event_loop.set(waker, token);
+        self.connect_signal();
+        Ok(())
     }
 
     /// Returns the next reply, or None after `timeout` seconds (None waits forever) or when the query has ended.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Option<Answer<'py>>> {
-        self.owner.check()?;
-        let until = seconds(timeout)?.map(|d| Instant::now() + d);
-        let greenlet = Greenlet::current(py)?;
+        let _access = self.query.get()?;
+        let (until, greenlet) = (deadline(timeout)?, Greenlet::current(py)?);
+        if greenlet.is_some() {
+            self.connect_signal();
+        }
         loop {
-            let left = until.map_or(Duration::MAX, |u| u.saturating_duration_since(Instant::now()));
-            let wait = if left.is_zero() || greenlet.is_some() { Wait::Now } else { Wait::For(left.min(SLICE)) };
+            let left = left(until);
+            let polls = left.is_zero() || greenlet.is_some() || self.query.owner.simulated.is_some();
+            let wait = if polls { Wait::Now } else { Wait::For(left.min(SLICE)) };
             let answer = self.pop(py, wait);
             if answer.is_some() || self.is_over() || left.is_zero() {
                 return Ok(answer);
             }
+            check_may_block()?;
             if let Some(greenlet) = &greenlet {
-                greenlet.park_until_readable(Some(self.fileno()?), left)?;
+                self.signal.park(greenlet, left)?;
             }
             py.check_signals()?;
-            self.owner.check()?;
+            self.query.owner.check()?;
         }
     }
 
     /// Cancels the query, and wakes its reader.
     fn close(&self, py: Python<'_>) {
         self.closed.store(true, Ordering::Release);
-        if !self.owner.is_forked() {
+        if !self.query.owner.is_forked() {
             py.detach(|| {
                 self.query().cancel();
                 self.query().wakeup();
+                self.signal.set();
             });
         }
     }
 
     #[getter]
     fn ended(&self) -> PyResult<bool> {
-        self.owner.check()?;
+        self.query.owner.check()?;
         Ok(self.is_over())
-    }
-
-    /// A descriptor that is readable while a reply is queued, and after the query ends. Never read or close it.
-    fn fileno(&self) -> PyResult<RawDescriptor> {
-        self.owner.check()?;
-        self.query().fd().or_raise()
     }
 
     /// The members that have acknowledged the query so far.

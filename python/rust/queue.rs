@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
-use bruit_core::error::Code;
+use bruit_core::error::{Code, Result};
 use bruit_core::runtime::{self, Heard, Reader, Wait};
 use bruit_core::view::{self, Event};
 use pyo3::prelude::*;
@@ -17,19 +16,17 @@ use crate::join::{Decision, Joiner, Joiners};
 use crate::loop_waker::LoopWaker;
 use crate::members::Member;
 use crate::message::Message;
-use crate::owner::Owner;
+use crate::owner::{Access, Owned, Owner};
 use crate::readiness::Readiness;
 use crate::stream::Stream;
-use crate::wait::{SLICE, seconds};
+use crate::wait::{SLICE, check_may_block, deadline, left};
 
 /// (kind, changed, view, member, before, id, count, status, text), for `bruit.events.from_raw`.
 pub type Raw = (&'static str, u32, u64, Option<Member>, Option<Member>, u64, u64, i32, String);
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Queue {
-    /// None only while it is being dropped.
-    of: Option<Arc<Of>>,
-    owner: Arc<Owner>,
+    of: Owned<Arc<Of>>,
     closed: AtomicBool,
     /// True while the thread that calls `take` is handling or fetching an item.
     busy: AtomicBool,
@@ -77,30 +74,25 @@ impl Of {
 }
 
 impl Queue {
-    pub fn new(of: Of, owner: Arc<Owner>) -> Queue {
+    pub fn new(of: Of, owner: &Arc<Owner>) -> Queue {
         Queue {
-            of: Some(Arc::new(of)),
+            of: Owned::new(Arc::new(of), owner),
             joiners: Arc::default(),
             posted: Mutex::default(),
-            owner,
             closed: AtomicBool::new(false),
             busy: AtomicBool::new(false),
             signal: Arc::default(),
         }
     }
 
-    fn of(&self) -> &Of {
-        self.of_shared()
+    fn of(&self) -> Access<'_, Arc<Of>> {
+        self.of.unchecked()
     }
 
-    fn of_shared(&self) -> &Arc<Of> {
-        self.of.as_ref().expect("there until dropped")
-    }
-
-    fn mixed(&self) -> PyResult<&runtime::MixedQueue> {
-        self.owner.check()?;
-        match self.of() {
-            Of::Mixed(queue) => Ok(queue),
+    /// Changes the subscriptions of a handler queue.
+    fn mixed<T>(&self, change: impl FnOnce(&runtime::MixedQueue) -> Result<T>) -> PyResult<T> {
+        match &**self.of.get()? {
+            Of::Mixed(queue) => change(queue).or_raise(),
             _ => Err(error(Code::Invalid, "this queue's subscriptions cannot be changed")),
         }
     }
@@ -121,9 +113,9 @@ impl Queue {
         };
         match heard {
             Heard::Event(event) => Some(Got::Event(raw(event))),
-            Heard::Message(message) => Some(Got::Message(Message::new(message, self.owner.clone()))),
-            Heard::Question(message) => Some(Got::Message(Message::to_validate(message, self.owner.clone()))),
-            Heard::Stream(stream) => Some(Got::Stream(Stream(stream))),
+            Heard::Message(message) => Some(Got::Message(Message::new(message, &self.of.owner))),
+            Heard::Question(message) => Some(Got::Message(Message::to_validate(message, &self.of.owner))),
+            Heard::Stream(stream) => Some(Got::Stream(Stream::new(stream, &self.of.owner))),
         }
     }
 
@@ -146,8 +138,8 @@ impl Queue {
 
     /// A callback for joiners. It puts a joiner into this queue, and waits until the reader has decided.
     pub fn on_join(&self) -> PyResult<impl Fn(&view::Member) -> Decision + Send + Sync + 'static> {
-        self.owner.check()?;
-        let (of, joiners, signal) = (Arc::downgrade(self.of_shared()), self.joiners.clone(), self.signal.clone());
+        self.of.owner.check()?;
+        let (of, joiners, signal) = (Arc::downgrade(self.of.constant()), self.joiners.clone(), self.signal.clone());
         Ok(move |member: &view::Member| {
             joiners.ask(member, || {
                 of.upgrade().iter().for_each(|of| of.wakeup());
@@ -159,10 +151,7 @@ impl Queue {
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        let of = self.of.take();
-        if self.owner.is_forked() {
-            std::mem::forget(of);
-        } else {
+        if !self.of.owner.is_forked() {
             self.joiners.close();
         }
     }
@@ -179,7 +168,7 @@ pub fn raw(event: Event) -> Raw {
 impl Queue {
     /// Returns the next item, or None if there is none yet.
     fn try_next(&self) -> PyResult<Option<Got>> {
-        self.owner.check()?;
+        self.of.owner.check()?;
         Ok(self.pop().or_else(|| {
             self.signal.event_loop.rearm();
             self.pop()
@@ -188,7 +177,7 @@ impl Queue {
 
     /// Signals `token` on `waker` when an item arrives after `try_next` found none, or when the queue ends.
     fn set_waker(&self, py: Python<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
-        self.owner.check()?;
+        self.of.owner.check()?;
         let waker = waker.get();
         py.detach(|| {
             self.signal.event_loop.set(waker, token);
@@ -199,15 +188,16 @@ impl Queue {
 
     /// Returns the next item, or None after `timeout` seconds (None waits forever) or when the queue has ended.
     fn next(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<Got>> {
-        self.owner.check()?;
-        let until = seconds(timeout)?.map(|d| Instant::now() + d);
+        let _access = self.of.get()?;
+        let until = deadline(timeout)?;
         loop {
             let over = self.is_over();
             let got = self.pop();
-            let left = until.map_or(Duration::MAX, |u| u.saturating_duration_since(Instant::now()));
+            let left = left(until);
             if got.is_some() || over || left.is_zero() {
                 return Ok(got);
             }
+            check_may_block()?;
             if let Some(greenlet) = Greenlet::current(py)? {
                 self.connect_signal();
                 self.signal.park(&greenlet, left)?;
@@ -215,13 +205,13 @@ impl Queue {
                 py.detach(|| self.of().wait(Wait::For(left.min(SLICE))));
             }
             py.check_signals()?;
-            self.owner.check()?;
+            self.of.owner.check()?;
         }
     }
 
     /// Like `next`, but has no timeout and does not check for signals. Call it on a dedicated thread.
     fn take(&self, py: Python<'_>) -> PyResult<Option<Got>> {
-        self.owner.check()?;
+        self.of.owner.check()?;
         loop {
             self.busy.store(true, Ordering::SeqCst);
             let over = self.is_over();
@@ -236,7 +226,7 @@ impl Queue {
 
     /// Queues an object for the reader, ahead of all other items.
     fn post(&self, item: Py<PyAny>) -> PyResult<()> {
-        self.owner.check()?;
+        self.of.owner.check()?;
         if !self.is_over() {
             self.posted.lock().expect("no thread panics under this lock").push_back(item);
             self.of().wakeup();
@@ -247,52 +237,55 @@ impl Queue {
 
     /// Subscribes a handler queue to a topic. Each call needs a matching `ignore`.
     fn listen(&self, topic: &str) -> PyResult<()> {
-        self.mixed()?.listen(topic).or_raise()
+        self.mixed(|queue| queue.listen(topic))
     }
 
     /// Allocates a listener ID for `listen_with_history`.
     fn late_listener(&self) -> PyResult<u64> {
-        Ok(self.mixed()?.late_listener())
+        self.mixed(|queue| Ok(queue.late_listener()))
     }
 
     /// Like `listen`, and replays the topic's history for that listener.
     fn listen_with_history(&self, py: Python<'_>, topic: &str, listener: u64) -> PyResult<()> {
-        let queue = self.mixed()?;
-        py.detach(|| queue.listen_with_history(topic, listener)).or_raise()
+        self.mixed(|queue| py.detach(|| queue.listen_with_history(topic, listener)))
     }
 
     fn ignore(&self, topic: &str) -> PyResult<()> {
-        self.mixed()?.ignore(topic);
-        Ok(())
+        self.mixed(|queue| {
+            queue.ignore(topic);
+            Ok(())
+        })
     }
 
     /// Like `listen`, for incoming byte streams.
     fn listen_to_streams(&self, topic: &str) -> PyResult<()> {
-        self.mixed()?.listen_to_streams(topic).or_raise()
+        self.mixed(|queue| queue.listen_to_streams(topic))
     }
 
     fn ignore_streams(&self, topic: &str) -> PyResult<()> {
-        self.mixed()?.ignore_streams(topic);
-        Ok(())
+        self.mixed(|queue| {
+            queue.ignore_streams(topic);
+            Ok(())
+        })
     }
 
     /// Like `listen`, for other members' broadcasts before this node forwards them.
     fn validate(&self, py: Python<'_>, topic: &str) -> PyResult<()> {
-        let queue = self.mixed()?;
-        py.detach(|| queue.validate(topic)).or_raise()
+        self.mixed(|queue| py.detach(|| queue.validate(topic)))
     }
 
     fn stop_validating(&self, py: Python<'_>, topic: &str) -> PyResult<()> {
-        let queue = self.mixed()?;
-        py.detach(|| queue.stop_validating(topic));
-        Ok(())
+        self.mixed(|queue| {
+            py.detach(|| queue.stop_validating(topic));
+            Ok(())
+        })
     }
 
     /// Closes the queue, discards its items and wakes its reader.
     fn close(&self, py: Python<'_>) {
         self.closed.store(true, Ordering::Release);
         self.joiners.close();
-        if !self.owner.is_forked() {
+        if !self.of.owner.is_forked() {
             py.detach(|| self.of().close());
         }
     }
@@ -300,14 +293,14 @@ impl Queue {
     /// True if the queue is closed or the node has stopped. Items queued before a stop remain readable.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
-        self.owner.check()?;
+        self.of.owner.check()?;
         Ok(self.is_over())
     }
 
     /// The number of queued items.
     #[getter]
     fn waiting(&self) -> PyResult<usize> {
-        self.owner.check()?;
+        self.of.owner.check()?;
         Ok(self.of().len())
     }
 
@@ -320,7 +313,7 @@ impl Queue {
     /// The number of items dropped so far because the queue was full.
     #[getter]
     fn lost(&self) -> PyResult<u64> {
-        self.owner.check()?;
+        self.of.owner.check()?;
         Ok(self.of().lost())
     }
 }

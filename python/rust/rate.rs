@@ -63,7 +63,7 @@ impl Rate {
         }
         let key = key.map(key_bytes).transpose()?;
         let key = key.as_ref().map_or(&b""[..], |key| key.as_bytes());
-        let counter = self.0.get().checked()?;
+        let counter = if number > 0 { self.0.get().acting()? } else { self.0.get().checked()? };
         if number > 0 {
             counter.add(key, number).or_raise()?;
         }
@@ -80,7 +80,7 @@ impl Rate {
             limit.try_into().map_err(|_| error(Code::Invalid, &format!("limit = {limit}: expected 0 or more")))?;
         let key = key.map(key_bytes).transpose()?;
         let key = key.as_ref().map_or(&b""[..], |key| key.as_bytes());
-        self.0.get().checked()?.acquire(key, cost, limit).or_raise()
+        self.0.get().acting()?.acquire(key, cost, limit).or_raise()
     }
 }
 

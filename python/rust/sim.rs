@@ -2,13 +2,6 @@
 //!
 //! Python passes a scenario as text for the core to parse and validate, and builds its report objects from the JSON that the core
 //! returns. Simulations run without the GIL, and a signal interrupts them.
-//!
-//! The submodules are the non-blocking calls behind `bruit.sim.Node`.
-
-mod agreed;
-mod node;
-mod process;
-mod replica;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,19 +12,19 @@ use std::time::{Duration, Instant};
 use bruit_core::config::{self, Config};
 use bruit_core::error::Code;
 use bruit_core::id::NodeName;
+use bruit_core::runtime;
 use bruit_core::wire::frame::kind_name;
 use bruit_sim::{self, Fates, Network, NodeIndex, PendingPacket, Run, Scenario, Topology, compare};
 use pyo3::exceptions::PyIndexError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
-pub use self::agreed::{SimAgreed, SimCandidacy};
-pub use self::node::SimNode;
-use self::process::Process;
-pub use self::replica::{SimReader, SimReplica};
 use crate::bytes::payload;
 use crate::errors::{OrRaise, error};
+use crate::loop_waker::LoopWaker;
 use crate::members::Members;
+use crate::node::Node;
+use crate::owner::Owner;
 use crate::queue::{Raw, raw};
 use crate::wait::{SLICE, seconds};
 
@@ -128,11 +121,19 @@ pub struct SimWorld(Arc<Mutex<bruit_sim::World>>);
 impl SimWorld {
     /// Calls a function with the world, releasing the GIL before it takes the world's lock.
     fn with<T: Send>(&self, py: Python<'_>, call: impl FnOnce(&mut bruit_sim::World) -> T + Send) -> T {
-        py.detach(|| call(&mut self.lock()))
+        py.detach(|| {
+            let mut world = self.lock();
+            let result = call(&mut world);
+            world.serve_guests();
+            result
+        })
     }
 
+    /// The world, after it has sent what the application's calls have produced.
     fn lock(&self) -> MutexGuard<'_, bruit_sim::World> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut world = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        world.serve_guests();
+        world
     }
 
     /// Like `with`, for one node. Raises `IndexError` if there is no such node.
@@ -212,29 +213,34 @@ impl SimWorld {
     }
 
     /// Hands the current run of a node to an application, which gets what happens from now on.
-    fn host(&self, py: Python<'_>, i: usize) -> PyResult<SimNode> {
-        self.at(py, i, |world, i| {
-            world.keeps_requests = true;
-            world.host(i);
-            world.take_messages(i);
-            SimNode {
-                process: Process { world: self.0.clone(), i, run: world.run_id(i) },
-                events: world.events(i).len(),
-            }
-        })
+    fn host(&self, py: Python<'_>, i: usize) -> PyResult<Node> {
+        self.all_there(py, &[i])?;
+        let mut hosted = None;
+        let guest = bruit_sim::World::host_guest(&self.0, i, |config, engine, process| {
+            let owner = Owner::new(config.str_payloads, Some(process.clone()));
+            let node = runtime::Node::simulated(config, engine, process)?;
+            owner.started_here();
+            hosted = Some(Node::of(node.clone(), config, &owner, Arc::default()));
+            Ok(node)
+        });
+        guest.map(|_| hosted.expect("made with the guest")).or_raise()
     }
 
-    /// Runs towards `until`, in nanoseconds, but stops as soon as nodes have news, and after a few steps so that Ctrl-C works.
-    /// Returns the time and those nodes.
-    fn advance(&self, until: u64) -> (u64, Vec<usize>) {
+    /// Runs towards `until`, in nanoseconds, but stops as soon as `waker` has wake-ups, and after a few steps so that Ctrl-C
+    /// works. Returns the time, and whether it has any.
+    fn advance(&self, until: u64, waker: &LoopWaker) -> (u64, bool) {
         let mut world = self.lock();
-        let with_news = |world: &bruit_sim::World| Vec::from_iter((0..world.len()).filter(|&i| world.has_news(i)));
         for _ in 0..STEPS {
-            if !with_news(&world).is_empty() || world.step(bruit_core::time::Instant::from_nanos(until)).is_none() {
+            if waker.has_wakeups() || world.step(bruit_core::time::Instant::from_nanos(until)).is_none() {
                 break;
             }
         }
-        (world.now().mono.as_nanos(), with_news(&world))
+        (world.now().mono.as_nanos(), waker.has_wakeups())
+    }
+
+    /// Whether a node's process exists, and whether it is paused.
+    fn process(&self, py: Python<'_>, i: usize) -> PyResult<(bool, bool)> {
+        self.at(py, i, |world, i| (world.is_up(i), world.is_paused(i)))
     }
 
     fn add(&self, py: Python<'_>, name: &str, options: Vec<(String, String)>, seeds: Vec<usize>) -> PyResult<usize> {

@@ -1,6 +1,7 @@
 //! Byte streams. Reads and writes release the GIL while they block.
 
-use std::time::Instant;
+use std::sync::Arc;
+use std::task::Context;
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::{self, Wait};
@@ -11,36 +12,49 @@ use pyo3::types::PyBytes;
 use crate::bytes::payload;
 use crate::errors::OrRaise;
 use crate::greenlet::Greenlet;
-use crate::wait::{SLICE, left, seconds};
+use crate::loop_waker::LoopWaker;
+use crate::owner::{Owned, Owner};
+use crate::readiness::Readiness;
+use crate::wait::{SLICE, deadline, left};
 
 /// The largest buffer for one read. The library sends a stream in parts that are not larger.
 const READ_MAX: usize = 64 << 10;
 
-/// Needs no `Owner`, because the core's stream is safe to use and drop in a forked child.
 #[pyclass(frozen, module = "bruit._native")]
-pub struct Stream(pub runtime::Stream);
+pub struct Stream {
+    /// It is safe to use in a forked child.
+    stream: Owned<runtime::Stream>,
+    /// For a read, and for a write.
+    signals: [Arc<Readiness>; 2],
+}
+
+impl Stream {
+    pub fn new(stream: runtime::Stream, owner: &Arc<Owner>) -> Stream {
+        Stream { stream: Owned::new(stream, owner), signals: Default::default() }
+    }
+}
 
 #[pymethods]
 impl Stream {
     #[getter]
     fn peer(&self) -> &str {
-        self.0.peer()
+        self.stream.constant().peer()
     }
 
     #[getter]
     fn topic(&self) -> &str {
-        self.0.topic()
+        self.stream.constant().topic()
     }
 
     #[getter]
     fn is_compressed(&self) -> bool {
-        self.0.is_compressed()
+        self.stream.constant().is_compressed()
     }
 
     /// Reads at least one byte, or `b""` at the end of the stream. Returns None if it would block and `timeout` is 0.
     fn read<'py>(&self, py: Python<'py>, size: usize, timeout: Option<f64>) -> PyResult<Option<Bound<'py, PyBytes>>> {
         let mut data = vec![0; size.min(READ_MAX)];
-        let count = patiently(py, timeout, || self.read_fd(), |wait| self.0.read(&mut data, wait))?;
+        let count = patiently(py, timeout, || self.read_fd(), |wait| self.stream.unchecked().read(&mut data, wait))?;
         Ok(count.map(|count| PyBytes::new(py, &data[..count])))
     }
 
@@ -48,14 +62,15 @@ impl Stream {
     fn write(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<Option<usize>> {
         let data = payload(data)?;
         let data = data.as_bytes();
-        patiently(py, timeout, || self.write_fd(), |wait| self.0.write(data, wait))
+        patiently(py, timeout, || self.write_fd(), |wait| self.stream.unchecked().write(data, wait))
     }
 
     /// Writes a whole message, or resumes one. Returns false if it would block and `timeout` is 0.
     fn write_message(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<bool> {
         let data = payload(data)?;
         let data = data.as_bytes();
-        Ok(patiently(py, timeout, || self.write_fd(), |wait| self.0.write_message(data, wait))?.is_some())
+        Ok(patiently(py, timeout, || self.write_fd(), |wait| self.stream.unchecked().write_message(data, wait))?
+            .is_some())
     }
 
     /// Reads a whole message. Returns `(b"", True)` at the end of the stream, or None if it would block and `timeout` is 0.
@@ -65,30 +80,40 @@ impl Stream {
         limit: usize,
         timeout: Option<f64>,
     ) -> PyResult<Option<(Bound<'py, PyBytes>, bool)>> {
-        let message = patiently(py, timeout, || self.read_fd(), |wait| self.0.read_message(limit, wait))?;
+        let message =
+            patiently(py, timeout, || self.read_fd(), |wait| self.stream.unchecked().read_message(limit, wait))?;
         Ok(message.map(|message| (PyBytes::new(py, message.as_deref().unwrap_or_default()), message.is_none())))
     }
 
     fn shutdown(&self, py: Python<'_>) -> PyResult<()> {
-        py.detach(|| self.0.shutdown()).or_raise()
+        py.detach(|| self.stream.unchecked().shutdown()).or_raise()
     }
 
     fn close(&self, py: Python<'_>) {
-        py.detach(|| self.0.close());
+        py.detach(|| self.stream.unchecked().close());
     }
 
     fn fail(&self, py: Python<'_>, text: &str) {
-        py.detach(|| self.0.fail(Code::Remote, text));
+        py.detach(|| self.stream.unchecked().fail(Code::Remote, text));
+    }
+
+    /// Signals `token` on `waker` as soon as a write, or else a read, would not block.
+    fn wake_when_ready(&self, is_write: bool, waker: &LoopWaker, token: u64) {
+        let signal = &self.signals[usize::from(is_write)];
+        signal.event_loop.set(waker, token);
+        if self.stream.unchecked().poll_ready(&mut Context::from_waker(&signal.clone().into()), is_write).is_ready() {
+            signal.set();
+        }
     }
 
     /// A descriptor that is readable whenever `read` would not block. Never read or close it.
     fn read_fd(&self) -> PyResult<RawDescriptor> {
-        self.0.read_fd().or_raise()
+        self.stream.unchecked().read_fd().or_raise()
     }
 
     /// A descriptor that is readable (not writable) whenever `write` would not block.
     fn write_fd(&self) -> PyResult<RawDescriptor> {
-        self.0.write_fd().or_raise()
+        self.stream.unchecked().write_fd().or_raise()
     }
 }
 
@@ -99,7 +124,7 @@ fn patiently<T: Send>(
     ready_fd: impl Fn() -> PyResult<RawDescriptor>,
     mut call: impl FnMut(Wait) -> Result<T> + Send,
 ) -> PyResult<Option<T>> {
-    let until = seconds(timeout)?.map(|time| Instant::now() + time);
+    let until = deadline(timeout)?;
     if timeout == Some(0.0) {
         return match py.detach(|| call(Wait::Now)) {
             Err(Error { code: Code::Busy, .. }) => Ok(None),

@@ -3,15 +3,14 @@
 //! The core's readiness callback wakes the reader directly, so an event loop needs no helper thread.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::loop_waker::LoopWaker;
-use crate::owner::Owner;
+use crate::owner::{Owned, Owner};
 use crate::readiness::Readiness;
-use crate::wait::seconds;
+use crate::wait::{check_may_block, deadline, left};
 
 pub type ReadyFn = Box<dyn Fn() + Send + Sync>;
 
@@ -55,10 +54,8 @@ pub fn converted<'py>(py: Python<'py>, item: Option<impl IntoPyObject<'py>>) -> 
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct Subscription {
-    /// None only while it is being dropped.
-    source: Option<Box<dyn Source>>,
+    source: Owned<Box<dyn Source>>,
     readiness: Arc<Readiness>,
-    owner: Arc<Owner>,
 }
 
 impl Subscription {
@@ -66,24 +63,14 @@ impl Subscription {
         let readiness = Arc::<Readiness>::default();
         let shared = readiness.clone();
         source.on_ready(Box::new(move || shared.set()));
-        Subscription { source: Some(Box::new(source)), readiness, owner: owner.clone() }
-    }
-
-    fn source(&self) -> PyResult<&dyn Source> {
-        self.owner.check()?;
-        Ok(self.source.as_deref().expect("there until dropped"))
+        Subscription { source: Owned::new(Box::new(source), owner), readiness }
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let source = self.source.take();
-        if self.owner.is_forked() {
-            std::mem::forget(source);
-        } else {
-            // This may be the last handle to a log, whose close waits for threads that may be calling a Python store.
-            let _ = Python::try_attach(|py| py.detach(|| drop(source)));
-        }
+        // This may be the last handle to a log, whose close waits for threads that may be calling a Python store.
+        self.source.drop_detached();
     }
 }
 
@@ -91,7 +78,7 @@ impl Drop for Subscription {
 impl Subscription {
     /// Returns the next item, or None if there is none yet.
     fn try_next<'py>(&self, py: Python<'py>) -> Next<'py> {
-        let source = self.source()?;
+        let source = self.source.get()?;
         if let Some(item) = source.pop(py)? {
             return Ok(Some(item));
         }
@@ -106,7 +93,7 @@ impl Subscription {
 
     /// Signals `token` on `waker` now, whenever an item arrives after `try_next` found none, and at the end.
     fn set_waker(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
-        self.owner.check()?;
+        self.source.owner.check()?;
         self.readiness.event_loop.set(waker.get(), token);
         self.readiness.event_loop.raise();
         Ok(())
@@ -114,17 +101,18 @@ impl Subscription {
 
     /// Returns the next item, or None after `timeout` seconds (None waits forever) or at the end.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> Next<'py> {
-        let until = seconds(timeout)?.map(|time| Instant::now() + time);
+        let until = self.source.get().and_then(|_access| deadline(timeout))?;
         loop {
-            let source = self.source()?;
+            let source = self.source.get()?;
             // Check before reading, so that an item that arrived just before the end is not missed.
             let has_ended = source.is_closed();
             let next = source.pop(py)?;
-            let left = until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+            let left = left(until);
             if next.is_some() || has_ended || left.is_zero() {
                 return Ok(next);
             }
             if !source.is_closed() {
+                check_may_block()?;
                 self.readiness.wait(py, left)?;
             }
         }
@@ -132,7 +120,7 @@ impl Subscription {
 
     /// Closes the subscription and wakes its reader.
     fn close(&self, py: Python<'_>) {
-        if let Ok(source) = self.source() {
+        if let Ok(source) = self.source.get() {
             py.detach(|| source.close());
         }
     }
@@ -140,32 +128,32 @@ impl Subscription {
     /// True if the subscription or its collection or log is closed, the node has stopped, or a log reader has finished.
     #[getter]
     fn ended(&self) -> PyResult<bool> {
-        Ok(self.source()?.is_closed())
+        Ok(self.source.get()?.is_closed())
     }
 
     /// The position from which a later watch of a collection can resume. None until the initial keys have all been read.
     #[getter]
     fn position(&self) -> PyResult<Option<u64>> {
-        Ok(self.source()?.position())
+        Ok(self.source.get()?.position())
     }
 
     /// Returns the number of log events missing after the last one returned (-1 if unknown), and the position after them. With
     /// `take`, no later event reports them again.
     fn trailing_gap(&self, py: Python<'_>, take: bool) -> PyResult<(i64, u64)> {
-        let source = self.source()?;
+        let source = self.source.get()?;
         Ok(py.detach(|| source.trailing_gap(take)))
     }
 
     /// True if a log reader is waiting for a damaged record to be repaired, or a consumer for a coordinator.
     #[getter]
     fn is_stalled(&self, py: Python<'_>) -> PyResult<bool> {
-        let source = self.source()?;
+        let source = self.source.get()?;
         Ok(py.detach(|| source.is_stalled()))
     }
 
     /// True if a log reader has reached its end or was closed. Closing the log or the node does not count.
     #[getter]
     fn is_finished(&self) -> PyResult<bool> {
-        Ok(self.source()?.is_finished())
+        Ok(self.source.get()?.is_finished())
     }
 }

@@ -1,5 +1,6 @@
 //! Collaboratively edited text. `bruit._text` wraps it in the public classes.
 
+use bruit_core::error::Result;
 use bruit_core::runtime::{Anchor, SharedText};
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
@@ -11,8 +12,21 @@ use crate::errors::OrRaise;
 #[pyclass(frozen, subclass, extends = Collection, module = "bruit._native")]
 pub struct Text;
 
-fn shared(this: &Bound<'_, Text>) -> PyResult<SharedText> {
-    SharedText::try_from(this.as_super().get().checked()?.clone()).or_raise()
+/// Makes a call without the GIL.
+fn call<T: Send>(
+    this: &Bound<'_, Text>,
+    is_write: bool,
+    call: impl FnOnce(SharedText) -> Result<T> + Send,
+) -> PyResult<T> {
+    let base = this.as_super().get();
+    let collection = if is_write { base.acting()? } else { base.checked()? };
+    this.py().detach(|| SharedText::try_from(collection.clone()).and_then(call)).or_raise()
+}
+
+/// Makes a short read with the GIL.
+fn look<T>(this: &Bound<'_, Text>, look: impl FnOnce(SharedText) -> Result<T>) -> PyResult<T> {
+    let collection = this.as_super().get().checked()?;
+    SharedText::try_from(collection.clone()).and_then(look).or_raise()
 }
 
 #[pymethods]
@@ -24,41 +38,36 @@ impl Text {
     }
 
     fn __len__(this: &Bound<'_, Self>) -> PyResult<usize> {
-        shared(this)?.len().or_raise()
+        look(this, |shared| shared.len())
     }
 
     /// Returns the number of the write, for `_wait`.
     fn _insert_at(this: &Bound<'_, Self>, at: usize, text: &str) -> PyResult<u64> {
-        let shared = shared(this)?;
-        this.py().detach(|| shared.insert(at, text)).or_raise()
+        call(this, true, |shared| shared.insert(at, text))
     }
 
     fn _delete_at(this: &Bound<'_, Self>, at: usize, count: usize) -> PyResult<u64> {
-        let shared = shared(this)?;
-        this.py().detach(|| shared.delete(at..at.saturating_add(count))).or_raise()
+        call(this, true, |shared| shared.delete(at..at.saturating_add(count)))
     }
 
     fn _insert_after(this: &Bound<'_, Self>, anchor: (u64, u32, u32), text: &str) -> PyResult<(u64, (u64, u32, u32))> {
-        let shared = shared(this)?;
-        let (write, end) = this.py().detach(|| shared.insert_at(Anchor::from_numbers(anchor), text)).or_raise()?;
+        let (write, end) = call(this, true, |shared| shared.insert_at(Anchor::from_numbers(anchor), text))?;
         Ok((write, end.numbers()))
     }
 
     fn _delete_before(this: &Bound<'_, Self>, anchor: (u64, u32, u32), count: usize) -> PyResult<u64> {
-        let shared = shared(this)?;
-        this.py().detach(|| shared.delete_at(Anchor::from_numbers(anchor), count)).or_raise()
+        call(this, true, |shared| shared.delete_at(Anchor::from_numbers(anchor), count))
     }
 
     fn _read(this: &Bound<'_, Self>, start: usize, end: usize) -> PyResult<String> {
-        let shared = shared(this)?;
-        this.py().detach(|| shared.read(start..end)).or_raise()
+        call(this, false, |shared| shared.read(start..end))
     }
 
     fn _anchor(this: &Bound<'_, Self>, at: usize) -> PyResult<(u64, u32, u32)> {
-        Ok(shared(this)?.anchor(at).or_raise()?.numbers())
+        look(this, |shared| Ok(shared.anchor(at)?.numbers()))
     }
 
     fn _position(this: &Bound<'_, Self>, anchor: (u64, u32, u32)) -> PyResult<Option<usize>> {
-        shared(this)?.position(Anchor::from_numbers(anchor)).or_raise()
+        look(this, |shared| shared.position(Anchor::from_numbers(anchor)))
     }
 }

@@ -1,11 +1,9 @@
-//! Builds a transaction on agreed keys, real or simulated. `bruit._transactions` has validated its parts.
+//! Builds a transaction on agreed keys. `bruit._transactions` has validated its parts.
 
 use std::mem::take;
 
 use bruit_core::error::Code;
 use bruit_core::runtime::{self, AgreedWrite, Compare, Lifetime};
-use bruit_core::wire::agreement::{Condition, Expiry, Test, Write};
-use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
@@ -22,7 +20,7 @@ pub struct Transaction(Vec<(PyBackedBytes, Part)>);
 enum Part {
     Version(Compare, u64),
     Value(Compare, Option<PyBackedBytes>),
-    Granted { keys: Py<PyAny>, fence: u64 },
+    Granted { keys: Py<Agreed>, fence: u64 },
     Write { value: Option<PyBackedBytes>, if_version: Option<u64>, lifetime: Lifetime },
 }
 
@@ -43,7 +41,7 @@ impl Transaction {
         Ok(())
     }
 
-    fn while_granted(&mut self, keys: Py<PyAny>, key: PyBackedBytes, fence: u64) {
+    fn while_granted(&mut self, keys: Py<Agreed>, key: PyBackedBytes, fence: u64) {
         self.0.push((key, Part::Granted { keys, fence }));
     }
 
@@ -62,52 +60,21 @@ impl Transaction {
         Ok(())
     }
 
-    /// Submits the transaction, and leaves this object empty. The result is its revision. Simulated keys submit it themselves.
-    fn commit(&mut self, py: Python<'_>, keys: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
-        let Ok(keys) = keys.cast::<Agreed>() else {
-            return keys.call_method1("commit", (take(self), timeout)).map(Bound::unbind);
-        };
-        let (keys, wait, transaction) = (keys.get().keys()?.clone(), wait(timeout)?, take(self).for_runtime(py)?);
-        Pending::begin(py, async move { keys.transact_task(transaction, wait).await }).into_py_any(py)
+    /// Submits the transaction, and leaves this object empty. The result is its revision.
+    fn commit(&mut self, py: Python<'_>, keys: &Agreed, timeout: Option<f64>) -> PyResult<Pending> {
+        let (owner, keys) = (&keys.0.owner, keys.0.act()?.clone());
+        let (wait, transaction) = (wait(timeout)?, take(self).build()?);
+        Ok(Pending::begin(py, owner, async move { keys.transact_task(transaction, wait).await }))
     }
 }
 
 impl Transaction {
-    /// Converts it for the simulated keys under `prefix`.
-    pub fn for_engine(&self, py: Python<'_>, prefix: &[u8]) -> PyResult<(Vec<Condition>, Vec<Write>)> {
-        let (mut conditions, mut writes) = (Vec::new(), Vec::new());
-        for (own, part) in &self.0 {
-            let key = [prefix, own].concat().into();
-            match part {
-                Part::Version(how, version) => conditions.push(Condition { key, test: Test::Version(*how, *version) }),
-                Part::Value(how, value) => {
-                    conditions.push(Condition { key, test: Test::Value(*how, value.as_deref().map(Into::into)) })
-                }
-                Part::Granted { keys, fence } => {
-                    let prefix: Vec<u8> = keys.bind(py).getattr("prefix")?.extract()?;
-                    conditions.push(Condition { key: [&*prefix, own].concat().into(), test: Test::Granted(*fence) });
-                }
-                Part::Write { value, if_version, lifetime } => {
-                    let expiry = match lifetime {
-                        Lifetime::Ephemeral => Some(Expiry::Session),
-                        Lifetime::Ttl(ttl) => Some(Expiry::AfterMs(ttl.as_nanos().div_ceil(1_000_000) as u64)),
-                        _ => None,
-                    };
-                    writes.push(Write { key, expected: *if_version, value: value.as_deref().map(Into::into), expiry });
-                }
-            }
-        }
-        Ok((conditions, writes))
-    }
-
-    fn for_runtime(&self, py: Python<'_>) -> PyResult<runtime::Transaction> {
+    fn build(&self) -> PyResult<runtime::Transaction> {
         self.0.iter().try_fold(runtime::Transaction::new(), |all, (key, part)| {
             Ok(match part {
                 Part::Version(how, version) => all.when_version(key, *how, *version),
                 Part::Value(how, value) => all.when_value(key, *how, value.as_deref()),
-                Part::Granted { keys, fence } => {
-                    all.while_granted(keys.bind(py).cast::<Agreed>()?.get().keys()?, key, *fence)
-                }
+                Part::Granted { keys, fence } => all.while_granted(&*keys.get().0.get()?, key, *fence),
                 Part::Write { value, if_version, lifetime } => {
                     all.write(AgreedWrite::new(key, value.as_deref()).if_version(*if_version).lifetime(*lifetime))
                 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::Wait;
+use bruit_os::{clock, simulated};
 use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error};
@@ -36,7 +37,22 @@ pub fn canceled() -> Error {
 
 /// The time until a deadline; None means forever.
 pub fn left(until: Option<Instant>) -> Duration {
-    until.map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()))
+    until.map_or(Duration::MAX, clock::until)
+}
+
+/// The end of a timeout on the clock of the object that the caller has accessed.
+pub fn deadline(timeout: Option<f64>) -> PyResult<Option<Instant>> {
+    Ok(seconds(timeout)?.and_then(|time| clock::instant().checked_add(time)))
+}
+
+/// Call it before a wait that only Python code may end. In a simulation, that code runs on the waiting thread.
+pub fn check_may_block() -> PyResult<()> {
+    match simulated::is_active() {
+        true => {
+            Err(error(Code::Unsupported, "a blocking read would stop the simulation; use async for, or await anext()"))
+        }
+        false => Ok(()),
+    }
 }
 
 /// Creates a channel for one result, from a callback to the calling thread or greenlet.
@@ -120,7 +136,7 @@ pub fn acknowledgement(
     stop: impl FnOnce(u64) + Send,
     check: impl FnOnce() -> Result<()> + Send,
 ) -> PyResult<()> {
-    let until = seconds(timeout)?.map(|time| Instant::now() + time);
+    let until = deadline(timeout)?;
     let (sender, mut receiver) = channel(py)?;
     let Some(id) = py.detach(|| begin(Box::new(move || sender.send(())))).or_raise()? else { return Ok(()) };
     let Err(failure) = receive(py, owner, &mut receiver, until, move || stop(id))? else { return Ok(()) };

@@ -214,3 +214,17 @@ def fleet(tmp_path):
 
     with Fleet(tmp_path) as fleet:
         yield fleet
+
+
+def simulated(nodes=3, **options):
+    """Turn a coroutine function into a test that runs it on simulated nodes, in virtual time."""
+
+    def decorate(scenario):
+        def test():
+            from bruit.aio.testing import simulate
+
+            simulate(scenario, nodes, seeds=range(3), **options)
+
+        return test
+
+    return decorate

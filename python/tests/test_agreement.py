@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 import bruit
 import pytest
 from bruit.testing import Cluster, cluster
-from conftest import alone, until
+from conftest import alone, simulated, until
 
 VOTE = {"quorum": "n0,n1,n2", "quorum_lease": "2s"}
 """Three voters. The lease is short, because a test has to wait for its end, and new voters grant nothing for that long."""
@@ -167,21 +167,22 @@ def test_the_highest_priority_goes_first(nodes):
             keys[0].election("x", priority=wrong)
 
 
-def test_a_holder_without_a_majority_loses_the_lock(voters):
-    alone, *others = voters
-    with pytest.raises(bruit.LostError) as lost, alone.lock("nightly", timeout=20) as lock:
-        for node in others:
-            node.stop(timeout=0)
-        until(lambda: not lock.is_held, 20)
-        with pytest.raises(LookupError):
-            lock.check()
-        assert lock.fence > 0, "what was written with it can still be found"
-    assert isinstance(lost.value, bruit.LostError)
+@simulated(quorum="n0,n1,n2")
+async def test_a_holder_without_a_majority_loses_the_lock(cluster):
+    node = cluster.nodes[0]
+    with pytest.raises(bruit.LostError):
+        async with node.lock("nightly", timeout=60) as lock:
+            await cluster.kill(1)
+            await cluster.kill(2)
+            await cluster.until(lambda: not lock.is_held)
+            with pytest.raises(LookupError):
+                lock.check()
+            assert lock.fence > 0, "what was written with it can still be found"
     # Nothing is decided any more, and each call says so.
-    keys = alone.agreed("config")
-    for call in (lambda: alone.lock("x").acquire(0.5), lambda: keys.put("k", b"", timeout=0.5), lambda: keys.refresh(0.5)):
+    keys = node.agreed("config")
+    for call in (lambda: node.lock("x").acquire(5), lambda: keys.put("k", b"", timeout=5), lambda: keys.refresh(5)):
         with pytest.raises(bruit.NoQuorumError):
-            call()
+            await call()
 
 
 def test_an_error_of_the_block_says_more_than_a_lost_lock(voters):

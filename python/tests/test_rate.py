@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
-import time
 
 import bruit
 import pytest
-from conftest import until
+from conftest import simulated, until
 
 
 def test_a_rate_counts_the_events_of_all_members(bruit_cluster):
@@ -18,14 +18,14 @@ def test_a_rate_counts_the_events_of_all_members(bruit_cluster):
     until(lambda: a.rate("api", window=60).add(0) == 8)
 
 
-def test_an_event_counts_for_the_window_and_then_no_more(node):
-    rate = node.rate("api", window=0.5)
-    began = time.monotonic()
+@simulated(1)
+async def test_an_event_counts_for_the_window_and_at_most_a_tenth_longer(cluster):
+    rate = cluster.nodes[0].rate("api", window=60)
+    await asyncio.sleep(cluster.random.uniform(0, 6))
     rate.add(7)
-    counts = []
-    while not counts or counts[-1]:
-        counts.append(rate.add(0))
-    assert time.monotonic() - began >= 0.5 and set(counts) == {7, 0}
+    await asyncio.sleep(59.999)
+    assert rate.add(0) == 7
+    await asyncio.sleep(6.002)
     assert rate.add() == 1
 
 
@@ -51,11 +51,12 @@ def test_acquire_counts_only_what_it_admits(bruit_cluster):
         b.acquire(limit=-1)
 
 
-def test_a_refused_request_fits_after_retry_after(node):
-    rate = node.rate("api", window=0.1)
+@simulated(1)
+async def test_a_refused_request_fits_after_retry_after(cluster):
+    rate = cluster.nodes[0].rate("api", window=10)
     for cost in (1, 2, 3) * 3:
         if not (verdict := rate.acquire(cost, limit=3)):
-            time.sleep(verdict.retry_after)
+            await asyncio.sleep(verdict.retry_after)
             assert rate.acquire(cost, limit=3)
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import pathlib
 import random
 import re
 import subprocess
 import sys
+from unittest.mock import create_autospec
 
 import bruit
 import pytest
@@ -143,19 +145,12 @@ def test_what_is_not_simulated_says_so(world):
 
     async def main():
         for call in [
-            lambda: node.open_stream("n1"),
-            lambda: node.query(b""),
-            lambda: node.text("t"),
-            lambda: node.rate("r"),
-            lambda: node.map_of("m", "set")["k"],
-            lambda: node.on_join(print),
-            lambda: node.on_validate(print),
-            lambda: node.configure(probe_interval=1),
             lambda: node.keys(),
-            lambda: node.cache("pages"),
-            lambda: node.log("l").stats(),
-            lambda: node.map("flags").exchange(),
-            lambda: node.agreed("a").watch(since=0),
+            lambda: node.join("example.com"),
+            lambda: node.configure(seeds=list),
+            lambda: node.log("l", store=create_autospec(bruit.LogStore, instance=True)),
+            lambda: next(node.query(b"", timeout=1)),
+            lambda: next(node.map("flags").watch()),
             lambda: next(node.messages()),
             lambda: asyncio.to_thread(print),
             lambda: asyncio.open_connection("127.0.0.1", 1),
@@ -192,6 +187,15 @@ async def busy_cluster(cluster):
                 note("lost")
             await asyncio.sleep(random.random())
 
+    async def share(node):
+        node.on_stream(lambda stream: stream.write(b"hello"))
+        while True:
+            with contextlib.suppress(bruit.BruitError):
+                note(await node.cache("c").incr("hits"), node.rate("r").add(), [reply async for reply in node.query(b"")])
+                note(await (await node.open_stream(f"n{random.randrange(3)}", timeout=1)).read(5))
+            await asyncio.sleep(random.random())
+
+    cluster.serve(share)
     cluster.serve(work)
     cluster.serve(produce)
     await cluster.chaos(3, longest=1.5)

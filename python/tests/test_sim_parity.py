@@ -275,3 +275,102 @@ async def test_one_member_completes_a_job_after_a_failed_attempt(cluster):
         await jobs[0].run_once("day", lambda fence: fence / 0, timeout=LONG)
     ran = await asyncio.gather(*(keys.run_once("day", fences.append, timeout=LONG) for keys in jobs))
     assert (sorted(ran), len(fences)) == ([False, False, True], 1)
+
+
+@on_both()
+async def test_a_cache_serves_all_members_and_survives_a_crash(cluster):
+    a, b, c = [node.cache("pages", copies=2) for node in cluster.nodes]
+    await cluster.until(lambda: all(cache.stats().is_settled and cache.stats().members == 3 for cache in (a, b, c)))
+    pages = {f"page {i}": b"x" for i in range(20)}
+    await a.set_many(pages)
+    assert [await cache.incr("hits") for cache in (a, b, c)] == [1, 2, 3]
+    assert [bool(await cache.acquire("api", limit=2, window=3600)) for cache in (a, b, c)] == [True, True, False]
+    await cluster.kill(0)
+    await cluster.until(lambda: b.stats().members == 2)
+    assert await b.get_many(pages) == pages
+
+
+@on_both()
+async def test_rates_texts_and_nested_collections_converge(cluster):
+    a, b, _ = cluster.nodes
+    rates = [await node.rate("api", window=3600).settled(LONG) for node in (a, b)]
+    assert rates[0].acquire(2, limit=2)
+    await cluster.until(lambda: rates[1].add(0) == 2)
+    assert not rates[1].acquire(limit=2)
+    for node, word in ((a, "x"), (b, "y")):
+        node.text("notes").insert(0, word)
+        node.map_of("teams", "set")["red"].add(word)
+    await cluster.until(lambda: sorted(str(a.text("notes"))) == sorted(b.map_of("teams", "set")["red"]) == ["x", "y"])
+
+
+@on_both()
+async def test_a_query_gathers_replies(cluster):
+    a, b, c = cluster.nodes
+    b.on_message("load", lambda message: b"7")
+    c.on_message("load", lambda message: message.fail("no"))
+    query = a.query(b"", topic="load", timeout=LONG)
+    assert {reply.sender: reply.error is None async for reply in query} == {"n1": True, "n2": False}
+    assert query.gathered.in_time
+    cluster.partition([0], [1, 2])
+    query = a.query(b"", topic="load", timeout=0.05)
+    assert [reply async for reply in query] == [] and not query.gathered.in_time
+
+
+@on_both(stream_window="64KiB")
+async def test_a_stream_holds_back_its_writer(cluster):
+    a, b, _ = cluster.nodes
+    may_read, data = asyncio.Event(), bytes(range(256)) * 1000
+
+    @b.on_stream("upload")
+    async def count(stream):
+        await may_read.wait()
+        await stream.write(b"%d" % len(await stream.read()))
+
+    async with await a.open_stream("n1", "upload", timeout=0.2) as stream:
+        with pytest.raises(bruit.TimeoutError) as held_back:
+            await stream.write(data)
+        may_read.set()
+        stream.timeout = LONG
+        await stream.write(data[held_back.value.characters_written :])
+        stream.write_eof()
+        assert await stream.read() == b"256000"
+
+
+@on_both(send_queue="64KiB", inbox_bytes="64KiB", max_message="32KiB")
+async def test_a_slow_reader_causes_backpressure(cluster):
+    a, b, _ = cluster.nodes
+    inbox, sent = b.messages(), 0
+    with pytest.raises(bruit.BusyError):
+        while sent < 1000:
+            await a.send("n1", bytes(16_000), reliable=True, timeout=0.2)
+            sent += 1
+    last = asyncio.create_task(a.send("n1", b"last", reliable=True, timeout=LONG))
+    assert [len((await inbox.anext(LONG)).data) for _ in range(sent + 1)] == [16_000] * sent + [4]
+    await last
+
+
+@on_both()
+async def test_handlers_decide_on_joiners_and_broadcasts(cluster):
+    a, b, c = cluster.nodes
+    news, asked = b.messages("news"), []
+    b.on_validate("news", lambda message: message.data != b"spam")
+    for data in (b"spam", b"ham"):
+        await a.broadcast(data, topic="news", ordered=True)
+    assert (await news.anext(LONG)).data == b"ham"
+    for node in (a, b):
+        node.on_join(lambda member: asked.append(member.name) or False)
+    c = await cluster.restart(2)
+    await cluster.until(lambda: c.refusal() is not None)
+    assert set(asked) == {"n2"}
+
+
+@on_both()
+async def test_a_running_node_is_inspected_and_configured(cluster):
+    a, b, _ = cluster.nodes
+    a.meta["role"] = "db"
+    assert a.configure(probe_interval="700ms") == []
+    assert (a.get("probe_interval"), a.meta["role"]) == ("700ms", "db")
+    assert await a.ping("n1", timeout=LONG) > 0 and (await b.sync("n0", timeout=LONG)).member == "n0"
+    assert [member.name for member in b.random_members(3, tags="role=db")] == ["n0"]
+    b.on_message(lambda message: None)
+    assert await a.broadcast(b"", receipt=True, timeout=LONG) == bruit.Reach(listed=2, reached=1)

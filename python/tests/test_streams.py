@@ -19,7 +19,6 @@ import bruit
 import bruit.aio
 import psutil
 import pytest
-from bruit._platform import system
 from bruit.testing import cluster
 from conftest import alone, until
 from processes import descriptor_count, thread_count
@@ -596,15 +595,13 @@ async def test_a_cancelled_read_loses_nothing_and_leaves_nothing():
                 seen += await reading
         await writing
         assert seen == bytes(range(250)) * 40
-        loop, descriptor = asyncio.get_running_loop(), far._native.read_fd()
         waiting = asyncio.create_task(far.read(1))
         await asyncio.sleep(0)
-        assert far._awaited == {descriptor}
         with pytest.raises(RuntimeError, match="another task"):
             await far.read(1)
         waiting.cancel()
         await asyncio.gather(waiting, return_exceptions=True)
-        assert not far._awaited and not system.remove_reader(loop, descriptor)
+        assert not far._waiting
         near.close()
         assert await far.read() == b""
         far.close()

@@ -7,7 +7,7 @@ import json
 import bruit
 import pytest
 from bruit.projections import Projection
-from conftest import alone, until
+from conftest import alone, simulated, until
 from test_log_store import Store
 
 VOTER = {"quorum": "a", "quorum_lease": "1s"}
@@ -133,8 +133,11 @@ def test_a_stall_is_reported_with_its_cause(caplog):
             list(node.log("orders").read(timeout=0.01))
 
 
-def test_the_startup_lease_of_the_voters_is_no_stall(caplog):
-    with alone("a", quorum="a", quorum_lease="12s") as node:
-        node.log("orders", one_order=True).append(b"first")
-        assert positions(node.log("orders").read(timeout=60)) == [(1, b"first")]
-    assert "stalled" not in caplog.text
+@simulated(1, quorum="n0", quorum_lease="60s")
+async def test_the_startup_lease_of_the_voters_is_no_stall(cluster):
+    (node,) = cluster.nodes
+    await node.log("orders", one_order=True).append(b"first")
+    reader = node.log("orders").follow()
+    while (event := await reader.anext(0.5)) is None:
+        assert node.stats()["event_logs_stalled"] == 0
+    assert positions([event]) == [(1, b"first")]

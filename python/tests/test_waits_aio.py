@@ -14,6 +14,7 @@ import bruit
 import bruit.aio
 import pytest
 from bruit.testing import cut, heal
+from conftest import simulated
 
 WAITERS = 1000
 
@@ -26,7 +27,7 @@ OPTIONS: dict[str, Any] = {
     "profile": "local",
     "probe_interval": "10m",
     "join_timeout": "10m",
-    "quorum": "a,b",
+    "quorum": "n0,n1",
     "quorum_lease": "500ms",
     "max_queries": 2 * WAITERS,
 }
@@ -42,21 +43,25 @@ class Stalled(NamedTuple):
     """Has another key than its seed, which therefore never answers."""
 
 
+async def with_data(a: bruit.aio.Node, b: bruit.aio.Node) -> tuple[bruit.aio.Node, bruit.aio.Node]:
+    for node in (a, b):
+        node.map("prices")
+        node.log("orders")
+    await a.map("prices").put("k", b"").wait(1, timeout=20)
+    await (await a.log("orders").append(b"")).wait(1, timeout=20)
+    return a, b
+
+
 @contextlib.asynccontextmanager
 async def stalled() -> AsyncIterator[Stalled]:
     options = {**OPTIONS, "keys": [bruit.generate_key()], "leave_timeout": 0}
     async with (
-        bruit.aio.Node("a", **options) as a,
-        bruit.aio.Node("b", seeds=[a.address], **options) as b,
+        bruit.aio.Node("n0", **options) as a,
+        bruit.aio.Node("n1", seeds=[a.address], **options) as b,
         bruit.aio.Node("newcomer", seeds=[a.address], **{**options, "keys": [bruit.generate_key()]}) as newcomer,
     ):
         await asyncio.gather(*(node.wait_for(2, timeout=20) for node in (a, b)))
-        for node in (a, b):
-            node.map("prices")
-            node.log("orders")
-        await a.map("prices").put("k", b"").wait(1, timeout=20)
-        await (await a.log("orders").append(b"")).wait(1, timeout=20)
-        cut(a, b)
+        cut(*await with_data(a, b))
         yield Stalled(a, b, newcomer)
 
 
@@ -64,20 +69,20 @@ CALLS: dict[str, Callable[[Stalled, Optional[float]], Awaitable[object]]] = {
     "settled": lambda nodes, timeout: nodes.newcomer.settled(timeout),
     "join": lambda nodes, timeout: nodes.newcomer.join(nodes.b.address, timeout),
     "wait_for": lambda nodes, timeout: nodes.a.wait_for(3, timeout),
-    "ping": lambda nodes, timeout: nodes.a.ping("b", timeout=timeout),
-    "sync": lambda nodes, timeout: nodes.a.sync("b", timeout=timeout),
-    "request": lambda nodes, timeout: nodes.a.request("b", b"", timeout=timeout),
+    "ping": lambda nodes, timeout: nodes.a.ping("n1", timeout=timeout),
+    "sync": lambda nodes, timeout: nodes.a.sync("n1", timeout=timeout),
+    "request": lambda nodes, timeout: nodes.a.request("n1", b"", timeout=timeout),
     "broadcast": lambda nodes, timeout: nodes.a.broadcast(b"", receipt=True, timeout=timeout),
     "keys": lambda nodes, timeout: nodes.a.keys(everywhere=True, timeout=timeout),
     "write": lambda nodes, timeout: nodes.a.agreed("config").put("k", b"", timeout=timeout),
     "refresh": lambda nodes, timeout: nodes.a.agreed("config").refresh(timeout),
     "lock": lambda nodes, timeout: nodes.a.lock("nightly").acquire(timeout),
-    "set_voters": lambda nodes, timeout: nodes.a.set_voters("a", timeout=timeout),
+    "set_voters": lambda nodes, timeout: nodes.a.set_voters("n0", timeout=timeout),
     "map.settled": lambda nodes, timeout: nodes.newcomer.map("prices").settled(timeout),
     "map.wait": lambda nodes, timeout: nodes.a.map("prices").put("k", b"").wait(1, timeout),
-    "map.exchange": lambda nodes, timeout: nodes.a.map("prices").exchange("b", timeout),
+    "map.exchange": lambda nodes, timeout: nodes.a.map("prices").exchange("n1", timeout),
     "log.wait": lambda nodes, timeout: append_and_wait(nodes.a.log("orders"), timeout),
-    "log.exchange": lambda nodes, timeout: nodes.a.log("orders").exchange("b", timeout),
+    "log.exchange": lambda nodes, timeout: nodes.a.log("orders").exchange("n1", timeout),
 }
 
 
@@ -111,16 +116,30 @@ def test_a_thousand_waiters_need_no_thread_and_end_with_their_node(kind: str) ->
     asyncio.run(main())
 
 
-def test_every_wait_ends_at_its_timeout() -> None:
+@simulated(2, quorum="n0,n1", probe_interval="10m", join_timeout="10m")
+async def test_every_wait_ends_at_its_timeout(cluster: Any) -> None:
+    a, b = await with_data(*cluster.nodes)
+    cluster.partition([0], [1])
+    newcomer = cluster.world.add("newcomer", seeds=[0])
+    cluster.partition([0, 1], [newcomer])
+    nodes, now = Stalled(a, b, cluster.world.node(newcomer)), asyncio.get_running_loop().time
+
+    async def outcome(kind: str) -> object:
+        began = now()
+        (end,) = await asyncio.gather(CALLS[kind](nodes, 0.5), return_exceptions=True)
+        assert now() - began == pytest.approx(0.5, abs=0.01), kind
+        return end
+
+    kinds = [kind for kind in CALLS if kind != "keys"]
+    results = dict(zip(kinds, await asyncio.gather(*map(outcome, kinds))))
+    assert results.pop("broadcast") == bruit.Reach(listed=1, reached=0)
+    assert {kind: end for kind, end in results.items() if not isinstance(end, (bruit.TimeoutError, bruit.NoQuorumError))} == {}
+
+
+def test_a_key_listing_reports_who_has_answered_at_its_timeout() -> None:
     async def main() -> None:
         async with stalled() as nodes:
-            ends = await asyncio.gather(*(call(nodes, 0.05) for call in CALLS.values()), return_exceptions=True)
-            results = dict(zip(CALLS, ends))
-            # These two report who has answered so far.
-            assert results.pop("broadcast") == bruit.Reach(listed=1, reached=0)
-            assert [keys.answered for keys in results.pop("keys")] == [True, False]
-            timeouts = (bruit.TimeoutError, bruit.NoQuorumError)
-            assert {kind: end for kind, end in results.items() if not isinstance(end, timeouts)} == {}
+            assert [keys.answered for keys in await nodes.a.keys(everywhere=True, timeout=0.05)] == [True, False]
 
     asyncio.run(main())
 

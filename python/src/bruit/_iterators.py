@@ -13,7 +13,6 @@ from bruit import _native, _threads
 from bruit._convert import Duration, seconds
 from bruit._message import Gathered, Reply
 from bruit._native import Message
-from bruit._platform import system
 from bruit.events import E, Kinds, from_raw, mask
 
 if TYPE_CHECKING:
@@ -164,7 +163,10 @@ class Stream(Generic[T]):
     async def _readable(self, loop: asyncio.AbstractEventLoop, until: Optional[float]) -> bool:
         """Wait until an item may be available. Returns False if the deadline `until` passes first."""
         waiter: asyncio.Future[bool] = loop.create_future()
-        self._watch(loop, waiter)
+        waker = self._bind(loop)
+        self._waiters.add(waiter)
+        # This reference also keeps an otherwise unreferenced task alive.
+        waker.waiting[self._token] = self._wake
         timer = None if until is None else loop.call_at(until, resolve, waiter, False)
         try:
             return await waiter
@@ -172,18 +174,8 @@ class Stream(Generic[T]):
             if timer is not None:
                 timer.cancel()
             self._waiters.discard(waiter)
-            # A forked child shares the loop's selector, so it would unregister its parent too.
-            if not self._waiters and self._pid == os.getpid():
-                self._unwatch(loop)
-
-    def _watch(self, loop: asyncio.AbstractEventLoop, waiter: asyncio.Future[bool]) -> None:
-        waker = self._bind(loop)
-        self._waiters.add(waiter)
-        # This reference also keeps an otherwise unreferenced task alive.
-        waker.waiting[self._token] = self._wake
-
-    def _unwatch(self, loop: asyncio.AbstractEventLoop) -> None:
-        del self._bind(loop).waiting[self._token]
+            if not self._waiters:
+                waker.waiting.pop(self._token, None)
 
     def _bind(self, loop: asyncio.AbstractEventLoop) -> LoopWaker:
         """Make the native queue wake this loop whenever it has an item."""
@@ -283,15 +275,6 @@ class Query(Stream[Reply]):
     def _made(self, item: Any) -> Reply:
         sender, data, error = item
         return Reply(data, sender, self._topic, error)
-
-    # Each query has its own file descriptor. `max_queries` bounds their number.
-
-    def _watch(self, loop: asyncio.AbstractEventLoop, waiter: asyncio.Future[bool]) -> None:
-        self._waiters.add(waiter)
-        system.add_reader(loop, self._query.fileno(), self._wake)
-
-    def _unwatch(self, loop: asyncio.AbstractEventLoop) -> None:
-        system.remove_reader(loop, self._query.fileno())
 
     @property
     def heard(self) -> list[str]:

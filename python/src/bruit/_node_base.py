@@ -167,12 +167,15 @@ class NodeBase:
         """Raise `TypeError` for a function that this node cannot call."""
         check_is_function(what, fn)
 
-    def _make(self) -> None:
+    def _make_native(self) -> None:
         self._native = _native.Node(*self._made, _logging.ring(), self._log_level)
         self._finding.attach(self._native)
         self._dialing.attach(self._native)
         self._carrying.attach(self._native)
         self._plugins.attach(self._native)
+
+    def _make(self) -> None:
+        self._make_native()
         self._pid = os.getpid()
         self._lock = _threads.RLock()
         self._callbacks: Optional[Callbacks] = None

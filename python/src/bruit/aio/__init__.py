@@ -7,7 +7,7 @@
         print((await node.request("b", b"2+3", topic="sum")).data)
 
 No call blocks the event loop, and a coroutine that waits for the cluster needs no thread: results reach the loop through one file
-descriptor. Only `start`, `leave`, `stop` and log appends use a helper thread, because they may wait for the disk or the resolver.
+descriptor. Only `start`, `leave` and `stop` use a helper thread, because they may wait for the disk or the resolver.
 
 Every call is safe to cancel:
 
@@ -107,9 +107,6 @@ class Node(NodeBase):
     ``async with`` starts the node. On exit the node leaves the cluster, waiting up to `leave_timeout`, and then stops, even after
     an exception or a cancellation. After a `KeyboardInterrupt` it stops immediately.
     """
-
-    # `bruit.sim.Node` replaces these.
-    _Map, _Set, _Counter, _EventLog = Map, Set, Counter, EventLog
 
     def _make(self) -> None:
         super()._make()
@@ -504,7 +501,7 @@ class Node(NodeBase):
 
     def map(self, name: str) -> Map:
         """See `bruit.Node.map`."""
-        return self._Map(self._collection(MAP, name), self)
+        return Map(self._collection(MAP, name), self)
 
     @overload
     def set(self, key: str) -> Set: ...
@@ -513,7 +510,7 @@ class Node(NodeBase):
     def set(self, key: str, value: Any = _MISSING) -> Optional[Set]:
         """See `bruit.Node.set`: ``set(name)`` opens a replicated set, and ``set(key, value)`` changes an option."""
         if value is _MISSING:
-            return self._Set(self._collection(SET, key), self)
+            return Set(self._collection(SET, key), self)
         self._set_option(key, value)
         return None
 
@@ -523,7 +520,7 @@ class Node(NodeBase):
 
     def counter(self, name: str) -> Counter:
         """See `bruit.Node.counter`."""
-        return self._Counter(self._collection(COUNTER, name), self)
+        return Counter(self._collection(COUNTER, name), self)
 
     def register(self, name: str) -> Register:
         """See `bruit.Node.register`."""
@@ -554,7 +551,7 @@ class Node(NodeBase):
             "keep_of_topic": keep_of_topic,
             "keep_of_member": keep_of_member,
         }
-        return self._EventLog(self._event_log(name, {**keep, "one_order": one_order}, rules, store), self)
+        return EventLog(self._event_log(name, {**keep, "one_order": one_order}, rules, store), self)
 
     @overload
     def map_of(self, name: str, kind: Literal["set"]) -> MapOf[Set]: ...

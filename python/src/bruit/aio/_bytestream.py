@@ -10,7 +10,7 @@ from bruit import _native
 from bruit._bytestream import MESSAGE_MAX, End, error_text, flat
 from bruit._convert import Duration
 from bruit._iterators import resolve
-from bruit._platform import system
+from bruit._loop_waker import expecting
 from bruit.errors import CorruptError, TimeoutError, TooBigError
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class ByteStream(End):
             await stream.write(b"hello\\n")
             print(await stream.readline())
 
-    One task may read while another writes. The event loop polls the stream's file descriptors directly, without a helper thread.
+    One task may read while another writes. Neither needs a helper thread.
     Cancelling a read loses no data: the next read returns it. Errors are as for `bruit.ByteStream`.
     """
 
@@ -46,7 +46,8 @@ class ByteStream(End):
         super().__init__(native, timeout)
         self._ahead = bytearray()
         """Read-ahead buffer: data taken from the native stream and not yet returned."""
-        self._awaited: set[int] = set()
+        self._waiting: set[bool] = set()
+        """Holds True while a task waits to write, and False while one waits to read."""
         self._since_turn = 0
         self._is_closed = False
         self._closing: list[asyncio.Future[None]] = []
@@ -139,7 +140,7 @@ class ByteStream(End):
         until = self._until()
         await self._others_turn()
         while (data := self._native.read(size, 0.0)) is None:
-            await self._ready(self._native.read_fd(), until)
+            await self._ready(until, is_write=False)
         self._since_turn += len(data)
         return data
 
@@ -159,7 +160,7 @@ class ByteStream(End):
                 self._since_turn += count
                 continue
             try:
-                await self._ready(self._native.write_fd(), until)
+                await self._ready(until, is_write=True)
             except TimeoutError as error:
                 error.characters_written = written
                 raise
@@ -230,6 +231,11 @@ class ByteStream(End):
 
     # Waiting.
 
+    @property
+    def _awaited(self) -> set[int]:
+        """The same as descriptors, which a program of release 0.1 reads."""
+        return {self._native.write_fd() if is_write else self._native.read_fd() for is_write in self._waiting}
+
     def _until(self) -> Optional[float]:
         return None if self._timeout is None else asyncio.get_running_loop().time() + self._timeout
 
@@ -238,21 +244,19 @@ class ByteStream(End):
             self._since_turn = 0
             await asyncio.sleep(0)
 
-    async def _ready(self, descriptor: int, until: Optional[float]) -> None:
-        loop = asyncio.get_running_loop()
-        if descriptor in self._awaited:
+    async def _ready(self, until: Optional[float], *, is_write: bool) -> None:
+        if is_write in self._waiting:
             raise RuntimeError(f"{self!r} is being awaited by another task")
-        ready = loop.create_future()
-        self._awaited.add(descriptor)
-        system.add_reader(loop, descriptor, lambda: resolve(ready, True))
-        timer = None if until is None else loop.call_at(until, resolve, ready, False)
-        try:
-            in_time = await ready
-        finally:
-            self._awaited.discard(descriptor)
-            system.remove_reader(loop, descriptor)
-            if timer is not None:
-                timer.cancel()
+        with expecting() as (waker, token, ready):
+            self._native.wake_when_ready(is_write, waker, token)
+            self._waiting.add(is_write)
+            timer = None if until is None else ready.get_loop().call_at(until, resolve, ready, False)
+            try:
+                in_time = await ready is None
+            finally:
+                self._waiting.discard(is_write)
+                if timer is not None:
+                    timer.cancel()
         self._since_turn = 0
         if not in_time:
             raise TimeoutError(f"{self!r}: read or write timed out after {self._timeout} s")

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Callable, Optional, Union, cast, overload
 
 from bruit import _native
 from bruit._collections import Others, others_number
@@ -22,7 +21,15 @@ from bruit.aio._handlers import Subscription
 if TYPE_CHECKING:
     from bruit.aio import Node
 
-T = TypeVar("T")
+
+async def _stored(start: Callable[[_native.LoopWaker, int], None]) -> bytes:
+    """Queue a change for the log's worker, and return its encoded result."""
+    with expecting() as (waker, token, reply):
+        start(waker, token)
+        outcome: Union[bytes, BaseException] = await reply
+    if isinstance(outcome, BaseException):
+        raise outcome
+    return outcome
 
 
 class Appended:
@@ -69,24 +76,17 @@ class EventLog(EventLogBase):
 
         Concurrent appends from several coroutines are written together (group commit).
         """
-        if idempotency_key is not None:
-            append = functools.partial(self._log.append, list(events), key_bytes(idempotency_key))
-            return Appended(self._log, *await self._when_current(append))
-        with expecting() as (waker, token, reply):
-            self._log.append_start(list(events), waker, token)
-            outcome = await reply
-        if isinstance(outcome, BaseException):
-            raise outcome
-        return Appended(self._log, int.from_bytes(outcome, "little"))
+        batch, key = list(events), None if idempotency_key is None else key_bytes(idempotency_key)
+        if key is not None:
+            # First, because the log would hold back all later appends meanwhile.
+            await finished(self._log.catch_up())
+        outcome = await _stored(functools.partial(self._log.append_start, batch, key))
+        return Appended(self._log, int.from_bytes(outcome[:8], "little"), bool(outcome[8]))
 
     async def purge(self) -> None:
         """See `bruit.EventLog.purge`. A cancelled call may still purge."""
-        await self._when_current(self._log.purge)
-
-    async def _when_current(self, call: Callable[[], T]) -> T:
-        """Wait until this replica has caught up, and then make a native call that blocks on the disk."""
         await finished(self._log.catch_up())
-        return await asyncio.to_thread(call)
+        await _stored(self._log.purge_start)
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """See `bruit.EventLog.exchange`."""

@@ -1,4 +1,4 @@
-"""A deterministic cluster simulator, for trying a configuration in one thread and in virtual time.
+"""A deterministic cluster simulator, for trying a configuration in virtual time.
 
 Simulated nodes run the real protocol engine and send the same bytes; only the network, clocks and machines are simulated. Runs
 with the same seed are identical.
@@ -538,6 +538,8 @@ class World:
         self._native = _native.SimWorld(seed, sealed, disks)
         self._seed = seed
         self._options = options
+        self._given: list[list[tuple[str, str]]] = []
+        """The options of each node."""
         self._runner: Optional[Runner] = None
 
     def node(self, i: int) -> Node:
@@ -565,13 +567,19 @@ class World:
 
     def _hosting(self) -> Runner:
         if self._runner is None:
-            self._runner = Runner(self._native, self._seed)
+            self._runner = Runner(self._native, self._seed, self._given)
         return self._runner
 
-    def _added(self, indexes: _T) -> _T:
+    def _added(self, indexes: _T, options: Mapping[str, OptionValue]) -> _T:
+        self._given += [self._lines(options)] * (len(self) - len(self._given))
         if self._runner is not None:
             self._runner.host_new()
         return indexes
+
+    def _hosted(self, i: int) -> Optional[Node]:
+        """Return the node object if there is one and it can act."""
+        node = self._runner.nodes[i] if self._runner is not None and self.is_running(i) else None
+        return node if node is not None and node.state == "running" else None
 
     def _changed(self, i: int) -> None:
         if self._runner is not None:
@@ -582,7 +590,7 @@ class World:
         return self._add(name, seeds, options)
 
     def _add(self, name: Optional[str], seeds: Sequence[int], options: Mapping[str, OptionValue]) -> int:
-        return self._added(self._native.add(name or f"n{len(self)}", self._lines(options), list(seeds)))
+        return self._added(self._native.add(name or f"n{len(self)}", self._lines(options), list(seeds)), options)
 
     def _lines(self, options: Mapping[str, OptionValue]) -> list[tuple[str, str]]:
         return [(key, option(key, value)) for key, value in {**self._options, **options}.items()]
@@ -594,7 +602,7 @@ class World:
             ``"full"``, every node already lists all others.
         """
         names = [f"n{len(self) + i}" for i in range(n)]
-        return self._added(self._native.cluster(names, self._lines(options), topology))
+        return self._added(self._native.cluster(names, self._lines(options), topology), options)
 
     def kill(self, i: int) -> None:
         """Kill a node's process. It loses its state, and its machine rejects packets addressed to it."""
@@ -634,11 +642,18 @@ class World:
 
     def leave(self, i: int, timeout: Duration = 1.0) -> None:
         """Make a node leave gracefully. It sends nothing afterwards."""
-        self._native.leave(i, _span(timeout, "timeout"))
+        if (node := self._hosted(i)) is not None and _span(timeout, "timeout"):
+            node._native.leave(_span(timeout, "timeout"))
+        else:
+            self._native.leave(i, _span(timeout, "timeout"))
 
     def set_meta(self, i: int, **changes: Optional[MetaValue]) -> None:
         """Change a node's metadata. A value of None deletes the key."""
-        self._native.set_meta(i, [(k, None if v is None else meta_value(k, v)) for k, v in changes.items()])
+        items = [(k, None if v is None else meta_value(k, v)) for k, v in changes.items()]
+        if (node := self._hosted(i)) is not None:
+            node._set_meta(items)
+        else:
+            self._native.set_meta(i, items)
 
     def publish(self, i: int, data: Data = b"", topic: str = "") -> int:
         """Broadcast from a node, and return a message number for `known_by`, `unknown_by`, `missing_count` and `all_know`.

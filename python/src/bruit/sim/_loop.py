@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Iterator
 from typing import Any, Callable, NoReturn, Optional
 
+from bruit import _native
 from bruit._loop_waker import LoopWaker
 from bruit.aio._test_task import TestTask
 from bruit.errors import StateError, UnsupportedError
@@ -65,16 +66,12 @@ class _Task(_Numbered, TestTask):
 
 
 class Waker(LoopWaker):
-    """Wakes waiters directly, without a file descriptor."""
+    """`Runner` dispatches the wake-ups, so nothing polls the file descriptor."""
 
     def __init__(self) -> None:
-        self.native: Any = None
+        self.native = _native.LoopWaker()
         self.waiting = {}
         self._last = 0
-
-    def wake(self, token: int, value: object = None) -> None:
-        if (call := self.waiting.get(token)) is not None:
-            call(value)
 
 
 class Loop(asyncio.BaseEventLoop):
@@ -127,10 +124,6 @@ class Loop(asyncio.BaseEventLoop):
             self._callbacks_run += 1
             if self._callbacks_run % _COLLECT_EVERY == 0:
                 gc.collect()
-
-    def call_unowned(self, callback: Callable[..., object], *args: object) -> None:
-        """Schedule a callback that runs even if the calling process crashes."""
-        self.call_soon(callback, *args, context=contextvars.Context())
 
     def next_timer_ns(self) -> Optional[int]:
         while self._timers and self._timers[0][2][0].cancelled():

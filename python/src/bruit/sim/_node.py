@@ -1,20 +1,16 @@
-"""`bruit.sim.Node`: the asyncio node over a simulated backend."""
+"""`bruit.sim.Node`: the asyncio node in a simulated process."""
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Coroutine, Mapping
-from typing import Any, Optional, TypeVar, cast
+from collections.abc import Coroutine
+from typing import Any, Optional, TypeVar, Union
 
-from bruit import _convert, _native, aio
-from bruit._convert import OptionValue
-from bruit._logstore import LogRules, LogStore
-from bruit.errors import StateError
-from bruit.sim._backend import Backend
-from bruit.sim._collections import Counter, Map, Set
-from bruit.sim._logs import EventLog, Log
-from bruit.sim._process import unsupported
+from bruit import _native, aio
+from bruit._finding import Addresses, SeedsFunction
+from bruit.errors import StateError, UnsupportedError
+from bruit.sim._loop import Loop, Owner
 
 T = TypeVar("T")
 
@@ -26,25 +22,36 @@ class Node(aio.Node):
     after a crash. A call that is not simulated raises `UnsupportedError`.
     """
 
-    _Map, _Set, _Counter, _EventLog = Map, Set, Counter, EventLog
-
-    def __init__(self, backend: Backend) -> None:
-        # The native node that this creates never starts.
-        super().__init__(backend.name, bind="127.0.0.1:0")
-        self._native = cast(_native.Node, backend)
-        self._backend = backend
+    def __init__(self, native: _native.Node, loop: Loop, options: list[tuple[str, str]]) -> None:
+        self._native, self._loop, self._process = native, loop, Owner(native.name)
         self._spawned: dict[asyncio.Future[Any], None] = {}
+        super().__init__(native.name, insecure_plaintext=True)
+        if self.state == "running":
+            # What `configure` starts from.
+            seeds, meta = native.get("seeds").replace(",", " ").split(), list(self.local.meta_bytes.items())
+            self._made = self._made._replace(options=self._made.options + options, seeds=seeds, meta=meta)
+
+    def _make_native(self) -> None:
+        """The world has made it."""
+
+    def _finders(self, seeds: Union[Addresses, SeedsFunction]) -> tuple[list[str], Optional[SeedsFunction]]:
+        if callable(seeds):
+            raise UnsupportedError("a function for seeds is not simulated; test it on real nodes")
+        return super()._finders(seeds)
+
+    def _starting(self) -> _native.Pending[None]:
+        raise StateError("a simulated node is started by its World; use World.restart")
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Run a coroutine, and every task that it creates, in this node's process. An exception in it fails the simulation.
 
         Returns a future of its result, which is cancelled if the node crashes. Cancelling the future cancels the coroutine.
         """
-        if self._backend.has_ended:
+        if self.state in ("stopped", "failed"):
             coroutine.close()
             raise StateError(f"node {self.name} has stopped; a restart creates a new node object")
-        loop = self._backend.loop
-        task, result = self._backend.context().run(loop.create_task, coroutine), loop.create_future()
+        loop = self._loop
+        task, result = self._process.context().run(loop.create_task, coroutine), loop.create_future()
 
         def on_task(_: object) -> None:
             self._spawned.pop(result, None)
@@ -57,40 +64,25 @@ class Node(aio.Node):
 
         self._spawned[result] = None
         task.add_done_callback(on_task, context=contextvars.Context())
-        result.add_done_callback(lambda _: task.cancel(), context=self._backend.context())
+        result.add_done_callback(lambda _: task.cancel(), context=self._process.context())
         return result
 
     def _crash(self) -> None:
-        self._backend.is_frozen = True
-        self._backend.end()
+        self._process.is_frozen = True
         self._stopped(True)
         for result in self._spawned:
             result.cancel()
 
     def _subscribed(self, subscription: aio.Subscription) -> aio.Subscription:
         self._handlers[subscription] = None
-        self._backend.context().run(subscription._begin, self._backend.loop)
+        self._process.context().run(subscription._begin, self._loop)
         return subscription
 
     def _on_handler_error(self, error: BaseException) -> None:
-        self._backend.loop.errors.append(error)
-
-    def _event_log(
-        self, name: str, given: Mapping[str, Optional[OptionValue]], rules: Optional[LogRules], store: Optional[LogStore]
-    ) -> _native.EventLog:
-        if store is not None:
-            raise unsupported("a log with a custom store")
-        if name not in self._logs or self._logs[name].is_closed:
-            options = [(key, _convert.option(key, value)) for key, value in given.items() if value is not None]
-            native = self._backend.native.log(name, options, [(topic, *rule) for topic, rule in (rules or {}).items()])
-            self._logs[name] = cast(_native.EventLog, Log(self._backend, name, native))
-        return self._logs[name]
-
-    def _open_cache(self, name: str, options: dict[str, str]) -> _native.CacheHandle:
-        raise unsupported(f"cache {name!r}")
+        self._loop.errors.append(error)
 
     def __del__(self) -> None:
-        """There is nothing to release."""
+        """The world ends the node."""
 
 
 Node.__module__ = "bruit.sim"

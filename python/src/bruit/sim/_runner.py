@@ -8,7 +8,6 @@ from typing import Any, Optional, TypeVar
 
 from bruit import _native
 from bruit.errors import DeadlockError, TimeoutError
-from bruit.sim._backend import Backend
 from bruit.sim._loop import Loop
 from bruit.sim._node import Node
 
@@ -35,11 +34,11 @@ class SimulationError(AssertionError):
 
 
 class Runner:
-    def __init__(self, world: _native.SimWorld, seed: int) -> None:
+    def __init__(self, world: _native.SimWorld, seed: int, options: list[list[tuple[str, str]]]) -> None:
         self.loop = Loop()
-        self.loop.now_ns = world.advance(0)[0]
         self.nodes: dict[int, Node] = {}
-        self._world, self._seed = world, seed
+        self._world, self._seed, self._options = world, seed, options
+        self._advance(0)
         self.host_new()
 
     def host_new(self) -> None:
@@ -47,19 +46,18 @@ class Runner:
             self.host(i)
 
     def host(self, i: int) -> None:
-        self.nodes[i] = Node(Backend(self._world, i, self.loop))
+        self.nodes[i] = Node(self._world.host(i), self.loop, self._options[i])
         self.review(i)
 
     def review(self, i: int) -> None:
         """Make a node's tasks follow the state of its machine."""
-        backend = self.nodes[i]._backend
-        if not backend.native.is_up:
-            self.nodes[i]._crash()
-        elif backend.native.is_paused:
-            backend.is_frozen = True
+        node, (is_up, is_paused) = self.nodes[i], self._world.process(i)
+        if not is_up:
+            node._crash()
+        elif is_paused:
+            node._process.is_frozen = True
         else:
-            self.loop.thaw(backend)
-            backend.notify()
+            self.loop.thaw(node._process)
 
     def run(self, coroutine: Coroutine[Any, Any, T], limit: float) -> T:
         with self.loop.running():
@@ -91,11 +89,20 @@ class Runner:
                         self.loop.thaw(owner)
                     task.cancel()
                 self.loop.run_ready()
+            # The threads that were waiting for those tasks end now.
+            self._advance(0)
         self.loop.take_errors()
+
+    def _advance(self, until: int) -> None:
+        """Run the world until that time, or until it wakes a task. A call that blocks can run it further."""
+        self.loop.now_ns, has_wakeups = self._world.advance(until, self.loop.bruit_waker.native)
+        if has_wakeups:
+            self.loop.bruit_waker._dispatch()
 
     def _drive(self, span: float, main: Optional[asyncio.Task[Any]]) -> Optional[BaseException]:
         """Run until `main` is done, an exception is reported or the time is over. Returns what keeps `main` from finishing."""
         loop, spins = self.loop, 0
+        self._advance(0)
         end = loop.now_ns + max(round(span * 1e9), span > 0)
         while True:
             loop.run_ready()
@@ -113,10 +120,8 @@ class Runner:
             if spins > _SPINS_MAX:
                 return DeadlockError(f"livelock: the tasks never wait{self._waiting()}")
             is_forced = spins % _SPINS == _SPINS - 1
-            loop.now_ns, with_news = self._world.advance(min(before + _SPIN_NS if is_forced else max(until, before), end))
-            for i in with_news:
-                self.nodes[i]._backend.deliver_news()
-            if before == end and (is_forced or not loop.ready):
+            self._advance(min(before + _SPIN_NS if is_forced else max(until, before), end))
+            if before >= end and (is_forced or not loop.ready):
                 if main is None:
                     return None
                 return TimeoutError(f"the time limit of {span:g} virtual seconds is exceeded{self._waiting()}")

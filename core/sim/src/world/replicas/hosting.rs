@@ -1,6 +1,6 @@
 //! What a user's application needs of a simulated node: the runtime's argument checks and sizes, and notice of changes.
 //!
-//! [`Apps`](crate::Apps) and the Python package use it. A node that hosts nothing runs as if this file did not exist.
+//! [`Apps`](crate::Apps) uses it. A node that hosts nothing runs as if this file did not exist.
 
 use alloc::vec::Vec;
 
@@ -137,10 +137,6 @@ impl World {
         })
     }
 
-    pub fn purge(&mut self, i: NodeIndex, id: CollectionId) -> Result<()> {
-        self.with_host(i, |host| logs::purge(host, host.log(id).ok_or_else(not_open)?))
-    }
-
     pub fn select(
         &mut self,
         i: NodeIndex,
@@ -159,10 +155,6 @@ impl World {
             self.fill(i, id, reader)?;
         }
         Ok(reader.pop().map(|(news, _)| news))
-    }
-
-    pub fn log_session(&self, i: NodeIndex, id: CollectionId) -> Result<&LogSession> {
-        self.nodes[i].replicas.logs.get(&id).map(|(log, _)| log).ok_or_else(not_open)
     }
 
     /// Returns `E_TIMEOUT`, with the missing members, unless the write is acknowledged.
