@@ -134,6 +134,8 @@ pub struct World {
     /// The rule that engines break which start from now on.
     #[cfg(feature = "swarm")]
     pub(super) mutant: Option<bruit_proto::engine::Mutant>,
+    /// Whether engines that start from now on are minimal members.
+    pub(crate) starts_minimal: bool,
     /// The broadcast validator of all nodes.
     pub judges: Option<Judges>,
     /// The admission hook of all nodes whose engine asks for one.
@@ -196,6 +198,7 @@ impl World {
             has_disks: false,
             sealed: false,
             scheduler: None,
+            starts_minimal: false,
             forger: None,
             later: false,
             names: BTreeMap::new(),

@@ -293,7 +293,7 @@ impl World {
             Box::new(Envelope::new(&config.cluster, &config.keys, run, seed, limits))
         });
         let sessions = envelope.as_ref().map(|envelope| Box::new(envelope.sessions()));
-        let mut engine = Engine::new(config.clone(), me, now, seed);
+        let mut engine = if self.starts_minimal { Engine::minimal } else { Engine::new }(config.clone(), me, now, seed);
         #[cfg(feature = "swarm")]
         engine.mutate(self.mutant);
         let verifier =

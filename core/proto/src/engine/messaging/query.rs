@@ -82,11 +82,8 @@ impl Engine {
             // Earlier releases cannot match substrings, so the query names the members that match here.
             let names = self.members.iter().filter(|(_, e)| asked.contains(&e.run)).map(|(_, e)| &*e.name);
             let tags = question.tags.iter().copied().filter(|tag| !Tag::new(tag).is_substring());
-            body = put(
-                &Question { names: &Vec::from_iter(names), tags: &Vec::from_iter(tags), ..*question },
-                id,
-                timeout,
-            )?;
+            let (names, tags) = (Vec::from_iter(names), Vec::from_iter(tags));
+            body = self.sign_key_change(put(&Question { names: &names, tags: &tags, ..*question }, id, timeout)?);
         }
         let includes_us = asked.contains(&me);
         if asked.len() > usize::from(includes_us) {

@@ -29,7 +29,7 @@ type Scenario = fn(&mut Run<'_>) -> Checked;
 
 /// An error describes a broken invariant.
 pub fn check_only_store(plan: &Plan) -> Checked {
-    let scenarios: [Scenario; 12] = [
+    let scenarios: [Scenario; 13] = [
         check_backlog,
         check_founding,
         check_confirmations,
@@ -42,6 +42,7 @@ pub fn check_only_store(plan: &Plan) -> Checked {
         check_brief_store,
         check_reopened_writer,
         check_batch,
+        check_minimal,
     ];
     let mut rng = Rng::new(plan.seed);
     for scenario in scenarios {
@@ -361,6 +362,39 @@ fn check_reopened_writer(run: &mut Run<'_>) -> Checked {
         run.append(1)?;
     }
     run.is_confirmed(1, 0, Copies::Others(1), SETTLING).then_some(()).ok_or("later waits fail too".into())
+}
+
+/// A replica that restarts as a minimal member blocks no write and counts as no copy. A newcomer with no other seed
+/// still finds the store.
+fn check_minimal(run: &mut Run<'_>) -> Checked {
+    run.open(1, false)?;
+    run.append(STORE)?;
+    run.world.run_for(SETTLING);
+    if run.rng.chance(1, 2) {
+        run.world.kill(1)
+    } else {
+        run.world.power_off(1)
+    }
+    run.world.run_for(FORGETTING * run.rng.below(4) as u32 / 2);
+    run.world.starts_minimal = true;
+    run.world.restart(1, None);
+    run.world.starts_minimal = false;
+    run.boot(1);
+    let last = run.append(STORE)?;
+    if !run.is_confirmed(STORE, last.seq, Copies::All, FORGETTING) {
+        return Err("the store waits for a minimal member".into());
+    }
+    if run.is_confirmed(STORE, last.seq, Copies::Others(1), SETTLING) {
+        return Err("a minimal member counts as a copy".into());
+    }
+    run.add(2, 1);
+    run.open(2, false)?;
+    run.await_history(2)?;
+    if run.stored(2).contains(last) {
+        Ok(())
+    } else {
+        Err("n2 judges idempotency keys without the store's events".into())
+    }
 }
 
 struct Run<'a> {
