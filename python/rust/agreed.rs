@@ -175,6 +175,7 @@ impl Claim {
     /// The event loop version of `wait`. Returns None while the claim is pending, and signals `token` on `waker` once
     /// when that may have changed.
     fn poll(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<Option<u64>> {
+        self.0.owner.check_loop(waker.get())?;
         self.poll_with(&waker.get().for_token(token))
     }
 

@@ -373,6 +373,7 @@ impl Collection {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<Option<u64>> {
+        self.0.collection.owner.check_loop(waker.get())?;
         let (others, collection) = (copies(others), self.0.collection()?);
         let mut waiter = Waiter::new(waker.get(), token);
         py.detach(|| wait_start(&collection, write, others, durable, move || waiter.end(None))).or_raise()
@@ -404,6 +405,7 @@ impl Collection {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
+        self.0.collection.owner.check_loop(waker.get())?;
         let (collection, f) = (self.checked()?, tell(waker, token));
         py.detach(|| collection.exchange_start(member, f)).or_raise()
     }

@@ -167,6 +167,7 @@ impl EventLog {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<()> {
+        self.log.owner.check_loop(waker.get())?;
         let (log, events, stored) = (self.writable()?, read(&events)?, on_stored(waker.get(), token));
         let events: Vec<(&str, &[u8])> = events.iter().map(|(topic, data)| (&**topic, data.as_bytes())).collect();
         waker.py().detach(|| log.append_start(key, &events, stored));
@@ -191,6 +192,7 @@ impl EventLog {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<Option<u64>> {
+        self.log.owner.check_loop(waker.get())?;
         let (others, log) = (copies(others), self.log()?);
         let mut waiter = Waiter::new(waker.get(), token);
         py.detach(|| log.wait_start(event, others, move || waiter.end(None))).or_raise()
@@ -216,6 +218,7 @@ impl EventLog {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
+        self.log.owner.check_loop(waker.get())?;
         let (log, f) = (self.log()?, tell(waker, token));
         py.detach(|| log.exchange_start(member, f)).or_raise()
     }
@@ -307,6 +310,7 @@ impl EventLog {
 
     /// The event loop version of `purge`.
     fn purge_start(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
+        self.log.owner.check_loop(waker.get())?;
         let (log, stored) = (self.writable()?, on_stored(waker.get(), token));
         waker.py().detach(|| log.purge_start(stored));
         Ok(())

@@ -7,30 +7,42 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::{Wake, Waker};
 
-use bruit_core::error::{Error, Result};
+use bruit_core::error::{Code, Error, Result};
 use bruit_core::message::Body;
 use bruit_os::descriptors::{self, RawDescriptor};
 use bruit_os::socket::{self, Socket};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::errors::exception;
+use crate::errors::{error, exception};
 
 #[pyclass(frozen, module = "bruit._native")]
 pub struct LoopWaker {
     wakeups: Arc<Wakeups>,
-    ready: Socket,
+    /// None for the simulator's loop, which asks for wake-ups instead.
+    ready: Option<Socket>,
 }
 
 pub struct Wakeups {
     /// Waiter tokens with their replies. None means that a queue is readable or that the awaited condition holds.
     new: Mutex<Vec<(u64, Option<Result<Body>>)>>,
-    notify: Socket,
+    notify: Option<Socket>,
 }
 
 impl LoopWaker {
     pub fn wakeups(&self) -> &Arc<Wakeups> {
         &self.wakeups
+    }
+
+    /// Refuses a wait that could never end: only the simulator's loop runs simulated nodes, and it hears no others.
+    pub fn check(&self, for_simulated: bool) -> PyResult<()> {
+        match (for_simulated, self.ready.is_none()) {
+            (true, false) => {
+                Err(error(Code::State, "a simulated node runs only in its world; await this call in World.run"))
+            }
+            (false, true) => Err(error(Code::Unsupported, "a simulated loop cannot wait for a real node")),
+            _ => Ok(()),
+        }
     }
 
     pub fn has_wakeups(&self) -> bool {
@@ -55,9 +67,9 @@ impl Wakeups {
     pub fn push(&self, token: u64, answer: Option<Result<Body>>) {
         let mut new = self.new.lock().expect("no thread panics under this lock");
         new.push((token, answer));
-        if new.len() == 1 {
+        if let Some(notify) = self.notify.as_ref().filter(|_| new.len() == 1) {
             // The write fails only if the pipe is full, in which case it is readable anyway.
-            let _ = self.notify.send_with_flags(&[1], socket::NO_SIGPIPE);
+            let _ = notify.send_with_flags(&[1], socket::NO_SIGPIPE);
         }
     }
 }
@@ -92,15 +104,17 @@ impl ReadySignal {
 #[pymethods]
 impl LoopWaker {
     #[new]
-    fn new() -> PyResult<LoopWaker> {
-        let (ready, notify) = socket::pair().map_err(|e| exception(&Error::io("cannot create a socket pair", &e)))?;
+    #[pyo3(signature = (is_simulated = false))]
+    fn new(is_simulated: bool) -> PyResult<LoopWaker> {
+        let pair = (!is_simulated).then(socket::pair).transpose();
+        let (ready, notify) = pair.map_err(|e| exception(&Error::io("cannot create a socket pair", &e)))?.unzip();
         Ok(LoopWaker { wakeups: Arc::new(Wakeups { new: Mutex::default(), notify }), ready })
     }
 
     /// Takes all wake-ups: each waiter's token, with the reply's bytes or exception, or None for a queue.
     fn take<'py>(&self, py: Python<'py>) -> Vec<(u64, Option<Bound<'py, PyAny>>)> {
         // Drain the pipe first, so that any later wake-up makes it readable again.
-        let _ = (&self.ready).read(&mut [0; 64]);
+        let _ = self.ready.as_ref().map(|mut ready| ready.read(&mut [0; 64]));
         let new = std::mem::take(&mut *self.wakeups.new.lock().expect("no thread panics under this lock"));
         let converted = |answer: Result<Body>| match answer {
             Ok(body) => PyBytes::new(py, body.data()).into_any(),
@@ -110,7 +124,10 @@ impl LoopWaker {
     }
 
     /// A descriptor that is readable while there are wake-ups.
-    fn fileno(&self) -> RawDescriptor {
-        descriptors::raw(&self.ready)
+    fn fileno(&self) -> PyResult<RawDescriptor> {
+        self.ready
+            .as_ref()
+            .map(descriptors::raw)
+            .ok_or_else(|| error(Code::State, "a simulated loop has no descriptor"))
     }
 }

@@ -92,6 +92,13 @@ impl Node {
         self.node.act()
     }
 
+    /// Whether it is a simulated node that has completely stopped. Its world may never run another thread.
+    fn is_over(&self) -> bool {
+        let node = self.node.unchecked();
+        let is_stopping = || matches!(node.stop(Wait::Now), Err(Error { code: Code::Timeout, .. }));
+        self.owner().simulated.is_some() && node.state() == NodeState::Stopped && !is_stopping()
+    }
+
     pub fn owner(&self) -> &Arc<Owner> {
         &self.node.owner
     }
@@ -345,7 +352,7 @@ impl Node {
 
     fn leave(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.acting()?.clone(), wait(timeout)?);
-        if wait == Wait::Now {
+        if wait == Wait::Now || self.is_over() {
             return Ok(Pending::begin(py, self.owner(), async move { node.leave(wait) }));
         }
         let same = node.clone();
@@ -365,7 +372,7 @@ impl Node {
             Err(Error { code: Code::Timeout, .. }) => None,
             result => Some(result),
         };
-        if wait == Wait::Now {
+        if wait == Wait::Now || self.is_over() {
             // The node may still be stopping. That is not an error, because the caller asked not to wait.
             return Ok(Pending::begin(py, self.owner(), async move { check().unwrap_or(Ok(())) }));
         }
@@ -652,6 +659,7 @@ impl Node {
         waker: &Bound<'_, LoopWaker>,
         token: u64,
     ) -> PyResult<u64> {
+        self.owner().check_loop(waker.get())?;
         let (node, data, timeout) = (self.acting()?, self.owner().payload(data)?, seconds(timeout)?);
         let (data, wakeups) = (data.as_bytes(), waker.get().wakeups().clone());
         let on_answer = move |answer| wakeups.push(token, Some(answer));

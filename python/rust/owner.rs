@@ -15,6 +15,7 @@ use pyo3::types::PyBytes;
 use crate::bytes::{payload, text_payload};
 use crate::errors::error;
 use crate::finalization::protect_thread;
+use crate::loop_waker::LoopWaker;
 
 /// The process that started a node. Before the start there is none.
 pub struct Owner {
@@ -67,6 +68,11 @@ impl Owner {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Like `check`, for a wait in the event loop of `waker`.
+    pub fn check_loop(&self, waker: &LoopWaker) -> PyResult<()> {
+        self.check().and_then(|()| waker.check(self.simulated.is_some()))
     }
 
     pub fn enter(&self) -> Entered {

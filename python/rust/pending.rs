@@ -173,6 +173,7 @@ impl Pending {
     /// Advances the call from an event loop. Returns None once it has finished. Otherwise poll again when `waker` signals
     /// `token`, and at the latest after the returned number of seconds.
     fn poll(&self, py: Python<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<Option<f64>> {
+        waker.get().check(self.simulated.is_some())?;
         self.check_process()?;
         self.readiness.event_loop.set(waker.get(), token);
         Ok(py.detach(|| self.advance()).map(|left| left.as_secs_f64()))

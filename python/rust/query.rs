@@ -80,7 +80,7 @@ impl Query {
 
     /// Signals `token` on `waker` when there is news after a `try_next`.
     fn set_waker(&self, waker: &LoopWaker, token: u64) -> PyResult<()> {
-        self.query.owner.check()?;
+        self.query.owner.check_loop(waker)?;
         self.signal.event_loop.set(waker, token);
         self.connect_signal();
         Ok(())

@@ -177,7 +177,7 @@ impl Queue {
 
     /// Signals `token` on `waker` when an item arrives after `try_next` found none, or when the queue ends.
     fn set_waker(&self, py: Python<'_>, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
-        self.of.owner.check()?;
+        self.of.owner.check_loop(waker.get())?;
         let waker = waker.get();
         py.detach(|| {
             self.signal.event_loop.set(waker, token);

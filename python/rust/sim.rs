@@ -203,6 +203,15 @@ fn config(options: &[(String, String)], seeds: Vec<String>) -> PyResult<Config> 
     Ok(config)
 }
 
+/// Adds nodes, each with a simulated disk in place of any `data_dir`.
+fn with_disks<T>(world: &mut bruit_sim::World, config: &Config, add: impl FnOnce(&mut bruit_sim::World) -> T) -> T {
+    let has_disks = world.has_disks;
+    world.has_disks |= !config.data_dir.is_empty();
+    let added = add(world);
+    world.has_disks = has_disks;
+    added
+}
+
 #[pymethods]
 impl SimWorld {
     #[new]
@@ -248,7 +257,7 @@ impl SimWorld {
         self.all_there(py, &seeds)?;
         let addresses = self.with(py, |world| seeds.iter().map(|&i| world.address(i).to_string()).collect());
         let config = config(&options, addresses)?;
-        Ok(self.with(py, |world| world.add(name, config)))
+        Ok(self.with(py, |world| with_disks(world, &config, |world| world.add(name, config.clone()))))
     }
 
     fn cluster(
@@ -260,7 +269,7 @@ impl SimWorld {
     ) -> PyResult<Vec<usize>> {
         names.iter().try_for_each(|name| NodeName::new(name).map(drop)).or_raise()?;
         let (config, topology) = (config(&options, Vec::new())?, Topology::parse(topology).or_raise()?);
-        Ok(self.with(py, |world| world.cluster_named(&names, &config, topology)))
+        Ok(self.with(py, |world| with_disks(world, &config, |world| world.cluster_named(&names, &config, topology))))
     }
 
     fn publish(&self, py: Python<'_>, i: usize, messages: Vec<(String, Bound<'_, PyAny>)>) -> PyResult<Vec<usize>> {

@@ -98,12 +98,14 @@ impl Stream {
     }
 
     /// Signals `token` on `waker` as soon as a write, or else a read, would not block.
-    fn wake_when_ready(&self, is_write: bool, waker: &LoopWaker, token: u64) {
+    fn wake_when_ready(&self, is_write: bool, waker: &LoopWaker, token: u64) -> PyResult<()> {
+        self.stream.owner.check_loop(waker)?;
         let signal = &self.signals[usize::from(is_write)];
         signal.event_loop.set(waker, token);
         if self.stream.unchecked().poll_ready(&mut Context::from_waker(&signal.clone().into()), is_write).is_ready() {
             signal.set();
         }
+        Ok(())
     }
 
     /// A descriptor that is readable whenever `read` would not block. Never read or close it.

@@ -93,7 +93,7 @@ impl Subscription {
 
     /// Signals `token` on `waker` now, whenever an item arrives after `try_next` found none, and at the end.
     fn set_waker(&self, waker: &Bound<'_, LoopWaker>, token: u64) -> PyResult<()> {
-        self.source.owner.check()?;
+        self.source.owner.check_loop(waker.get())?;
         self.readiness.event_loop.set(waker.get(), token);
         self.readiness.event_loop.raise();
         Ok(())

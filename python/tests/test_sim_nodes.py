@@ -161,6 +161,35 @@ def test_what_is_not_simulated_says_so(world):
     world.run(main())
 
 
+def test_a_node_cannot_be_awaited_outside_its_world(world):
+    node = world.node(0)
+    for call in (lambda: node.ping("n1"), lambda: node.request("n1", b""), lambda: node.messages().anext()):
+        with pytest.raises(bruit.StateError, match="World.run"):
+            asyncio.run(call())
+    world.close()
+    asyncio.run(node.stop())
+    with pytest.raises(bruit.StateError):
+        asyncio.run(node.leave())
+
+
+def test_a_world_goes_on_after_ctrl_c(world):
+    async def interrupted():
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        world.run(interrupted())
+    assert world.run(asyncio.sleep(1, "done")) == "done"
+
+
+def test_a_data_dir_is_a_simulated_disk(tmp_path):
+    with sim.World() as world:
+        i = world.add(data_dir=str(tmp_path))
+        world.run(world.node(i).log("orders").append(b"17"))
+        world.restart(i)
+        assert world.run(world.node(i).log("orders").follow().anext(60)).data == b"17"
+    assert not list(tmp_path.iterdir())
+
+
 async def busy_cluster(cluster):
     """Uses every feature under faults, and returns all that it has observed."""
     seen = []

@@ -374,3 +374,11 @@ async def test_a_running_node_is_inspected_and_configured(cluster):
     assert [member.name for member in b.random_members(3, tags="role=db")] == ["n0"]
     b.on_message(lambda message: None)
     assert await a.broadcast(b"", receipt=True, timeout=LONG) == bruit.Reach(listed=2, reached=1)
+
+
+@on_both()
+async def test_appends_and_purges_take_effect_in_call_order(cluster):
+    log = cluster.nodes[0].log("orders")
+    append = [log.append(bytes([n]), idempotency_key=None if n % 3 else f"key {n}") for n in range(40)]
+    await asyncio.gather(*append[:20], log.purge(), *append[20:])
+    assert [event.data[0] async for event in log.read()] == list(range(20, 40))

@@ -13,7 +13,7 @@ from bruit._eventlog import EventLogBase
 from bruit._exchange import Exchange
 from bruit._logquery import IdempotencyKey, key_bytes
 from bruit._logreader import EventHandler
-from bruit._loop_waker import expecting, finished
+from bruit._loop_waker import expecting
 from bruit._message import Payload, check_handler
 from bruit.aio._collections import confirmed, exchanged
 from bruit.aio._handlers import Subscription
@@ -74,18 +74,14 @@ class EventLog(EventLogBase):
     ) -> Appended:
         """See `bruit.EventLog.append_all`. A cancelled call may still append the events.
 
-        Concurrent appends from several coroutines are written together (group commit).
+        Appends and purges take effect in call order, and concurrent appends are written together (group commit).
         """
         batch, key = list(events), None if idempotency_key is None else key_bytes(idempotency_key)
-        if key is not None:
-            # First, because the log would hold back all later appends meanwhile.
-            await finished(self._log.catch_up())
         outcome = await _stored(functools.partial(self._log.append_start, batch, key))
         return Appended(self._log, int.from_bytes(outcome[:8], "little"), bool(outcome[8]))
 
     async def purge(self) -> None:
         """See `bruit.EventLog.purge`. A cancelled call may still purge."""
-        await finished(self._log.catch_up())
         await _stored(self._log.purge_start)
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:

@@ -593,7 +593,10 @@ class World:
         return self._added(self._native.add(name or f"n{len(self)}", self._lines(options), list(seeds)), options)
 
     def _lines(self, options: Mapping[str, OptionValue]) -> list[tuple[str, str]]:
-        return [(key, option(key, value)) for key, value in {**self._options, **options}.items()]
+        given = {**self._options, **options}
+        if arguments := sorted(given.keys() & {"config_file", "keys", "leave_timeout", "meta", "seeds"}):
+            raise InvalidError(f"{arguments[0]}: a simulated node takes only the options in bruit.options")
+        return [(key, option(key, value)) for key, value in given.items()]
 
     def cluster(self, n: int, topology: str = "one", **options: OptionValue) -> list[int]:
         """Start `n` nodes and return their indexes.

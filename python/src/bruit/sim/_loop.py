@@ -66,10 +66,10 @@ class _Task(_Numbered, TestTask):
 
 
 class Waker(LoopWaker):
-    """`Runner` dispatches the wake-ups, so nothing polls the file descriptor."""
+    """`Runner` dispatches the wake-ups without a file descriptor."""
 
     def __init__(self) -> None:
-        self.native = _native.LoopWaker()
+        self.native = _native.LoopWaker(is_simulated=True)
         self.waiting = {}
         self._last = 0
 
@@ -139,7 +139,8 @@ class Loop(asyncio.BaseEventLoop):
         failed = [task for task in (*self._failed, *self.tasks) if task.has_failed_unnoticed()]
         found = self.errors + [error for task in failed if (error := task.exception()) is not None]
         self.errors, self._failed = [], []
-        return found
+        # Ctrl-C has already ended an earlier run.
+        return [error for error in found if not isinstance(error, KeyboardInterrupt)]
 
     # The interface of asyncio.
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import socket
 from collections.abc import Coroutine
 from typing import Any, Optional, TypeVar, Union
 
@@ -41,6 +42,10 @@ class Node(aio.Node):
 
     def _starting(self) -> _native.Pending[None]:
         raise StateError("a simulated node is started by its World; use World.restart")
+
+    def accept(self, connection: socket.socket) -> None:
+        """Raise `UnsupportedError`."""
+        raise UnsupportedError("a connection of your own is not simulated; test it on real nodes")
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Run a coroutine, and every task that it creates, in this node's process. An exception in it fails the simulation.
