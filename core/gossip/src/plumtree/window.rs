@@ -104,10 +104,6 @@ impl Window {
         self.by_origin.get(&origin).map_or(0, |origin_window| origin_window.low + origin_window.places.len() as u64 - 1)
     }
 
-    pub fn holds_any_of(&self, origin: RunId) -> bool {
-        self.by_origin.get(&origin).is_some_and(|origin_window| !origin_window.places.is_empty())
-    }
-
     /// The sequence number up to which all broadcasts are known to predate `since`, and that broadcast's send time.
     pub fn before(&self, origin: RunId, since: Instant) -> (u64, Instant) {
         let Some(origin_window) = self.by_origin.get(&origin) else { return (0, since) };
