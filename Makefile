@@ -132,7 +132,7 @@ $(VENV)/maturin: $(VENV)/made
 $(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES) $(WHEEL_LICENSES)
 	$(SAY) 'building the wheel (less than a minute more)'
 	@rm -rf build/wheels
-	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --profile dev --features bruit-core/dev --interpreter $(BIN)/python --out build/wheels
+	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --features bruit-core/dev --interpreter $(BIN)/python --out build/wheels
 	@$(BIN)/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps build/wheels/*.whl
 	@touch $@
 

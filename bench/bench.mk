@@ -20,7 +20,7 @@ build/bench/callbacks build/bench/collections: build/bench/%: bench/%.c include/
 build/bench/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES)
 	$(SAY) 'building the optimised wheel'
 	@rm -rf build/bench/wheels build/bench/python
-	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --profile release --interpreter $(BIN)/python --out build/bench/wheels
+	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --release --interpreter $(BIN)/python --out build/bench/wheels
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --target build/bench/python build/bench/wheels/*.whl
 	@touch $@
 

@@ -47,7 +47,7 @@ $(VENV)/zig: $(VENV)/maturin
 	@$(BIN)/pip install --quiet --disable-pip-version-check 'ziglang>=0.17,<0.18' 'cargo-zigbuild>=0.24,<0.25'
 	@touch $@
 
-WHEEL = maturin build --manifest-path python/Cargo.toml --profile release --zig --out $(PACKAGES)
+WHEEL = maturin build --manifest-path python/Cargo.toml --release --zig --out $(PACKAGES)
 
 # $(call shared_unwinder,GCC): maturin's last arguments for glibc. zig would link LLVM's unwinder statically, which crashes when
 # `pthread_exit` hands it a context from libgcc's. Python calls that on daemon threads at exit.
