@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::*};
 use std::sync::{self, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::{clock, simulated};
+use crate::simulated;
 
 /// How often a simulated thread retries a lock whose holder is suspended. Chosen: less than an fsync.
 const SIMULATED_RETRY: Duration = Duration::from_micros(250);
@@ -119,8 +119,8 @@ impl Condvar {
             }
             (None, None) => (self.of_std.wait(held).unwrap_or_else(PoisonError::into_inner), false),
             (None, Some(at)) => {
-                let (held, result) =
-                    self.of_std.wait_timeout(held, clock::until(at)).unwrap_or_else(PoisonError::into_inner);
+                let left = at.saturating_duration_since(Instant::now());
+                let (held, result) = self.of_std.wait_timeout(held, left).unwrap_or_else(PoisonError::into_inner);
                 (held, result.timed_out())
             }
         };

@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import socket
 from collections.abc import Coroutine
-from typing import Any, Optional, TypeVar, Union
+from typing import Any, NamedTuple, Optional, TypeVar, Union
 
 from bruit import _native, aio
 from bruit._finding import Addresses, SeedsFunction
@@ -16,6 +16,14 @@ from bruit.sim._loop import Loop, Owner
 T = TypeVar("T")
 
 
+class Backend(NamedTuple):
+    """What a world supplies for one run of a node."""
+
+    native: _native.Node
+    loop: Loop
+    options: list[tuple[str, str]]
+
+
 class Node(aio.Node):
     """One run of a simulated node, from `World.node`. It is a `bruit.aio.Node` that has already started.
 
@@ -23,7 +31,8 @@ class Node(aio.Node):
     after a crash. A call that is not simulated raises `UnsupportedError`.
     """
 
-    def __init__(self, native: _native.Node, loop: Loop, options: list[tuple[str, str]]) -> None:
+    def __init__(self, backend: Backend) -> None:
+        native, loop, options = backend
         self._native, self._loop, self._process = native, loop, Owner(native.name)
         self._spawned: dict[asyncio.Future[Any], None] = {}
         super().__init__(native.name, insecure_plaintext=True)

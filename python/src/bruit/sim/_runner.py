@@ -9,7 +9,7 @@ from typing import Any, Optional, TypeVar
 from bruit import _native
 from bruit.errors import DeadlockError, TimeoutError
 from bruit.sim._loop import Loop
-from bruit.sim._node import Node
+from bruit.sim._node import Backend, Node
 
 T = TypeVar("T")
 
@@ -46,7 +46,7 @@ class Runner:
             self.host(i)
 
     def host(self, i: int) -> None:
-        self.nodes[i] = Node(self._world.host(i), self.loop, self._options[i])
+        self.nodes[i] = Node(Backend(self._world.host(i), self.loop, self._options[i]))
         self.review(i)
 
     def review(self, i: int) -> None:
