@@ -27,7 +27,7 @@
 //! | `deliver`, `dispatch` | wakes the readers of events and log lines; runs the application's handlers |
 //! | `traits`, `services` | the node as the layers below see it; the optional services as the node sees them |
 //! | `data_service` | connects collections, logs and the voter's store to the node |
-//! | `simulated` | a node inside the simulator |
+//! | `simulated`, `guest` | a node inside the simulator; how the simulator drives it |
 //! | `vitals` | how long handlers, replicas and the event loop have stood still |
 //! | `replicas` | the locks, threads and waits around the sessions of collections and logs |
 
@@ -36,6 +36,7 @@ pub(crate) mod data_service;
 mod deliver;
 mod dispatch;
 pub(crate) mod exit;
+mod guest;
 pub(crate) mod handle;
 mod io;
 mod leave;
