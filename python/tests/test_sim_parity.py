@@ -382,3 +382,22 @@ async def test_appends_and_purges_take_effect_in_call_order(cluster):
     append = [log.append(bytes([n]), idempotency_key=None if n % 3 else f"key {n}") for n in range(40)]
     await asyncio.gather(*append[:20], log.purge(), *append[20:])
     assert [event.data[0] async for event in log.read()] == list(range(20, 40))
+
+
+@on_both(stream_window="64KiB")
+async def test_a_truncated_write_never_looks_complete(cluster):
+    a, b, _ = cluster.nodes
+    incoming = asyncio.Queue()
+    b.on_stream(incoming.put_nowait)
+    for is_cancelled, end in ((True, "close"), (True, "write_eof"), (False, "close")):
+        near = await a.open_stream("n1")
+        writing = asyncio.create_task(near.write(bytes(3_000_000)))
+        far = await incoming.get()
+        await far.readexactly(1)
+        if is_cancelled:
+            writing.cancel()
+            await asyncio.wait([writing])
+        getattr(near, end)()
+        await asyncio.gather(writing, return_exceptions=True)
+        with pytest.raises(bruit.RemoteError, match="middle of a write"):
+            await far.read()

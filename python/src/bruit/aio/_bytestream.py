@@ -49,6 +49,8 @@ class ByteStream(End):
         self._waiting: set[bool] = set()
         """Holds True while a task waits to write, and False while one waits to read."""
         self._since_turn = 0
+        self._partial_writes = 0
+        """Writes that have sent only part of their data, and are pending or were cancelled."""
         self._is_closed = False
         self._closing: list[asyncio.Future[None]] = []
 
@@ -149,19 +151,22 @@ class ByteStream(End):
     async def write(self, data: ReadableBuffer) -> None:
         """Write all of `data`, with backpressure from the reader. See `bruit.ByteStream.write`.
 
-        A cancelled call may have written part of the data.
+        A cancelled call may have written part of the data. The peer then gets an error instead of the end of the stream.
         """
         given, written, until = flat(data), 0, self._until()
         while written < len(given):
             await self._others_turn()
             count = self._native.write(given[written : written + _PART], 0.0)
             if count is not None:
+                self._partial_writes += (written == 0) - (written + count == len(given))
                 written += count
                 self._since_turn += count
                 continue
             try:
                 await self._ready(until, is_write=True)
             except TimeoutError as error:
+                # The caller learns the progress, and can write the rest.
+                self._partial_writes -= written > 0
                 error.characters_written = written
                 raise
 
@@ -179,6 +184,8 @@ class ByteStream(End):
 
     def write_eof(self) -> None:
         """Close the write direction. The peer reads to the end of the stream, and can still write."""
+        if self._partial_writes:
+            return self.close()
         self._native.shutdown()
 
     # Ending.
@@ -188,6 +195,8 @@ class ByteStream(End):
 
         A task that is waiting on this stream gets a `StateError`.
         """
+        if self._partial_writes and not self._is_closed:
+            self._native.fail("the stream was closed in the middle of a write")
         self._is_closed = True
         self._native.close()
         for waiter in self._closing:
