@@ -40,7 +40,7 @@
 //! |---|---|
 //! | [`session`] | one open collection or log: batching, waits, flushes and the hand-over |
 //! | [`engine`] | the only place where protocols meet |
-//! | [`executor`] | carries out the sessions' actions, for the runtime, the simulator and the endpoint |
+//! | [`executor`] | carries out the sessions' actions. It has two drivers: the runtime's threads, and `stepped` for the endpoint and the simulator |
 //! | [`application`] | the `App` traits, which run on a real node and in the simulator |
 //! | `guest` | how the simulator drives a real [`Node`], whose clock and threads `bruit_os::simulated` then supplies. Python's simulated nodes use it |
 //! | [`endpoint`] | the public sans-I/O member |

@@ -40,7 +40,7 @@ use bruit_base::time::{Instant, Now, earliest};
 const HOLD: u32 = 5;
 
 /// Memory that outlives a process, but that no backup contains. One opening has it at a time.
-pub trait Locker: Send + core::fmt::Debug {
+pub trait Locker: Send + Sync + core::fmt::Debug {
     fn load(&self) -> Option<Dot>;
     /// Takes effect before it returns, and must not block.
     fn store(&mut self, last: Option<Dot>);

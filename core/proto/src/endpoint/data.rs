@@ -1,20 +1,18 @@
-//! Collections and logs on an endpoint. The [executor](crate::executor) makes all decisions, as it does for a node.
+//! Collections and logs on an endpoint. They run on the [`stepped`] driver, like those of a simulated node.
 //!
 //! | file | |
 //! |---|---|
 //! | `calls` | the application's operations |
-//! | `host` | the executor's view of one turn of the endpoint |
 //! | `events`, `waits` | unread notifications, and waits for acknowledgements |
 //! | `memory` | the default store of a log |
 //!
-//! This file schedules the work that a node does on threads: the workers, flushes, the reaper and the hand-over.
+//! This file decides when the driver runs, and takes the member through its leave.
 //!
 //! Every function that calls the generic executor is `#[inline]`, and the rest of the endpoint reaches [`work`] only
 //! through a pointer. So only programs that call [`Endpoint::with_data`] compile the executor a second time.
 
 mod calls;
 mod events;
-mod host;
 mod memory;
 mod waits;
 
@@ -25,12 +23,12 @@ use core::net::SocketAddr;
 
 pub use self::calls::LogCursor;
 pub use self::events::DataEvent;
-use self::host::{OpenReplica, Replicas, Turn};
+use self::events::Notifications;
 use self::waits::Waits;
 use super::events::Unread;
 use super::{Endpoint, EndpointEvent, SOONEST};
 use crate::engine::Engine;
-use crate::executor::{Host, closing, collections, logs, parking};
+use crate::executor::{Host, closing, parking, stepped};
 use bruit_base::config::Config;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::message::Delivery;
@@ -41,34 +39,31 @@ use bruit_base::storage::StoreError;
 use bruit_base::storage::files::Files;
 use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_base::view::{Event, EventKind};
-use bruit_data::crdt::messages;
+use bruit_data::crdt::messages::CollectionId;
 use bruit_data::replication::store_names;
 
 /// Identifies a collection or a log that an endpoint has opened. An endpoint never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId(u64);
 
-impl ReplicaId {
-    /// The ID of all parked collections, which the application does not see.
-    const PARKED: ReplicaId = ReplicaId(0);
-}
+type Replicas = stepped::Replicas<Notifications>;
+type Turn<'a> = stepped::Turn<'a, Notifications>;
 
 pub(super) struct Data {
     replicas: Replicas,
     state: State,
-    work: fn(&mut State, &Turn<'_>),
+    work: fn(&mut Data, &mut Engine, Now, &mut Outbox),
     /// As of the end of the last turn.
     deadline: Option<Instant>,
 }
 
-/// The state that is not exposed to the executor.
 struct State {
     config: Arc<Config>,
     files: Option<Arc<dyn Files>>,
     rng: Rng,
     stage: Stage,
     /// The replicas that the application has not closed.
-    open: SortedMap<ReplicaId, OpenReplica>,
+    open: SortedMap<ReplicaId, CollectionId>,
     last_id: u64,
     waits: Waits,
     arrived: Vec<Delivery>,
@@ -128,8 +123,9 @@ impl Endpoint {
             is_due: false,
             not_before: now.mono,
         };
-        endpoint.data =
-            Some(Box::new(Data { replicas: Replicas::new(config.inbox_bytes), state, work, deadline: None }));
+        let mut replicas = Replicas::default();
+        replicas.observer.bytes_max = config.inbox_bytes;
+        endpoint.data = Some(Box::new(Data { replicas, state, work, deadline: None }));
         endpoint.call(now, |engine, out| engine.start(now, out));
         Ok(endpoint)
     }
@@ -140,14 +136,14 @@ impl Data {
         self.deadline
     }
 
-    fn next_deadline(&self) -> Option<Instant> {
+    fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let drained_by = match self.state.stage {
             Stage::Stopped => return None,
             Stage::Draining { until, .. } => Some(until),
             Stage::Running | Stage::Leaving => None,
         };
-        let pending = self.replicas.pending.lock();
-        let next = earliest([pending.work_at, pending.flush_at, self.state.waits.deadline(), drained_by]);
+        let due_at = self.state.is_due.then_some(now);
+        let next = earliest([due_at, self.replicas.deadline(), self.state.waits.deadline(), drained_by]);
         next.map(|at| at.max(self.state.not_before))
     }
 
@@ -169,27 +165,23 @@ impl Data {
 
     /// Runs the workers if this turn has brought them work, and queues the completed waits and the warnings.
     pub(super) fn end_turn(&mut self, engine: &mut Engine, now: Now, out: &mut Outbox, unread: &mut Unread) {
-        let Data { replicas, state, work, .. } = self;
-        if state.stage != Stage::Stopped {
-            let retries = matches!(state.stage, Stage::Draining { .. }) || replicas.pending.lock().awaits_credit;
-            if state.take_input(engine, out) || retries || engine.has_left() {
-                work(state, &Turn::new(replicas, engine, now, out));
+        if self.state.stage != Stage::Stopped {
+            let retries = matches!(self.state.stage, Stage::Draining { .. }) || self.replicas.awaits_credit();
+            if self.state.take_input(engine, out) || retries || engine.has_left() {
+                (self.work)(self, engine, now, out);
                 // The workers' own calls can bring more work.
-                if state.take_input(engine, out) {
-                    replicas.pending.lock().work_by(Some(now.mono));
-                }
+                self.state.is_due = self.state.take_input(engine, out);
             }
         }
-        let (confirmed, warnings) = replicas.pending.lock().take_results();
-        state.waits.settle(now.mono, &confirmed).for_each(|event| unread.add(event));
-        for text in warnings {
+        self.state.waits.settle(now.mono, &mut self.replicas).for_each(|event| unread.add(event));
+        for text in self.replicas.observer.warnings.drain(..) {
             unread.add(EndpointEvent::Cluster(Event::new(EventKind::Warning, engine.view_version()).text(text)));
         }
-        self.deadline = self.next_deadline();
+        self.deadline = self.next_deadline(now.mono);
     }
 
     pub(super) fn poll_event(&mut self) -> Option<EndpointEvent> {
-        let (replica, event) = self.replicas.pending.lock().notifications.pop()?;
+        let (replica, event) = self.replicas.observer.pop()?;
         Some(EndpointEvent::Data { replica, event })
     }
 }
@@ -213,36 +205,38 @@ impl State {
 }
 
 #[inline]
-fn work(state: &mut State, host: &Turn<'_>) {
-    host.pending().begin_work();
-    let has_begun_leave = try_leave(state, host);
-    let is_for_log = |delivery: &Delivery| messages::collection(delivery.body.data()).is_some_and(|id| host.is_log(id));
-    let (for_logs, for_collections): (Vec<_>, Vec<_>) = state.arrived.drain(..).partition(is_for_log);
-    for_collections.iter().filter(|&one| parking::is_request(one)).for_each(|request| state.park(host, request));
-    collections::work(host, &for_collections);
-    let next = logs::work(host, for_logs);
-    host.pending().work_by(next);
-    if has_begun_leave {
-        host.hand_overs().begin(host);
+fn work(Data { replicas, state, .. }: &mut Data, engine: &mut Engine, now: Now, out: &mut Outbox) {
+    if let Stage::Draining { until, end } = state.stage
+        && replicas.run(engine, now, out, |host| try_leave(host, until, end))
+    {
+        state.stage = Stage::Leaving;
     }
-    let is_flush_due = host.pending().flush_at.take_if(|at| *at <= host.now().mono).is_some();
-    if is_flush_due {
-        flush(host, false);
+    for request in state.arrived.extract_if(.., |delivery| parking::is_request(delivery)).collect::<Vec<_>>() {
+        let config = state.config.clone();
+        if let Ok(opening) = state.check_running().and_then(|()| state.opening("", &config, None)) {
+            replicas.park(engine, now, out, &request, opening);
+        }
     }
-    closing::finished(host).iter().flatten().for_each(|closed| closing::reap(host, closed));
-    if !host.is_in_cluster() {
-        stop(state, host);
+    out.data.splice(..0, state.arrived.drain(..));
+    replicas.serve(engine, now, out);
+    if engine.has_left() {
+        state.stage = Stage::Stopped;
+        replicas.run(engine, now, out, |host| {
+            host.hand_overs().end(host);
+            // The executor reports each failure as a warning.
+            let _ = host.stop();
+        });
+        state.waits.cancel(replicas, None, "the node has left during the wait");
     }
 }
 
 /// Starts the engine's leave once all writes are sent or the drain times out. Returns whether this call started it.
 #[inline]
-fn try_leave(state: &mut State, host: &Turn<'_>) -> bool {
-    let (Stage::Draining { until, end }, now) = (state.stage, host.now().mono) else { return false };
+fn try_leave(host: &Turn<'_>, until: Instant, end: Instant) -> bool {
+    let now = host.now().mono;
     if !closing::drain_all(host, until.since(now)) && now < until {
         return false;
     }
-    state.stage = Stage::Leaving;
     let leave = |engine: &mut Engine, now: Now, out: &mut Outbox| {
         host.hand_overs().hold_leave(engine);
         // It fails only if another run has taken the member's name meanwhile.
@@ -252,22 +246,6 @@ fn try_leave(state: &mut State, host: &Turn<'_>) -> bool {
         }
     };
     host.call(leave).is_ok()
-}
-
-/// Flushes all collections. The executor reports each failure as a warning.
-#[inline]
-fn flush(host: &Turn<'_>, is_last: bool) {
-    host.collections().iter().for_each(|collection| _ = collections::flush(host, &**collection, is_last));
-}
-
-#[inline]
-fn stop(state: &mut State, host: &Turn<'_>) {
-    state.stage = Stage::Stopped;
-    host.hand_overs().end(host);
-    collections::stop(host);
-    flush(host, true);
-    logs::stop(host, &host.logs());
-    state.waits.cancel(None, "the node has left during the wait");
 }
 
 fn io(StoreError(text): StoreError) -> Error {

@@ -14,6 +14,7 @@
 //! | [`closing`] | hand-overs at `close` and `leave` |
 //! | [`exiting`] | the flush when the process exits |
 //! | [`parking`] | keeps a collection whose last replica leaves |
+//! | [`stepped`] | the host of the endpoint and the simulator |
 
 pub mod closing;
 pub mod collections;
@@ -21,6 +22,7 @@ pub mod exiting;
 pub mod logs;
 pub mod opening;
 pub mod parking;
+pub mod stepped;
 
 use alloc::string::String;
 use alloc::vec::Vec;

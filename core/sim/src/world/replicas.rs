@@ -1,6 +1,6 @@
-//! The collections and logs of simulated nodes. They run on the same [`executor`] as those of real nodes.
+//! The collections and logs of simulated nodes. They run on the [`stepped`] driver, like those of an endpoint.
 
-mod host;
+mod application;
 mod hosting;
 mod lockers;
 
@@ -9,9 +9,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-pub(super) use self::host::Replicas;
-use self::host::{Collection, Member};
-pub use self::host::{FlushHook, Inheritance, Told};
+use self::application::Application;
+pub use self::application::{FlushHook, Inheritance, Told};
 pub use self::lockers::Lockers;
 use super::{NodeIndex, World};
 use crate::disk::Disk;
@@ -19,10 +18,9 @@ use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::executor::collections::{self, CollectionLock};
 use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::executor::opening::{self, LogHome, Opening, Tuning};
-use bruit_proto::executor::{self, Host, SessionLock, closing, parking};
+use bruit_proto::executor::{self, Host, SessionLock, closing, parking, stepped};
 use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
 use bruit_proto::log::reader::Reader;
@@ -34,12 +32,13 @@ use bruit_proto::replication::peers::Demand;
 use bruit_proto::replication::store_names;
 use bruit_proto::rng::mix;
 use bruit_proto::session::appends::{Appended, Change};
-use bruit_proto::session::log::LogSession;
 use bruit_proto::session::{Home, Replicated, Session};
 use bruit_proto::storage::StoreError;
 use bruit_proto::time::{Duration, Now};
 use bruit_store::memory::Memory;
 use bruit_store::segments::Segments;
+
+pub(super) type Replicas = stepped::Replicas<Application>;
 
 /// Small, so that a short log has several segments.
 const SEGMENT_SIZES: RangeInclusive<u64> = 4096..=16384;
@@ -60,17 +59,17 @@ impl World {
         let names = disk.directory().names().unwrap_or_default();
         let keys = names.iter().filter_map(|name| store_names::key_of_entry(name)).collect();
         node.engine.resume_stores(node.clock.now(self.now), Some(keys));
-        node.replicas.disk = Some((disk.clone(), disk.life()));
+        node.replicas.observer.disk = Some((disk.clone(), disk.life()));
         self.attach_voter_store(i, disk);
     }
 
     /// Gives the current run of node `i` the shared memory of its machine. Its predecessor there must have ended.
     pub fn attach_lockers(&mut self, i: NodeIndex, lockers: &Lockers) {
-        self.nodes[i].replicas.lockers = Some(lockers.for_next_process());
+        self.nodes[i].replicas.observer.lockers = Some(lockers.for_next_process());
     }
 
     pub fn set_flush_hook(&mut self, i: NodeIndex, hook: FlushHook) {
-        self.nodes[i].replicas.flush_hook = Some(hook);
+        self.nodes[i].replicas.observer.flush_hook = Some(hook);
     }
 
     // --- collections ---
@@ -93,7 +92,8 @@ impl World {
         let mut session = opening::new_collection(id, kind, Duration::ZERO, &opening, Home::Memory);
         self.with_host(i, |host| opening::announce_collections(host, Some((id, session.replica.writer()))))?;
         load(&mut session.replica);
-        self.list_collection(i, id, Collection { session, journal: None, flush_at: None });
+        self.nodes[i].replicas.add_collection(session, None);
+        self.turn(i, |_, _, _| {});
         Ok(())
     }
 
@@ -107,15 +107,16 @@ impl World {
     ) -> Result<CollectionId> {
         let (id, config) = (opening::collection_id(kind, name, window), self.nodes[i].config.clone());
         let opening = self.opening(i, name, (&config, &config), tuning);
-        let files = self.nodes[i].replicas.disk.as_ref().map(|(disk, _)| disk.directory());
+        let files = self.nodes[i].replicas.observer.disk.as_ref().map(|(disk, _)| disk.directory());
         let (mut session, journal) = self.with_host(i, |host| {
             closing::make_way(host, id, &executor::all(host));
             opening::open_collection(host, (kind, window), &opening, files)
         })?;
-        let locker = self.nodes[i].replicas.lockers.as_ref().and_then(|lockers| lockers.claim(id));
+        let locker = self.nodes[i].replicas.observer.lockers.as_ref().and_then(|lockers| lockers.claim(id));
         session.replica.set_locker(locker, config.keep_writer_ids);
         inspect(&session.replica);
-        self.list_collection(i, id, Collection { session, journal, flush_at: None });
+        self.nodes[i].replicas.add_collection(session, journal);
+        self.turn(i, |_, _, _| {});
         Ok(id)
     }
 
@@ -124,24 +125,12 @@ impl World {
         for request in out.data.extract_if(.., |delivery| parking::is_request(delivery)).collect::<Vec<_>>() {
             let config = self.nodes[i].config.clone();
             let (opening, node) = (self.opening(i, "", (&config, &config), small_sizes()), &mut self.nodes[i]);
-            if let Some(session) =
-                node.replicas.run(&mut node.engine, now, out, |host| parking::accept(host, &request, opening))
-            {
-                node.replicas
-                    .collections
-                    .insert(session.replica.settings().id, Collection { session, journal: None, flush_at: None });
-                node.replicas.run(&mut node.engine, now, out, |host| parking::announce(host));
-            }
+            node.replicas.park(&mut node.engine, now, out, &request, opening);
         }
     }
 
-    fn list_collection(&mut self, i: NodeIndex, id: CollectionId, collection: Collection) {
-        self.nodes[i].replicas.collections.insert(id, collection);
-        self.turn(i, |_, _, _| {});
-    }
-
     pub fn replica(&self, i: NodeIndex, id: CollectionId) -> Option<&Replica> {
-        self.nodes[i].replicas.collections.get(&id).map(|open| &open.session.replica)
+        self.nodes[i].replicas.replica(id)
     }
 
     /// A write, or another call of the application. `None`: the node has not opened the collection.
@@ -152,12 +141,7 @@ impl World {
         call: impl FnOnce(&mut Replica, Now) -> T,
     ) -> Option<T> {
         self.replica(i, id)?;
-        self.with_host(i, |host| {
-            let collection = host.collection(id)?;
-            let (value, dispatch) = collection.lock(|session| collection.write(session, call));
-            collections::dispatch(host, collection, dispatch);
-            Some(value)
-        })
+        self.with_host(i, |host| Some(host.write(&*host.collection(id)?, |replica| call(replica, host.now()))))
     }
 
     // --- logs ---
@@ -185,7 +169,7 @@ impl World {
         let (id, config) = (opening::log_id(name), self.nodes[i].config.clone());
         let opening = self.opening(i, name, (&config, options), tuning);
         let directory = format!("{}/", store_names::log_directory(name));
-        let files = self.nodes[i].replicas.disk.as_ref().map(|(disk, _)| disk.subdirectory(&directory));
+        let files = self.nodes[i].replicas.observer.disk.as_ref().map(|(disk, _)| disk.subdirectory(&directory));
         let (session, storage) = self.with_host(i, |host| {
             closing::make_way(host, id, &executor::all(host));
             opening::check_order(host, options)?;
@@ -199,17 +183,17 @@ impl World {
             opening::open_log(host, &opening, access, home)
         })?;
         inspect(session.log(), &*storage.store);
-        self.nodes[i].replicas.logs.insert(id, (session, storage));
+        self.nodes[i].replicas.add_log(session, storage);
         self.turn(i, |_, _, _| {});
         Ok(id)
     }
 
     pub fn event_log(&self, i: NodeIndex, id: CollectionId) -> Option<&Log> {
-        self.nodes[i].replicas.logs.get(&id).map(|(session, _)| session.log())
+        self.nodes[i].replicas.log(id).map(|(session, _)| session.log())
     }
 
     pub fn log_store(&self, i: NodeIndex, id: CollectionId) -> Option<&dyn Store> {
-        self.nodes[i].replicas.logs.get(&id).map(|(_, storage)| &*storage.store)
+        self.nodes[i].replicas.log(id).map(|(_, storage)| &*storage.store)
     }
 
     /// Changes a log directly. The worker stores and sends what that has queued.
@@ -222,37 +206,26 @@ impl World {
         self.with_host(i, |host| {
             let Some(log) = host.log(id) else { return batches.iter().map(|_| Err(not_open())).collect() };
             let queued: Vec<_> = batches.iter().map(|events| log.lock(|log| log.append(host.now(), events))).collect();
-            let finish = |ticket| loop {
-                if let Some(result) = log.lock(|log| log.appended(&ticket)) {
-                    return result.inspect(|_| logs::dispatch(host, log));
-                }
-                // The session has the result.
-                let _ = logs::write(host, log, log.lock(LogSession::begin_write).expect("its events are queued"));
-            };
-            queued.into_iter().map(|ticket| ticket.and_then(finish)).collect()
+            queued.into_iter().map(|ticket| host.finish_append(&log, &ticket?)).collect()
         })
     }
 
     /// A non-blocking append or purge. The worker finds it in its next turn.
     pub fn queue_change(&mut self, i: NodeIndex, id: CollectionId, change: Change) {
         let now = self.now_at(i).mono;
-        self.nodes[i]
-            .replicas
-            .logs
-            .get_mut(&id)
-            .into_iter()
-            .zip([change])
-            .for_each(|((log, _), it)| log.queue(now, it));
+        if let Some(log) = self.nodes[i].replicas.log_mut(id) {
+            log.queue(now, change);
+        }
     }
 
     /// The results of such changes since the last call.
     pub fn take_results(&mut self, i: NodeIndex, id: CollectionId) -> Vec<Result<Appended>> {
-        self.nodes[i].replicas.logs.get_mut(&id).map_or_else(Vec::new, |(log, _)| log.take_results(false))
+        self.nodes[i].replicas.log_mut(id).map_or_else(Vec::new, |log| log.take_results(false))
     }
 
     /// Gives a reader its next events, if there are any.
     pub fn fill(&mut self, i: NodeIndex, id: CollectionId, reader: &mut Reader) -> Result<()> {
-        self.with_host(i, |host| logs::fill(host, host.log(id).ok_or_else(not_open)?, reader).map_err(io))
+        self.with_host(i, |host| logs::fill(host, &*host.log(id).ok_or_else(not_open)?, reader).map_err(io))
     }
 
     /// The first events of a log, for an audit.
@@ -264,7 +237,7 @@ impl World {
 
     /// Where a named reader resumes.
     pub fn place(&mut self, i: NodeIndex, id: CollectionId, reader: &str) -> Result<Option<u64>> {
-        self.with_host(i, |host| logs::place(host.log(id).ok_or_else(not_open)?, reader).map_err(io))
+        self.with_host(i, |host| logs::place(&*host.log(id).ok_or_else(not_open)?, reader).map_err(io))
     }
 
     pub fn commit_place(&mut self, i: NodeIndex, id: CollectionId, reader: &str, position: u64) -> Result<()> {
@@ -274,11 +247,7 @@ impl World {
     // --- both ---
 
     pub fn session(&self, i: NodeIndex, id: CollectionId) -> Option<&Session<dyn Replicated>> {
-        let Replicas { collections, logs, .. } = &self.nodes[i].replicas;
-        match collections.get(&id) {
-            Some(collection) => Some(&collection.session),
-            None => Some(&logs.get(&id)?.0.session),
-        }
+        self.nodes[i].replicas.session(id)
     }
 
     /// See [`Session::wait`]. [`Told::confirmed`] reports the end of the wait.
@@ -303,16 +272,16 @@ impl World {
 
     /// What node `i` has told its application since the last call.
     pub fn take_told(&mut self, i: NodeIndex) -> Told {
-        core::mem::take(&mut self.nodes[i].replicas.told)
+        core::mem::take(&mut self.nodes[i].replicas.observer.told)
     }
 
     pub fn take_inheritances(&mut self, i: NodeIndex) -> Vec<Inheritance> {
-        core::mem::take(&mut self.nodes[i].replicas.told.inheritances)
+        core::mem::take(&mut self.nodes[i].replicas.observer.told.inheritances)
     }
 
     /// The numbers of the waits that have ended at node `i` since the last call.
     pub fn take_confirmed(&mut self, i: NodeIndex) -> Vec<u64> {
-        self.nodes[i].replicas.told.confirmed.drain(..).map(|(_, wait)| wait).collect()
+        self.nodes[i].replicas.observer.told.confirmed.drain(..).map(|(_, wait)| wait).collect()
     }
 
     pub fn close(&mut self, i: NodeIndex, id: CollectionId) -> Result<()> {
@@ -332,14 +301,7 @@ impl World {
 
     /// Flushes everything, as `stop` does, and ends the process. An error says that changes are lost.
     pub fn stop(&mut self, i: NodeIndex) -> Result<()> {
-        let flushed = self.with_host(i, |host| {
-            collections::stop(host);
-            let mut errors: Vec<_> =
-                host.collections().iter().filter_map(|open| host.flush(open, true).err()).collect();
-            logs::work(host, Vec::new());
-            errors.extend(logs::stop(host, &host.logs()));
-            errors.pop().map_or(Ok(()), Err)
-        });
+        let flushed = self.with_host(i, |host| host.stop());
         self.kill(i);
         flushed
     }
@@ -369,9 +331,14 @@ impl World {
     }
 
     /// A call of the application, in a turn of its own.
-    fn with_host<T>(&mut self, i: NodeIndex, call: impl FnOnce(&Member<'_>) -> T) -> T {
+    fn with_host<T>(&mut self, i: NodeIndex, call: impl FnOnce(&stepped::Turn<'_, Application>) -> T) -> T {
         let mut result = None;
-        self.turn_of_node(i, |node, now, out| result = Some(node.replicas.run(&mut node.engine, now, out, call)));
+        self.turn_of_node(i, |node, now, out| {
+            result = Some(node.replicas.run(&mut node.engine, now, out, call));
+            if !node.replicas.is_any_open() {
+                node.engine.wake_at(None);
+            }
+        });
         result.expect("the turn ran it")
     }
 }

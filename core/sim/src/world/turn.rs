@@ -97,7 +97,7 @@ impl World {
         self.prefetcher.go_on();
         self.set_deadline(i);
         self.prefetcher.go_on();
-        if self.nodes[i].replicas.has_lost_power() && self.nodes[i].up {
+        if self.nodes[i].replicas.observer.has_lost_power() && self.nodes[i].up {
             self.power_off(i);
         }
     }
@@ -120,10 +120,11 @@ impl World {
         let Node { engine, replicas, .. } = &mut self.nodes[i];
         if replicas.is_any_open() {
             replicas.serve(engine, now, out);
+            engine.wake_at(replicas.deadline().filter(|_| replicas.is_any_open()));
         } else {
             out.data.clear();
         }
-        if let Some(unread) = &mut replicas.unread {
+        if let Some(unread) = &mut replicas.observer.unread {
             unread.is_any |= !(out.events.is_empty() && out.messages.is_empty() && out.completions.is_empty());
         }
         for event in out.events.drain(..) {

@@ -50,13 +50,13 @@ impl World {
         let flush = is_due.then(|| self.with_engine(i, Engine::take_voter_flush)).flatten();
         self.on_voter_thread(i, latency, move |world| {
             if let Some(result) = flush.map(|flush| world.voter(i).store.write(flush))
-                && !world.nodes[i].replicas.has_lost_power()
+                && !world.nodes[i].replicas.observer.has_lost_power()
             {
                 world.turn(i, |engine, now, out| engine.on_voter_flushed(now, result, out));
             }
             let voter = world.voter(i);
             voter.is_busy = voter.store.compact().unwrap_or(false) || voter.is_due;
-            if world.nodes[i].replicas.has_lost_power() {
+            if world.nodes[i].replicas.observer.has_lost_power() {
                 world.power_off(i);
             } else if world.voter(i).is_busy {
                 world.flush_voter(i);

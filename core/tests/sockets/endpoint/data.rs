@@ -14,6 +14,11 @@ use bruit_core::runtime::{CollectionKind as Kind, Copies, LogNews, Operation, Wa
 use bruit_core::time::Now;
 use bruit_core::view::{Event, EventKind};
 
+const _: () = {
+    const fn is_shareable<T: Send + Sync>() {}
+    is_shareable::<Endpoint>();
+};
+
 fn in_memory(config: &Config, address: SocketAddr, now: Now, seed: [u8; 32]) -> Result<Endpoint> {
     Endpoint::with_data(config, address, now, seed, None)
 }

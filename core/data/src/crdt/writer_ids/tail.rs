@@ -20,7 +20,7 @@ const BACKLOG_MAX: usize = 4096;
 const DELTAS_MAX: usize = 4;
 
 /// Two bounded lists of deltas, 0 and 1, which outlive a killed process. No call may block.
-pub trait Buffers: Send + core::fmt::Debug {
+pub trait Buffers: Send + Sync + core::fmt::Debug {
     fn read(&self, list: usize) -> Vec<Vec<u8>>;
     /// Atomic. Returns false if the delta does not fit.
     fn push(&mut self, list: usize, delta: &[u8]) -> bool;

@@ -7,22 +7,19 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::host::{OpenCollection, OpenLog, OpenReplica, Turn};
 use super::memory::Memory;
 use super::waits::Wait;
-use super::{Data, ReplicaId, State, io};
+use super::{Data, ReplicaId, State, Turn, io};
 use crate::endpoint::Endpoint;
-use crate::executor::collections::{self, CollectionLock};
 use crate::executor::logs::{self, LogLock};
 use crate::executor::opening::{self, LogHome, Opening, Tuning};
-use crate::executor::{Open, SessionLock, closing, parking};
+use crate::executor::{SessionLock, closing};
 use crate::session::log::LogSession;
 use crate::session::{Home, Phase};
 use bruit_base::blob::Blob;
 use bruit_base::config::Config;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::NodeName;
-use bruit_base::message::Delivery;
 use bruit_base::time::{Duration, Now};
 use bruit_data::crdt::batch::{Operation, Write};
 use bruit_data::crdt::entry_view::DataEntry;
@@ -68,15 +65,20 @@ impl Endpoint {
     /// - `E_IO`, `E_CORRUPT`: its journal cannot be loaded.
     #[inline]
     pub fn open_collection(&mut self, now: Now, kind: Kind, name: &str, options: Option<&Config>) -> Result<ReplicaId> {
-        self.call_data(now, |state, host| {
+        let opened = self.begin_call(now, |state, host| {
             opening::check_name("collection", name)?;
             let window = opening::window(kind, options)?;
             state.prepare_opening(host, opening::collection_id(kind, name, window))?;
             opening::check_kind(host, (kind, window), name)?;
             let (config, files) = (state.config.clone(), state.files.clone());
             let opening = state.opening(name, &config, options)?;
-            let (session, journal) = opening::open_collection(host, (kind, window), &opening, files)?;
-            Ok(state.add(|replica| host.list_collection(replica, session, journal)))
+            opening::open_collection(host, (kind, window), &opening, files)
+        })?;
+        self.end_call(now, |data| {
+            let (session, journal) = opened?;
+            let replica = data.name(session.replica.settings().id);
+            data.replicas.add_collection(session, journal);
+            Ok(replica)
         })
     }
 
@@ -92,7 +94,7 @@ impl Endpoint {
         options: Option<&Config>,
         store: Option<Arc<dyn Store>>,
     ) -> Result<ReplicaId> {
-        self.call_data(now, |state, host| {
+        let opened = self.begin_call(now, |state, host| {
             opening::check_name("log", name)?;
             state.prepare_opening(host, opening::log_id(name))?;
             let config = state.config.clone();
@@ -100,8 +102,13 @@ impl Endpoint {
             let opening = state.opening(name, &config, Some(&options))?;
             opening::check_order(host, opening.options)?;
             let home = store.map_or_else(|| LogHome::Memory(Arc::new(Memory::default())), LogHome::Application);
-            let (log, storage) = opening::open_log(host, &opening, Access::default(), home)?;
-            Ok(state.add(|replica| host.list_log(replica, log, storage)))
+            opening::open_log(host, &opening, Access::default(), home)
+        })?;
+        self.end_call(now, |data| {
+            let (log, storage) = opened?;
+            let replica = data.name(log.log().id());
+            data.replicas.add_log(log, storage);
+            Ok(replica)
         })
     }
 
@@ -113,13 +120,12 @@ impl Endpoint {
     /// failed.
     #[inline]
     pub fn close(&mut self, now: Now, replica: ReplicaId) -> Result<()> {
-        self.call_data(now, |state, host| {
-            let open = state.open.remove(&replica).ok_or_else(not_open)?;
-            state.waits.cancel(Some(replica), "the collection or log was closed during the wait");
-            host.pending().notifications.discard(replica);
-            state.is_due = true;
-            closing::close(host, &open)
-        })
+        let Data { replicas, state, .. } = self.data_mut()?;
+        let id = state.open.remove(&replica).ok_or_else(not_open)?;
+        state.waits.cancel(replicas, Some(replica), "the collection or log was closed during the wait");
+        replicas.observer.discard(replica);
+        state.is_due = true;
+        self.call_data(now, |_, host| closing::close(host, &host.open(id).ok_or_else(not_open)?))
     }
 
     /// Asks for an acknowledgement that `copies` other members have a write or an event, and all earlier ones of this
@@ -150,9 +156,10 @@ impl Endpoint {
     fn wait_for(&mut self, now: Now, replica: ReplicaId, write: u64, demand: Demand, timeout: Duration) -> Result<u64> {
         self.call_data(now, |state, host| {
             state.check_running()?;
-            let open = state.find(replica)?.clone();
+            let session = state.find(replica)?;
+            let open = host.open(session).ok_or_else(not_open)?;
             let key = open.begin_wait(host, write, demand, |_| {})?.map(|number| (replica, number));
-            Ok(state.waits.add(key, Wait { open, write, demand, until: now.mono + timeout }))
+            Ok(state.waits.add(key, Wait { session, write, demand, until: now.mono + timeout }))
         })
     }
 
@@ -229,21 +236,14 @@ impl Endpoint {
     pub fn append(&mut self, now: Now, log: ReplicaId, events: &[(&str, &[u8])]) -> Result<u64> {
         self.call_data(now, |state, host| {
             state.check_running()?;
-            let open = state.log(log)?;
+            let open = host.log(state.find(log)?).ok_or_else(not_a_log)?;
             if !open.lock(|log| log.log().check(events).map(|()| log.has_credit()))? {
-                host.pending().notifications.on_blocked(log);
+                host.observer().on_blocked(log);
                 let text =
                     format!("log {:?}: too many events are unsent; retry when it is writable", open.storage().name);
                 return Err(Error::new(Code::Busy, text));
             }
-            let ticket = open.lock(|log| log.append(now, events))?;
-            loop {
-                if let Some(result) = open.lock(|log| log.appended(&ticket)) {
-                    return result.inspect(|_| logs::dispatch(host, open));
-                }
-                // `appended` has the result.
-                let _ = logs::write(host, open, open.lock(LogSession::begin_write).expect("its events are queued"));
-            }
+            host.finish_append(&open, &open.lock(|log| log.append(now, events))?)
         })
     }
 
@@ -251,9 +251,8 @@ impl Endpoint {
     /// with the oldest retained event.
     #[inline]
     pub fn cursor(&mut self, log: ReplicaId, prefix: &str, from: Option<Place>) -> Result<LogCursor> {
-        let open = self.data.as_ref().ok_or_else(no_data)?.state.log(log)?;
-        let reader = open.lock(|log| Reader::new(log.log(), prefix, from.map(u64::from), log.is_ordered()));
-        Ok(LogCursor { log, reader })
+        let open = self.data_mut()?.log(log)?;
+        Ok(LogCursor { log, reader: Reader::new(open.log(), prefix, from.map(u64::from), open.is_ordered()) })
     }
 
     /// Returns the cursor's next item: an event, a gap in place of missing events, or [`LogNews::Ready`] once it has
@@ -262,9 +261,9 @@ impl Endpoint {
     #[inline]
     pub fn read(&mut self, now: Now, cursor: &mut LogCursor) -> Result<Option<LogNews>> {
         let LogCursor { log, reader } = cursor;
-        self.data.as_ref().ok_or_else(no_data)?.state.log(*log)?;
+        let id = self.data_mut()?.log(*log)?.log().id();
         if reader.is_empty() {
-            self.call_data(now, |state, host| logs::fill(host, state.log(*log)?, reader).map_err(io))?;
+            self.call_data(now, |_, host| logs::fill(host, &*host.log(id).ok_or_else(not_open)?, reader).map_err(io))?;
         }
         Ok(reader.pop().map(|(news, _)| news))
     }
@@ -272,7 +271,8 @@ impl Endpoint {
     // --- turns ---
 
     fn look<T>(&mut self, collection: ReplicaId, read: impl FnOnce(&Replica) -> Result<T>) -> Result<T> {
-        self.data.as_ref().ok_or_else(no_data)?.state.collection(collection)?.lock(|session| read(&session.replica))
+        let data = self.data_mut()?;
+        read(data.replicas.replica(data.state.find(collection)?).ok_or_else(not_a_collection)?)
     }
 
     /// Runs a local write, and reports its `keys` or its `edit`. `write` adds any other keys that it changes.
@@ -286,25 +286,50 @@ impl Endpoint {
     ) -> Result<u64> {
         self.call_data(now, |state, host| {
             state.check_running()?;
-            let open = state.collection(collection)?;
-            let (last, wrote) = open.lock(|session| {
-                write(&mut session.replica, &mut keys).map(|last| (last, session.on_write(now.mono, false)))
-            })?;
-            host.pending().flush_by(wrote.flush_at);
-            host.pending().notifications.on_changes(collection, keys, edit.into_iter().collect());
-            collections::dispatch(host, open, wrote.dispatch);
+            let open = host.collection(state.find(collection)?).ok_or_else(not_a_collection)?;
+            let last = host.write(&open, |replica| write(replica, &mut keys))?;
+            host.observer().on_changes(collection, keys, edit.into_iter().collect());
             Ok(last)
         })
     }
 
     /// Like [`Endpoint::call`], with the executor's host.
     fn call_data<T>(&mut self, now: Now, call: impl FnOnce(&mut State, &Turn<'_>) -> Result<T>) -> Result<T> {
+        let result = self.begin_call(now, call)?;
+        self.end_call(now, |_| result)
+    }
+
+    /// [`Endpoint::end_call`] must follow, unless this fails.
+    fn begin_call<T>(&mut self, now: Now, call: impl FnOnce(&mut State, &Turn<'_>) -> T) -> Result<T> {
         let Data { replicas, state, .. } = &mut **self.data.as_mut().ok_or_else(no_data)?;
         self.out.clear();
-        let result = call(state, &Turn::new(replicas, &mut self.engine, now, &mut self.out));
+        Ok(replicas.run(&mut self.engine, now, &mut self.out, |host| call(state, host)))
+    }
+
+    fn end_call<T>(&mut self, now: Now, last_step: impl FnOnce(&mut Data) -> Result<T>) -> Result<T> {
+        let result = self.data_mut().and_then(last_step);
         self.end_turn(now);
         self.finish(now);
         result
+    }
+
+    fn data_mut(&mut self) -> Result<&mut Data> {
+        self.data.as_deref_mut().ok_or_else(no_data)
+    }
+}
+
+impl Data {
+    /// Gives a session that has just opened its ID for the application.
+    fn name(&mut self, id: CollectionId) -> ReplicaId {
+        (self.state.last_id, self.state.is_due) = (self.state.last_id + 1, true);
+        let replica = ReplicaId(self.state.last_id);
+        self.state.open.insert(replica, id);
+        self.replicas.observer.replicas.insert(id, replica);
+        replica
+    }
+
+    fn log(&self, replica: ReplicaId) -> Result<&LogSession> {
+        Ok(self.replicas.log(self.state.find(replica)?).ok_or_else(not_a_log)?.0)
     }
 }
 
@@ -316,7 +341,7 @@ impl State {
     #[inline]
     fn prepare_opening(&self, host: &Turn<'_>, id: CollectionId) -> Result<()> {
         self.check_running()?;
-        let Some(same) = host.find(id) else { return Ok(()) };
+        let Some(same) = host.open(id) else { return Ok(()) };
         same.session(|session| {
             let (code, why) = match (session.phase(), session.home()) {
                 (Phase::Open, _) => (Code::State, "is already open here; use its ID"),
@@ -331,17 +356,12 @@ impl State {
         Ok(())
     }
 
-    #[inline]
-    pub(super) fn park(&mut self, host: &Turn<'_>, request: &Delivery) {
-        let config = self.config.clone();
-        let opening = self.check_running().and_then(|()| self.opening("", &config, None));
-        if let Some(session) = opening.ok().and_then(|opening| parking::accept(host, request, opening)) {
-            host.list_collection(ReplicaId::PARKED, session, None);
-            parking::announce(host);
-        }
-    }
-
-    fn opening<'a>(&mut self, name: &'a str, config: &'a Config, options: Option<&'a Config>) -> Result<Opening<'a>> {
+    pub(super) fn opening<'a>(
+        &mut self,
+        name: &'a str,
+        config: &'a Config,
+        options: Option<&'a Config>,
+    ) -> Result<Opening<'a>> {
         let (member, random) = (NodeName::new(&config.name)?, core::array::from_fn(|_| self.rng.next_u64()));
         Ok(Opening {
             name,
@@ -354,32 +374,17 @@ impl State {
         })
     }
 
-    fn add(&mut self, list: impl FnOnce(ReplicaId) -> OpenReplica) -> ReplicaId {
-        (self.last_id, self.is_due) = (self.last_id + 1, true);
-        let replica = ReplicaId(self.last_id);
-        self.open.insert(replica, list(replica));
-        replica
+    fn find(&self, replica: ReplicaId) -> Result<CollectionId> {
+        self.open.get(&replica).copied().ok_or_else(not_open)
     }
+}
 
-    fn find(&self, replica: ReplicaId) -> Result<&OpenReplica> {
-        self.open.get(&replica).ok_or_else(not_open)
-    }
+fn not_a_collection() -> Error {
+    Error::new(Code::Unsupported, "this ID belongs to a log: expected a collection")
+}
 
-    fn collection(&self, replica: ReplicaId) -> Result<&OpenCollection> {
-        match self.find(replica)? {
-            Open::Collection(collection) => Ok(collection),
-            Open::Log(_) => Err(Error::new(Code::Unsupported, "this ID belongs to a log: expected a collection")),
-        }
-    }
-
-    fn log(&self, replica: ReplicaId) -> Result<&OpenLog> {
-        match self.find(replica)? {
-            Open::Log(log) => Ok(log),
-            Open::Collection(_) => {
-                Err(Error::new(Code::Unsupported, "this ID belongs to a collection: expected a log"))
-            }
-        }
-    }
+fn not_a_log() -> Error {
+    Error::new(Code::Unsupported, "this ID belongs to a collection: expected a log")
 }
 
 fn no_data() -> Error {

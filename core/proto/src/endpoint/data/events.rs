@@ -1,12 +1,15 @@
 //! Notifications about collections and logs. They are merged until the application polls them, so they need no queue.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::take;
 
 use super::ReplicaId;
-use crate::session::News;
+use crate::executor::stepped::Observer;
+use crate::session::{News, Phase, Replicated, Report, Session};
 use bruit_base::blob::Blob;
+use bruit_data::crdt::messages::CollectionId;
 use bruit_data::crdt::text::order::Edit;
 
 /// A notification about a collection or a log.
@@ -33,11 +36,16 @@ pub enum DataEvent {
 
 #[derive(Default)]
 pub(super) struct Notifications {
+    /// The application's IDs, until their hand-overs end. A parked collection has none.
+    pub replicas: BTreeMap<CollectionId, ReplicaId>,
+    /// The confirmed waits, identified by the sessions' wait numbers.
+    pub confirmed: Vec<(ReplicaId, u64)>,
+    pub warnings: Vec<String>,
     unread: BTreeMap<ReplicaId, Unread>,
     /// The logs that have rejected an append with `E_BUSY`.
     blocked: BTreeSet<ReplicaId>,
     /// The size limit for each collection's unread changes.
-    bytes_max: usize,
+    pub bytes_max: usize,
 }
 
 #[derive(Default)]
@@ -50,20 +58,6 @@ struct Unread {
 }
 
 impl Notifications {
-    pub fn new(bytes_max: usize) -> Notifications {
-        Notifications { bytes_max, ..Notifications::default() }
-    }
-
-    pub fn on_news(&mut self, replica: ReplicaId, news: News, is_log: bool) {
-        self.on_changes(replica, news.changed, news.edits);
-        if news.is_complete {
-            self.signal(replica, DataEvent::Ready);
-        }
-        if is_log && (news.is_readable || news.is_complete) {
-            self.signal(replica, DataEvent::Readable);
-        }
-    }
-
     pub fn on_changes(&mut self, replica: ReplicaId, keys: Vec<Blob>, edits: Vec<Edit>) {
         if keys.is_empty() && edits.is_empty() {
             return;
@@ -86,21 +80,10 @@ impl Notifications {
         self.blocked.insert(log);
     }
 
-    pub fn on_credit(&mut self, log: ReplicaId) {
-        if self.blocked.remove(&log) {
-            self.signal(log, DataEvent::Writable);
-        }
-    }
-
     /// Drops the notifications of a replica that the application has closed.
     pub fn discard(&mut self, replica: ReplicaId) {
         self.unread.remove(&replica);
         self.blocked.remove(&replica);
-    }
-
-    pub fn on_closed(&mut self, replica: ReplicaId) {
-        self.discard(replica);
-        self.signal(replica, DataEvent::Closed);
     }
 
     fn signal(&mut self, replica: ReplicaId, event: DataEvent) {
@@ -124,5 +107,43 @@ impl Notifications {
             self.unread.insert(replica, Unread { bytes: 0, ..unread });
         }
         Some((replica, event))
+    }
+}
+
+impl Observer for Notifications {
+    fn on_news(&mut self, id: CollectionId, news: News, session: &Session<dyn Replicated>) {
+        let Some(&replica) = self.replicas.get(&id) else { return };
+        self.confirmed.extend(news.confirmed.iter().map(|&wait| (replica, wait)));
+        if session.phase() != Phase::Open {
+            return;
+        }
+        self.on_changes(replica, news.changed, news.edits);
+        if news.is_complete {
+            self.signal(replica, DataEvent::Ready);
+        }
+        if session.is_log() && (news.is_readable || news.is_complete) {
+            self.signal(replica, DataEvent::Readable);
+        }
+    }
+
+    fn on_warning(&mut self, text: String) {
+        self.warnings.push(text);
+    }
+
+    fn on_report(&mut self, report: Report) {
+        self.warnings.push(report.text);
+    }
+
+    fn on_credit(&mut self, id: CollectionId) {
+        if let Some(&log) = self.replicas.get(&id).filter(|log| self.blocked.remove(log)) {
+            self.signal(log, DataEvent::Writable);
+        }
+    }
+
+    fn on_closed(&mut self, id: CollectionId) {
+        if let Some(replica) = self.replicas.remove(&id) {
+            self.discard(replica);
+            self.signal(replica, DataEvent::Closed);
+        }
     }
 }

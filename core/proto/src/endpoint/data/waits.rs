@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use super::ReplicaId;
-use super::host::OpenReplica;
+use super::{ReplicaId, Replicas};
 use crate::endpoint::EndpointEvent;
-use crate::executor::SessionLock;
+use crate::session::{Replicated, Session};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::sorted::{SortedMap, SortedSet};
 use bruit_base::time::Instant;
+use bruit_data::crdt::messages::CollectionId;
 use bruit_data::replication::peers::Demand;
 
 /// A replica, and its session's number for the wait.
@@ -23,7 +23,7 @@ pub(super) struct Waits {
 }
 
 pub(super) struct Wait {
-    pub open: OpenReplica,
+    pub session: CollectionId,
     pub write: u64,
     pub demand: Demand,
     pub until: Instant,
@@ -48,26 +48,31 @@ impl Waits {
     }
 
     /// Ends the confirmed waits and the expired ones, and returns the events of all that have ended.
-    pub fn settle(&mut self, now: Instant, confirmed: &[Key]) -> impl Iterator<Item = EndpointEvent> {
-        confirmed.iter().for_each(|&key| self.end(key, &|_| Ok(())));
+    pub fn settle(&mut self, now: Instant, replicas: &mut Replicas) -> impl Iterator<Item = EndpointEvent> + use<'_> {
+        for key in core::mem::take(&mut replicas.observer.confirmed) {
+            self.end(replicas, key, &|_, _| Ok(()));
+        }
         while let Some(&(_, key)) = self.timeouts.first().filter(|&&(at, _)| at <= now) {
-            self.end(key, &|wait| Err(wait.open.session(|session| session.unconfirmed(wait.write, wait.demand))));
+            self.end(replicas, key, &|wait, session| Err(session.unconfirmed(wait.write, wait.demand)));
         }
         self.ended.drain(..)
     }
 
     /// Cancels the waits of one replica, or of all.
-    pub fn cancel(&mut self, replica: Option<ReplicaId>, why: &str) {
+    pub fn cancel(&mut self, replicas: &mut Replicas, replica: Option<ReplicaId>, why: &str) {
         let keys: Vec<Key> =
             self.waiting.keys().copied().filter(|key| replica.is_none_or(|one| one == key.0)).collect();
-        keys.into_iter().for_each(|key| self.end(key, &|_| Err(Error::new(Code::Canceled, why))));
+        keys.into_iter().for_each(|key| self.end(replicas, key, &|_, _| Err(Error::new(Code::Canceled, why))));
     }
 
     /// Ignores the keys of other waits, such as a sequencer's.
-    fn end(&mut self, key: Key, result: &dyn Fn(&Wait) -> Result<()>) {
+    fn end(&mut self, replicas: &mut Replicas, key: Key, result: &ResultFn<'_>) {
         let Some((id, wait)) = self.waiting.remove(&key) else { return };
         self.timeouts.remove(&(wait.until, key));
-        wait.open.session(|session| session.stop_waiting(key.1));
-        self.ended.push(EndpointEvent::Confirmed { wait: id, result: result(&wait) });
+        let session = replicas.session_mut(wait.session).expect("a close cancels its waits first");
+        session.stop_waiting(key.1);
+        self.ended.push(EndpointEvent::Confirmed { wait: id, result: result(&wait, session) });
     }
 }
+
+type ResultFn<'a> = dyn Fn(&Wait, &Session<dyn Replicated>) -> Result<()> + 'a;

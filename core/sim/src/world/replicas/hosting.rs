@@ -21,7 +21,6 @@ use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::reader::{LogNews, Reader};
 use bruit_proto::log::selection::Selection;
 use bruit_proto::replication::peers::Demand;
-use bruit_proto::session::log::LogSession;
 use bruit_proto::time::{Duration, Now};
 use bruit_proto::view::MemberState;
 
@@ -29,8 +28,8 @@ use bruit_proto::view::MemberState;
 impl World {
     /// Prepares the current run of node `i` for an application. Idempotent.
     pub fn host(&mut self, i: NodeIndex) {
-        if self.is_up(i) && self.nodes[i].replicas.unread.is_none() {
-            self.nodes[i].replicas.unread = Some(Default::default());
+        if self.is_up(i) && self.nodes[i].replicas.observer.unread.is_none() {
+            self.nodes[i].replicas.observer.unread = Some(Default::default());
             self.nodes[i].engine.offer_replica_lists();
             self.set_deadline(i);
         }
@@ -40,12 +39,12 @@ impl World {
     pub fn has_news(&self, i: NodeIndex) -> bool {
         self.is_up(i)
             && !self.is_paused(i)
-            && self.nodes[i].replicas.unread.as_ref().is_some_and(|unread| unread.is_any)
+            && self.nodes[i].replicas.observer.unread.as_ref().is_some_and(|unread| unread.is_any)
     }
 
     /// Resets [`World::has_news`]. If it was set, returns the keys that have changed.
     pub fn take_changes(&mut self, i: NodeIndex) -> Option<Vec<(CollectionId, Blob)>> {
-        let unread = core::mem::take(self.nodes[i].replicas.unread.as_mut()?);
+        let unread = core::mem::take(self.nodes[i].replicas.observer.unread.as_mut()?);
         unread.is_any.then_some(unread.changed)
     }
 
@@ -124,16 +123,10 @@ impl World {
         self.with_host(i, |host| {
             let (log, key) = (host.log(id).ok_or_else(not_open)?, key.map(Key::new).transpose()?);
             if key.is_some() {
-                logs::read_keys(log).map_err(io)?;
+                logs::read_keys(&*log).map_err(io)?;
             }
             let ticket = log.lock(|log| log.append_keyed(host.now(), events, key))?;
-            loop {
-                if let Some(result) = log.lock(|log| log.appended(&ticket)) {
-                    return result.inspect(|_| logs::dispatch(host, log)).map(|last| (last, ticket.is_duplicate));
-                }
-                // The session has the result.
-                let _ = logs::write(host, log, log.lock(LogSession::begin_write).expect("its events are queued"));
-            }
+            Ok((host.finish_append(&log, &ticket)?, ticket.is_duplicate))
         })
     }
 
@@ -145,7 +138,7 @@ impl World {
         from: Option<u64>,
     ) -> Result<Reader> {
         let wall = self.now_at(i).wall;
-        let (log, _) = self.nodes[i].replicas.logs.get_mut(&id).ok_or_else(not_open)?;
+        let log = self.nodes[i].replicas.log_mut(id).ok_or_else(not_open)?;
         log.session.replica.wall = wall;
         Ok(Reader::select(log.log(), selection, from, log.is_ordered()))
     }
@@ -165,13 +158,13 @@ impl World {
     }
 
     fn note_changes(&mut self, i: NodeIndex, id: CollectionId, keys: Vec<Blob>) {
-        if let Some(unread) = &mut self.nodes[i].replicas.unread {
+        if let Some(unread) = &mut self.nodes[i].replicas.observer.unread {
             unread.add(id, keys);
         }
     }
 
     fn check_staying(&self, i: NodeIndex) -> Result<()> {
-        if self.nodes[i].replicas.is_leaving || self.engine(i).local().state == MemberState::Left {
+        if self.nodes[i].replicas.is_leaving() || self.engine(i).local().state == MemberState::Left {
             return Err(Error::new(Code::State, "the node is leaving or has left; nothing changed"));
         }
         Ok(())
