@@ -77,6 +77,12 @@ fn a_program_waits_until_the_cluster_is_as_it_needs_it() {
         assert!(matches!(code, Code::Canceled | Code::State), "{code:?}");
     });
     assert_eq!(a.wait_for(Wait::Forever, |_| false).unwrap_err().code, Code::State);
+    std::thread::scope(|scope| {
+        let endless = scope.spawn(|| b.wait_for(Wait::Forever, |_| false).unwrap_err());
+        // Nobody is there to confirm it.
+        let _ = b.leave(Wait::For(std::time::Duration::from_millis(100)));
+        assert_eq!(endless.join().unwrap().code, Code::Canceled);
+    });
     let config = Config::builder(Profile::Local).bind("127.0.0.1:0").build().unwrap();
     let new = Node::new(&config, None).unwrap();
     assert_eq!(new.wait_for(Wait::Forever, |_| true).unwrap_err().code, Code::State);

@@ -44,7 +44,7 @@ impl Node {
     ///
     /// - `E_TIMEOUT`: no view satisfied the condition in time.
     /// - `E_REFUSED`: the same, and other members reject this node.
-    /// - `E_CANCELED`: the node was stopped during the call.
+    /// - `E_CANCELED`: the node was stopped during the call, or has left and there is no timeout.
     /// - `E_STATE`: the node was not running.
     ///
     /// ```no_run
@@ -67,9 +67,10 @@ impl Node {
             shared.check()?;
             // The queue announces the next view only after it was found empty.
             while queue.pop().is_some() {}
+            let is_endless = wait == Wait::Forever && shared.state() == NodeState::Left;
             match self.members()? {
                 view if holds(&view) => Ok(Some(view)),
-                _ if queue.is_closed() => Err(shared.interrupted()),
+                _ if queue.is_closed() || is_endless => Err(shared.interrupted()),
                 _ => Ok(None),
             }
         })?;

@@ -60,6 +60,7 @@ impl Shared {
                 }
                 Completion::LeaveDone { told } => {
                     self.set_state(NodeState::Left);
+                    self.delivery.view_watches.on_new_view(|queue| wakes.push(Wake::Watch(queue)));
                     membership.on_left(told, wakes);
                 }
                 Completion::Replied { id, answer } => answers |= requests.on_reply(inbox, id, answer, wakes),

@@ -29,7 +29,7 @@ from bruit._message import Message, Payload, Reach, Reply, Synced
 from bruit._native import Member, Members
 from bruit._node_base import NodeBase
 from bruit._text import Text
-from bruit._wait_for import Want, check_want, ended, is_satisfied, not_in_time
+from bruit._wait_for import Want, check_want, ended, is_endless, is_satisfied, not_in_time
 from bruit.errors import (
     BruitError,
     DeadlockError,
@@ -253,16 +253,18 @@ class Node(NodeBase):
         """Block until at least `want` members, counting this node, are alive, or ``want(members)`` is true. Returns the members.
 
         Raises `TimeoutError` if the condition is not met in time; if the cluster refuses this node, the message gives the reason.
-        Raises `StateError` if the node is stopped during the wait.
+        Raises `StateError` if the node is stopped during the wait, or has left and there is no timeout.
         """
         patience = seconds(timeout, "timeout")
         until = None if patience is None else time.monotonic() + patience
         check_want(want)
         with self.events(buffer=1) as changes:
             while True:
-                members = self.members()
+                is_last, members = is_endless(self, until), self.members()
                 if is_satisfied(want, members):
                     return members
+                if is_last:
+                    raise ended(self)
                 left = None if until is None else max(0.0, until - time.monotonic())
                 if changes.next(left) is None:
                     raise ended(self) if changes.ended else not_in_time(self, want, members, timeout)

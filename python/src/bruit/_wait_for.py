@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Callable, Union
+from typing import Callable, Optional, Union
 
 from bruit._native import Members
 from bruit._node_base import NodeBase
@@ -25,7 +25,12 @@ def is_satisfied(want: Want, members: Members) -> bool:
 
 
 def ended(node: NodeBase) -> BruitError:
-    return StateError(f"wait_for: {node.name} has stopped")
+    return StateError(f"wait_for: {node.name} has {'left' if node.state == 'left' else 'stopped'}")
+
+
+def is_endless(node: NodeBase, until: Optional[float]) -> bool:
+    """After a leave the members never change. Check this before you read them."""
+    return until is None and node.state == "left"
 
 
 def not_in_time(node: NodeBase, want: Want, members: Members, timeout: object) -> TimeoutError:

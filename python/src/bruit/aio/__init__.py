@@ -41,7 +41,7 @@ from bruit._message import Message, Payload, Reach, Reply, Synced
 from bruit._native import Member, Members
 from bruit._node import MessageHandler
 from bruit._node_base import NodeBase
-from bruit._wait_for import Want, check_want, ended, is_satisfied, not_in_time
+from bruit._wait_for import Want, check_want, ended, is_endless, is_satisfied, not_in_time
 from bruit._workers.settings import Directory, Settings
 from bruit.aio._agreement import AgreedKeys, Election, Lock, only_one
 from bruit.aio._bytestream import ByteStream
@@ -209,9 +209,11 @@ class Node(NodeBase):
         check_want(want)
         with self.events(buffer=1) as changes:
             while True:
-                members = self.members()
+                is_last, members = is_endless(self, until), self.members()
                 if is_satisfied(want, members):
                     return members
+                if is_last:
+                    raise ended(self)
                 left = None if until is None else max(0.0, until - loop.time())
                 if await changes.anext(left) is None:
                     raise ended(self) if changes.ended else not_in_time(self, want, members, timeout)
@@ -458,7 +460,7 @@ class Node(NodeBase):
     ) -> ByteStream:
         """See `bruit.Node.open_stream`. Returns a `bruit.aio.ByteStream`."""
         patience = seconds(timeout, "timeout")
-        return ByteStream(self._native.open_stream(_convert.member_name(member, "member"), topic, compress), patience)
+        return ByteStream._of(self, self._native.open_stream(_convert.member_name(member, "member"), topic, compress), patience)
 
     @overload
     def on_stream(self, what: StreamHandler, *, topic: Optional[str] = None) -> Subscription: ...

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from types import TracebackType
-from typing import TYPE_CHECKING, Optional, TypeVar
+from typing import TYPE_CHECKING, Callable, Optional, TypeVar
 
 from bruit import _native
 from bruit._bytestream import MESSAGE_MAX, End, error_text, flat
 from bruit._convert import Duration
-from bruit._iterators import resolve
+from bruit._iterators import EventStream, resolve
 from bruit._loop_waker import expecting
 from bruit.errors import CorruptError, TimeoutError, TooBigError
+from bruit.events import LeaveDone
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
+
+    from bruit._node_base import NodeBase
 
 # Maximum bytes per native call. The call may compress them, which blocks the event loop.
 _PART = 64 << 10
@@ -52,7 +56,15 @@ class ByteStream(End):
         self._partial_writes = 0
         """Writes that have sent only part of their data, and are pending or were cancelled."""
         self._is_closed = False
-        self._closing: list[asyncio.Future[None]] = []
+        self._node: Callable[[], Optional[NodeBase]] = lambda: None
+        self._closing: list[EventStream[LeaveDone]] = []
+        """What the calls of `wait_closed` wait on."""
+
+    @classmethod
+    def _of(cls, node: NodeBase, native: _native.Stream, timeout: Optional[Duration] = None) -> ByteStream:
+        stream = cls(native, timeout)
+        stream._node = weakref.ref(node)
+        return stream
 
     # Reading.
 
@@ -199,11 +211,8 @@ class ByteStream(End):
             self._native.fail("the stream was closed in the middle of a write")
         self._is_closed = True
         self._native.close()
-        for waiter in self._closing:
-            try:
-                waiter.get_loop().call_soon_threadsafe(resolve, waiter, None)
-            except RuntimeError:
-                pass  # That loop is closed.
+        for ending in list(self._closing):
+            ending.close()
 
     def fail(self, text: str) -> None:
         """Abort the stream and report an error to the peer. See `bruit.ByteStream.fail`."""
@@ -215,15 +224,17 @@ class ByteStream(End):
         return self._is_closed
 
     async def wait_closed(self) -> None:
-        """Wait until this side has closed the stream."""
-        if self._is_closed:
+        """Wait until this side has closed the stream, or its node has left or stopped."""
+        node = self._node()
+        if node is None or node.state in ("stopped", "failed"):
             return
-        waiter = asyncio.get_running_loop().create_future()
-        self._closing.append(waiter)
-        try:
-            await waiter
-        finally:
-            self._closing.remove(waiter)
+        with node.events(kinds=LeaveDone, buffer=1) as ending:
+            self._closing.append(ending)
+            try:
+                if not self._is_closed and node.state != "left":
+                    await ending.anext()
+            finally:
+                self._closing.remove(ending)
 
     async def __aenter__(self: SelfStream) -> SelfStream:
         return self

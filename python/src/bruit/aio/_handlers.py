@@ -319,7 +319,7 @@ class OpenedStreams(Stream[ByteStream]):
         return native.stream_queue(self._topic)
 
     def _made(self, item: Any) -> ByteStream:
-        return ByteStream(item)
+        return ByteStream._of(self._node, item)
 
 
 class StreamSubscription(Subscription):
