@@ -773,7 +773,7 @@ impl Node {
     }
 }
 
-fn config(
+pub fn config(
     options: &[(String, String)],
     seeds: &[String],
     keys: &[Bound<'_, PyAny>],

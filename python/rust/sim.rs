@@ -192,13 +192,12 @@ impl SimWorld {
     }
 }
 
-fn config(options: &[(String, String)], seeds: Vec<String>) -> PyResult<Config> {
-    let mut config = Config::new();
-    config.insecure_plaintext = true;
-    for (key, value) in options {
-        config.set(key, value).or_raise()?;
-    }
-    config.seeds = seeds;
+/// A node's options, keys and metadata.
+type Settings<'py> = (Vec<(String, String)>, Vec<Bound<'py, PyAny>>, Vec<(String, Bound<'py, PyBytes>)>);
+
+fn config((options, keys, meta): Settings<'_>, seeds: Vec<String>) -> PyResult<Config> {
+    let options = [vec![("insecure_plaintext".into(), "true".into())], options].concat();
+    let config = crate::node::config(&options, &seeds, &keys, &meta)?;
     config.validate().or_raise()?;
     Ok(config)
 }
@@ -252,11 +251,11 @@ impl SimWorld {
         self.at(py, i, |world, i| (world.is_up(i), world.is_paused(i)))
     }
 
-    fn add(&self, py: Python<'_>, name: &str, options: Vec<(String, String)>, seeds: Vec<usize>) -> PyResult<usize> {
+    fn add(&self, py: Python<'_>, name: &str, settings: Settings<'_>, seeds: Vec<usize>) -> PyResult<usize> {
         NodeName::new(name).or_raise()?;
         self.all_there(py, &seeds)?;
         let addresses = self.with(py, |world| seeds.iter().map(|&i| world.address(i).to_string()).collect());
-        let config = config(&options, addresses)?;
+        let config = config(settings, addresses)?;
         Ok(self.with(py, |world| with_disks(world, &config, |world| world.add(name, config.clone()))))
     }
 
@@ -264,11 +263,11 @@ impl SimWorld {
         &self,
         py: Python<'_>,
         names: Vec<String>,
-        options: Vec<(String, String)>,
+        settings: Settings<'_>,
         topology: &str,
     ) -> PyResult<Vec<usize>> {
         names.iter().try_for_each(|name| NodeName::new(name).map(drop)).or_raise()?;
-        let (config, topology) = (config(&options, Vec::new())?, Topology::parse(topology).or_raise()?);
+        let (config, topology) = (config(settings, Vec::new())?, Topology::parse(topology).or_raise()?);
         Ok(self.with(py, |world| with_disks(world, &config, |world| world.cluster_named(&names, &config, topology))))
     }
 

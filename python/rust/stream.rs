@@ -60,6 +60,7 @@ impl Stream {
 
     /// Writes as many bytes as fit, at least one. Returns None if it would block and `timeout` is 0.
     fn write(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<Option<usize>> {
+        self.stream.owner.check_awake()?;
         let data = payload(data)?;
         let data = data.as_bytes();
         patiently(py, timeout, || self.write_fd(), |wait| self.stream.unchecked().write(data, wait))
@@ -67,6 +68,7 @@ impl Stream {
 
     /// Writes a whole message, or resumes one. Returns false if it would block and `timeout` is 0.
     fn write_message(&self, py: Python<'_>, data: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<bool> {
+        self.stream.owner.check_awake()?;
         let data = payload(data)?;
         let data = data.as_bytes();
         Ok(patiently(py, timeout, || self.write_fd(), |wait| self.stream.unchecked().write_message(data, wait))?

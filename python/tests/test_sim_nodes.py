@@ -161,6 +161,41 @@ def test_what_is_not_simulated_says_so(world):
     world.run(main())
 
 
+def test_an_ignored_option_is_reported_once(caplog):
+    with sim.World(http="127.0.0.1:1") as world:
+        world.cluster(2)
+        world.add()
+        with pytest.raises(TypeError, match="indexes"):
+            world.add(seeds=["127.0.0.1:1"])
+    assert caplog.text.count("http has no effect on a simulated node") == 1
+
+
+def test_a_node_with_another_key_stays_out():
+    with sim.World(keys=[bruit.generate_key()]) as world:
+        world.cluster(2)
+        world.add(seeds=[0], keys=[bruit.generate_key()])
+        world.run_for(30)
+        assert [len(world.members(i)) for i in range(3)] == [2, 2, 1]
+
+
+def test_a_paused_or_crashed_node_says_so():
+    async def main(world):
+        world.node(1).on_stream("sink", lambda stream: stream.read())
+        stream, log = await world.node(0).open_stream("n1", "sink"), world.node(0).log("orders")
+        await log.append(b"17")
+        reader = log.follow()
+        world.pause(0)
+        with pytest.raises(bruit.StateError, match="paused"):
+            await stream.write(b"late")
+        world.kill(0)
+        with pytest.raises(bruit.IoError, match="has crashed"):
+            await reader.anext()
+
+    with sim.World(disks=True) as world:
+        world.cluster(2, "full")
+        world.run(main(world))
+
+
 def test_a_node_cannot_be_awaited_outside_its_world(world):
     node = world.node(0)
     for call in (lambda: node.ping("n1"), lambda: node.request("n1", b""), lambda: node.messages().anext()):

@@ -401,3 +401,35 @@ async def test_a_truncated_write_never_looks_complete(cluster):
         await asyncio.gather(writing, return_exceptions=True)
         with pytest.raises(bruit.RemoteError, match="middle of a write"):
             await far.read()
+
+
+@pytest.mark.parametrize("ending", ["leave", "stop"])
+def test_waits_end_with_their_node(bruit_run, ending):
+    async def scenario(cluster):
+        node = cluster.nodes[0]
+        kept = []
+        cluster.nodes[1].on_stream("idle", kept.append)
+        stream = await node.open_stream("n1", "idle")
+        closing, growing = asyncio.create_task(stream.wait_closed()), asyncio.create_task(node.wait_for(9))
+        await node.ping("n1", timeout=LONG)
+        assert not closing.done()
+        await asyncio.gather(getattr(node, ending)(1), return_exceptions=True)
+        await asyncio.wait_for(asyncio.gather(closing, stream.wait_closed()), LONG)
+        for wait in (growing, node.wait_for(9)):
+            with pytest.raises(bruit.StateError):
+                await asyncio.wait_for(wait, LONG)
+
+    bruit_run(scenario, seeds=[1])
+
+
+def test_nodes_take_a_file_keys_and_metadata(bruit_run, tmp_path):
+    (tmp_path / "node.conf").write_text("meta.zone = a\nmeta.role = file\nquorum_lease = 7s\n")
+
+    async def scenario(cluster):
+        node = await cluster.restart(0)
+        assert dict(node.local.meta) == {"zone": "a", "role": "db"}
+        assert node.get("quorum_lease") == "7s"
+        await node.wait_for(3, LONG)
+
+    arguments = {"config_file": tmp_path / "node.conf", "keys": [bruit.generate_key()], "data_dir": str(tmp_path)}
+    bruit_run(scenario, seeds=[1], meta={"role": "db"}, leave_timeout=1, **arguments)

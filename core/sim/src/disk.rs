@@ -22,6 +22,8 @@ use bruit_proto::rng::Rng;
 use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::storage::files::{File, Files};
 
+const CRASHED: &str = "the simulated node has crashed since it opened this file; restart it, and open it again";
+
 /// What a disk writes as a whole, or not at all.
 const SECTOR: usize = 512;
 
@@ -214,7 +216,7 @@ impl Disk {
     /// The content, for a program of this life.
     fn enter(&self, life: u64) -> Stored<MutexGuard<'_, Content>> {
         let content = self.content();
-        if content.life == life { Ok(content) } else { Err(StoreError("the power has failed".into())) }
+        if content.life == life { Ok(content) } else { Err(StoreError(CRASHED.into())) }
     }
 }
 

@@ -152,7 +152,7 @@ impl Node {
     fn sockets(&self) -> Result<Arc<Sockets>> {
         self.shared().check()?;
         if self.shared().process().is_some() {
-            return Err(not_simulated("key rotation"));
+            return Err(not_simulated("listing or changing keys"));
         }
         self.shared().peek(|live| live.sockets.clone()).ok_or_else(|| self.shared().state_error())
     }

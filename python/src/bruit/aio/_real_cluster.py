@@ -44,8 +44,8 @@ class RealCluster(Cluster):
 
     def __init__(self, seed: int, directory: str, options: dict[str, Any]) -> None:
         super().__init__(seed)
-        self._directory = directory
         self._options = testing.Cluster(options).options
+        self._directory = self._options.pop("data_dir", None) or directory
         self._cuts: list[tuple[int, int]] = []
         # The tasks that are running, or have an exception that nobody has retrieved.
         self._tasks: dict[TestTask, Optional[Node]] = {}

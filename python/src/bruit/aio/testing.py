@@ -41,7 +41,7 @@ def run(
 
     seed: for `Cluster.random` and `Cluster.chaos`.
     limit: raise `TimeoutError` after this time.
-    options: the options of every node. The default `profile` is ``"local"``.
+    options: the options of every node. The default `profile` is ``"local"``. Each node gets a subdirectory of `data_dir`.
 
     Raises the first exception of the test, its tasks or its handlers.
     """

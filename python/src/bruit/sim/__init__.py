@@ -38,6 +38,7 @@ from bruit.errors import InvalidError, TimeoutError
 from bruit.events import Event, from_raw
 from bruit.sim._node import Node
 from bruit.sim._runner import Runner, SimulationError
+from bruit.sim._settings import Settings
 
 if TYPE_CHECKING:
     from bruit.sim import plot
@@ -531,15 +532,16 @@ class World:
 
     sealed: encrypt and authenticate packets like a real node.
     disks: give each node a simulated `data_dir`, which survives a restart. `power_off` can lose what was not fsynced.
-    options: default options for all nodes, which `add` can override.
+    options: default options for all nodes, which `add` can override. Also `keys`, `meta`, `leave_timeout` and `config_file`.
     """
 
-    def __init__(self, seed: int = 1, *, sealed: bool = False, disks: bool = False, **options: OptionValue) -> None:
+    def __init__(self, seed: int = 1, *, sealed: bool = False, disks: bool = False, **options: Any) -> None:
         self._native = _native.SimWorld(seed, sealed, disks)
         self._seed = seed
         self._options = options
-        self._given: list[list[tuple[str, str]]] = []
-        """The options of each node."""
+        self._given: list[Settings] = []
+        """The arguments of each node."""
+        self._ignored: set[str] = set()
         self._runner: Optional[Runner] = None
 
     def node(self, i: int) -> Node:
@@ -570,8 +572,9 @@ class World:
             self._runner = Runner(self._native, self._seed, self._given)
         return self._runner
 
-    def _added(self, indexes: _T, options: Mapping[str, OptionValue]) -> _T:
-        self._given += [self._lines(options)] * (len(self) - len(self._given))
+    def _added(self, indexes: _T, settings: Settings) -> _T:
+        settings.warn_of_ignored(self._ignored)
+        self._given += [settings] * (len(self) - len(self._given))
         if self._runner is not None:
             self._runner.host_new()
         return indexes
@@ -585,27 +588,23 @@ class World:
         if self._runner is not None:
             self._runner.review(i)
 
-    def add(self, name: Optional[str] = None, *, seeds: Sequence[int] = (), **options: OptionValue) -> int:
+    def add(self, name: Optional[str] = None, *, seeds: Sequence[int] = (), **options: Any) -> int:
         """Start a node with the given nodes as its seeds, and return its index."""
-        return self._add(name, seeds, options)
+        indexes = list(seeds)
+        if any(isinstance(seed, str) for seed in indexes):
+            raise TypeError(f"seeds = {seeds!r}: expected the indexes of simulated nodes, not addresses")
+        settings = Settings.of({**self._options, **options})
+        return self._added(self._native.add(name or f"n{len(self)}", settings.native, indexes), settings)
 
-    def _add(self, name: Optional[str], seeds: Sequence[int], options: Mapping[str, OptionValue]) -> int:
-        return self._added(self._native.add(name or f"n{len(self)}", self._lines(options), list(seeds)), options)
-
-    def _lines(self, options: Mapping[str, OptionValue]) -> list[tuple[str, str]]:
-        given = {**self._options, **options}
-        if arguments := sorted(given.keys() & {"config_file", "keys", "leave_timeout", "meta", "seeds"}):
-            raise InvalidError(f"{arguments[0]}: a simulated node takes only the options in bruit.options")
-        return [(key, option(key, value)) for key, value in given.items()]
-
-    def cluster(self, n: int, topology: str = "one", **options: OptionValue) -> list[int]:
+    def cluster(self, n: int, topology: str = "one", **options: Any) -> list[int]:
         """Start `n` nodes and return their indexes.
 
         topology: how seeds are assigned, as in a `Scenario`. With ``"one"``, the first node is the only seed of the others. With
             ``"full"``, every node already lists all others.
         """
         names = [f"n{len(self) + i}" for i in range(n)]
-        return self._added(self._native.cluster(names, self._lines(options), topology), options)
+        settings = Settings.of({**self._options, **options})
+        return self._added(self._native.cluster(names, settings.native, topology), settings)
 
     def kill(self, i: int) -> None:
         """Kill a node's process. It loses its state, and its machine rejects packets addressed to it."""

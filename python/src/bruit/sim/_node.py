@@ -12,6 +12,7 @@ from bruit import _native, aio
 from bruit._finding import Addresses, SeedsFunction
 from bruit.errors import StateError, UnsupportedError
 from bruit.sim._loop import Loop, Owner
+from bruit.sim._settings import Settings
 
 T = TypeVar("T")
 
@@ -21,7 +22,7 @@ class Backend(NamedTuple):
 
     native: _native.Node
     loop: Loop
-    options: list[tuple[str, str]]
+    settings: Settings
 
 
 class Node(aio.Node):
@@ -32,14 +33,14 @@ class Node(aio.Node):
     """
 
     def __init__(self, backend: Backend) -> None:
-        native, loop, options = backend
+        native, loop, (made, leave_timeout) = backend
         self._native, self._loop, self._process = native, loop, Owner(native.name)
         self._spawned: dict[asyncio.Future[Any], None] = {}
-        super().__init__(native.name, insecure_plaintext=True)
+        super().__init__(native.name, leave_timeout=leave_timeout, insecure_plaintext=True)
         if self.state == "running":
             # What `configure` starts from.
             seeds, meta = native.get("seeds").replace(",", " ").split(), list(self.local.meta_bytes.items())
-            self._made = self._made._replace(options=self._made.options + options, seeds=seeds, meta=meta)
+            self._made = made._replace(options=self._made.options + made.options, seeds=seeds, meta=meta)
 
     def _make_native(self) -> None:
         """The world has made it."""

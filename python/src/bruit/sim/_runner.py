@@ -10,6 +10,7 @@ from bruit import _native
 from bruit.errors import DeadlockError, TimeoutError
 from bruit.sim._loop import Loop
 from bruit.sim._node import Backend, Node
+from bruit.sim._settings import Settings
 
 T = TypeVar("T")
 
@@ -34,10 +35,10 @@ class SimulationError(AssertionError):
 
 
 class Runner:
-    def __init__(self, world: _native.SimWorld, seed: int, options: list[list[tuple[str, str]]]) -> None:
+    def __init__(self, world: _native.SimWorld, seed: int, settings: list[Settings]) -> None:
         self.loop = Loop()
         self.nodes: dict[int, Node] = {}
-        self._world, self._seed, self._options = world, seed, options
+        self._world, self._seed, self._settings = world, seed, settings
         self._advance(0)
         self.host_new()
 
@@ -46,7 +47,7 @@ class Runner:
             self.host(i)
 
     def host(self, i: int) -> None:
-        self.nodes[i] = Node(Backend(self._world.host(i), self.loop, self._options[i]))
+        self.nodes[i] = Node(Backend(self._world.host(i), self.loop, self._settings[i]))
         self.review(i)
 
     def review(self, i: int) -> None:
