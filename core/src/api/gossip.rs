@@ -107,6 +107,7 @@ impl Observed {
     fn new(node: &Arc<Shared>, mask: u32, ready: ReadyFn) -> Observed {
         let watches = &node.delivery.gossip_watches;
         let observer = watches.add(mask, ready);
+        node.close_if_stopped(&observer.backlog.queue);
         // The driver's turns also pass the mask on, which covers a node that has not started yet.
         let _ = node.call(|live, _, now| live.engine.report_gossip(now, watches.mask()));
         Observed { node: Arc::downgrade(node), observer }

@@ -59,7 +59,6 @@ impl Node {
         let of_queue = notifier.clone();
         let queue = Arc::new(WatchQueue::new(b"", Box::new(move || of_queue.notify())));
         let _notes = ViewWatch::new(shared, &queue);
-        // A node that stops later closes the queue.
         if shared.state() == NodeState::Stopped {
             return Err(shared.state_error());
         }

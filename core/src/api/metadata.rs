@@ -184,6 +184,7 @@ impl ViewWatch {
         node.delivery.view_watches.add(queue);
         let notes = ViewWatch { node: Arc::downgrade(node), queue: queue.clone() };
         notes.renotify();
+        node.close_if_stopped(queue);
         notes
     }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 
 use super::Shared;
+use crate::delivery::watch::WatchQueue;
 use crate::types::NodeState;
 use bruit_os::anchor::Anchor;
 use bruit_os::fork::forked;
@@ -30,6 +31,13 @@ impl Shared {
             4 => NodeState::Stopped,
             5 => NodeState::Failed,
             _ => NodeState::New,
+        }
+    }
+
+    /// Call it after you have registered a watch. A stop closes only those that were registered before it.
+    pub fn close_if_stopped(&self, queue: &WatchQueue) {
+        if self.state() == NodeState::Stopped {
+            queue.close();
         }
     }
 
