@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 import bruit
 import bruit.aio
@@ -423,13 +424,61 @@ def test_waits_end_with_their_node(bruit_run, ending):
 
 
 def test_nodes_take_a_file_keys_and_metadata(bruit_run, tmp_path):
-    (tmp_path / "node.conf").write_text("meta.zone = a\nmeta.role = file\nquorum_lease = 7s\n")
+    (tmp_path / "node.conf").write_text("meta.zone = a\nmeta.role = file\nquorum_lease = 7s\nprofile = lan\n")
 
     async def scenario(cluster):
-        node = await cluster.restart(0)
+        node = await cluster.restart(-1)
+        assert node.name == "n2"
         assert dict(node.local.meta) == {"zone": "a", "role": "db"}
         assert node.get("quorum_lease") == "7s"
+        assert node.get("probe_interval") == "1s"
         await node.wait_for(3, LONG)
 
-    arguments = {"config_file": tmp_path / "node.conf", "keys": [bruit.generate_key()], "data_dir": str(tmp_path)}
-    bruit_run(scenario, seeds=[1], meta={"role": "db"}, leave_timeout=1, **arguments)
+    arguments = {"config_file": tmp_path / "node.conf", "keys": iter([bruit.generate_key()]), "data_dir": str(tmp_path)}
+    bruit_run(scenario, seeds=[1], meta={"role": "db"}, leave_timeout=1, log_level=10, cluster=None, **arguments)
+
+
+@on_both()
+async def test_a_killed_writer_never_completes_its_stream(cluster):
+    opened = asyncio.get_running_loop().create_future()
+    cluster.nodes[1].on_stream("file", opened.set_result)
+
+    async def send():
+        with contextlib.closing(await cluster.nodes[0].open_stream("n1", "file")) as stream:
+            await stream.write(b"half")
+            await asyncio.sleep(3600)
+
+    cluster.spawn(0, send())
+    stream = await opened
+    assert await stream.readexactly(4) == b"half"
+    await cluster.kill(0)
+    with pytest.raises(bruit.UnreachableError):
+        await stream.read()
+
+
+@on_both()
+async def test_a_cancelled_handler_never_completes_its_stream(cluster):
+    @cluster.nodes[1].on_stream("file")
+    async def send(stream):
+        await stream.write(b"half")
+        asyncio.current_task().cancel()
+        await asyncio.sleep(3600)
+
+    stream = await cluster.nodes[0].open_stream("n1", "file")
+    with pytest.raises(bruit.RemoteError):
+        await stream.read()
+
+
+@on_both()
+async def test_a_watch_of_a_stopped_node_ends(cluster):
+    node = cluster.nodes[0]
+    await node.stop()
+    for watch in (node.watch_meta(), node.watch_deltas(), node.watch_gossip()):
+        assert await watch.anext(LONG) is None
+        assert watch.ended
+
+
+@on_both()
+async def test_a_condition_can_be_a_coroutine(cluster):
+    with pytest.raises(bruit.TimeoutError):
+        await cluster.until(lambda: asyncio.sleep(0, False), 0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import abc
 import asyncio
+import inspect
 import math
 from collections.abc import Coroutine, Iterable
 from random import Random
@@ -92,10 +93,10 @@ class Cluster(abc.ABC):
                 await self._inject(self.random.choice(kinds), self.random.sample(running, count), self.random.uniform(0, span))
 
     async def until(self, condition: Callable[[], object], timeout: Optional[Duration] = 60.0) -> None:
-        """Poll `condition` every 10 ms until it is true, or raise `TimeoutError`."""
+        """Poll `condition` every 10 ms until it is true, or raise `TimeoutError`. It can be a coroutine function."""
         loop, patience = asyncio.get_running_loop(), seconds(timeout, "timeout")
         end = loop.time() + (math.inf if patience is None else patience)
-        while not condition():
+        while not (await met if inspect.isawaitable(met := condition()) else met):
             if loop.time() >= end:
                 raise TimeoutError(f"the condition was not met within {patience} s")
             await asyncio.sleep(0.01)

@@ -208,6 +208,8 @@ class Subscription:
             if isinstance(error, asyncio.CancelledError) and (self._is_aborted or _is_cancelled(asyncio.current_task())):
                 if isinstance(what, Message):
                     _message.fail_cancelled(what)
+                elif isinstance(what, ByteStream) and not what.is_closing():
+                    what.fail("the handler was cancelled")
                 raise
             self._failed(what, error)
 

@@ -83,11 +83,13 @@ class RealCluster(Cluster):
         return task
 
     async def kill(self, i: int) -> None:
+        # First, so that the cleanup of its tasks reaches no other member.
+        self.nodes[i]._native.stop(0.0)
         self._cancel(self.nodes[i])
         await self.nodes[i].stop(30)
 
     def partition(self, left: Iterable[int], right: Iterable[int]) -> None:
-        self._cuts += itertools.product(left, right)
+        self._cuts += [(a, b) for a, b in itertools.product(left, right) if a != b]
         self._apply_cuts()
 
     def heal(self) -> None:
@@ -108,7 +110,8 @@ class RealCluster(Cluster):
 
     async def _start(self, i: int) -> Node:
         seeds = [self.nodes[j].address for j in self._running()]
-        node = _Node(f"n{i}", seeds=seeds, data_dir=os.path.join(self._directory, f"n{i}"), **self._options)
+        name = self.nodes[i].name if i < len(self.nodes) else f"n{i}"
+        node = _Node(name, seeds=seeds, data_dir=os.path.join(self._directory, name), **self._options)
         node.failure = self._failure
         return await node.start()
 

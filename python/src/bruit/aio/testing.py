@@ -15,6 +15,7 @@ In pytest, the bundled `bruit_run` fixture is each of the two in turn.
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import random
 import shutil
@@ -22,6 +23,7 @@ import tempfile
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, Callable, Optional, TypeVar
 
+from bruit import _convert, _logging, _native
 from bruit._convert import Duration, seconds
 from bruit.aio._cluster import Cluster
 from bruit.aio._real_cluster import RealCluster
@@ -32,6 +34,20 @@ from bruit.sim._cluster import SimulatedCluster
 __all__ = ["Cluster", "run", "simulate"]
 
 T = TypeVar("T")
+
+
+def _shared(options: Mapping[str, Any], slip: str, remedy: str) -> dict[str, Any]:
+    """Return the arguments that all nodes get, whether real or simulated."""
+    if slip in options:
+        raise TypeError(f"{slip}: {remedy}")
+    given = dict(options)
+    if given.pop("name", None) is not None:
+        _logging.say(logging.WARNING, "name has no effect: the nodes of a test are named n0, n1, …")
+    if "keys" in given:
+        given["keys"] = _convert.keys(given["keys"])
+    path = given.get("config_file")
+    in_file = {} if path is None else dict(_native.Node.read_config(path)[0])
+    return {"profile": in_file.get("profile", "local"), **given}
 
 
 def run(
@@ -45,6 +61,7 @@ def run(
 
     Raises the first exception of the test, its tasks or its handlers.
     """
+    options = _shared(options, "seeds", "run() takes one seed: write seed=…")
     directory = tempfile.mkdtemp(prefix="bruit-")
     try:
         return asyncio.run(RealCluster(seed, directory, options).run(test, nodes, seconds(limit, "limit")))
@@ -72,7 +89,7 @@ def simulate(
     if replay and not replay.isdecimal():
         raise InvalidError(f"BRUIT_SIM_SEED = {replay!r}: expected a seed, 0 or more")
     results, state = [], random.getstate()
-    options = {"profile": "local", **options}
+    options = _shared(options, "seed", "simulate() takes several seeds: write seeds=[…]")
     try:
         for seed in [int(replay)] if replay else seeds:
             # Not the same sequence as `Cluster.random`.

@@ -22,13 +22,13 @@ class SimulatedCluster(Cluster):
         self.nodes = [world.node(i) for i in world.cluster(size, f"random {size - 1}" if size > 1 else "one")]
 
     def spawn(self, i: int, coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
-        return self.world.node(i).spawn(coroutine)
+        return self.world.node(self._index(i)).spawn(coroutine)
 
     async def kill(self, i: int) -> None:
-        self.world.kill(i)
+        self.world.kill(self._index(i))
 
     async def power_off(self, i: int) -> None:
-        self.world.power_off(i)
+        self.world.power_off(self._index(i))
 
     def partition(self, left: Iterable[int], right: Iterable[int]) -> None:
         self.world.partition(left, right)
@@ -37,11 +37,15 @@ class SimulatedCluster(Cluster):
         self.world.heal()
 
     def pause(self, i: int) -> None:
-        self.world.pause(i)
+        self.world.pause(self._index(i))
 
     def resume(self, i: int) -> None:
-        self.world.resume(i)
+        self.world.resume(self._index(i))
 
     async def _start(self, i: int) -> Node:
-        self.world.restart(i)
-        return self.world.node(i)
+        self.world.restart(self._index(i))
+        return self.world.node(self._index(i))
+
+    def _index(self, i: int) -> int:
+        """Count a negative index from the end, as `nodes` does."""
+        return i + len(self.nodes) if -len(self.nodes) <= i < 0 else i

@@ -8,10 +8,12 @@ from typing import Any, NamedTuple
 
 from bruit import _convert, _logging
 from bruit._node_base import _Made
-from bruit.errors import InvalidError
+from bruit.errors import InvalidError, UnsupportedError
 
 # The options that need a real file or socket.
 _IGNORED = ("dns_server", "http", "keyring_file", "proxy", "remember", "websocket")
+
+_NOT_SIMULATED = ("compress_with", "dial", "peer_store", "resolver", "runtime", "send", "sockets")
 
 
 class Settings(NamedTuple):
@@ -20,10 +22,13 @@ class Settings(NamedTuple):
 
     @classmethod
     def of(cls, arguments: Mapping[str, Any]) -> Settings:
-        given = dict(arguments)
+        # A simulated node has no log records.
+        given = {key: value for key, value in arguments.items() if value is not None and key != "log_level"}
+        if refused := [key for key in _NOT_SIMULATED if key in given]:
+            raise UnsupportedError(f"{refused[0]} is not simulated; test it on real nodes")
         if "seeds" in given:
             raise InvalidError("seeds: a simulated node gets its seeds from World.add(seeds=[index, …]), or from a topology")
-        keys, meta = _convert.keys(given.pop("keys", ())), _convert.meta_items(given.pop("meta", None) or {})
+        keys, meta = _convert.keys(given.pop("keys", ())), _convert.meta_items(given.pop("meta", {}))
         leave_timeout, path = given.pop("leave_timeout", 5.0), given.pop("config_file", None)
         _convert.seconds(leave_timeout, "leave_timeout")
         options = [(key, _convert.option(key, value)) for key, value in given.items()]
