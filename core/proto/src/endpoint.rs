@@ -246,7 +246,8 @@ impl Endpoint {
     /// Returns when to call [`handle_timeout`](Endpoint::handle_timeout). Any other call can change the deadline.
     /// `None` means that the endpoint has left and needs no more calls.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        earliest([self.tick_at, self.links.deadline(), self.data.as_ref().and_then(|data| data.deadline())])
+        let links = self.links.deadline().filter(|_| !self.engine.has_left());
+        earliest([self.tick_at, links, self.data.as_ref().and_then(|data| data.deadline())])
     }
 
     /// Returns the next I/O operation. Call it until it returns `None`.

@@ -28,7 +28,8 @@ use self::waits::Waits;
 use super::events::Unread;
 use super::{Endpoint, EndpointEvent, SOONEST};
 use crate::engine::Engine;
-use crate::executor::{Host, closing, parking, stepped};
+use crate::executor::stepped::{self, Observer};
+use crate::executor::{Host, closing, parking};
 use bruit_base::config::Config;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::message::Delivery;
@@ -177,6 +178,10 @@ impl Data {
         for text in self.replicas.observer.warnings.drain(..) {
             unread.add(EndpointEvent::Cluster(Event::new(EventKind::Warning, engine.view_version()).text(text)));
         }
+        if self.state.stage == Stage::Stopped {
+            // `LEAVE_DONE` is queued next, and the application may poll nothing after it.
+            core::iter::from_fn(|| self.poll_event()).for_each(|event| unread.add(event));
+        }
         self.deadline = self.next_deadline(now.mono);
     }
 
@@ -227,6 +232,10 @@ fn work(Data { replicas, state, .. }: &mut Data, engine: &mut Engine, now: Now, 
             let _ = host.stop();
         });
         state.waits.cancel(replicas, None, "the node has left during the wait");
+        let lingering = replicas.observer.replicas.iter().filter(|(_, replica)| !state.open.contains_key(replica));
+        for id in Vec::from_iter(lingering.map(|(&id, _)| id)) {
+            replicas.observer.on_closed(id);
+        }
     }
 }
 

@@ -284,6 +284,21 @@ fn a_closed_map_is_handed_over_before_its_name_can_be_reopened() {
 }
 
 #[test]
+fn a_leave_ends_the_hand_over_of_a_closed_map_before_it_is_done() {
+    let mut net = Net::new(7, 0);
+    let [a, b] = net.cluster(["a", "b"], &[]).map(|i| net.open(i, Kind::Map));
+    net.until_notified(&[a, b], DataEvent::Ready);
+    net.write(b, "key", Operation::Put(b"1"));
+    net.until("it arrives", |net| net.value(a, "key").is_some());
+    net.call(a.0, |e, now| e.close(now, a.1).and_then(|()| e.leave(now, SECOND * 0))).unwrap();
+    let is_done = |event: &EndpointEvent| matches!(event, EndpointEvent::Cluster(e) if e.kind == EventKind::LeaveDone);
+    net.until("it has left", |net| net.places[a.0].events.iter().any(is_done));
+    let mut before = net.places[a.0].events.iter().take_while(|event| !is_done(event));
+    assert!(before.any(|event| matches!(event, EndpointEvent::Data { event: DataEvent::Closed, .. })));
+    assert_eq!(net.call(a.0, |e, _| e.poll_timeout()), None);
+}
+
+#[test]
 fn unpolled_changes_are_bounded() {
     let mut net = Net::new(8, 0);
     let [map] = net.cluster(["a"], &[("inbox_bytes", "64KiB")]).map(|i| net.open(i, Kind::Map));
