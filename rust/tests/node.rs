@@ -58,6 +58,19 @@ fn a_handler_may_have_the_last_handle() {
 }
 
 #[test]
+fn the_members_stay_readable_during_a_stop() {
+    for _ in 0..20 {
+        let node = node("a");
+        std::thread::scope(|scope| {
+            let stop = scope.spawn(|| node.stop(SOON));
+            while !stop.is_finished() {
+                node.members().unwrap();
+            }
+        });
+    }
+}
+
+#[test]
 fn a_program_waits_until_the_cluster_is_as_it_needs_it() {
     let (a, b) = (node("a"), node("b"));
     let alone = a.wait_for(SOON, |view| view.live().count() == 1).unwrap();

@@ -245,7 +245,12 @@ impl Shared {
         self.delivery.view_watches.close();
         self.optional.admin.close();
         self.delivery.close(&self.tally);
-        let mut live = self.live.lock().take();
+        let mut live = {
+            let mut live = self.live.lock();
+            // Under the lock, so that a reader finds either the engine or its last view.
+            self.keep_last(&mut live);
+            live.take()
+        };
         if let (Some(live), Some(data)) = (&mut live, self.optional.data) {
             data.end_voter(self, &mut live.engine);
         }
@@ -269,8 +274,16 @@ impl Shared {
         }
     }
 
-    /// Drops the engine, and keeps its last view and counters, which the application may still read. Threads that wait
-    /// for a completion wake up, because the sending ends are dropped with the engine.
+    /// Keeps the engine's view and counters, which the application may read after its end.
+    fn keep_last(&self, live: &mut Option<Live>) {
+        let Some(Live { engine, .. }) = live else { return };
+        let _ = catch_unwind(AssertUnwindSafe(|| {
+            let view = engine.view(clock::now());
+            *self.last.lock() = Last { view: Some(view), counters: Some(Box::new(engine.counters())) };
+        }));
+    }
+
+    /// Threads that wait for a completion wake up, because the sending ends are dropped with the engine.
     fn end_engine(&self, live: Option<Live>) {
         self.services.seeds.end();
         if let Some(dns) = &self.optional.dns {
@@ -278,13 +291,8 @@ impl Shared {
         }
         let Some(mut live) = live else { return };
         self.services.voter.end(None);
-        let now = clock::now();
         live.pending.streams.end(|| self.interrupted());
-        let _ = catch_unwind(AssertUnwindSafe(|| {
-            let view = live.engine.view(now);
-            *self.last.lock() = Last { view: Some(view), counters: Some(Box::new(live.engine.counters())) };
-            drop(live);
-        }));
+        let _ = catch_unwind(AssertUnwindSafe(|| drop(live)));
     }
 
     fn finish_stop(&self, deadline: Option<Clock>) -> bool {
@@ -338,7 +346,8 @@ impl Shared {
         self.end_as_failed(live, format!("a bug in bruit: {text}"));
     }
 
-    fn end_as_failed(self: &Arc<Self>, live: Option<Live>, text: String) {
+    fn end_as_failed(self: &Arc<Self>, mut live: Option<Live>, text: String) {
+        self.keep_last(&mut live);
         self.end_engine(live);
         self.emit(&Event::new(EventKind::Fatal, self.version.load(Acquire)).text(text.as_str()));
         self.log(level::CRITICAL, "bruit::node", || text);
