@@ -108,6 +108,25 @@ def test_one_backup_restores_the_keys(tmp_path):
         assert c.agreed("config").refresh(30).entry("k").is_old
 
 
+def test_a_voter_that_missed_a_rollback_saves_its_keys_and_rejoins(tmp_path, caplog):
+    with voters(tmp_path, "abc") as nodes:
+        await_votes(nodes)
+    backup = (tmp_path / "b" / "raft").read_bytes()
+    with voters(tmp_path, "ab", quorum="a,b,c") as (a, _):
+        a.agreed("config").put("lost", "v", timeout=30)
+        until(lambda: a.stats()["quorum_keys"] == 1)
+    (tmp_path / "b" / "raft").write_bytes(backup)
+    # Two elections, so that their term is not the one in which the key was written.
+    for key in ("first", "second"):
+        with voters(tmp_path, "bc", quorum="a,b,c") as (b, _):
+            b.agreed("config").put(key, "v", timeout=30)
+    with voters(tmp_path, "abc") as nodes:
+        until(lambda: "agreed keys of the abandoned quorum group are saved" in caplog.text, 30)
+        await_votes(nodes)
+        assert [sorted(node.agreed("config").refresh(30)) for node in nodes] == [["first", "second"]] * 3
+    assert '"lost"' in next((tmp_path / "a").glob("agreed-keys-*.jsonl")).read_text()
+
+
 def test_an_edited_option_changes_the_voters_and_keeps_the_keys(tmp_path, caplog):
     with voters(tmp_path, "a") as (a,):
         a.agreed("config").put("k", "v", timeout=30)

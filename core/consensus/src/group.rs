@@ -82,6 +82,8 @@ pub enum Incident {
     Outgrown,
     /// A peer has seen a later state of this voter's store.
     RolledBack,
+    /// The leader lacks entries that this voter had committed.
+    Contradicted,
     /// A write to the store hangs.
     StoreHangs,
 }
@@ -344,11 +346,8 @@ impl Group {
     /// hold the only copy of some acknowledged writes.
     fn set_aside(&mut self) {
         let group = self.raft.group();
-        let is_saved =
-            self.replaced.as_ref().is_some_and(|(saved, _)| *saved == group) || self.raft.has_passed_log_on();
-        if let Some(flusher) =
-            self.flusher.as_mut().filter(|_| !is_saved && !self.rules.lack(Mutant::DropsReplacedKeys))
-        {
+        let is_needed = !self.raft.has_passed_log_on() && !self.rules.lack(Mutant::DropsReplacedKeys);
+        if let Some(flusher) = self.flusher.as_mut().filter(|flusher| is_needed && flusher.replaced != Some(group)) {
             flusher.replaced = Some(group);
             self.replaced = Some((group, self.all_keys()));
         }
@@ -415,6 +414,9 @@ impl Group {
                     Some(Ok(machine)) => {
                         if snapshot.group != self.raft.group() {
                             self.set_aside();
+                        } else if self.raft.is_contradicted() {
+                            self.replaced = self.flusher.is_some().then(|| (snapshot.group, self.all_keys()));
+                            self.report(Incident::Contradicted);
                         }
                         self.machine = machine;
                         self.on_new_state();

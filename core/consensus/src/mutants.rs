@@ -41,6 +41,8 @@ mutants! {
     TrustsDamage,
     /// Peers accept a rolled-back store.
     TrustsBackups,
+    /// A follower keeps committed entries that the leader's log contradicts.
+    IgnoresContradiction,
     /// A failed write forces a rewrite of the store, which needs space for a second copy.
     RewritesAfterFailure,
     /// A voter whose `data_dir` is unusable runs as a volatile one.

@@ -118,6 +118,8 @@ pub struct Raft {
     is_resuming: bool,
     /// The store was unreadable, so a new generation is not the first.
     has_lost_log: bool,
+    /// The term whose leader has [contradicted](Raft::is_contradicted) a committed entry.
+    contradicted: Option<Term>,
     commit: Index,
     applied: Index,
     /// The generation, the term and the last committed entry at the previous [`Raft::assert_invariants`].
@@ -190,6 +192,7 @@ impl Raft {
             stable: None,
             is_resuming: false,
             has_lost_log: false,
+            contradicted: None,
             commit: Index(0),
             applied: Index(0),
             #[cfg(debug_assertions)]

@@ -3,7 +3,7 @@
 //! The file is `agreed-keys-GENERATION.jsonl` in `data_dir`, with one JSON object per key. bruit never reads it.
 
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub(crate) fn save<N: Context>(
                 Err(stopped) => return failed(&node, stopped.text),
             };
             let saved = owner.directory(&data_dir).map_err(|e| e.text).and_then(|directory| {
-                let path = directory.join(format!("agreed-keys-{generation}.jsonl"));
+                let path = free_path(&directory, generation, &text);
                 write(&path, &text).map(|()| path.clone()).map_err(|e| format!("{}: {e}", path.display()))
             });
             match saved {
@@ -72,6 +72,13 @@ pub(crate) fn save<N: Context>(
     if let Err(e) = spawn::spawn("bruit-set-aside", save) {
         failed(node, e.to_string());
     }
+}
+
+/// A voter can set different keys of one generation aside, if another voter's store was rolled back.
+fn free_path(directory: &Path, generation: u32, text: &str) -> PathBuf {
+    let suffixes = std::iter::once(String::new()).chain((2_u64..).map(|copy| format!("-{copy}")));
+    let mut paths = suffixes.map(|suffix| directory.join(format!("agreed-keys-{generation}{suffix}.jsonl")));
+    paths.find(|path| !std::fs::read(path).is_ok_and(|saved| saved != text.as_bytes())).expect("there is no end")
 }
 
 fn write(path: &Path, text: &str) -> io::Result<()> {

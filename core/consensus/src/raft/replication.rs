@@ -332,6 +332,10 @@ impl Raft {
         let last = self.log.last().index;
         let Some(follower) = self.answering(cx.now, from, term, round) else { return };
         let upto = upto.min(last);
+        if !matched && upto == Index(0) && round == follower.round {
+            // The follower needs a snapshot. One that this log contradicts may have matched a prefix before.
+            follower.matched = Index(0);
+        }
         if follower.awaits_bulk() && !follower.is_probed {
             let is_overtaken = !matched && follower.bulk.contains(&Index(follower.matched.max(upto).0 + 1));
             if is_overtaken && !follower.pace.is_overdue(cx.now, cx.timing.election) {
@@ -402,6 +406,15 @@ impl Raft {
     ) {
         let group = self.group;
         let base = self.log.base();
+        let indexes = (previous.index.0 + 1..).map(Index);
+        let positions = entries.iter().zip(indexes).map(|(entry, index)| Position { term: entry.term, index });
+        if self.contradicts(positions.chain([previous])) && !self.rules.lack(Mutant::IgnoresContradiction) {
+            self.contradicted = Some(self.term);
+        }
+        if self.is_contradicted() {
+            // Every log begins with a snapshot, so the leader sends one.
+            return self.answer(cx, from, group, Call::Appended { round, matched: false, upto: Index(0) });
+        }
         if previous.index < base.index {
             // Entries that a snapshot covers are committed, so they are the same everywhere.
             let covered = usize::try_from(base.index.0 - previous.index.0).unwrap_or(usize::MAX);
@@ -422,7 +435,7 @@ impl Raft {
             let index = Index(matched.0 + 1);
             match self.log.position(index) {
                 Some(known) if known.term == entry.term => {}
-                // A correct leader never contradicts a committed entry.
+                // Only a mutant gets here.
                 Some(_) if index <= self.commit => return,
                 conflict => {
                     if conflict.is_some() {
@@ -439,5 +452,20 @@ impl Raft {
         }
         self.commit = self.commit.max(commit.min(matched));
         self.answer(cx, from, group, Call::Appended { round, matched: true, upto: matched });
+    }
+
+    /// Whether the leader's log differs from what this server knows to be committed. Only a store that was rolled back
+    /// while its witnesses were down can cause that. A majority has since gone on with the leader's log, so this server
+    /// adopts it too, with the next snapshot.
+    pub fn is_contradicted(&self) -> bool {
+        self.contradicted == Some(self.term)
+    }
+
+    /// Whether any of the leader's entries conflicts with a committed one. Terms never decrease within a log, which
+    /// also exposes a conflict with compacted entries.
+    fn contradicts(&self, positions: impl Iterator<Item = Position>) -> bool {
+        let newest = self.log.position(self.commit).map_or(Term(0), |committed| committed.term);
+        let mut committed = positions.filter(|at| at.index <= self.commit);
+        committed.any(|at| at.term > newest || self.log.position(at.index).is_some_and(|own| own != at))
     }
 }

@@ -149,7 +149,7 @@ impl Raft {
         bytes: Vec<u8>,
     ) -> Option<Conclusion> {
         let Snapshot { group, last, from, round, .. } = snapshot;
-        if group == self.group && last.index <= self.commit {
+        if group == self.group && last.index <= self.commit && !self.is_contradicted() {
             self.answer(cx, from, group, Call::Appended { round, matched: true, upto: last.index });
             return None;
         }
@@ -182,6 +182,11 @@ impl Raft {
         self.group = group;
         self.remember(Memory { generation: group.number, ..Memory::default() });
         (self.commit, self.applied) = (last.index, last.index);
+        #[cfg(debug_assertions)]
+        if self.is_contradicted() {
+            self.checked.2 = last;
+        }
+        self.contradicted = None;
         self.answer(cx, from, group, Call::Appended { round, matched: true, upto: last.index });
     }
 }

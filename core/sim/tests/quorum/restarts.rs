@@ -1,6 +1,7 @@
 //! What survives a restart of voters, one scenario each.
 
 use bruit_proto::consensus::mutants::Mutant;
+use bruit_proto::outbox::{Agreed, Completion};
 use bruit_proto::time::Duration;
 use bruit_sim::NodeIndex;
 
@@ -122,6 +123,51 @@ fn a_restored_backup_has_no_vote() {
         has_key(&mut cluster)?;
         assert!(cluster.has_warned(has, "restored or cloned"));
         Ok(())
+    });
+}
+
+/// The restored voter and the one that lacks the write form a majority, and make `writes` of their own.
+fn outlive_witness(seed: u64, writes: usize, is_compacted: bool, mutant: Option<Mutant>) -> Check {
+    let mut cluster = durable(seed, mutant)?;
+    let [witness, restored, lacks] = cluster.roles()?;
+    let backup = cluster.disks[restored].back_up(1);
+    cluster.cut_power(lacks);
+    let (value, count) = if is_compacted { (vec![7; 15_000], 100) } else { (vec![7], 30) };
+    for _ in 0..count {
+        let write = cluster.put(CLIENT, &[(KEY, &value)]).ok_or("the write was refused")?;
+        cluster.answer(CLIENT, write)?;
+    }
+    cluster.read(CLIENT, "k/")?;
+    cluster.world.run_for(secs(1));
+    [witness, restored].into_iter().for_each(|i| cluster.cut_power(i));
+    cluster.disks[restored] = backup;
+    cluster.rejoin(&[restored, lacks]);
+    cluster.roles()?;
+    (0..writes).try_for_each(|_| cluster.write(4, b"k/later", None).map(drop))?;
+    cluster.rejoin(&[witness]);
+    cluster.world.run_for(secs(20));
+    ensure(cluster.are_voters_ready(), "the voters are stalled")?;
+    let set_aside = |done: &Completion| matches!(done, Completion::Agreed(Agreed::SetAside { .. }));
+    ensure(cluster.world.completions(witness).iter().any(set_aside), "the lost keys are not saved")?;
+    ensure(cluster.has_warned(witness, "old copy of its Raft store"), "the loss is not reported")?;
+    // The witness must be able to continue from its store, and to serve.
+    [witness, lacks].into_iter().for_each(|i| cluster.cut_power(i));
+    cluster.rejoin(&[witness]);
+    cluster.write(CLIENT, b"k/last", None)?;
+    let expected = if writes == 0 { &["k/last"][..] } else { &["k/last", "k/later"] };
+    [witness, restored, CLIENT, 4].into_iter().try_for_each(|i| {
+        let keys = Vec::from_iter(cluster.read(i, "k/")?.into_keys());
+        ensure(keys == expected, &format!("n{i} has {keys:?}"))
+    })
+}
+
+#[test]
+fn voters_agree_again_after_a_rollback_that_nobody_has_witnessed() {
+    needs_rule(Mutant::IgnoresContradiction, |mutant| {
+        let cases = [(120, true), (0, false), (3, false), (60, false), (0, true), (3, true)].into_iter().cycle();
+        cases.zip(6..18).try_for_each(|((writes, is_compacted), seed)| {
+            outlive_witness(seed, writes, is_compacted, mutant).map_err(|text| format!("seed {seed}: {text}"))
+        })
     });
 }
 

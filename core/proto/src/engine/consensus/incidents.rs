@@ -36,6 +36,12 @@ impl Engine {
                                 data_dir was restored or cloned, or its disk loses synced writes";
                     (Warning::RolledBack, text)
                 }
+                Incident::Contradicted => {
+                    self.counters.quorum_recoveries += 1;
+                    let text = "the other voters have lost acknowledged writes of agreed keys and locks, because one of them ran on an \
+                                old copy of its Raft store while this member was away. This member now has their state: check the keys";
+                    (Warning::Recovered, text)
+                }
                 Incident::StoreHangs => {
                     self.counters.quorum_flush_failures += 1;
                     (
