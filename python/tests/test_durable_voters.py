@@ -109,22 +109,26 @@ def test_one_backup_restores_the_keys(tmp_path):
 
 
 def test_a_voter_that_missed_a_rollback_saves_its_keys_and_rejoins(tmp_path, caplog):
-    with voters(tmp_path, "abc") as nodes:
+    # No election may follow the backup, or the others could use its term again.
+    with voters(tmp_path, "abc", quorum_heartbeat="500ms") as nodes:
         await_votes(nodes)
-    backup = (tmp_path / "b" / "raft").read_bytes()
-    with voters(tmp_path, "ab", quorum="a,b,c") as (a, _):
-        a.agreed("config").put("lost", "v", timeout=30)
-        until(lambda: a.stats()["quorum_keys"] == 1)
-    (tmp_path / "b" / "raft").write_bytes(backup)
-    # Two elections, so that their term is not the one in which the key was written.
-    for key in ("first", "second"):
-        with voters(tmp_path, "bc", quorum="a,b,c") as (b, _):
-            b.agreed("config").put(key, "v", timeout=30)
+        nodes[0].agreed("config").put("kept", "v", timeout=30)
+        until(lambda: all(node.stats()["quorum_keys"] == 1 for node in nodes))
+        witness, restored, absent = sorted(nodes, key=lambda node: -node.stats()["quorum_is_leader"])
+        absent.stop()
+        backup = (tmp_path / restored.name / "raft").read_bytes()
+        # The store learns with each write that the one before is committed.
+        for key in ("lost", "also lost"):
+            witness.agreed("config").put(key, "v", timeout=30)
+        restored.stop()
+    (tmp_path / restored.name / "raft").write_bytes(backup)
+    with voters(tmp_path, restored.name + absent.name, quorum="a,b,c") as (node, _):
+        node.agreed("config").put("later", "v", timeout=30)
     with voters(tmp_path, "abc") as nodes:
         until(lambda: "agreed keys of the abandoned quorum group are saved" in caplog.text, 30)
         await_votes(nodes)
-        assert [sorted(node.agreed("config").refresh(30)) for node in nodes] == [["first", "second"]] * 3
-    assert '"lost"' in next((tmp_path / "a").glob("agreed-keys-*.jsonl")).read_text()
+        assert [sorted(node.agreed("config").refresh(30)) for node in nodes] == [["kept", "later"]] * 3
+    assert '"lost"' in next((tmp_path / witness.name).glob("agreed-keys-*.jsonl")).read_text()
 
 
 def test_an_edited_option_changes_the_voters_and_keeps_the_keys(tmp_path, caplog):
