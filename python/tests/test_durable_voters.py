@@ -114,7 +114,7 @@ def test_a_voter_that_missed_a_rollback_saves_its_keys_and_rejoins(tmp_path, cap
         await_votes(nodes)
         nodes[0].agreed("config").put("kept", "v", timeout=30)
         until(lambda: all(node.stats()["quorum_keys"] == 1 for node in nodes))
-        witness, restored, absent = sorted(nodes, key=lambda node: -node.stats()["quorum_is_leader"])
+        witness, restored, absent = sorted(nodes, key=lambda node: "\nbruit_quorum_is_leader 1" not in node.metrics())
         absent.stop()
         backup = (tmp_path / restored.name / "raft").read_bytes()
         # The store learns with each write that the one before is committed.

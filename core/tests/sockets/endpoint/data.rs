@@ -290,7 +290,7 @@ fn a_leave_ends_the_hand_over_of_a_closed_map_before_it_is_done() {
     net.until_notified(&[a, b], DataEvent::Ready);
     net.write(b, "key", Operation::Put(b"1"));
     net.until("it arrives", |net| net.value(a, "key").is_some());
-    net.call(a.0, |e, now| e.close(now, a.1).and_then(|()| e.leave(now, SECOND * 0))).unwrap();
+    net.call(a.0, |e, now| e.close(now, a.1).and_then(|()| e.leave(now, std::time::Duration::ZERO))).unwrap();
     let is_done = |event: &EndpointEvent| matches!(event, EndpointEvent::Cluster(e) if e.kind == EventKind::LeaveDone);
     net.until("it has left", |net| net.places[a.0].events.iter().any(is_done));
     let mut before = net.places[a.0].events.iter().take_while(|event| !is_done(event));
