@@ -58,7 +58,9 @@ impl Raft {
                         (voters, change) = (all, wanted.change);
                     }
                 }
-                if (&voters, change) == (&configuration.voters, configuration.change) {
+                // After a forged configuration a run could get two seats, which no follower would accept.
+                let has_twins = (1..voters.len()).any(|i| voters[..i].iter().any(|other| other.run == voters[i].run));
+                if has_twins || (&voters, change) == (&configuration.voters, configuration.change) {
                     return;
                 }
                 let old = configuration.voters.clone();
