@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 
 import bruit
-import bruit.aio
+import bruit.aio.testing
 import pytest
 
 VOTERS = {"quorum": "n0,n1,n2", "quorum_lease": "2s"}
@@ -482,3 +482,9 @@ async def test_a_watch_of_a_stopped_node_ends(cluster):
 async def test_a_condition_can_be_a_coroutine(cluster):
     with pytest.raises(bruit.TimeoutError):
         await cluster.until(lambda: asyncio.sleep(0, False), 0)
+
+
+def test_real_nodes_report_what_they_ignore_in_a_file(tmp_path, caplog):
+    (tmp_path / "node.conf").write_text("cluster = shop\n")
+    bruit.aio.testing.run(lambda _: asyncio.sleep(0), 1, config_file=tmp_path / "node.conf")
+    assert "ignores this file's cluster" in caplog.text

@@ -45,9 +45,12 @@ def _shared(options: Mapping[str, Any], slip: str, remedy: str) -> dict[str, Any
         _logging.say(logging.WARNING, "name has no effect: the nodes of a test are named n0, n1, …")
     if "keys" in given:
         given["keys"] = _convert.keys(given["keys"])
-    path = given.get("config_file")
-    in_file = {} if path is None else dict(_native.Node.read_config(path)[0])
-    return {"profile": in_file.get("profile", "local"), **given}
+    return {"profile": _in_file(given).get("profile", "local"), **given}
+
+
+def _in_file(options: Mapping[str, Any]) -> dict[str, str]:
+    path = options.get("config_file")
+    return {} if path is None else dict(_native.Node.read_config(path)[0])
 
 
 def run(
@@ -62,6 +65,9 @@ def run(
     Raises the first exception of the test, its tasks or its handlers.
     """
     options = _shared(options, "seeds", "run() takes one seed: write seed=…")
+    # These could belong to a live cluster.
+    for key in sorted(_in_file(options).keys() & {"bind", "cluster", "data_dir", "name"} - options.keys()):
+        _logging.say(logging.WARNING, "%s: a test ignores this file's %s, and uses one of its own", options["config_file"], key)
     directory = tempfile.mkdtemp(prefix="bruit-")
     try:
         return asyncio.run(RealCluster(seed, directory, options).run(test, nodes, seconds(limit, "limit")))
