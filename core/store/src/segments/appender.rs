@@ -42,6 +42,11 @@ impl Tail {
         self.at.max(FILE_HEAD) + footprint + MARKS <= self.len
     }
 
+    /// The unused bytes of the file.
+    pub fn left(&self) -> u64 {
+        self.len.saturating_sub(self.at)
+    }
+
     /// Appends records, and returns the offset of the first. They are durable on return.
     pub fn append(&mut self, position: u64, records: &[&[u8]]) -> Stored<u64> {
         self.buf.clear();

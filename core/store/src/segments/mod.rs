@@ -36,6 +36,7 @@ mod index;
 pub mod listing;
 mod open;
 mod patches;
+mod preallocation;
 mod reading;
 mod segment;
 mod values;
@@ -47,15 +48,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use crossbeam_channel::Receiver;
-
 use self::appender::Tail;
 use self::format::{FILE_HEAD, FileHead, Link};
 use self::patches::Patches;
+use self::preallocation::{Preallocation, STEP};
 use self::segment::{Extent, Segment};
 use self::values::Values;
 use crate::directory::Directory;
-use bruit_base::storage::files::{File, Files};
+use bruit_base::storage::files::Files;
 use bruit_log::retention::PARTS;
 use bruit_log::store::{Found, Store, StoreError, Stored};
 use bruit_os::lock::{Mutex, MutexGuard};
@@ -81,15 +81,10 @@ struct Writing {
     tail: Option<Tail>,
     /// After a failed write or fsync the disk's contents are unknown, so appends fail until the store is reopened.
     failure: Option<StoreError>,
-    next: Option<Prepared>,
+    next: Option<Preallocation>,
     number: u64,
+    /// The intended length of the last segment. It is shorter if an append could not wait.
     len: u64,
-}
-
-/// The next segment, which is being preallocated.
-struct Prepared {
-    len: u64,
-    file: Receiver<Stored<Arc<dyn File>>>,
 }
 
 struct Content {
@@ -165,9 +160,7 @@ impl Segments {
     #[doc(hidden)]
     pub fn close(&self) {
         let mut writing = self.writing.lock();
-        if let Some(Prepared { file, .. }) = writing.next.take() {
-            let _ = file.recv();
-        }
+        drop(writing.next.take().map(|next| next.finish(0)));
         let has_failed = writing.failure.is_some();
         if let Some(mut tail) = writing.tail.take().filter(|_| !has_failed) {
             // Without the mark the next opening takes a little longer.
@@ -199,14 +192,15 @@ impl Segments {
         let needed = FILE_HEAD + footprint + appender::MARKS;
         let number = writing.number + 1;
         // Always wait: the background thread must not write to a file whose name is being reused.
-        let prepared = writing.next.take().and_then(|next| Some((next.len, next.file.recv().ok()?.ok()?)));
-        let (len, file) = match prepared.filter(|(len, _)| *len >= needed) {
+        let (intended, prepared) = writing.next.take().map(|next| (next.len, next.finish(needed))).unzip();
+        let (len, file) = match prepared.flatten().filter(|(len, _)| *len >= needed) {
             Some(prepared) => prepared,
             None => {
-                let len = self.next_len(writing).max(needed.next_multiple_of(4096));
+                let len = self.next_len(writing).min(STEP).max(needed.next_multiple_of(4096));
                 (len, self.files.create(&segment::name(number, 0), len)?)
             }
         };
+        let intended = intended.unwrap_or(self.next_len(writing)).max(len);
         writing.tail.iter().try_for_each(Tail::release_space).inspect_err(|e| writing.failure = Some(e.clone()))?;
         let mut content = self.content();
         let head = FileHead { salt: self.salt, first: at, before: content.end };
@@ -218,7 +212,7 @@ impl Segments {
         (*segment.file.lock(), *segment.index.lock()) = (Some(file.clone()), Some(index::Index::default()));
         content.segments.push(Arc::new(segment));
         content.used = 0;
-        (writing.number, writing.len) = (number, len);
+        (writing.number, writing.len) = (number, intended);
         writing.tail = Some(Tail::new(file, len, head));
         Ok(())
     }
@@ -236,20 +230,6 @@ impl Segments {
 
     fn next_len(&self, writing: &Writing) -> u64 {
         (writing.len * 2).clamp(*self.sizes.start(), *self.sizes.end()).next_multiple_of(4096)
-    }
-
-    /// Preallocates the next segment in the background, so that no append waits for it.
-    fn prepare(&self, writing: &mut Writing) {
-        let (len, name) = (self.next_len(writing), segment::name(writing.number + 1, 0));
-        let (done, file) = crossbeam_channel::bounded(1);
-        let files = self.files.clone();
-        self.files.aside(Box::new(move || {
-            let made = files.create(&name, len);
-            // Drop before sending: the receiver may close the store and reopen it at once.
-            drop(files);
-            let _ = done.send(made);
-        }));
-        writing.next = Some(Prepared { len, file });
     }
 
     /// Removes the segments that end before a position.
@@ -360,7 +340,7 @@ impl Store for Segments {
                 return Err(e);
             }
         };
-        let (end, used) = (tail.end, tail.at);
+        let (end, used, left) = (tail.end, tail.at, tail.left());
         let mut content = self.content();
         if let Some(segment) = content.segments.last() {
             let mut index = segment.index.lock();
@@ -373,8 +353,9 @@ impl Store for Segments {
         (content.end, content.used) = (end, used);
         content.first.get_or_insert(at);
         drop(content);
-        if writing.next.is_none() && used > writing.len / 2 {
-            self.prepare(&mut writing);
+        if writing.next.is_none() && left < writing.len / 2 {
+            let name = segment::name(writing.number + 1, 0);
+            writing.next = Some(Preallocation::start(&self.files, name, self.next_len(&writing)));
         }
         Ok(())
     }
