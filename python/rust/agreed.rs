@@ -71,6 +71,13 @@ impl Agreed {
         Ok(Pending::begin(py, &self.0.owner, async move { Ok(keys.get_consistent_task(&key, wait).await?.map(raw)) }))
     }
 
+    fn consistent_entries(&self, py: Python<'_>, prefix: &[u8], timeout: Option<f64>) -> PyResult<Pending> {
+        let (keys, prefix, wait) = (self.0.act()?.clone(), prefix.to_vec(), wait(timeout)?);
+        let read =
+            async move { Ok(Vec::from_iter(keys.list_consistent_task(&prefix, wait).await?.into_iter().map(raw))) };
+        Ok(Pending::begin(py, &self.0.owner, read))
+    }
+
     fn refresh(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.0.act()?.clone(), wait(timeout)?);
         Ok(Pending::begin(py, &self.0.owner, async move { keys.refresh_task(wait).await }))

@@ -7,7 +7,25 @@ use crate::output;
 pub(super) const NO_LEADER: &str = "no voter reports a Raft leader; start the missing voters, or if a majority is lost for good, run `bruit voters reset`";
 
 pub fn problems(infos: &[&Value]) -> Vec<String> {
-    [no_leader(infos), pending_change(infos), mixed_voters(infos), old_voters(infos)].into_iter().flatten().collect()
+    [slow_disks(infos).or_else(|| no_leader(infos)), pending_change(infos), mixed_voters(infos), old_voters(infos)]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// Slow disks also explain a missing leader, for which `voters reset` would be the wrong remedy.
+fn slow_disks(infos: &[&Value]) -> Option<String> {
+    let slow = members(infos, |info| info["slow_voter_flush"].is_number())?;
+    let longest = infos.iter().filter_map(|info| info["slow_voter_flush"].as_f64()).fold(0.0, f64::max);
+    let leader = if no_leader(infos).is_some() {
+        "; there is no leader at present, so also check that a majority of the voters runs"
+    } else {
+        ""
+    };
+    Some(format!(
+        "an fsync of the Raft log takes up to {:.0} ms on {slow}, which delays every write and election; move data_dir to a faster disk{leader}",
+        longest * 1000.0
+    ))
 }
 
 fn no_leader(infos: &[&Value]) -> Option<String> {

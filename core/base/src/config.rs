@@ -325,6 +325,9 @@ impl Default for Config {
     }
 }
 
+/// Linux's default limit for a TCP send buffer, beyond which a connection gains nothing.
+const LANE_WINDOW_MAX: usize = 4 << 20;
+
 /// The maximum number of voters. Nine tolerate four failures, and more would slow commits.
 pub const SEATS_MAX: usize = 9;
 
@@ -618,6 +621,21 @@ impl Config {
         Ok(())
     }
 
+    /// The size to which a lane's window may grow on a long link. Setting `lane_window`, `link_queue` or `resources`
+    /// fixes the window.
+    #[doc(hidden)]
+    #[inline]
+    pub fn lane_window_max(&self) -> usize {
+        let is_set =
+            self.explicit[const { known_row("lane_window") }] || self.explicit[const { known_row("link_queue") }];
+        // A directly assigned field has no bit in `explicit`.
+        let defaults = if self.profile == Profile::Wan { (1 << 20, 4 << 20) } else { (256 << 10, 1 << 20) };
+        if is_set || (self.lane_window, self.link_queue) != defaults {
+            return self.lane_window;
+        }
+        LANE_WINDOW_MAX.min(self.inbox_bytes / 4).max(self.lane_window)
+    }
+
     /// Whether the node accepts only encrypted packets.
     pub fn is_sealed(&self) -> bool {
         !self.keys.is_empty() && self.plaintext == Plaintext::Refused
@@ -825,6 +843,14 @@ const OTHER_NAMES: &[(&str, &str)] = &[
     ("secret_key", "key"),
     ("tags", "meta"),
 ];
+
+const fn known_row(key: &str) -> usize {
+    let mut row = 0;
+    while !DESCS[row].key.as_bytes().eq_ignore_ascii_case(key.as_bytes()) {
+        row += 1;
+    }
+    row
+}
 
 fn row(key: &str) -> Result<usize> {
     if let Some(row) = DESCS.iter().position(|desc| desc.key.eq_ignore_ascii_case(key)) {

@@ -79,7 +79,8 @@ impl LinkLimits {
     pub fn of(config: &Config) -> LinkLimits {
         LinkLimits {
             links: config.max_links,
-            queue: config.link_queue,
+            // The small and the bulk lane may both have grown.
+            queue: config.link_queue + 2 * (config.lane_window_max() - config.lane_window),
             idle: config.link_idle,
             timeout: config.link_timeout,
         }

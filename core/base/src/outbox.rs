@@ -328,6 +328,14 @@ impl Outbox {
         }
     }
 
+    /// Like [`Outbox::send`], with a lower limit on the size of the datagram.
+    pub fn send_within(&mut self, limit: usize, to: Destination, frame: &Frame<'_>) {
+        let usual = self.datagram_max;
+        self.datagram_max = usual.min(limit);
+        self.send(to, frame);
+        self.datagram_max = usual;
+    }
+
     /// Starts a new packet, to which rumors can be added.
     pub fn add(&mut self, to: Destination) -> Option<usize> {
         if self.used == PACKETS_MAX {

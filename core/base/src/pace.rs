@@ -30,6 +30,11 @@ impl Pace {
         (self.interval, self.since) = (now.since(self.since).max(self.interval * 3 / 4), now);
     }
 
+    /// Whether the last arrival, or the start, was less than `time` ago.
+    pub fn is_recent(&self, now: Instant, time: Duration) -> bool {
+        now.since(self.since) < time
+    }
+
     pub fn is_overdue(&self, now: Instant, shortest: Duration) -> bool {
         now.since(self.since) >= (self.interval * MARGIN).clamp(shortest, shortest * STRETCH_MAX)
     }

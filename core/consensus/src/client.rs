@@ -10,7 +10,8 @@
 //! loss before it acts.
 //!
 //! **Acts**, the client's operations, are numbered, and an unanswered one is retried under the same number. If the
-//! session ends first, a claim is resubmitted in the next session, and the outcome of a write is unknown.
+//! session ends first, a claim is resubmitted in the next session, and the outcome of a write is unknown. So claims
+//! travel with the requests that open or revive a session, while writes wait for the reply.
 //!
 //! **Hand-over.** From the moment of the call the claim may belong to another member, and only the answer settles that.
 //! The claim is therefore not reported as held again unless the voters refuse the transfer.
@@ -44,6 +45,7 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::outbox::Agreed;
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant};
+use bruit_base::wire::SLOW_LINKS;
 use bruit_base::wire::agreement::{
     ANY_FENCE, Act, Answer, Bytes, Condition, Entry, Expiry, LARGE_STORE, LIST_MAX, Lookup, Refusal, Reply, Request,
     Standing, Write,
@@ -56,6 +58,12 @@ const DOUBLINGS: u32 = 3;
 /// While the unanswered acts are this small, a second request may repeat them instead of waiting for the reply. Beyond
 /// it, new acts are batched. Enough for a release and the next claim.
 const PIPELINED_MAX: usize = 512;
+
+/// The earliest repetition of a request to the same voter, as in QUIC's tail loss probe.
+const REPEAT_MIN: Duration = Duration::from_millis(10);
+
+/// With up to this many watches, every request lists them all.
+const WATCHES_LISTED: usize = 2;
 
 #[derive(Debug)]
 pub struct Client {
@@ -94,6 +102,8 @@ pub struct Client {
     /// The leader that confirmed the last request.
     leader: Option<RunId>,
     watches: SortedMap<Bytes, Replica>,
+    /// Requests list all watches until each is current as of this time.
+    lists_since: Instant,
     /// This member is leaving. Its watched copies stay readable, but are no longer updated.
     has_ended: bool,
     /// When the last request was sent.
@@ -103,6 +113,8 @@ pub struct Client {
     /// When the wait for the outstanding reply began, and the number of timeouts.
     asked: Option<Instant>,
     tries: u32,
+    /// The outstanding request has been repeated to the same voter.
+    is_repeated: bool,
     /// The round-trip times of the last two confirmed requests.
     round_trips: [Duration; 2],
     /// The number of unanswered requests since the last timeout.
@@ -182,11 +194,13 @@ impl Client {
             is_reviving: false,
             leader: None,
             watches: SortedMap::new(),
+            lists_since: Instant::ZERO,
             has_ended: false,
             sent: Instant::ZERO,
             heard: None,
             asked: None,
             tries: 0,
+            is_repeated: false,
             round_trips: [Duration::ZERO; 2],
             in_flight: 0,
             news: None,
@@ -214,7 +228,10 @@ impl Client {
             // The new voters have the same names, and replied before gossip announced them.
             Session::Open { ticket, .. } if is_led && ticket >> 32 >= generation.into() => {}
             Session::Open { .. } => self.lose(now, events),
-            Session::None { .. } => self.watches.values_mut().for_each(Replica::restart),
+            Session::None { .. } => {
+                self.session = Session::None { ticket: 0 };
+                self.watches.values_mut().for_each(Replica::restart);
+            }
         }
     }
 
@@ -366,6 +383,7 @@ impl Client {
         }
         // Without a quorum, pending writes would only delay the leave.
         let keeps_writes = self.reaches_quorum(now) || self.tries == 0 && self.gateway.is_some();
+        let has_sent_acts = self.acts.has_sent();
         self.acts.retain(|act| keeps_writes && matches!(act, Act::Write { .. }));
         let is_ephemeral = |write: &Write| write.expiry == Some(Expiry::Session);
         let adds_any = self
@@ -377,7 +395,8 @@ impl Client {
         }
         // A stopping node gets no further turn.
         (self.in_flight, self.dirty_since, self.has_ended) = (0, None, true);
-        self.renew_soon(now);
+        // Claims may have gone out with the request that opens the session.
+        if has_sent_acts && keeps_writes { self.probe(now) } else { self.renew_soon(now) }
     }
 
     /// Transfers the claim's key to a member that is waiting for it. Returns `None` if the claim holds nothing. Until
@@ -427,10 +446,14 @@ impl Client {
         self.acts.weight() >= QUEUED_MAX
     }
 
-    /// Keeps a copy of all keys under that prefix.
+    /// Keeps a copy of all keys under that prefix, and reports its changes.
     pub fn watch(&mut self, now: Instant, prefix: &Bytes) {
-        self.watches.entry(prefix.clone()).or_default();
-        self.news = Some(now);
+        self.copy(now, prefix, true);
+    }
+
+    pub fn copy(&mut self, now: Instant, prefix: &Bytes, is_watched: bool) {
+        self.watches.entry(prefix.clone()).or_default().is_muted = !is_watched;
+        self.refresh(now);
     }
 
     pub fn unwatch(&mut self, prefix: &Bytes) {
@@ -480,7 +503,7 @@ impl Client {
 
     /// Sends a request immediately, so that [`Client::current`] reaches `now`.
     pub fn refresh(&mut self, now: Instant) {
-        self.news = Some(now);
+        (self.news, self.lists_since) = (Some(now), now);
     }
 
     /// Whether a quorum confirmed a request within the last two renewal intervals.
@@ -512,7 +535,7 @@ impl Client {
 
     // --- replies ---
 
-    pub fn on_reply(&mut self, now: Instant, reply: Reply, events: &mut Vec<Agreed>) {
+    pub fn on_reply(&mut self, now: Instant, from: RunId, reply: Reply, events: &mut Vec<Agreed>) {
         let stamp = Instant::from_nanos(reply.stamp);
         if reply.client != self.run || stamp > now {
             return;
@@ -525,25 +548,31 @@ impl Client {
         self.remembers = self.remembers.max(reply.ticket);
         self.commands = reply.commands;
         if reply.stamp > 0 {
-            // Contact the leader directly if it is reachable, which saves a hop.
+            // Contact the leader directly if it is reachable, which saves a hop. A late reply proves that too.
+            self.silent.remove(&from);
             if self.silent.get(&reply.leader).is_none_or(|&until| until <= now) {
                 self.gateway = Some(reply.leader);
             }
-            (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
-            if self.heard == Some(stamp) {
+            // A large reply follows its own confirmation, and may arrive after the replies to later requests.
+            if self.heard < Some(stamp) {
                 self.round_trips = [self.round_trips[1], now.since(stamp)];
             }
+            (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
             // Later requests may still be answered.
-            (self.asked, self.tries) = ((stamp < self.sent).then_some(now), 0);
-            if core::mem::take(&mut self.is_reviving) && !self.acts.is_empty() {
+            (self.asked, self.tries, self.is_repeated) = ((self.heard < Some(self.sent)).then_some(now), 0, false);
+            if core::mem::take(&mut self.is_reviving) && self.acts.awaits_request(&reply.answers) {
                 self.news = Some(now);
             }
             self.in_flight = self.asked.is_some().into();
             self.dirty_since = self.dirty_since.filter(|&since| stamp < since);
         } else if reply.is_greeting() && self.voters.contains(&reply.leader) {
-            self.silent.remove(&reply.leader);
-            (self.gateway, self.news) = (Some(reply.leader), Some(now));
+            // A ticket may have come through another voter, because the leader is out of reach.
+            if reply.is_open || !self.silent.contains_key(&reply.leader) {
+                self.silent.remove(&reply.leader);
+                self.gateway = Some(reply.leader);
+            }
             (self.asked, self.tries, self.in_flight) = (None, 0, 0);
+            self.refresh(now);
             self.lookups.retry(now);
         }
         let confirmed = if self.rules.lack(Mutant::CountsFromReceipt) { now } else { stamp };
@@ -552,17 +581,23 @@ impl Client {
             Session::None { ticket } if reply.session == ticket && ticket > 0 && reply.is_open && now < until => {
                 self.session = Session::Open { ticket, until };
                 // Send the acts that were waiting for the session.
-                self.news = self.news.or((!self.acts.is_empty()).then_some(now));
+                self.news = self.news.or(self.acts.awaits_request(&reply.answers).then_some(now));
+                if self.has_ended {
+                    self.probe(now);
+                }
             }
             // Only the reply to a sessionless or refused request carries a ticket for the next session.
-            Session::None { ticket } if reply.session == ticket && !reply.is_open && reply.stamp > 0 => {
+            Session::None { ticket }
+                if reply.session == ticket && !reply.is_open && (reply.stamp > 0 || reply.is_greeting()) =>
+            {
                 self.session = Session::None { ticket: reply.ticket };
                 self.news = Some(now);
             }
             Session::Open { ticket, until: known } if reply.session == ticket && reply.is_open && reply.stamp > 0 => {
                 self.session = Session::Open { ticket, until: known.max(until) };
             }
-            Session::Open { ticket, .. } if reply.session == ticket && !reply.is_open => {
+            // An unconfirmed ticket may come from a deposed leader.
+            Session::Open { ticket, .. } if reply.session == ticket && !reply.is_open && !reply.is_greeting() => {
                 self.lose(now, events);
             }
             _ => {}
@@ -713,17 +748,22 @@ impl Client {
             }
         }
         events.extend(unknown);
-        self.news = Some(now);
+        self.refresh(now);
     }
 
     // --- requests ---
 
     /// Runs expired timers and sends a request if one is due. Call it at the end of every turn.
     pub fn flush(&mut self, cx: &mut Cx<'_>, events: &mut Vec<Agreed>) {
-        if let Session::Open { until, .. } = self.session
+        if let Session::Open { until, ticket } = self.session
             && (until <= cx.now || self.needs_new_session && !self.is_delegating(cx.now))
         {
+            let was_idle = self.is_idle() && self.lingering.is_empty() && !self.needs_new_session && !self.ephemerals.1;
             self.lose(cx.now, events);
+            // The leader keeps an idle session for a while. Replacing it would void the tickets of other members.
+            if was_idle {
+                self.session = Session::None { ticket };
+            }
         }
         let over = self.lingering.iter().filter(|(_, until)| **until <= cx.now).map(|(&claim, _)| claim);
         for claim in over.collect::<Vec<_>>() {
@@ -741,7 +781,11 @@ impl Client {
             self.tries = (self.tries + 1).min(DOUBLINGS);
             (self.asked, self.in_flight) = (None, 0);
             self.lookups.retry(cx.now);
-            self.news = Some(cx.now);
+            self.refresh(cx.now);
+        } else if self.repeat_at(cx.timing.heartbeat).is_some_and(|at| at <= cx.now) {
+            (self.is_repeated, self.in_flight) = (true, 0);
+            self.lookups.retry(cx.now);
+            self.refresh(cx.now);
         }
         if self.valid_until().is_some() {
             while let Some((number, was_sent)) = self.acts.take_unsupported(self.commands) {
@@ -768,11 +812,29 @@ impl Client {
         !self.lingering.is_empty() || self.claims.values().any(|holding| now < holding.delegated)
     }
 
+    /// The voter that gets the requests, if none has been confirmed yet.
+    pub fn untried_gateway(&self) -> Option<RunId> {
+        self.gateway.filter(|_| self.heard.is_none())
+    }
+
+    pub fn assume_round_trip(&mut self, time: Duration) {
+        self.round_trips = [time; 2];
+    }
+
     /// Grows with the round-trip time, so that retries do not add to an overload. One slow reply does not count, and
     /// the lease always leaves time to try another voter.
     fn retry_timeout(&self, heartbeat: Duration) -> Duration {
         let [older, newer] = self.round_trips;
-        (heartbeat * (1 << self.tries)).max((older.min(newer) * 2).min(self.lease / 4))
+        let most = if self.heard.is_some() { self.lease / 4 } else { heartbeat * 10 };
+        (heartbeat * (1 << self.tries)).max((older.min(newer) * 2).min(most))
+    }
+
+    /// When to repeat a request whose datagram may be lost, before [`Client::retry_timeout`] turns to another voter.
+    fn repeat_at(&self, heartbeat: Duration) -> Option<Instant> {
+        let [older, newer] = self.round_trips;
+        let timeout = (older.max(newer) * 2).max(REPEAT_MIN);
+        let is_useful = self.heard.is_some() && timeout < heartbeat && self.acts.weight() <= PIPELINED_MAX;
+        self.asked.filter(|_| is_useful && self.tries == 0 && !self.is_repeated).map(|_| self.sent + timeout)
     }
 
     fn request(&mut self, now: Instant, heartbeat: Duration) -> Request {
@@ -781,11 +843,11 @@ impl Client {
             Session::Open { ticket, .. } => (ticket, true),
         };
         self.is_reviving |= self.sent + self.lease / 2 <= now;
-        // An act sent before the session is confirmed could be applied twice.
-        let acts = if is_open && (!self.is_reviving || self.has_ended) {
-            self.acts.batch(self.commands, self.rules)
-        } else {
-            Vec::new()
+        // Only a claim can be submitted again if the session turns out to have ended. Protocol 2 could not withdraw it.
+        let only_claims = !is_open || self.is_reviving && !self.has_ended;
+        let acts = match only_claims && (self.commands < LARGE_STORE || self.acts.weight() > PIPELINED_MAX) {
+            true => Vec::new(),
+            false => self.acts.batch(self.commands, only_claims, self.rules),
         };
         // A leaving member keeps its locks until its last writes are sent.
         let lists_claims = is_open && !(self.has_ended && self.acts.has_unsent());
@@ -796,6 +858,15 @@ impl Client {
         (self.sent, self.asked, self.news) = (now, self.asked.or(Some(now)), None);
         self.in_flight += 1;
         let waiting = self.next_waiting();
+        let omits_watches = self.watches.len() > WATCHES_LISTED
+            && self.commands >= SLOW_LINKS
+            && is_open
+            && !is_renewal
+            && self.watches.values().all(|replica| replica.current() >= Some(self.lists_since));
+        let listed = self.watches.iter_mut().filter_map(|(prefix, replica)| {
+            (core::mem::take(&mut replica.has_advanced) || !omits_watches).then(|| replica.watch(prefix))
+        });
+        let watches = listed.collect();
         Request {
             client: self.run,
             stamp: now.as_nanos(),
@@ -807,7 +878,8 @@ impl Client {
             claims: (is_renewal && lists_claims).then(|| self.wanted()).flatten(),
             waiting,
             acts,
-            watches: self.watches.iter().map(|(prefix, replica)| replica.watch(prefix)).collect(),
+            watches,
+            omits_watches,
             lookups: self.lookups.batch(now),
         }
     }
@@ -851,6 +923,6 @@ impl Client {
         let news =
             self.news.filter(|_| self.in_flight < window && (self.coalescer.until().is_none() || self.has_ended));
         let renewal = self.asked.is_none().then_some(self.renewed + self.pause(heartbeat));
-        [news, unanswered, resend, renewal, ends].into_iter().flatten().min()
+        [news, unanswered, self.repeat_at(heartbeat), resend, renewal, ends].into_iter().flatten().min()
     }
 }

@@ -27,7 +27,7 @@ use super::requests::{CONTACTS_MAX, PENDING_MAX, Requests};
 use super::upgrade::{self, Upgrade};
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::SortedSet;
-use bruit_base::time::Instant;
+use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::agreement::{self, Act, Command, LARGE_STORE, Reply, Request, Settings};
 use bruit_base::wire::announcement::{Grants, Role};
 use bruit_base::wire::quorum::{Ballot, Call, Entry, Generation, Memory, Message, Payload, Roster, Voter};
@@ -446,8 +446,12 @@ impl Group {
                 self.sessions_version += 1;
                 self.exited.retain(|&run| self.machine.session(run).is_some());
             }
-            Command::Act { act: Act::Claim { key, .. }, .. } => self.grants.keys |= Grants::bit(key),
-            Command::Act { act: Act::Write { .. }, .. } => self.grants.top = self.machine.generation(),
+            Command::Act { act: Act::Claim { key, .. }, .. } | Command::WideAct { act: Act::Claim { key, .. }, .. } => {
+                self.grants.keys |= Grants::bit(key)
+            }
+            Command::Act { act: Act::Write { .. }, .. } | Command::WideAct { act: Act::Write { .. }, .. } => {
+                self.grants.top = self.machine.generation()
+            }
             _ => {}
         }
         if self.grants.keys != 0 && !self.machine.is_resting() {
@@ -563,6 +567,10 @@ impl Group {
     /// `None` for a volatile voter.
     pub fn store(&self) -> Option<StoreMark> {
         self.flusher.as_ref().map(|flusher| flusher.mark(&self.raft))
+    }
+
+    pub fn flush_time(&self) -> Option<Duration> {
+        self.flusher.as_ref().map(Flusher::time)
     }
 
     pub fn is_store_failing(&self) -> bool {

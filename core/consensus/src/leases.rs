@@ -10,14 +10,14 @@
 use alloc::vec::Vec;
 
 use super::cx::Cx;
-use super::machine::Machine;
+use super::machine::{Machine, SESSIONS_MAX};
 use super::mutants::{Mutant, Rules};
 use super::overdue::Overdue;
 use super::raft::Raft;
 use super::upgrade::commands;
 use bruit_base::id::RunId;
 use bruit_base::sorted::{SortedMap, SortedSet};
-use bruit_base::time::{Duration, Instant};
+use bruit_base::time::{Duration, Instant, nanos};
 use bruit_base::wire::agreement::{Command, Session};
 
 /// How long a new generation waits for the wall clock to pass its number. A clock that is further behind is wrong. Not
@@ -141,6 +141,9 @@ impl Leases {
         if leader.machine.owns_any(run) {
             leader.overdue.insert(leader.machine.session(run)?, renewed);
         }
+        // The end of a session voids all tickets. So sessions that own nothing end together, once per lease.
+        let may_linger = !leader.machine.owns_any(run) && leader.machine.session_count() < SESSIONS_MAX / 2;
+        let expiry = if may_linger { next_multiple(expiry, leader.machine.lease()) } else { expiry };
         if cx.now < expiry {
             // The session may be renewed and become overdue again before then.
             return Some(expiry.min(cx.now + lease * 3 / 8));
@@ -160,4 +163,8 @@ impl Leases {
     pub fn deadline(&self) -> Option<Instant> {
         self.due.first().map(|&(at, _)| at).into_iter().chain(self.grants_from).min()
     }
+}
+
+fn next_multiple(at: Instant, period: Duration) -> Instant {
+    Instant::from_nanos(at.as_nanos().next_multiple_of(nanos(period).max(1)))
 }

@@ -7,9 +7,11 @@
 //! split_brain ── which group to follow             every member
 //! calls ── the application's claims, elections     every member
 //! client ── requests, renewals, held claims        every member
+//! path, parts ── datagrams or the link             every member
 //!    │
 //! group ── forwards requests, applies commands     every voter
-//!    ├── requests ── proposals, replies, watches   the leader only
+//!    ├── requests ── proposals and replies         the leader only
+//!    ├── subscriptions ── pages for watches        the leader only
 //!    ├── leases ── session expiry                  the leader only
 //!    ├── ticker ── the clock of TTLs               the leader only
 //!    ├── upgrade ── the version and the limits     the leader only
@@ -39,15 +41,18 @@ extern crate alloc;
 
 pub mod calls;
 pub mod client;
-mod cx;
+pub mod cx;
 pub mod durability;
 pub mod group;
 mod leases;
 pub mod machine;
 pub mod mutants;
 mod overdue;
+pub mod parts;
+pub mod path;
 pub mod raft;
 mod requests;
 pub mod split_brain;
+mod subscriptions;
 mod ticker;
 mod upgrade;

@@ -48,6 +48,9 @@ pub const SESSIONS_MAX: usize = 1024;
 /// The number of answers kept per session, which bounds a client's outstanding acts.
 pub const UNSETTLED_MAX: u64 = 64;
 
+/// The same with [`Command::WideAct`]: about as many small writes as fit in a request.
+pub const WIDE_UNSETTLED_MAX: u64 = 512;
+
 /// The application changes the voters by writing their names to this key. No collection's keys start with a zero byte.
 pub const VOTERS_KEY: &[u8] = b"\0voters";
 
@@ -140,14 +143,15 @@ impl Machine {
         let before = self.last;
         match command {
             Command::Open { session, name } => self.open(*session, name, effects),
-            Command::Act { session, number, settled, act } => {
+            Command::Act { session, number, settled, act } | Command::WideAct { session, number, settled, act } => {
+                let window = if matches!(command, Command::Act { .. }) { UNSETTLED_MAX } else { WIDE_UNSETTLED_MAX };
                 let Some(client) = self.client(*session) else { return };
                 client.settled = client.settled.max(*settled);
                 while let Some(answer) = client.answers.first_entry().filter(|answer| *answer.key() < client.settled) {
                     answer.remove();
                 }
                 let is_new = !client.answers.contains_key(number);
-                if is_new && (client.settled..client.settled + UNSETTLED_MAX).contains(number) {
+                if is_new && (client.settled..client.settled + window).contains(number) {
                     let answer = self.act(session.run, *number, act, effects);
                     let client = self.client(*session).expect("no act ends a session");
                     client.answers.insert(*number, answer);
@@ -194,7 +198,7 @@ impl Machine {
     fn open(&mut self, session: Session, name: &NodeName, effects: &mut Effects) {
         // A ticket from before the last session end may belong to that session, whose acts could then be replayed.
         let is_known = self.clients.get(&session.run).is_some_and(|client| client.ticket >= session.ticket);
-        if is_known || session.ticket < self.ended || session.ticket > self.last || self.clients.len() >= SESSIONS_MAX {
+        if is_known || !self.admits(session.ticket) || self.clients.len() >= SESSIONS_MAX {
             return;
         }
         if self.clients.contains_key(&session.run) {
@@ -295,6 +299,22 @@ impl Machine {
 
     pub fn has(&self, session: Session) -> bool {
         self.clients.get(&session.run).is_some_and(|client| client.ticket == session.ticket)
+    }
+
+    /// Whether a session could be opened with that ticket.
+    pub fn admits(&self, ticket: u64) -> bool {
+        (self.ended..=self.last).contains(&ticket)
+    }
+
+    /// Whether the session keeps more answers than protocol 3 allows, some of them below `settled`.
+    pub fn has_excess_answers(&self, run: RunId, settled: u64) -> bool {
+        self.clients
+            .get(&run)
+            .is_some_and(|client| client.answers.len() as u64 > UNSETTLED_MAX && client.settled < settled)
+    }
+
+    pub fn session_count(&self) -> usize {
+        self.clients.len()
     }
 
     /// The run's current session.

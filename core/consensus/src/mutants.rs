@@ -129,4 +129,14 @@ mutants! {
     StandsInLine,
     /// A member that has lost the voters waits for partition healing.
     NeverReconnects,
+    /// Small messages never fall back to the link.
+    NeedsDatagrams,
+    /// Large messages never fall back to datagrams.
+    NeedsStreams,
+    /// A payload is sent again although the link still carries it.
+    ResendsPayloads,
+    /// The election timeout never grows.
+    HastyElections,
+    /// A short silence restarts a snapshot transfer.
+    RestartsSnapshots,
 }

@@ -37,7 +37,7 @@ use self::election::Campaign;
 use self::log::Log;
 use self::replication::Leader;
 use self::snapshot::Incoming;
-pub use self::snapshot::{Parts, Snapshot};
+pub use self::snapshot::{HEARTBEAT_OFFSET, Parts, Snapshot};
 use self::stable::Stable;
 pub use self::stable::{HardState, Saved};
 use super::mutants::Rules;
@@ -128,6 +128,8 @@ pub struct Raft {
     role: Role,
     /// The next election timeout. A leader has none.
     due: Instant,
+    /// The number of votes cast since the last leader.
+    votes_cast: u32,
     incoming: Option<Incoming>,
     rules: Rules,
 }
@@ -199,6 +201,7 @@ impl Raft {
             checked: Default::default(),
             role: Role::Follower { leader: None },
             due: cx.now,
+            votes_cast: 0,
             incoming: None,
             rules,
         };
@@ -460,7 +463,7 @@ impl Raft {
             return false;
         }
         self.follow(cx, term, Some(from));
-        (self.is_resuming, self.unordered) = (false, 0);
+        (self.is_resuming, self.unordered, self.votes_cast) = (false, 0, 0);
         self.order.seats.clear();
         true
     }

@@ -11,17 +11,16 @@ use alloc::vec::Vec;
 
 use super::cx::{Cx, Say};
 use super::leases::{Leading, Leases};
-use super::machine::{Effects, Machine};
+use super::machine::{Effects, Machine, UNSETTLED_MAX};
 use super::mutants::Mutant;
+use super::subscriptions::Subscriptions;
 use super::ticker::Ticker;
 use super::upgrade::commands;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::outbox::PACKETS_MAX;
 use bruit_base::sorted::{SortedMap, SortedSet};
 use bruit_base::time::Instant;
-use bruit_base::wire::agreement::{
-    Act, Command, Found, LIST_MAX, Lookup, News, Reply, Request, Session, Standing, Watch,
-};
+use bruit_base::wire::agreement::{Act, Command, Found, LIST_MAX, Lookup, Reply, Request, Session, Standing};
 use bruit_base::wire::quorum::{Index, Term};
 
 /// The maximum number of clients that a leader tracks. Requests from further clients get no reply. Not derived.
@@ -31,10 +30,7 @@ pub const CONTACTS_MAX: usize = 2048;
 /// derived.
 pub const PENDING_MAX: usize = 2048;
 
-/// No further watch update is added to a reply beyond this size. With the largest entry it still fits in an envelope.
-const PAGES_MAX: usize = 96 << 10;
-
-/// The corresponding limit for read results.
+/// No further result of a read is added to a reply beyond this size.
 const FOUND_MAX: usize = 64 << 10;
 
 /// The number of waiting claims whose blocker each reply updates. A few dozen names fit in a datagram.
@@ -82,9 +78,7 @@ struct Contact {
     granted: SortedSet<u64>,
     /// The long polls that have had no changes yet.
     feeds: Vec<(u64, Lookup)>,
-    watches: Vec<Watch>,
-    /// No watched key has changed up to this version.
-    unchanged: u64,
+    watches: Subscriptions,
     /// Watch updates are in flight to the client.
     is_told: bool,
     /// The client's entry in `again`.
@@ -119,11 +113,26 @@ impl Requests {
         self.term
     }
 
-    pub fn on_request(&mut self, cx: &Cx<'_>, leader: &mut Leading<'_>, via: RunId, mut request: Request) {
+    pub fn on_request(&mut self, cx: &mut Cx<'_>, leader: &mut Leading<'_>, via: RunId, mut request: Request) {
         let (machine, session) = (leader.machine, Session { run: request.client, ticket: request.session });
+        let is_detour = via != session.run && self.contacts.get(&session.run).is_none_or(|contact| contact.via != via);
         if !self.note(cx.now, machine, via, session, &request) {
             return;
         }
+        let contact = self.contacts.get_mut(&session.run).expect("it was just noted");
+        contact.watches.is_detour = is_detour;
+        let knows_watches = contact.watches.on_request(cx.now, cx.timing.election, &request);
+        // A ticket needs no quorum, because a stale one is merely refused. Only clients that take an unconfirmed ticket
+        // send acts without a session.
+        let is_void = session.ticket == 0 || request.open.is_some() && !machine.admits(session.ticket);
+        let needs_ticket = is_void && !request.acts.is_empty() && request.remembers <= machine.last();
+        // A greeting makes the client list all its watches.
+        let needs_greeting = if machine.has(session) { !knows_watches } else { needs_ticket };
+        if needs_greeting {
+            return cx.out.push((via, Say::Reply(blank(leader, session))));
+        }
+        // The reply to this request carries the watch updates.
+        contact.is_told = !contact.watches.is_empty();
         let before = leader.raft.last().index;
         let mut is_taken = true;
         if request.remembers > machine.last() && !leader.rules.lack(Mutant::Forgetful) {
@@ -135,7 +144,10 @@ impl Requests {
             }
             is_taken = is_taken && self.propose_acts(leader, session, &mut request);
         } else if let Some(name) = &request.open {
+            // An earlier attempt may have been refused, together with its claims.
+            contact.proposed.clear();
             is_taken &= leader.propose(&Command::Open { session, name: name.clone() });
+            is_taken = is_taken && self.propose_acts(leader, session, &mut request);
         }
         let last = leader.raft.last().index;
         let index = if last > before || !self.contacts[&session.run].proposed.is_empty() { last } else { Index(0) };
@@ -155,19 +167,28 @@ impl Requests {
     /// Proposes the request's new acts in order, and stops at the first that fails. Returns `false` if the log is full.
     fn propose_acts(&mut self, leader: &mut Leading<'_>, session: Session, request: &mut Request) -> bool {
         let proposed = &mut self.contacts.get_mut(&session.run).expect("it was just noted").proposed;
+        let (is_open, settled) = (leader.machine.has(session), request.settled);
+        if request.acts.is_empty() && is_open && leader.machine.has_excess_answers(session.run, settled) {
+            // Act 0 is outside every window, so it only drops the answers. An older voter could not load them.
+            leader.propose(&Command::Act { session, number: 0, settled, act: Act::Release { claim: 0, fence: 0 } });
+        }
         for (number, act) in core::mem::take(&mut request.acts) {
             // The reply needs only the claims.
             if matches!(act, Act::Claim { .. }) {
                 request.acts.push((number, act.clone()));
             }
-            if leader.machine.answer((session.run, number)).is_some() || proposed.contains(&number) {
+            if is_open && leader.machine.answer((session.run, number)).is_some() || proposed.contains(&number) {
                 continue;
             }
+            let command = match number < settled.saturating_add(UNSETTLED_MAX) {
+                true => Command::Act { session, number, settled, act },
+                false => Command::WideAct { session, number, settled, act },
+            };
             // The reply tells the client which commands the group accepts.
-            if !leader.accepts(act.version()) {
+            if !leader.accepts(command.version()) {
                 break;
             }
-            if !leader.propose(&Command::Act { session, number, settled: request.settled, act }) {
+            if !leader.propose(&command) {
                 return false;
             }
             proposed.insert(number);
@@ -197,8 +218,7 @@ impl Requests {
             proposed: SortedSet::new(),
             granted: SortedSet::new(),
             feeds: Vec::new(),
-            watches: Vec::new(),
-            unchanged: 0,
+            watches: Subscriptions::default(),
             is_told: false,
             notify_at: None,
         });
@@ -210,10 +230,6 @@ impl Requests {
         contact.proposed.retain(|&number| number >= request.settled);
         contact.proposed.retain(|&number| machine.answer((session.run, number)).is_none());
         contact.granted.retain(|number| request.waiting.contains(number) || *number > request.upto);
-        contact.watches.clone_from(&request.watches);
-        contact.unchanged = 0;
-        // The reply to this request carries the watch updates.
-        contact.is_told = !request.watches.is_empty();
         true
     }
 
@@ -280,8 +296,10 @@ impl Requests {
             reply.blockers = blockers(machine, request);
             reply.claims = waiting.chain(lost).take(LIST_MAX).collect();
         }
-        let mut budget = PAGES_MAX;
-        reply.news = request.watches.iter().map(|watch| machine.news(watch, &mut budget)).collect();
+        reply.news = match self.contacts.get_mut(&run) {
+            Some(contact) => contact.watches.answer(cx.now, machine, request),
+            None => Subscriptions::default().answer(cx.now, machine, request),
+        };
         let brings_news = reply.news.iter().any(|news| !news.entries.is_empty());
         let mut unanswered = request.lookups.clone();
         reply.found = look_up(leader, &mut unanswered);
@@ -316,23 +334,8 @@ impl Requests {
             let mut reply = blank(leader, contact.session);
             let granted = contact.granted.iter().map(|&number| (number, machine.standing((run, number))));
             reply.claims = granted.take(LIST_MAX).collect();
-            let mut budget = PAGES_MAX;
-            for watch in &contact.watches {
-                if !machine.knows(watch) {
-                    reply.news.push(machine.news(watch, &mut budget));
-                    continue;
-                }
-                // Skip the entries that are known to be unchanged.
-                let news = machine
-                    .news(&Watch { version: watch.version.max(contact.unchanged), ..watch.clone() }, &mut budget);
-                if !news.entries.is_empty() {
-                    reply.news.push(News { from: watch.version, ..news });
-                }
-            }
+            reply.news = contact.watches.updates(machine);
             contact.is_told = !reply.news.is_empty();
-            if reply.news.is_empty() {
-                contact.unchanged = machine.last();
-            }
             if !reply.claims.is_empty() || contact.is_told {
                 cx.out.push((contact.via, Say::Reply(reply)));
                 self.schedule_notification(run, cx.now + cx.timing.heartbeat);

@@ -136,7 +136,7 @@ impl Log {
         self.review_timeout(now);
         match self.repair.tick(now, &mut self.peers, &self.taken, &mut out.exchanged) {
             Some(Step::Start(from, _)) => self.fetch_from(now, from, out),
-            Some(Step::Retry) => self.fetch(now, out),
+            Some(Step::Retry) => self.repeat_fetch(now, out),
             Some(Step::Discard) | None => {}
         }
         if !self.repair.begin_round(now) {
@@ -246,6 +246,19 @@ impl Log {
         let (from, fetching) = (transfer.from, &mut self.fetches.current);
         (fetching.number, fetching.was_ahead) = (self.fetches.number + 1, false);
         self.send_fetch(from, self.fetches.current.place, out);
+    }
+
+    /// Repeats the request under the awaited page's number, so that a late page still counts, and the source can tell
+    /// whether it is on its way.
+    fn repeat_fetch(&mut self, now: Now, out: &mut Outcome) {
+        let Some(transfer) = self.repair.transfer().filter(|transfer| !transfer.is_paused) else {
+            return self.fetch(now, out);
+        };
+        self.repair.restart_timeout(now);
+        let (issued, fetching) = (self.fetches.number, &mut self.fetches.current);
+        (self.fetches.number, fetching.end) = (fetching.number - 1, 0);
+        self.send_fetch(transfer.from, self.fetches.current.place, out);
+        self.fetches.number = self.fetches.number.max(issued);
     }
 
     fn send_fetch(&mut self, to: RunId, place: u64, out: &mut Outcome) {

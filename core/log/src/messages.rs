@@ -115,6 +115,17 @@ pub fn fetch(id: CollectionId, fetch: &Fetch) -> Vec<u8> {
     bytes
 }
 
+/// The number of the first page that a FETCH requests.
+pub fn requested_page(bytes: &[u8]) -> Option<u64> {
+    let [FETCH, rest @ ..] = bytes.get(8..)? else { return None };
+    Reader::new(rest).varint().ok()
+}
+
+pub fn page_number(bytes: &[u8]) -> Option<u64> {
+    let [EVENTS_PAGE, rest @ ..] = bytes.get(8..)? else { return None };
+    Reader::new(rest).varint().ok()
+}
+
 pub fn page(id: CollectionId, page: &Page<'_>) -> Vec<u8> {
     let mut bytes = start(id, EVENTS_PAGE);
     bytes.reserve(page.records.len() + 64);

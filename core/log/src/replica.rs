@@ -574,7 +574,8 @@ impl Log {
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
         self.retry_lost(&peers);
-        out.confirmed.extend(self.peers.set_peers(now, peers));
+        let heard = self.peers.set_peers(now, peers);
+        self.follow_acks(now, None, heard, out);
         // An acknowledgement request that overtook its sender's metadata is still pending.
         self.peers.acks.answer_all(|writer| self.stored.get(writer), &mut out.outgoing);
         self.seek_again(now);

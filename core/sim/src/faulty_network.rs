@@ -100,7 +100,7 @@ pub struct Network {
     pub mtu: Option<usize>,
     /// Each node's send rate in bytes per second.
     pub bandwidth: Option<u64>,
-    /// The size of the send queue in bytes. Packets beyond it are dropped.
+    /// The size of the send queue in bytes. Datagrams beyond it are dropped. Streams wait, and get the rest of the rate.
     pub queue: usize,
     pub udp_blocked: bool,
     pub tcp_blocked: bool,
@@ -283,8 +283,8 @@ pub(super) struct Paths {
     parts: Vec<Vec<u8>>,
     /// Paths in their bad state, those of single nodes included (see [`Loss::Bursts`]).
     bad: SortedSet<(NodeIndex, NodeIndex)>,
-    /// When each node has sent everything that waits.
-    free: SortedMap<NodeIndex, Instant>,
+    /// When each node has sent its waiting datagrams, and everything that waits.
+    free: SortedMap<NodeIndex, (Instant, Instant)>,
     /// Links, by the lower and the higher index of their two nodes.
     links: SortedMap<(NodeIndex, NodeIndex), Link>,
     /// The time that each link takes for a byte.
@@ -392,7 +392,7 @@ impl Paths {
         if blocked || to.is_some_and(|to| self.is_cut(from, to)) {
             return Fate::default();
         }
-        let Some(leaves) = self.pass_bandwidth(now, from, len) else { return Fate::default() };
+        let Some(leaves) = self.pass_bandwidth(now, from, via, len) else { return Fate::default() };
         match via {
             Via::Datagram => self.datagram(rng, leaves, from, to, len),
             Via::Stream => self.stream(rng, leaves, from, to, len),
@@ -490,16 +490,20 @@ impl Paths {
     }
 
     /// When the sender has sent the packet, given its bandwidth. `None`: its queue is full.
-    fn pass_bandwidth(&mut self, now: Instant, from: NodeIndex, len: usize) -> Option<Instant> {
+    fn pass_bandwidth(&mut self, now: Instant, from: NodeIndex, via: Via, len: usize) -> Option<Instant> {
         let Some(rate) = self.network.bandwidth else { return Some(now) };
-        let free = self.free.get(&from).copied().unwrap_or(now).max(now);
-        let waiting = u128::from(nanos(free.since(now))) * u128::from(rate) / 1_000_000_000;
-        if waiting + len as u128 > self.network.queue as u128 {
-            return None;
+        let time = Duration::from_nanos((len as u128 * 1_000_000_000 / u128::from(rate)) as u64);
+        let (datagrams, all) = self.free.entry(from).or_insert((now, now));
+        // A stream's backlog stays in its socket, so datagrams overtake it.
+        if via == Via::Datagram {
+            let waiting = u128::from(nanos(datagrams.since(now))) * u128::from(rate) / 1_000_000_000;
+            if waiting + len as u128 > self.network.queue as u128 {
+                return None;
+            }
+            *datagrams = now.max(*datagrams) + time;
         }
-        let left = free + Duration::from_nanos((len as u128 * 1_000_000_000 / u128::from(rate)) as u64);
-        self.free.insert(from, left);
-        Some(left)
+        *all = now.max(*all) + time;
+        Some(if via == Via::Datagram { *datagrams } else { *all })
     }
 }
 

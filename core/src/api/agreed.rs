@@ -26,7 +26,7 @@ use bruit_proto::consensus::calls::errors::read_timed_out;
 use bruit_proto::consensus::calls::prefix;
 use bruit_proto::error::Result;
 use bruit_proto::id::NodeName;
-use bruit_proto::wire::agreement::{Bytes, Entry};
+use bruit_proto::wire::agreement::{Bytes, Entry, WATCHED_PREFIX_MAX};
 
 /// A namespace in the Raft-backed key-value store, with locks and elections. Members share it by name.
 ///
@@ -46,6 +46,8 @@ struct LockDelay {
 struct Keys {
     node: Arc<Shared>,
     prefix: Bytes,
+    /// `false` if `prefix` continues beyond the name.
+    is_namespace: bool,
     /// This node keeps a copy from the first read on.
     is_copied: OnceLock<()>,
 }
@@ -83,7 +85,7 @@ impl Node {
         let shared = self.shared();
         shared.check()?;
         shared.optional.require(bruit_proto::engine::CONSENSUS)?;
-        let keys = Keys { node: shared.clone(), prefix: prefix(name)?, is_copied: OnceLock::new() };
+        let keys = Keys { node: shared.clone(), prefix: prefix(name)?, is_namespace: true, is_copied: OnceLock::new() };
         Ok(AgreedKeys(Arc::new(keys), LockDelay::default()))
     }
 }
@@ -127,6 +129,29 @@ impl AgreedKeys {
         self.read(prefix, <[u8]>::starts_with)
     }
 
+    /// A linearizable read of the entries whose keys start with `prefix`, as of one revision. It transfers only those,
+    /// and keeps no local copy. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
+    pub fn list_consistent(&self, prefix: &[u8], wait: Wait) -> Result<Vec<AgreedEntry>> {
+        self.node().block_on(self.list_consistent_task(prefix, wait))
+    }
+
+    #[doc(hidden)]
+    pub async fn list_consistent_task(&self, prefix: &[u8], wait: Wait) -> Result<Vec<AgreedEntry>> {
+        // A copy of the whole namespace needs no transfer.
+        let room =
+            if self.0.is_copied.get().is_some() { 0 } else { WATCHED_PREFIX_MAX.saturating_sub(self.0.prefix.len()) };
+        let (head, tail) = prefix.split_at(prefix.len().min(room));
+        let (node, is_namespace) = (self.node().clone(), head.is_empty());
+        let part = AgreedKeys(
+            Arc::new(Keys { node, prefix: self.key(head), is_namespace, is_copied: OnceLock::new() }),
+            self.1,
+        );
+        part.refresh_task(wait).await?;
+        let mut entries = part.list(tail)?;
+        entries.iter_mut().for_each(|entry| entry.key = [head, &entry.key].concat());
+        Ok(entries)
+    }
+
     /// A read barrier: waits until the local copy has every change committed before the call, so the next read is
     /// linearizable. Can fail with `E_NO_QUORUM` or `E_TIMEOUT`.
     pub fn refresh(&self, wait: Wait) -> Result<()> {
@@ -165,11 +190,11 @@ impl AgreedKeys {
 
     /// Starts replicating the namespace to this node, unless this handle already has.
     fn copy(&self) -> Result<()> {
-        let Keys { node, prefix, is_copied } = &*self.0;
+        let Keys { node, prefix, is_namespace, is_copied } = &*self.0;
         node.check()?;
         if is_copied.get().is_none() {
             node.call(|live, out, now| {
-                live.pending.agreements.begin_copy(&mut live.engine, now, prefix, is_copied, out)
+                live.pending.agreements.begin_copy(&mut live.engine, now, (prefix, *is_namespace), is_copied, out)
             })??;
         }
         Ok(())

@@ -8,7 +8,7 @@ use bruit_proto::id::RunId;
 use bruit_proto::outbox::{Destination, Packet, TOGETHER_MAX};
 
 /// How many bytes may wait for the driver. Protocols repeat packets that do not fit, and lanes send theirs again.
-const OUTGOING_MAX: usize = 4 << 20;
+const OUTGOING_MAX: usize = 16 << 20;
 
 /// How many of the last packets are searched for one with the same destination. If a node sends to more destinations
 /// than this at once, its packets are smaller, and nothing else changes.

@@ -6,7 +6,7 @@
 //! | `collections`, `open_collection` | the list of collections and their worker; one collection's lock and watches |
 //! | `agenda`, `gate` | which collections the worker must visit, and which it must not |
 //! | `changes`, `edits` | the history from which watches resume |
-//! | `flusher`, `exit_mark` | the thread that writes their journals; the trace of a last flush that has not ended |
+//! | `flusher`, `exit_mark` | the threads that write their journals; the trace of a last flush that has not ended |
 //! | `last_writes` | the flush of a node that ends without a leave |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
@@ -55,6 +55,10 @@ use bruit_proto::outbox::Outbox;
 use bruit_proto::session::{Home, Phase, Report, Severity};
 use bruit_proto::time::{Duration, Now};
 use bruit_proto::view::{Event, EventKind};
+
+/// The most threads that store a node's logs, and the most for its collections. They start as data is opened. Not
+/// derived: a disk overlaps about this many fsyncs.
+const DISK_THREADS_MAX: usize = 8;
 
 pub(crate) use self::edits::{Reading, Step};
 pub use self::open_collection::Position;

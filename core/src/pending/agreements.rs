@@ -81,12 +81,13 @@ impl Agreements {
         &mut self,
         engine: &mut Engine,
         now: Now,
-        prefix: &Bytes,
+        (prefix, is_namespace): (&Bytes, bool),
         is_counted: &OnceLock<()>,
         out: &mut Outbox,
     ) -> Result<()> {
         if !self.copies.contains_key(prefix) {
-            engine.watch_agreed(now, prefix, out)?;
+            // The changes in part of a namespace would reach its watches twice.
+            engine.copy_agreed(now, prefix, is_namespace, out)?;
         }
         if is_counted.set(()).is_ok() {
             self.copies.entry(prefix.clone()).or_default().handles += 1;

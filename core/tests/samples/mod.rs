@@ -309,6 +309,7 @@ impl Stock {
                 Frame::Record(Record { traits: Traits { proof: &[7; 104], ..small.traits }, ..small }),
             ),
             ("RELAY", Frame::Relay { to: id, packet: &self.reply }),
+            ("PART", Frame::Part { body: &[1, 9, 200, 1, 0, 2, 64, 7] }),
             ("RELAYED", Frame::Relayed { packet: &self.reply }),
         ]
     }
@@ -378,6 +379,7 @@ fn request() -> Vec<u8> {
         acts: vec![(5, Act::Write { conditions: vec![], writes: vec![write] }), (6, claim)],
         watches: vec![Watch { prefix: key("k"), version: 300, gone: 300 }],
         lookups: Vec::new(),
+        omits_watches: false,
     };
     let mut bytes = Vec::new();
     request.write(&mut Writer(&mut bytes));
@@ -481,7 +483,8 @@ pub fn kind(frame: &Frame<'_>) -> usize {
         Frame::Relayed { .. } => 49,
         Frame::Tool { .. } => 50,
         Frame::Revoked { .. } => 51,
+        Frame::Part { .. } => 52,
     }
 }
 
-pub const KINDS: usize = 52;
+pub const KINDS: usize = 53;

@@ -64,6 +64,10 @@ def value_or(entry: Optional[AgreedEntry], default: T) -> Union[bytes, T]:
     return default if entry is None or entry.value is None else entry.value
 
 
+def values_of(raw: Iterable[tuple[Any, ...]]) -> dict[str, bytes]:
+    return {entry.key: entry.value for entry in map(made, raw) if entry.value is not None}
+
+
 class AgreedWatch(KeyChanges[AgreedEntry]):
     """An iterator (``for`` or ``async for``) that yields an `AgreedEntry` for each changed key.
 
@@ -140,8 +144,7 @@ class Agreed(Mapping[str, bytes]):
 
     def snapshot(self, prefix: Key = "") -> dict[str, bytes]:
         """Return the keys that start with `prefix` and their values, in byte order of the keys."""
-        entries = map(made, self._native.entries(as_bytes(prefix, "prefix")))
-        return {entry.key: entry.value for entry in entries if entry.value is not None}
+        return values_of(self._native.entries(as_bytes(prefix, "prefix")))
 
     def keys(self) -> KeysView[str]:
         """Return a snapshot of the keys."""
@@ -216,6 +219,16 @@ class AgreedKeys(Agreed):
             return super().entry(key)
         raw = self._native.consistent_entry(as_bytes(key, "key"), seconds(timeout, "timeout")).wait_result()
         return None if raw is None else made(raw)
+
+    def snapshot(self, prefix: Key = "", *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> dict[str, bytes]:
+        """Return the keys that start with `prefix` and their values, in byte order of the keys.
+
+        consistent: ask the voters for just these keys, which makes the read linearizable and keeps no local replica. The
+            errors are as for `entry`.
+        """
+        if not consistent:
+            return super().snapshot(prefix)
+        return values_of(self._native.consistent_entries(as_bytes(prefix, "prefix"), seconds(timeout, "timeout")).wait_result())
 
     def put(
         self,

@@ -355,7 +355,7 @@ group "Messages" {
     compressor: String as Name = "lz4", from "the faster of the two";
     /// The unacknowledged bytes queued per member in each of the two lanes. Further sends fail with E_BUSY. An empty queue accepts a message of any size.
     send_queue: usize as Size = "8MiB", in "64KiB" to "4GiB", from "heuristic: 2 × `max_message`", live;
-    /// The bytes in flight per member and lane.
+    /// The bytes in flight per member and lane. Unless this, `link_queue` or `resources` is set, the window grows to at most 4MiB on long links.
     lane_window: usize as Size = "256KiB" / "1MiB" / "256KiB", in "64KiB" to "16MiB", from "bandwidth-delay product: 1 GB/s at 250 us; wan: 20 MB/s at 50 ms";
     /// The bytes of messages queued for the application. Beyond this, senders get backpressure and the oldest best-effort messages are dropped.
     inbox_bytes: usize as Size = "16MiB", in "64KiB" to "4GiB", from "heuristic: 4 × `max_message`";
@@ -464,7 +464,7 @@ group "Limits and resources" {
     derive_rate: usize as Count = 1000, in 1 to 1000000, unit "per second", from "heuristic: a fraction of a core";
     /// The maximum number of open links (TCP connections). The least recently used is closed first.
     max_links: usize as Count = 64, in 1 to 65536, unit "links", from "heuristic: well below 1,024 descriptors";
-    /// The send buffer of one link. Excess data is dropped and counted.
+    /// The send buffer of one link. Excess data is dropped and counted. A window that grows (see `lane_window`) gets extra space.
     link_queue: usize as Size = "1MiB" / "4MiB" / "1MiB", in "128KiB" to "1GiB", from "4 × `lane_window`";
     /// The idle timeout of a link.
     link_idle: Duration as Time = "1m", in "1s" to "24h", from "heuristic";

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use self::lookup::{Change, Commit, Contention, FEEDS_MAX, Found, Lookup};
 use self::transaction::is_extended;
 pub use self::transaction::{Compare, Condition, Expiry, Test, Write, size_of_write};
+use super::SLOW_LINKS;
 use crate::id::{COUNTER_MAX, NodeName, RunId};
 
 /// The protocol version that introduced the first commands. A group uses only commands that its oldest voter
@@ -40,6 +41,8 @@ pub const CLAIMS_MAX: usize = 128 << 10;
 
 /// The maximum number of prefixes that one client watches.
 pub const WATCHES_MAX: usize = LIST_MAX;
+/// The size of a watch's prefix for which a request has room.
+pub const WATCHED_PREFIX_MAX: usize = 256;
 pub const WATCHES_MAX_V2: usize = 32;
 
 /// In [`Act::Release`]: the claim ends whether it holds or waits. Without [`Settings`], it matches no claim.
@@ -138,6 +141,8 @@ pub enum Command {
     Open { session: Session, name: NodeName },
     /// `settled` acknowledges the answers to all acts below that number.
     Act { session: Session, number: u64, settled: u64, act: Act },
+    /// Like `Act`, in a window of more unacknowledged answers.
+    WideAct { session: Session, number: u64, settled: u64, act: Act },
     /// The session's lease has expired, or its process has exited.
     End { session: Session },
     /// Ends the session's claims up to the number `upto`, except for these.
@@ -175,6 +180,8 @@ pub struct Request {
     pub watches: Vec<Watch>,
     /// Protocol 2 ignores them.
     pub lookups: Vec<(u64, Lookup)>,
+    /// `watches` has only those that have advanced. The leader knows the others from an earlier request.
+    pub omits_watches: bool,
 }
 
 /// A watch on the keys under a prefix.
@@ -217,7 +224,8 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Whether this is the empty notification with which a new leader introduces itself.
+    /// Whether this is the empty notification with which a new leader introduces itself. Without an open session, it
+    /// is an unconfirmed ticket.
     pub fn is_greeting(&self) -> bool {
         self.stamp == 0 && self.claims.is_empty() && self.news.is_empty() && self.found.is_empty()
     }
@@ -304,6 +312,7 @@ impl Command {
     pub fn version(&self) -> u32 {
         match self {
             Command::Act { act, .. } => act.version(),
+            Command::WideAct { .. } => SLOW_LINKS,
             Command::Configure(_) | Command::Tick { .. } => LARGE_STORE,
             Command::Open { .. }
             | Command::End { .. }

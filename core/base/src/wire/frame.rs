@@ -59,6 +59,7 @@
 //! | 67 | PACKED | the whole content of a packet, for a member with the same [`COMPRESSOR`] | how many bytes the frames have · the frames as a compressed block |
 //! | 68 | RELAY | asks a member to forward a packet over its link | run of the receiver (8 B) · sealed packet |
 //! | 69 | RELAYED | a forwarded packet | sealed packet |
+//! | 70 | PART | a piece of one of the frames 64 to 66, where streams do not work; or its acknowledgement | a [`Part`](super::part::Part) |
 //! | 72 | TOOL | between a command-line tool and a running program, by stream | a [`Tool`](super::tools::Tool) |
 //!
 //! The parts of these bodies:
@@ -380,6 +381,9 @@ pub enum Frame<'a> {
         body: &'a [u8],
     },
     Agreed {
+        body: &'a [u8],
+    },
+    Part {
         body: &'a [u8],
     },
     /// The packet in it is sealed for `to`, and the driver of `to` opens it.

@@ -17,6 +17,7 @@ pub mod fragments;
 pub mod frame;
 pub mod history;
 pub mod identity;
+pub mod part;
 pub mod query_terms;
 pub mod quorum;
 pub mod stream;
@@ -31,4 +32,7 @@ pub use self::encryption as envelope;
 /// Versions of the protocol that this build speaks. HELLO offers the range, and two members use the highest version
 /// that both speak.
 pub const PROTOCOL_MIN: u32 = 2;
-pub const PROTOCOL_MAX: u32 = 3;
+pub const PROTOCOL_MAX: u32 = 4;
+
+/// The protocol version that introduced BUSY, PART, wide acts and partial lists of watches.
+pub const SLOW_LINKS: u32 = 4;

@@ -6,10 +6,11 @@
 
 use alloc::vec::Vec;
 
-use super::super::machine::UNSETTLED_MAX;
+use super::super::machine::{UNSETTLED_MAX, WIDE_UNSETTLED_MAX};
 use super::super::mutants::{Mutant, Rules};
 use bruit_base::sorted::SortedMap;
-use bruit_base::wire::agreement::{Act, FIRST_COMMANDS};
+use bruit_base::wire::SLOW_LINKS;
+use bruit_base::wire::agreement::{Act, Answer, FIRST_COMMANDS};
 
 /// No further act is added to a request beyond this size. With the largest act and the watches, it still fits in an
 /// envelope.
@@ -79,12 +80,14 @@ impl Pipeline {
         unknown
     }
 
-    /// The acts for the next request.
-    pub fn batch(&mut self, commands: u32, rules: Rules) -> Vec<(u64, Act)> {
+    /// The acts for the next request. With `only_claims`, it ends before the first act of another kind.
+    pub fn batch(&mut self, commands: u32, only_claims: bool, rules: Rules) -> Vec<(u64, Act)> {
         let first = if rules.lack(Mutant::Overtakes) && self.has_unsent() { self.sent + 1 } else { 0 };
-        let (mut batch, mut weight, end) = (Vec::new(), 0, self.settled() + UNSETTLED_MAX);
+        let window = if commands >= SLOW_LINKS && !only_claims { WIDE_UNSETTLED_MAX } else { UNSETTLED_MAX };
+        let (mut batch, mut weight, end) = (Vec::new(), 0, self.settled() + window);
         for (&number, act) in self.acts.range(first..) {
-            if number >= end || weight >= BATCH_MAX || act.version() > commands.max(FIRST_COMMANDS) {
+            let is_withheld = only_claims && !matches!(act, Act::Claim { .. });
+            if is_withheld || number >= end || weight >= BATCH_MAX || act.version() > commands.max(FIRST_COMMANDS) {
                 break;
             }
             weight += act.weight();
@@ -92,6 +95,15 @@ impl Pipeline {
             batch.push((number, act.clone()));
         }
         batch
+    }
+
+    /// Whether an act remains after these answers.
+    pub fn awaits_request(&self, answers: &[(u64, Answer)]) -> bool {
+        self.acts.keys().any(|number| answers.iter().all(|(answered, _)| answered != number))
+    }
+
+    pub fn has_sent(&self) -> bool {
+        self.acts.first_key_value().is_some_and(|(&number, _)| number <= self.sent)
     }
 
     pub fn has_unsent(&self) -> bool {

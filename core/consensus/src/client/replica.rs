@@ -26,6 +26,10 @@ pub struct Replica {
     is_resync: bool,
     /// The replica includes everything committed before this time.
     current: Option<Instant>,
+    /// It has received changes since the last request that listed it.
+    pub has_advanced: bool,
+    /// It reports no changes.
+    pub is_muted: bool,
 }
 
 /// The result of a page.
@@ -70,6 +74,10 @@ impl Replica {
         // A leader that has discarded the tombstones since this version starts a resync, whose first page ends far
         // below it.
         let starts_over = page.from == 0 && page.gone > self.version.max(self.gone);
+        // A page may be empty for lack of room.
+        if stamp > Instant::ZERO && !is_complete && (page.from, page.upto) == (self.version, self.version) {
+            return Progress::Partial;
+        }
         if last < self.last || page.from > self.version || is_known && !is_complete && !starts_over {
             return Progress::Unchanged;
         }
@@ -77,6 +85,7 @@ impl Replica {
             (self.staged, self.is_resync) = (BTreeMap::new(), true);
         }
         (self.version, self.gone, self.last) = (page.upto, page.gone, last);
+        self.has_advanced |= !page.entries.is_empty() || page.from == 0;
         self.staged.extend(page.entries.into_iter().map(|entry| (entry.key.clone(), entry)));
         let progress = match (is_complete, self.staged.is_empty()) {
             (false, _) => Progress::Partial,
@@ -104,7 +113,7 @@ impl Replica {
         let mut changed = Vec::new();
         for (key, entry) in core::mem::take(&mut self.staged) {
             let old = if entry.is_gone() { self.visible.remove(&key) } else { self.visible.insert(key, entry.clone()) };
-            if old.map_or(!entry.is_gone(), |old| old != entry) {
+            if !self.is_muted && old.map_or(!entry.is_gone(), |old| old != entry) {
                 changed.push(entry);
             }
         }

@@ -58,6 +58,8 @@ pub struct Flusher {
     is_failing: bool,
     /// When the wait for the next flush began.
     awaited: Option<Instant>,
+    /// How long the last two flushes took.
+    times: [Duration; 2],
     held: VecDeque<Addressed>,
     /// An acknowledgement of entries that are not durable yet, and when it was first deferred.
     deferred: Option<(Addressed, Instant)>,
@@ -178,6 +180,7 @@ impl Flusher {
     /// Handles a completed flush; `result` is `None` if it failed. Released messages go to `cx.out`.
     pub fn on_flushed(&mut self, cx: &mut Cx<'_>, raft: &mut Raft, result: Option<Flushed>) {
         let Stage::Writing { hard, writes } = self.stage else { return };
+        self.times = [self.times[1], self.awaited.map_or(Duration::ZERO, |at| cx.now.since(at))];
         (self.is_failing, self.is_retry, self.awaited) = (result.is_none(), result.is_none(), None);
         let Some(Flushed { wants_image }) = result else {
             self.stage = Stage::Failed { until: cx.now + RETRY };
@@ -230,6 +233,11 @@ impl Flusher {
 
     pub fn mark(&self, raft: &Raft) -> StoreMark {
         StoreMark { id: raft.run(), opened: self.opened, writes: self.writes }
+    }
+
+    /// How long a flush takes. One slow write, such as a snapshot, does not count.
+    pub fn time(&self) -> Duration {
+        self.times[0].min(self.times[1])
     }
 
     /// Whether the last flush failed, or the current one hangs.

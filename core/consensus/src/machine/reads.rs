@@ -10,6 +10,9 @@ use bruit_base::wire::agreement::{Bytes, Contention, DELEGATION_KEY, Entry, Foun
 /// The number of a key's waiters that are listed by name.
 const WAITERS_MAX: usize = 256;
 
+/// With more changes, seeking to each watched prefix is faster than comparing it with all of them.
+const RECENT_MAX: u64 = 8;
+
 impl Machine {
     /// Serves a read, and deducts the result's size from `budget`. Returns `None` if the budget is already exhausted.
     pub fn look_up(&self, lookup: &Lookup, budget: &mut usize) -> Option<Found> {
@@ -66,6 +69,12 @@ impl Machine {
         // A revision that the counter has jumped over comes from a state that a restore has replaced.
         let latest = *version.max(gone);
         (1..=self.last).contains(version) && latest >= self.keys.horizon && !self.history.has_jumped_over(latest)
+    }
+
+    /// The keys that have changed after a version, if there are few and all are known.
+    pub fn recent_changes(&self, after: u64) -> Option<Vec<&[u8]>> {
+        let is_known = after >= self.keys.horizon && self.last.checked_sub(after)? <= RECENT_MAX;
+        is_known.then(|| self.keys.changed(&[], after, self.last).map(|key| &**key).collect())
     }
 
     /// The next page of changes under a prefix. It ends once `budget`, in bytes, is exhausted.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::history::{Extent, JUMPS_MAX};
 use super::keyspace::{Claim, Item};
 use super::lifetimes::{End, Subject};
-use super::{Client, Machine, SESSIONS_MAX, UNSETTLED_MAX, snapshot_v1};
+use super::{Client, Machine, SESSIONS_MAX, WIDE_UNSETTLED_MAX, snapshot_v1};
 use bruit_base::blob::Blob;
 use bruit_base::id::{COUNTER_MAX, NodeName, RunId};
 use bruit_base::sorted::CowMap;
@@ -262,7 +262,8 @@ impl Decoder {
 
 impl Machine {
     pub(super) fn load_session(&mut self, run: RunId, client: Client) -> Read<()> {
-        let is_sound = client.ticket.max(client.settled) <= COUNTER_MAX && client.answers.len() as u64 <= UNSETTLED_MAX;
+        let is_sound =
+            client.ticket.max(client.settled) <= COUNTER_MAX && client.answers.len() as u64 <= WIDE_UNSETTLED_MAX;
         let is_new = self.clients.len() < SESSIONS_MAX && self.clients.insert(run, client).is_none();
         if is_sound && is_new { Ok(()) } else { Err(Malformed) }
     }

@@ -16,6 +16,9 @@ use bruit_base::id::RunId;
 use bruit_base::sorted::SortedSet;
 use bruit_base::wire::quorum::{Ballot, Call, Generation, Position, Term};
 
+/// The longest timeout covers two fsyncs of eight election timeouts each.
+const DOUBLINGS: u32 = 4;
+
 #[derive(Debug)]
 pub struct Campaign {
     ballot: Ballot,
@@ -51,8 +54,7 @@ impl Raft {
         let next = Term(self.term.0 + 1);
         if ballot != Ballot::PreVote {
             self.term = next;
-            self.voted_for = Some(self.me.run);
-            self.restart_timeout(cx);
+            self.vote_for(cx, self.me.run);
         }
         self.role = Role::Candidate(Campaign { ballot, votes: SortedSet::from_iter([self.me.run]) });
         let others: SortedSet<RunId> = self.log.configuration().1.runs().filter(|&run| run != self.me.run).collect();
@@ -60,6 +62,17 @@ impl Raft {
             self.ask(cx, run, next, Call::RequestVote { ballot, last: self.log.last() });
         }
         self.count_votes(cx);
+    }
+
+    /// An election needs the candidate's fsync and then a voter's, which together can outlast the timeout. So each
+    /// further election without a leader gets twice as long.
+    fn vote_for(&mut self, cx: &mut Cx<'_>, run: RunId) {
+        self.voted_for = Some(run);
+        self.restart_timeout(cx);
+        if self.stable.is_some() && !self.rules.lack(Mutant::HastyElections) {
+            self.due = cx.now + self.due.since(cx.now) * (1 << self.votes_cast.min(DOUBLINGS));
+            self.votes_cast = self.votes_cast.saturating_add(1);
+        }
     }
 
     pub(super) fn on_request_vote(
@@ -84,8 +97,7 @@ impl Raft {
         };
         let granted = !has_leader && is_up_to_date && is_free;
         if granted && ballot != Ballot::PreVote {
-            self.voted_for = Some(from);
-            self.restart_timeout(cx);
+            self.vote_for(cx, from);
         }
         self.answer(cx, from, group, Call::Vote { ballot, granted });
     }

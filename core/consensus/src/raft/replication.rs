@@ -41,6 +41,10 @@ const PROBE_MAX: usize = 1 << 10;
 /// skips a whole term.
 const REFUSALS_MAX: u32 = 32;
 
+/// A snapshot transfer survives a silence of this many election timeouts, as its link does. Meanwhile the leader keeps
+/// that version of the state. Not derived.
+const TRANSFER_PATIENCE: u32 = 120;
+
 #[derive(Debug)]
 pub struct Leader {
     /// The leader's first entry. Once that is committed, the leader knows the commit index (§8).
@@ -152,7 +156,7 @@ impl Raft {
     pub(super) fn lead(&mut self, cx: &mut Cx<'_>) {
         let first = Index(self.log.last().index.0 + 1);
         self.role = Role::Leader(Leader { first, followers: SortedMap::new(), round: 1, asks: true, transferee: None });
-        self.wanted = None;
+        (self.wanted, self.votes_cast) = (None, 0);
         self.order.seats.clear();
         // §8: "a blank no-op entry into the log at the start of its term".
         self.log.push(Entry { term: self.term, payload: Payload::Nothing });
@@ -250,7 +254,8 @@ impl Raft {
     pub fn hand_over(&mut self, cx: &mut Cx<'_>) -> bool {
         let configuration = self.log.configuration().1.clone();
         let Role::Leader(leader) = &mut self.role else { return false };
-        let present = leader.followers.iter().filter(|(run, f)| !f.is_probed && configuration.has(**run));
+        let present =
+            leader.followers.iter().filter(|(run, f)| !f.is_probed && f.transfer.is_none() && configuration.has(**run));
         let transferee = present.max_by_key(|(_, follower)| follower.matched).map(|(&run, _)| run);
         leader.transferee = transferee.map(|run| (run, cx.now + cx.timing.election));
         self.send_timeout_now(cx);
@@ -269,7 +274,7 @@ impl Raft {
     /// state machine, including everything that [`Raft::next_committed`] has returned, for a follower of that protocol
     /// version, if it can.
     pub fn flush(&mut self, cx: &mut Cx<'_>, state: impl Fn(u32) -> Option<Parts>) {
-        let Raft { role: Role::Leader(leader), log, group, term, commit, applied, .. } = self else { return };
+        let Raft { role: Role::Leader(leader), log, group, term, commit, applied, rules, .. } = self else { return };
         let asks = core::mem::take(&mut leader.asks);
         for (&run, follower) in &mut leader.followers {
             let mut send = |call| cx.out.push((run, Message::new(*group, *term, call)));
@@ -277,7 +282,8 @@ impl Raft {
             if is_due || asks {
                 follower.refusals = 0;
             }
-            if follower.heard + cx.timing.election < cx.now {
+            let has_transfer = follower.transfer.is_some() && !rules.lack(Mutant::RestartsSnapshots);
+            if follower.heard + cx.timing.election * if has_transfer { TRANSFER_PATIENCE } else { 1 } < cx.now {
                 (follower.is_probed, follower.transfer) = (true, None);
             }
             if follower.next <= log.base().index && !follower.is_probed && follower.transfer.is_none() {
@@ -379,7 +385,9 @@ impl Raft {
         bytes: u32,
     ) {
         let Some(follower) = self.answering(cx.now, from, term, round) else { return };
-        follower.transfer.take_if(|transfer| transfer.last == last && !transfer.on_received(cx.now, bytes as usize));
+        follower
+            .transfer
+            .take_if(|transfer| transfer.last == last && !transfer.on_received(cx.now, cx.timing, bytes as usize));
     }
 
     /// Records a follower's reply in the current term, and returns that follower.

@@ -20,14 +20,16 @@ use bruit_base::wire::quorum::{Call, Configuration, Generation, Index, Memory, P
 /// Not derived.
 const SETBACKS_MAX: u32 = 8;
 
-/// The maximum number of parts in flight. They fit the `link_queue` of every preset.
-const WINDOW: usize = 4;
+/// The parts in flight. The minimum fits the `link_queue` of every preset. The window doubles in each round trip while
+/// acknowledgements are prompt, up to a limit that each timeout halves.
+const WINDOW_MIN: usize = 4;
+const WINDOW_MAX: usize = 32;
 
 /// A message of this size exceeds the usual datagram, so it travels on a link: reliably, in order, and possibly slowly.
 pub const BULK_MIN: usize = 2 << 10;
 
 /// No part starts at this offset, so an empty part with it only queries the follower's progress.
-const HEARTBEAT_OFFSET: usize = 1;
+pub const HEARTBEAT_OFFSET: usize = 1;
 
 /// The state machine's encoding of its state. Equal states must yield equal parts.
 pub type Parts = Box<dyn Iterator<Item = Vec<u8>> + Send + Sync>;
@@ -41,6 +43,8 @@ pub struct Transfer {
     in_flight: VecDeque<Vec<u8>>,
     rest: Peekable<Parts>,
     setbacks: u32,
+    window: usize,
+    window_max: usize,
     pace: Pace,
 }
 
@@ -71,6 +75,8 @@ impl Transfer {
             in_flight: VecDeque::new(),
             rest: parts.peekable(),
             setbacks: 0,
+            window: WINDOW_MIN,
+            window_max: WINDOW_MAX,
             pace: Pace::default(),
         }
     }
@@ -82,12 +88,15 @@ impl Transfer {
             None => self.pace.start(now),
             Some(part) if is_due && (part.len() < BULK_MIN || self.pace.is_overdue(now, timing.election)) => {
                 self.pace.advance(now);
-                sent = 0;
+                if self.window > WINDOW_MIN {
+                    self.window_max = (self.window / 2).max(WINDOW_MIN);
+                }
+                (self.window, sent) = (WINDOW_MIN, 0);
             }
             Some(_) => {}
         }
         // A small part could overtake the others, so it travels alone.
-        while self.in_flight.len() < WINDOW
+        while self.in_flight.len() < self.window
             && let Some(part) = self
                 .rest
                 .next_if(|next| self.in_flight.back().is_none_or(|last| last.len().min(next.len()) >= BULK_MIN))
@@ -119,13 +128,16 @@ impl Transfer {
     }
 
     /// Handles an acknowledgement. Returns `false` if the follower has lost earlier parts.
-    pub fn on_received(&mut self, now: Instant, bytes: usize) -> bool {
+    pub fn on_received(&mut self, now: Instant, timing: Timing, bytes: usize) -> bool {
         // The last part stays until the follower reports the installation.
         while (self.in_flight.len() > 1 || self.rest.peek().is_some())
             && let Some(end) = self.in_flight.front().map(|part| self.offset + part.len()).filter(|&end| end <= bytes)
         {
             self.in_flight.pop_front();
             (self.offset, self.setbacks) = (end, 0);
+            if self.pace.is_recent(now, timing.election / 2) {
+                self.window = self.window_max.min(self.window + 1);
+            }
             self.pace.advance(now);
         }
         self.setbacks += u32::from(bytes < self.offset);

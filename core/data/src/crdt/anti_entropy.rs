@@ -1,8 +1,9 @@
 //! Paging for the [anti-entropy](crate::replication::anti_entropy) of collections.
 //!
 //! A replica that is behind requests entries in key order (PULL), with fingerprints of the ranges that it has, and
-//! receives the ranges that differ (PAGE). It requests the next page only after it has applied the previous one, so a
-//! slow replica sets the pace.
+//! receives the ranges that differ (PAGE). Values that its version vector covers are listed by their dots alone. The
+//! source sends as many pages as keep the link busy. The next request follows the last of them, so a slow replica sets
+//! the pace.
 //!
 //! A page replaces the contents of its range: an entry that the sender's vector covers and the page omits was deleted.
 //! The keys up to the end of the page then adopt the sender's vector (`knowledge`).
@@ -26,7 +27,7 @@ use crate::replication::version_vector::{Dot, VersionVector};
 use bruit_base::blob::Blob;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::sort_by_key;
-use bruit_base::time::{Duration, Instant, Now};
+use bruit_base::time::{Instant, Now};
 
 /// The maximum number of ranges in a PULL.
 const RANGES_MAX: usize = 256;
@@ -37,22 +38,30 @@ const RANGES_IN_ALL: usize = 4096;
 /// A page is fragmented beyond this many times its usual size. By default that fits one value of the maximum size.
 const PAGES_PER_FRAGMENT: usize = 8;
 
-/// While the round trip is between [`NEAR`] and half the timeout, a page grows by up to this many times its usual size.
-/// That still fits the default `lane_window`.
-const EXTRA_PAGES_MAX: u8 = 4;
+/// The maximum number of pages that answer one PULL.
+const PAGES_MAX: u64 = 128;
 
-/// Below this round-trip time, larger pages would only stall the network thread. Not derived.
-const NEAR: Duration = Duration::from_millis(2);
+/// An earlier release sends one page per request, which is asked to be larger by this many times the usual size.
+const EXTRA_PAGES: u8 = 4;
+
+/// A PULL carries the version vector only if the replica has this many entries per writer, and at most
+/// [`VECTOR_MAX`] writers. Otherwise the vector would cost more than it saves. Not derived.
+const ENTRIES_PER_WRITER: usize = 4;
+const VECTOR_MAX: usize = 4096;
 
 /// The maximum size of a reassembled page, unless `collection_bytes` is larger. Not derived.
 const ASSEMBLED_MAX: usize = 1 << 30;
+
+type Values<'a> = [(&'a [u8], Dot, Stored<'a>)];
 
 /// The anti-entropy state that only collections have.
 #[derive(Debug)]
 pub struct Pulls {
     current: Pulling,
-    /// The number of the last PULL.
+    /// The number of the awaited page. A new request skips [`PAGES_MAX`] numbers, which late pages may still have.
     number: u64,
+    /// See [`Replica::set_room`].
+    room: usize,
     has_synced: bool,
     /// A pull has run to completion, even if the replica was already complete.
     has_fetched: bool,
@@ -77,9 +86,6 @@ struct Pulling {
     wants_whole: bool,
     /// The source was incomplete when it sent one of the pages.
     is_from_newcomer: bool,
-    /// When the current page was first requested.
-    asked: Instant,
-    extra_pages: u8,
     inbound: Inbound,
 }
 
@@ -88,6 +94,7 @@ impl Pulls {
         Pulls {
             current: Pulling::default(),
             number: settings.writer.request_base(),
+            room: 0,
             has_synced: false,
             has_fetched: false,
             follows_claim: false,
@@ -159,10 +166,7 @@ impl Replica {
         self.skip_silent_source(now, out);
         match self.repair.tick(now, &mut self.peers, self.known.common(), &mut out.exchanged) {
             Some(Step::Start(from, theirs)) => self.start_pull(now, from, Some(theirs), out),
-            Some(Step::Retry) => {
-                self.pulls.current.extra_pages = 0;
-                self.pull(now, out);
-            }
+            Some(Step::Retry) => self.pull(now, out),
             Some(Step::Discard) => self.pulls.current = Pulling::default(),
             None => {}
         }
@@ -269,8 +273,8 @@ impl Replica {
 
     fn start_pull(&mut self, now: Now, from: RunId, theirs: Option<VersionVector>, out: &mut Outcome) {
         self.repair.start(now, from);
-        self.pulls.number += 1;
-        self.pulls.current = Pulling { wants_whole: theirs.is_none(), theirs, asked: now.mono, ..Pulling::default() };
+        self.pulls.number += PAGES_MAX;
+        self.pulls.current = Pulling { wants_whole: theirs.is_none(), theirs, ..Pulling::default() };
         self.describe(true);
         self.pull(now, out);
     }
@@ -286,15 +290,18 @@ impl Replica {
     }
 
     fn pull(&mut self, now: Now, out: &mut Outcome) {
-        let Some(&mut Transfer { from, .. }) = self.repair.restart_timeout(now) else { return };
-        let pulling = &self.pulls.current;
+        let Some(&mut Transfer { from, tries, .. }) = self.repair.restart_timeout(now) else { return };
+        let (pulling, known) = (&self.pulls.current, self.known.common());
+        let sends_vector = known.len() <= VECTOR_MAX.min(self.entries.len() / ENTRIES_PER_WRITER);
         let pull = Pull {
             number: self.pulls.number,
             after: pulling.after.as_deref(),
             wants_whole: pulling.wants_whole,
             takes_fragments: true,
             is_awaited: self.peers.exchanges.is_with(from, now.mono),
-            extra_pages: pulling.extra_pages,
+            extra_pages: if tries == 0 && pulling.after.is_some() { EXTRA_PAGES } else { 0 },
+            pages: PAGES_MAX,
+            known: if sends_vector { known.clone() } else { VersionVector::default() },
             ranges: pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect(),
         };
         out.outgoing.push(Outgoing { to: from, bytes: messages::pull(self.settings.id, &pull), may_be_lost: false });
@@ -326,7 +333,10 @@ impl Replica {
                 out.outgoing.push(Outgoing { to: from, bytes, may_be_lost: false });
             }
             Assembly::Whole(bytes) => match Message::read(&bytes) {
-                Ok(Some(Message::Page(page))) => self.on_page(now, (from, name), &page, out),
+                Ok(Some(Message::Page(mut page))) => {
+                    page.sequel.iter_mut().for_each(|sequel| sequel.goes_on = false);
+                    self.on_page(now, (from, name), &page, out);
+                }
                 _ => self.counts.malformed += 1,
             },
         }
@@ -334,7 +344,9 @@ impl Replica {
 
     pub(super) fn on_page(&mut self, now: Now, (from, name): (RunId, &NodeName), page: &Page<'_>, out: &mut Outcome) {
         let after = self.pulls.current.after.as_deref();
-        let is_next = page.upto.is_none_or(|upto| after.is_none_or(|after| upto > after));
+        let is_next = page.upto.is_none_or(|upto| after.is_none_or(|after| upto > after))
+            // A retried request is answered twice, and the page boundaries may differ.
+            && page.sequel.as_ref().is_none_or(|sequel| sequel.after == after);
         if !self.repair.is_fetching_from(from) || page.number != self.pulls.number || !is_next {
             return self.counts.pages_late += 1;
         }
@@ -351,7 +363,7 @@ impl Replica {
             pulling.wants_whole = true;
             return self.pull(now, out);
         };
-        let (after, ranges) = (pulling.after.take(), core::mem::take(&mut pulling.ranges));
+        let (after, mut ranges) = (pulling.after.take(), core::mem::take(&mut pulling.ranges));
         if !self.accepts_page(from, page) {
             self.pulls.current = Pulling::default();
             return self.repair.abandon(now, now.mono + self.settings.patience, &mut self.peers, &mut out.exchanged);
@@ -372,13 +384,14 @@ impl Replica {
         if end == End::Reached {
             return self.end_pull(now, name, page.backlog, &theirs, out);
         }
-        self.pulls.number += 1;
         (pulling.after, pulling.theirs) = (after, Some(theirs));
-        let round_trip = now.mono.since(core::mem::replace(&mut pulling.asked, now.mono));
-        pulling.extra_pages = match (NEAR..self.settings.patience * 2).contains(&round_trip) {
-            true => EXTRA_PAGES_MAX.min(pulling.extra_pages + 1),
-            false => pulling.extra_pages / 2,
-        };
+        if end == End::OfPage && page.sequel.as_ref().is_some_and(|sequel| sequel.goes_on) {
+            ranges.retain(|range| range.upto.is_none() || range.upto.as_deref() > pulling.after.as_deref());
+            (pulling.ranges, self.pulls.number) = (ranges, self.pulls.number + 1);
+            self.repair.restart_timeout(now);
+            return;
+        }
+        self.pulls.number += PAGES_MAX;
         // A range that has changed locally is requested in full, or it might change on every attempt.
         self.describe(end != End::Changed);
         self.pull(now, out);
@@ -425,6 +438,7 @@ impl Replica {
         out: &mut Outcome,
     ) -> (Option<Blob>, End) {
         let (mut after, mut values, mut same) = (after, &page.values[..], page.same.iter().peekable());
+        let kept = page.sequel.as_ref().map_or(&[][..], |sequel| &sequel.kept);
         let all = [Range { upto: None, fingerprint: 0 }];
         for (number, range) in (if ranges.is_empty() { &all } else { ranges }).iter().enumerate() {
             let upto = range.upto.as_deref();
@@ -438,7 +452,7 @@ impl Replica {
                 let end = values.partition_point(|(key, ..)| upto.is_none_or(|upto| *key <= upto));
                 let (of_range, rest) = values.split_at(end);
                 values = rest;
-                self.take_range(now, (after.as_deref(), upto), of_range, theirs, out);
+                self.take_range(now, (after.as_deref(), upto), (of_range, kept), theirs, out);
             }
             self.learn_range(after.as_deref(), upto, theirs);
             after = upto.map(Blob::new);
@@ -452,12 +466,13 @@ impl Replica {
         (after, End::OfPage)
     }
 
-    /// Merges another replica's entries between two keys into this one's.
+    /// Merges another replica's entries between two keys into this one's. It also has the values with the sorted dots
+    /// `kept`, which this replica knows.
     pub(super) fn take_range(
         &mut self,
         now: Now,
         (after, upto): (Option<&[u8]>, Option<&[u8]>),
-        theirs: &[(&[u8], Dot, Stored<'_>)],
+        (theirs, kept): (&Values<'_>, &[Dot]),
         they_know: &VersionVector,
         out: &mut Outcome,
     ) {
@@ -465,7 +480,7 @@ impl Replica {
         let mut changes: Vec<(Blob, Vec<Dot>, Vec<Sibling>)> = Vec::new();
         let (known, window) = (&self.known, self.settings.window);
         // A write that this replica knows and no longer has was deleted.
-        let news = |key: &[u8], group: &[(&[u8], Dot, Stored<'_>)], is_here: &dyn Fn(Dot) -> bool| {
+        let news = |key: &[u8], group: &Values<'_>, is_here: &dyn Fn(Dot) -> bool| {
             let known = known.of(key);
             let new = group.iter().filter(|(_, dot, _)| !known.covers(*dot) && !is_here(*dot));
             new.map(|(_, dot, stored)| sibling(*dot, stored, window, now.mono)).collect::<Vec<_>>()
@@ -476,7 +491,9 @@ impl Replica {
                 changes.push((Blob::new(key), Vec::new(), news(key, group, &|_| false)));
             }
             let group = groups.next_if(|group| group[0].0 == &*entry.key).unwrap_or_default();
-            let is_there = |dot: Dot| group.binary_search_by_key(&dot, |(_, dot, _)| *dot).is_ok();
+            let is_there = |dot: Dot| {
+                group.binary_search_by_key(&dot, |(_, dot, _)| *dot).is_ok() || kept.binary_search(&dot).is_ok()
+            };
             // A write that the other replica knows and no longer has was deleted there.
             let gone = entry.siblings().map(|sibling| sibling.dot);
             let gone = gone.filter(|&dot| they_know.covers(dot) && !is_there(dot)).collect();
@@ -510,7 +527,7 @@ impl Replica {
                 sort_by_key(&mut values[first..], |&(_, dot, _)| dot);
             }
             let upto = upto.map(|upto| &**upto);
-            self.take_range(now, (after, upto), &values, known, &mut out);
+            self.take_range(now, (after, upto), (&values, &[]), known, &mut out);
             for &(key, dot, _) in &values {
                 other.entries.proofs.get(dot).into_iter().for_each(|proof| self.entries.add_proof(key, dot, proof));
             }

@@ -18,6 +18,7 @@
 //! | 38 | TOMBSTONES | precedes a PAGE | deleted values that its vector does not cover (`orphans`) |
 //! | 39 | HOLDER | to a new member | a departed member, and the stored copies that only it has |
 //! | 40 | | | all packets of caches (`wire::cache`) |
+//! | 41 | BUSY | answers a repeated PULL or FETCH | the requested page is still on its way |
 //!
 //! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST
 //! and LISTED as well, and have further messages of their own (`log::messages`).
@@ -39,8 +40,8 @@ pub use crate::replication::messages::{
     CollectionId, Compare, Outline, Wants, ask, compare, have, list_replicas, listed,
 };
 pub use crate::replication::messages::{list, read_dot, read_writer, start, write_dot, write_writer};
-use crate::replication::version_vector::{Dot, Writer};
-use bruit_base::sorted::SortedMap;
+use crate::replication::version_vector::{Dot, VersionVector, Writer};
+use bruit_base::sorted::{SortedMap, sort};
 use bruit_base::time::Duration;
 use bruit_base::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
 
@@ -58,6 +59,7 @@ const FRAGMENT: u8 = 35;
 pub const PARK: u8 = 36;
 const TOMBSTONES: u8 = 38;
 pub const HOLDER: u8 = 39;
+pub const BUSY: u8 = 41;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
@@ -72,6 +74,7 @@ pub enum Message<'a> {
     Succession(Notice),
     Fragment(Fragment),
     Tombstones(Vec<(Vec<u8>, Vec<Dot>)>),
+    Busy,
 }
 
 /// One writer's writes from `first` to `last`. Omitted sequence numbers belong to writes that have since been replaced.
@@ -119,10 +122,14 @@ pub struct Pull<'a> {
     pub takes_fragments: bool,
     /// The PULL is part of an exchange, which must include the writes that the receiver holds back.
     pub is_awaited: bool,
-    /// Requests a page that is larger by this many times the usual size, up to 7. An earlier release ignores it.
+    /// Requests a page that is larger by this many times the usual size, up to 7. `pages` takes precedence.
     pub extra_pages: u8,
     /// Each range's last key (`None` if unbounded) and fingerprint. An empty list requests all entries.
     pub ranges: Vec<(Option<&'a [u8]>, u64)>,
+    /// How many consecutive pages may answer it. 0 from an earlier release, which reads no [`Sequel`].
+    pub pages: u64,
+    /// A page may list the values that this vector covers by their dots alone.
+    pub known: VersionVector,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,6 +151,44 @@ pub struct Page<'a> {
     pub is_of_newcomer: bool,
     /// What its sender still lacks, with its first and last page: see [`catch_up`](crate::replication::catch_up).
     pub backlog: &'a [u8],
+    pub sequel: Option<Sequel<'a>>,
+}
+
+/// The part of a page that only a requester of several [pages](Pull::pages) gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sequel<'a> {
+    /// The page starts after this key.
+    pub after: Option<&'a [u8]>,
+    /// The page with the next number follows without a request.
+    pub goes_on: bool,
+    /// The omitted values, which the requester's vector covers, in ascending order.
+    pub kept: Vec<Dot>,
+}
+
+impl<'a> Sequel<'a> {
+    /// Each writer's sequence numbers are written as differences, which mostly take one byte.
+    fn write(&self, w: &mut Bytes<'_>) {
+        write_bound(w, self.after);
+        w.byte(self.goes_on.into());
+        for dots in self.kept.chunk_by(|a, b| a.writer == b.writer) {
+            write_writer(w, dots[0].writer);
+            w.varint(dots.len() as u64);
+            let mut last = 0;
+            dots.iter().for_each(|dot| w.varint(dot.seq - core::mem::replace(&mut last, dot.seq)));
+        }
+    }
+
+    fn read(r: &mut Reader<'a>) -> Read<Sequel<'a>> {
+        let (after, goes_on, mut kept) = (bound(r)?, r.byte()? & 1 != 0, Vec::new());
+        while !r.is_empty() {
+            let (writer, mut seq) = (read_writer(r)?, 0u64);
+            for _ in 0..r.varint()? {
+                seq = seq.checked_add(r.varint()?).ok_or(Malformed)?;
+                kept.push(Dot { writer, seq });
+            }
+        }
+        if kept.is_sorted() { Ok(Sequel { after, goes_on, kept }) } else { Err(Malformed) }
+    }
 }
 
 /// Zigzag encoding, which gives small numbers of either sign short varints.
@@ -307,7 +352,7 @@ impl DeltaWriter {
 
 /// Encodes a page incrementally.
 #[derive(Debug, Default)]
-pub struct PageWriter {
+pub struct PageWriter<'a> {
     values: Vec<u8>,
     /// Takes the proof of the next value.
     pub proofs: Packer,
@@ -315,9 +360,10 @@ pub struct PageWriter {
     pub same: Vec<u64>,
     pub is_of_newcomer: bool,
     pub backlog: Vec<u8>,
+    pub sequel: Option<Sequel<'a>>,
 }
 
-impl PageWriter {
+impl PageWriter<'_> {
     pub fn write(&mut self, key: &[u8], dot: Dot, stored: &Stored<'_>) {
         let table = &mut self.table;
         Bytes(&mut self.values).prefixed(|w| {
@@ -329,9 +375,9 @@ impl PageWriter {
         });
     }
 
-    /// The size of the entries so far, in bytes.
+    /// The approximate size of the entries so far, in bytes.
     pub fn bytes(&self) -> usize {
-        self.values.len()
+        self.values.len() + self.sequel.as_ref().map_or(0, |sequel| 2 * sequel.kept.len())
     }
 
     pub fn finish<'n>(
@@ -354,8 +400,12 @@ impl PageWriter {
             w.text(name(tenure));
         }
         w.bytes(&self.values);
-        if self.is_of_newcomer || !self.backlog.is_empty() {
-            w.byte(self.is_of_newcomer.into());
+        if self.is_of_newcomer || !self.backlog.is_empty() || self.sequel.is_some() {
+            w.byte(u8::from(self.is_of_newcomer) | u8::from(self.sequel.is_some()) << 1);
+            if let Some(mut sequel) = self.sequel {
+                sort(&mut sequel.kept);
+                w.prefixed(|w| sequel.write(w));
+            }
             w.0.extend_from_slice(&self.backlog);
         }
         bytes
@@ -373,6 +423,11 @@ pub fn pull(id: CollectionId, pull: &Pull<'_>) -> Vec<u8> {
     for &(upto, fingerprint) in &pull.ranges {
         write_bound(&mut w, upto);
         w.0.extend_from_slice(&fingerprint.to_le_bytes());
+    }
+    if pull.pages > 0 {
+        w.varint(pull.pages);
+        w.varint(pull.known.len() as u64);
+        pull.known.iter().for_each(|dot| write_dot(&mut w, dot));
     }
     bytes
 }
@@ -401,6 +456,18 @@ pub fn is_delta(bytes: &[u8]) -> bool {
 /// Whether this is an anti-entropy message. Replicas can compare only the writes that they have sent.
 pub fn is_comparison(bytes: &[u8]) -> bool {
     matches!(bytes.get(8), Some(&(COMPARE | PULL | PAGE | FRAGMENT)))
+}
+
+/// The request number of a PULL.
+pub fn requested_page(bytes: &[u8]) -> Option<u64> {
+    let [PULL, rest @ ..] = bytes.get(8..)? else { return None };
+    Reader::new(rest).varint().ok()
+}
+
+/// The request number of a PAGE, or of a fragment of one.
+pub fn page_number(bytes: &[u8]) -> Option<u64> {
+    let ([PAGE, rest @ ..] | [FRAGMENT, _, rest @ ..]) = bytes.get(8..)? else { return None };
+    Reader::new(rest).varint().ok()
 }
 
 /// The collection that a LIST asks about, and the part that follows; `None` for other messages.
@@ -446,6 +513,10 @@ impl<'a> Message<'a> {
                 if !in_order(after, ends) {
                     return Err(Malformed);
                 }
+                let (pages, mut known) = (if r.is_empty() { 0 } else { r.varint()? }, VersionVector::default());
+                if pages > 0 {
+                    list(r, read_dot)?.into_iter().for_each(|dot| known.raise(dot));
+                }
                 Message::Pull(Pull {
                     number,
                     after,
@@ -454,12 +525,15 @@ impl<'a> Message<'a> {
                     is_awaited: flags & 4 != 0,
                     extra_pages: flags >> 3 & 7,
                     ranges,
+                    pages,
+                    known,
                 })
             }
             PAGE => Message::Page(read_page(r)?),
             ASK => Message::Ask(read_dot(r)?, r.rest()),
             HAVE => Message::Have(read_dot(r)?, r.rest()),
             LISTED => Message::Listed(r.rest()),
+            BUSY => Message::Busy,
             SUCCESSION => return Ok(ack_messages::read(r.rest())?.map(Message::Succession)),
             TOMBSTONES => return Ok(ack_messages::read(r.rest())?.map(Message::Tombstones)),
             FRAGMENT => return Ok(ack_messages::read(r.rest())?.map(Message::Fragment)),
@@ -528,8 +602,20 @@ fn read_page<'a>(r: &mut Reader<'a>) -> Read<Page<'a>> {
     if !same.is_sorted_by(|a, b| a < b) {
         return Err(Malformed);
     }
-    let is_of_newcomer = !r.is_empty() && r.byte()? & 1 != 0;
-    Ok(Page { number, upto, known, same, values, proofs, names, is_of_newcomer, backlog: r.rest() })
+    let flags = if r.is_empty() { 0 } else { r.byte()? };
+    let sequel = if flags & 2 == 0 { None } else { Some(r.part(Sequel::read)?) };
+    Ok(Page {
+        number,
+        upto,
+        known,
+        same,
+        values,
+        proofs,
+        names,
+        is_of_newcomer: flags & 1 != 0,
+        backlog: r.rest(),
+        sequel,
+    })
 }
 
 #[cfg(test)]

@@ -328,6 +328,7 @@ impl Replica {
             Ok(Some(Message::Tombstones(keys))) => {
                 keys.iter().for_each(|(key, dots)| self.on_tombstones(now, key, dots, out))
             }
+            Ok(Some(Message::Busy)) => self.repair.on_busy(now, run),
             Ok(Some(Message::Succession(notice))) => self.on_notice(run, notice, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, (run, name), &page, out),
             Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {
@@ -362,7 +363,8 @@ impl Replica {
     /// tell whether it is alone.
     pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
         let had_live = self.peers.live().next().is_some();
-        out.confirmed.extend(self.peers.set_peers(now, peers));
+        let heard = self.peers.set_peers(now, peers);
+        self.follow_acks(now, None, heard, out);
         self.review_owners(now, out);
         if !had_live || self.peers.live().next().is_none() {
             self.meet_others(now, out);

@@ -26,7 +26,8 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::rng::Rng;
 use bruit_base::time::{Duration, Instant, Now, earliest, nanos};
 
-/// How many times a page is requested before its source is abandoned.
+/// How many times a page is requested before its source is abandoned. A congested link drops some of its source's BUSY
+/// messages, so it gets twice as many.
 const TRIES_MAX: u32 = 3;
 
 #[derive(Debug)]
@@ -67,6 +68,8 @@ pub struct Transfer {
     pub tries: u32,
     /// Backpressure: the owner is holding back its next request, so a timeout is not the source's fault.
     pub is_paused: bool,
+    /// The source has answered a retry with BUSY.
+    is_congested: bool,
     pub began: Instant,
     /// The number of new events or entries so far.
     pub received: u64,
@@ -194,7 +197,9 @@ impl AntiEntropy {
             }
             Stage::Fetching(transfer) if transfer.until <= now.mono => {
                 transfer.tries += 1;
-                if transfer.is_paused || transfer.tries < TRIES_MAX && peers.is_live(transfer.from) {
+                if transfer.is_paused
+                    || transfer.tries < TRIES_MAX << u32::from(transfer.is_congested) && peers.is_live(transfer.from)
+                {
                     return Some(Step::Retry);
                 }
                 self.abandon(now, now.mono, peers, ended);
@@ -332,7 +337,15 @@ impl AntiEntropy {
     /// Replaces any transfer in progress. The owner then requests the first page.
     pub fn start(&mut self, now: Now, from: RunId) {
         let (began, until) = (now.mono, now.mono);
-        self.stage = Stage::Fetching(Transfer { from, until, tries: 0, is_paused: false, began, received: 0 });
+        self.stage = Stage::Fetching(Transfer {
+            from,
+            until,
+            tries: 0,
+            is_paused: false,
+            is_congested: false,
+            began,
+            received: 0,
+        });
     }
 
     #[inline]
@@ -350,6 +363,14 @@ impl AntiEntropy {
         let Stage::Fetching(transfer) = &mut self.stage else { return None };
         transfer.until = now.mono + self.patience * 4 * (1 << transfer.tries.min(4));
         Some(transfer)
+    }
+
+    /// The awaited page is still queued for the link, so the source is not silent.
+    pub fn on_busy(&mut self, now: Now, from: RunId) {
+        if let Some(transfer) = self.transfer_mut().filter(|transfer| transfer.from == from) {
+            (transfer.tries, transfer.is_congested) = (0, true);
+            self.restart_timeout(now);
+        }
     }
 
     /// The owner has applied a page with `count` new events or entries.

@@ -25,6 +25,7 @@ use super::version_vector::Writer;
 use crate::replication::peers::ReplicaPeer;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::mutation::mutants;
+use bruit_base::rng::mix;
 use bruit_base::sorted::{SortedSet, sort_by_key};
 use bruit_base::time::{Duration, Instant, earliest};
 use bruit_base::view::MemberState;
@@ -40,6 +41,9 @@ const AFTER_CHANGE: u32 = 5;
 const WHILE_ABSENT: u32 = 25;
 const LEARNING_MAX: u32 = 16;
 const POLL: u32 = 4;
+
+/// How long a newcomer in a crowd leaves the founding to others, in units of `patience`. Not derived.
+const DEFERENCE: u32 = 40;
 
 /// Comparisons for an absent seat back off to this interval while the peers do not change. Not derived.
 const ABSENT_BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -113,6 +117,8 @@ mutants! {
     ReplacesUnseenHolders,
     /// A replica acknowledges events of which it has only a gap.
     AcksGaps,
+    /// A source sends a page again although its link still carries it.
+    ResendsPages,
 }
 
 #[derive(Debug)]
@@ -122,6 +128,7 @@ pub struct Enrollment {
     /// The members that are listed with the collection open, sorted by name. `None` until the first view is complete.
     peers: Option<Vec<ReplicaPeer>>,
     peers_changed_at: Instant,
+    first_peers_at: Instant,
     /// `None` if the driver has no membership layer. Then the peers are the whole set.
     census: Option<Arc<Census>>,
     /// The census differs from the previous one in its members or seeds.
@@ -209,6 +216,7 @@ impl Enrollment {
             patience,
             peers: None,
             peers_changed_at: Instant::ZERO,
+            first_peers_at: Instant::ZERO,
             census: None,
             is_view_new: false,
             set: ReplicaSet::default(),
@@ -252,6 +260,11 @@ impl Enrollment {
 
     pub fn has_peers(&self) -> bool {
         self.peers.is_some()
+    }
+
+    /// Whether the peers are known, and have not changed for this long.
+    pub fn has_steady_peers(&self, now: Instant, time: Duration) -> bool {
+        self.has_peers() && self.peers_changed_at + time <= now
     }
 
     /// Whether the set has other members, even before the member table is known.
@@ -538,7 +551,9 @@ impl Enrollment {
             |name| self.census().and_then(|census| census.get(name)).is_some_and(|one| one.state == MemberState::Left);
         let earlier = self.crashed.as_ref().filter(|&name| peers.is_empty() && !has_left(name));
         self.crashed = peers.iter().find(|peer| !peer.is_live).map(|peer| &peer.name).or(earlier).cloned();
-        self.peers = Some(peers);
+        if self.peers.replace(peers).is_none() {
+            self.first_peers_at = now;
+        }
         if has_changed {
             self.peers_changed_at = now;
         }
@@ -664,6 +679,12 @@ impl Enrollment {
     }
 
     fn learn(&mut self, now: Instant, errands: &mut Vec<Errand>) {
+        if self.defers_to_founders(now) {
+            let count = self.live().count() as u64;
+            let chosen = (0..ASKED_FIRST as u64).map(|pick| mix(mix(self.turn()) ^ pick) % count);
+            errands.extend(chosen.filter_map(|at| self.live().nth(at as usize)).map(|peer| Errand::Ask(peer.run)));
+            return self.ask_by(now + self.patience);
+        }
         let (asks_witnesses, is_first) = (self.have_peers_answered(), self.rounds == 0);
         let peers = self.live().take(if is_first { ASKED_FIRST } else { ASKED_BEFORE_FOUNDING });
         let (asks_all, turn) = (!self.is_retrying_in_crowd(), self.turn() % ASKED_BEFORE_FOUNDING as u64);
@@ -676,6 +697,14 @@ impl Enrollment {
         if !errands.is_empty() {
             self.ask_by(now + self.patience * (self.rounds / 4 + 1).min(LEARNING_MAX));
         }
+    }
+
+    /// In a crowd, only the first names try to found the set, and the others learn it from random peers. Otherwise a few
+    /// members would send the set to everyone. If that takes too long, the founders may be stuck.
+    fn defers_to_founders(&self, now: Instant) -> bool {
+        let is_late_name =
+            |census: &Census| self.live().nth(ASKED_BEFORE_FOUNDING).is_some_and(|peer| peer.name < census.me.name);
+        self.census().is_some_and(is_late_name) && now < self.first_peers_at + self.patience * DEFERENCE
     }
 
     /// While many members open together, their sets differ, so every answer carries a whole set. A newcomer then starts

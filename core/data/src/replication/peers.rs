@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::acks::Acks;
+use super::acks::{Acks, Heard};
 use super::anti_entropy::Transfer;
 use super::catch_up::CatchUp;
 use super::enrollment::Mutant;
@@ -17,6 +17,12 @@ use bruit_base::id::{NodeName, RunId};
 pub use bruit_base::outbox::Outgoing;
 use bruit_base::rng::Rng;
 use bruit_base::time::{Duration, Instant, Now};
+
+/// With more peers, a broadcast tree relieves the writer's link. Not derived.
+const DIRECT_MAX: usize = 8;
+
+/// How long the peers must be unchanged before writes go only to them, in units of `patience`.
+const STEADY: u32 = 5;
 
 /// Another member that has the collection or the log open, or had it open when it was declared dead.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +67,8 @@ pub struct Peers {
     pub(crate) exchanges: Exchanges,
     /// The first source to fetch from. A parked copy starts with its requester, because the others may have crashed.
     pub first_source: Option<RunId>,
+    /// When writes last went to the known peers only.
+    wrote_directly: Option<Instant>,
     pub catch_up: CatchUp,
     pub follow_ups: FollowUps,
 }
@@ -75,6 +83,7 @@ impl Peers {
             partners: Partners::default(),
             exchanges: Exchanges::default(),
             first_source: None,
+            wrote_directly: None,
             catch_up: CatchUp::default(),
             follow_ups: FollowUps::default(),
         }
@@ -95,6 +104,16 @@ impl Peers {
 
     pub fn is_live(&self, run: RunId) -> bool {
         self.live().any(|peer| peer.run == run)
+    }
+
+    /// The members that get this replica's writes directly, or `None` if they must be broadcast. Members tend to open
+    /// data together, so shortly after a change of the peers others may be missing from the member table.
+    pub fn recipients(&mut self, now: Instant) -> Option<Vec<RunId>> {
+        if !self.acks.replicas.has_steady_peers(now, self.patience * STEADY) || self.live().nth(DIRECT_MAX).is_some() {
+            return None;
+        }
+        self.wrote_directly = Some(now);
+        Some(self.live().map(|peer| peer.run).collect())
     }
 
     /// Whether these are all other members of the replica set, including those that are down.
@@ -148,12 +167,16 @@ impl Peers {
         first.or_else(|| self.partners.choose(rng, free))
     }
 
-    /// Sets the peers, sorted by name. They are unknown until the first call. Returns the waits that have ended.
-    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Vec<u64> {
+    /// Sets the peers, sorted by name. They are unknown until the first call.
+    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>) -> Heard {
+        // A new peer may have caught up before this replica knew of it, and missed the latest writes.
+        let is_recent = self.wrote_directly.is_some_and(|at| now.mono < at + self.patience * STEADY);
+        let new = peers.iter().filter(|peer| is_recent && peer.is_live && !self.live().any(|known| known == *peer));
+        let to_compare = new.map(|peer| peer.run).collect();
         self.partners.retain(&peers);
         let confirmed = self.acks.set_peers(now, peers);
         self.catch_up.review_unreached(&self.acks.replicas);
-        confirmed
+        Heard { confirmed, to_compare, should_fetch: false }
     }
 
     // --- exchanges ---

@@ -21,8 +21,9 @@
 //! in its topic's queue (`waiting`). If the receiving application lags on a topic, the member pauses that topic (TOPIC)
 //! while the others continue.
 //!
-//! Items are retransmitted when their link closes, or after a timeout without acknowledgements. A lone item with
-//! nothing in flight before it may go by datagram. That is faster but unreliable, so the next item repeats it.
+//! Items are retransmitted when their link closes. After a timeout the sender probes with a [`Barrier`], and
+//! retransmits only what is still unacknowledged when that returns. A lone item with nothing in flight before it may go
+//! by datagram. That is faster but unreliable, so it is repeated after the measured round trip, or with the next item.
 //!
 //! A forgotten member may only have been partitioned, and return in the same run. Its lanes' receive positions are
 //! remembered, so that nothing is delivered twice. Each item also states how many predecessors are unacknowledged,
@@ -40,18 +41,21 @@ mod inbound;
 mod outbound;
 mod pair;
 mod waiting;
+mod window;
 
 use alloc::collections::btree_map::{BTreeMap, Entry, VacantEntry};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use self::pair::{BULK, LANES, Pair, SMALL, STREAM, credit_in};
+use super::barrier::{Barrier, Barriers};
 use crate::membership::table::Members;
+use bruit_base::config::Config;
 use bruit_base::cx::Cx;
 use bruit_base::id::RunId;
 use bruit_base::message::{Body, DATA_TOPIC};
 use bruit_base::outbox::{Destination, Via};
-use bruit_base::time::Instant;
+use bruit_base::time::{Duration, Instant};
 use bruit_base::view::member_stats::{BothWays, Traffic};
 use bruit_base::wire::frame::{Item, ItemKind, Lane};
 
@@ -65,8 +69,20 @@ const FORGOTTEN_MAX: usize = 256;
 /// The maximum number of times that the retransmission timeout doubles.
 const DOUBLINGS: u32 = 3;
 
-/// After this many unacknowledged retransmissions over a stream, the link may be dead.
+/// After this many timeouts in a row, the link may be dead.
 const STUCK: u32 = 2;
+
+/// Replication queues this many windows, so that the link stays busy while a request for more is in flight.
+const BACKLOG_WINDOWS: usize = 4;
+
+/// The replication traffic that is queued for one member.
+#[derive(Clone, Copy, Debug)]
+pub struct Load {
+    pub backlog: usize,
+    /// The backlog that keeps the link busy. More would only add delay.
+    pub limit: usize,
+    pub round_trip: Option<Duration>,
+}
 
 /// A message to be sent.
 #[derive(Clone, Debug)]
@@ -144,6 +160,7 @@ pub struct Lanes {
     streaming: usize,
     /// Members that were granted little credit.
     starved: BTreeSet<RunId>,
+    pub barriers: Barriers,
 }
 
 /// A forgotten run's receive positions. Everything before them was delivered.
@@ -200,7 +217,24 @@ impl Lanes {
         self.of.values().flat_map(Pair::messages)
     }
 
-    /// Whether items to that member were retransmitted repeatedly without an acknowledgement.
+    /// Whether a matching message to that member is unacknowledged.
+    pub fn carries(&self, run: RunId, is_meant: impl Fn(&LaneItem) -> bool) -> bool {
+        self.of.get(&run).is_some_and(|pair| pair.messages().any(is_meant))
+    }
+
+    /// The state of replication traffic to that member.
+    pub fn replication_load(&self, run: RunId, config: &Config) -> Load {
+        let pair = self.of.get(&run);
+        let windows = || pair.into_iter().flat_map(|pair| &pair.out[..=BULK]).flatten().map(|out| &out.window);
+        let window = windows().map(|window| window.size(config)).max().unwrap_or(config.lane_window);
+        Load {
+            backlog: pair.map_or(0, Pair::replication_backlog),
+            limit: (window * BACKLOG_WINDOWS).min(config.send_queue / 4 * 3),
+            round_trip: windows().filter_map(|window| window.shortest_round_trip).min(),
+        }
+    }
+
+    /// Whether items to that member have timed out repeatedly.
     pub fn is_stuck(&self, run: RunId) -> bool {
         self.of.get(&run).is_some_and(|pair| pair.out.iter().flatten().any(|out| out.tries >= STUCK))
     }
@@ -275,6 +309,11 @@ impl Lanes {
             true => inbound.take(&item, limits.1, arrived),
             false => inbound.hold(&item, limits.0),
         };
+        if which == BULK && fate == Fate::Taken {
+            // The member's acknowledgements queue behind its data. If this node's own link were dead, the data would
+            // soon stop for lack of credit.
+            pair.on_sign_of_link();
+        }
         pair.take_held(which, limits.1, arrived);
         if which == SMALL {
             let next = pair.inbound[BULK].next;
@@ -314,16 +353,21 @@ impl Lanes {
         let Some(run) = from.run else { return false };
         let Some(pair) = self.of.get_mut(&run).filter(|pair| pair.series == series) else { return false };
         let Some(out) = pair.out[lane as usize].as_mut().filter(|out| out.base <= upto) else { return false };
-        // The local option caps the bytes in flight, whatever the member grants.
-        out.room = room.min(cx.config.lane_window as u64);
-        if out.forget(upto) {
-            (out.tries, out.severed) = (0, 0);
-            out.arm(cx.now.mono, cx.config.probe_interval);
+        if out.on_ack(cx.now.mono, cx.config, upto, room) {
+            pair.on_sign_of_link();
         }
         pair.flush(cx, from);
         let has_room = pair.has_room_again(cx.config.send_queue);
         self.rearm(run);
         has_room
+    }
+
+    /// Handles the return of a barrier.
+    pub fn on_barrier(&mut self, cx: &Cx<'_>, run: RunId, barrier: Barrier) {
+        let Some(pair) = self.of.get_mut(&run) else { return };
+        let until = cx.now.mono + cx.config.gossip_interval;
+        pair.out.iter_mut().flatten().for_each(|out| out.on_barrier(barrier, until));
+        self.rearm(run);
     }
 
     /// Pauses a topic on which the member's application lags.
@@ -447,10 +491,11 @@ impl Lanes {
             if at > cx.now.mono {
                 return;
             }
-            let to = members.find(run).and_then(|peer| members.get(peer)).filter(|e| e.is_live()).map(|e| e.to());
-            if let (Some(to), Some(pair)) = (to, self.of.get_mut(&run)) {
+            let member = members.find(run).and_then(|peer| members.get(peer)).filter(|e| e.is_live());
+            if let (Some(member), Some(pair)) = (member, self.of.get_mut(&run)) {
+                let to = member.to();
                 pair.acknowledge(cx, to, room, None);
-                pair.resend(cx, to);
+                pair.resend(cx, to, member.rtt.timeout(), self.barriers.next(cx.now.mono));
                 pair.ask(cx, to);
             } else if let Some(pair) = self.of.get_mut(&run) {
                 // Nothing is sent until the member is live again.

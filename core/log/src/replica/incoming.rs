@@ -46,6 +46,7 @@ impl Log {
                     self.note_copied(name);
                 }
             }
+            Ok(Some(Message::Common(Common::Busy))) => self.repair.on_busy(now, from),
             Ok(Some(Message::Common(_)) | None) => {}
         }
         out.has_news |= self.is_stuck;

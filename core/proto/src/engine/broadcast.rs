@@ -294,7 +294,9 @@ impl Engine {
 
     /// Whether [`Input::Severed`](super::Input) for this run would have any effect.
     pub fn minds_link(&self, run: RunId) -> bool {
-        self.broadcasts.overlay.is_neighbour(run) || self.messaging.lanes.waiting(run) > 0
+        self.broadcasts.overlay.is_neighbour(run)
+            || self.messaging.lanes.waiting(run) > 0
+            || self.agreement.transport.minds_link(run)
     }
 
     /// The addresses of the passive view.

@@ -19,6 +19,7 @@ use bruit_base::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 use bruit_gossip::membership::name_conflict::{HolderStatus, holder_patience};
 use bruit_gossip::membership::suspicion::DurationInputs;
 use bruit_gossip::membership::table::Arrival;
+use bruit_gossip::messaging::barrier::Barrier;
 
 /// Reasons for refusing a joiner. The values are part of the wire format, and never change.
 pub const REFUSED_PROTOCOL: u32 = 1;
@@ -309,7 +310,7 @@ impl Engine {
             }
 
             // The quorum group.
-            Frame::Raft { .. } | Frame::Agree { .. } | Frame::Agreed { .. } => {
+            Frame::Raft { .. } | Frame::Agree { .. } | Frame::Agreed { .. } | Frame::Part { .. } => {
                 self.on_consensus_frame(now, by, *frame, out);
             }
 
@@ -543,6 +544,11 @@ impl Engine {
 
     #[allow(clippy::too_many_arguments)] // A frame's fields, not a design.
     fn on_ack(&mut self, now: Now, by: &Sender, via: Via, seq: u64, beat: u64, fingerprint: u64, out: &mut Outbox) {
+        if let Some(barrier) = Barrier::of_ack(seq) {
+            self.detection.on_sign_of_link(by);
+            self.agreement.transport.on_barrier(now.mono, &self.config, by.run, barrier);
+            return self.messaging.lanes.on_barrier(cx!(self, now, out), by.run, barrier);
+        }
         if Engine::is_of_check(seq) {
             return self.on_check(now, by, seq, out);
         }

@@ -266,6 +266,7 @@ impl Engine {
                     out.tools.push(ToolNews::Gone(run));
                 }
                 self.on_severed(now, run, out);
+                self.agreement.transport.on_severed(run);
                 self.on_link_severed(now, run, out);
             }
             Input::Resolved { seed, addrs } => {
@@ -289,6 +290,7 @@ impl Engine {
             self.dissemination.anti_entropy.on_change(cx!(self, now, out), &self.members);
         }
         self.lane_tick(now, out);
+        self.review_laggards(now, out);
         self.send_parts(now, out);
         self.send_own_changes(now, out);
         let piggyback = out.ridden..out.len();
@@ -340,6 +342,7 @@ impl Engine {
             .or(self.departed.next_sweep)
             .or(self.wake_at)
             .or(self.open.backlog.deadline())
+            .or(self.open.laggards.deadline())
             .or(self.caches.deadline)
             .or(self.lifetimes.deadline())
             .or(self.agreement.deadline(&self.config))

@@ -55,6 +55,12 @@ pub fn visit<H: Host>(host: &H, open: &[H::Collection], arrived: &[Delivery]) {
         if messages::is_comparison(delivery.body.data()) {
             send_writes(host, &**collection);
         }
+        if messages::requested_page(delivery.body.data()).is_some() {
+            // The pages for earlier requests must count against the room.
+            send(host, &core::mem::take(&mut outgoing));
+            let room = host.peek(|engine| engine.room_for_pages(delivery.run)).unwrap_or_default();
+            collection.lock(|session| session.replica.set_room(room));
+        }
         handle(host, &**collection, Input::Message(delivery), stall, &mut outgoing);
     }
     for listed in open {

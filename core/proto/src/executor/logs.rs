@@ -41,6 +41,9 @@ pub(super) const HOLES: &str = "reader/\u{1}holes";
 /// How many transitions a sequencer makes before the worker serves the other logs: about two cuts.
 const SEQUENCER_STEPS: usize = 12;
 
+/// The size of a page on a congested link.
+const PAGE_MIN: usize = 32 << 10;
+
 /// The session of a log behind its lock, and its store.
 pub trait LogLock: SessionLock {
     /// Like [`SessionLock::session`].
@@ -162,10 +165,17 @@ pub fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Act
     }
     let Storage { name, store, page, .. } = log.storage();
     let mut jobs = VecDeque::from(core::mem::take(&mut actions.jobs));
-    while let Some(job) = jobs.pop_front() {
+    while let Some(mut job) = jobs.pop_front() {
+        let mut page = *page;
+        if let Job::Page(wanted) = &mut job {
+            let room = host.peek(|engine| engine.room_for_pages(wanted.to.0)).unwrap_or_default();
+            // Many logs can share a link. Once it is full, each gets one small page per request.
+            wanted.fetch.pages = if room < 2 * page { 1 } else { wanted.fetch.pages };
+            page = room.clamp(page.min(PAGE_MIN), page);
+        }
         let holes =
             if matches!(job, Job::KeepIndex(_) | Job::Cut { before: 0, .. }) { store_holes(log) } else { Ok(()) };
-        match holes.and_then(|()| job.run(log.id(), *page, &**store)) {
+        match holes.and_then(|()| job.run(log.id(), page, &**store)) {
             Ok(done) => log.lock(|log| log.on_job_done(host.now(), done, &mut actions)),
             // The store of a closed log refuses changes.
             Err(_) if !is_open(log) => {}

@@ -237,7 +237,7 @@ fn send_writes(host: &impl Host, open: &(impl SessionLock + ?Sized)) -> Sent {
         };
         let result = host.call(|engine, now, out| {
             if broadcast.is_for_all {
-                engine.broadcast_writes(now, &broadcast.bytes, out)?;
+                engine.send_writes(now, &broadcast.bytes, broadcast.replicas.as_deref(), out)?;
             }
             engine.send_data(now, &broadcast.outgoing, out);
             Ok(())

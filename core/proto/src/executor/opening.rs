@@ -41,6 +41,9 @@ use bruit_log::store::{Found, Store, StoreError, Stored};
 const SAMPLE_RECORDS: u64 = 1024;
 const SAMPLE_BYTES: usize = 1 << 20;
 
+/// The most pages of a log per request. They must fit its write queue.
+const PAGES_MAX: usize = 24;
+
 /// Hash keys that separate the IDs of logs and caches from those of every [`Kind`].
 const LOG_KIND: u64 = 4;
 const CACHE_KIND: u64 = 40;
@@ -335,8 +338,7 @@ pub fn open_log(
         compare_soon: config.gossip_interval * 10,
         compare_every: config.sync_interval,
         page: tuning.message,
-        // About four windows of full-size pages, because the link idles for a round trip after each request.
-        pages: (config.lane_window / (64 << 10)).clamp(4, 16).min(config.send_queue / 2 / storage.page) as u64,
+        pages: (config.send_queue / 4 * 3 / storage.page).min(PAGES_MAX) as u64,
         span: tuning.span,
         keep: keep(options, home),
         is_ordered: options.one_order,

@@ -110,7 +110,14 @@ impl Replicated for Replica {
     fn next_broadcast(&mut self, now: Now) -> Option<Broadcast> {
         let (bytes, last) = self.next_delta(now.mono)?;
         let has_all = last == Replica::last_write(self);
-        Some(Broadcast { bytes, is_for_all: true, outgoing: self.with_delta(now, last), last, has_all })
+        Some(Broadcast {
+            bytes,
+            is_for_all: true,
+            replicas: self.peers.recipients(now.mono),
+            outgoing: self.with_delta(now, last),
+            last,
+            has_all,
+        })
     }
 
     fn end_broadcast(&mut self, broadcast: Broadcast, is_sent: bool) -> u64 {

@@ -389,12 +389,13 @@ impl Replicated for Log {
         self.events() > 0
     }
 
-    fn next_broadcast(&mut self, _: Now) -> Option<Broadcast> {
+    fn next_broadcast(&mut self, now: Now) -> Option<Broadcast> {
         let bytes = self.next_message()?;
         let addressed = self.addressed(&bytes);
         Some(Broadcast {
             bytes,
             is_for_all: addressed.is_none(),
+            replicas: self.peers.recipients(now.mono),
             outgoing: addressed.unwrap_or_default(),
             last: 0,
             has_all: false,

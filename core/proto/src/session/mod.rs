@@ -211,6 +211,8 @@ pub struct Broadcast {
     pub bytes: Vec<u8>,
     /// False if access rules restrict the writes, so that only `outgoing` carries them.
     pub is_for_all: bool,
+    /// Its only recipients, or `None` for the whole cluster.
+    pub replicas: Option<Vec<RunId>>,
     /// Sent if the engine accepts the broadcast.
     pub outgoing: Vec<Outgoing>,
     /// The sequence number of a delta's last write.

@@ -5,6 +5,7 @@ mod by_hand;
 mod cache;
 mod cache_packets;
 mod collections;
+mod costs;
 mod distant;
 mod files;
 mod journals;

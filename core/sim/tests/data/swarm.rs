@@ -2,7 +2,7 @@
 
 use bruit_sim::swarm::data::{
     Fault, Mutant, Plan, Retention, check_broken_chain, check_call_order, check_damage_in_outage, check_job_order,
-    check_last_copy, check_only_store, check_restarted_writer, check_second_set, check_silent_seed,
+    check_last_copy, check_only_store, check_restarted_writer, check_second_set, check_silent_seed, check_slow_link,
     check_unreached_source, run,
 };
 
@@ -52,6 +52,11 @@ fn every_copy_that_has_missed_the_only_store_warns() {
 #[test]
 fn newcomers_warn_of_a_paused_seed_and_catch_up_when_it_resumes() {
     assert_check_passes(check_silent_seed, crate::seeds(32));
+}
+
+#[test]
+fn every_catch_up_ends_within_one_and_a_half_times_its_bytes() {
+    assert_check_passes(check_slow_link, crate::seeds(8));
 }
 
 #[test]

@@ -271,6 +271,7 @@ impl Parts {
             49 => Frame::Relayed { packet: &self.state },
             50 => Frame::Tool { body: &self.state },
             51 => Frame::Revoked { body: &self.state },
+            52 => Frame::Part { body: &self.state },
             _ => Frame::Topic { hold: [Hold::Free, Hold::Held, Hold::Ask][s as usize % 3], topic: &self.text },
         }
     }

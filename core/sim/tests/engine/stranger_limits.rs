@@ -83,7 +83,7 @@ fn a_node_with_another_protocol_is_refused_with_the_reason_and_not_listed() {
     let foreign = Frame::Hello { protocol: (7, 9), app: (0, 0), name: "x", epoch: Epoch(1) };
     stage.hear_bytes(STRANGER, true, Via::Datagram, &encoded(&[foreign]));
     let reason =
-        |f: &Frame<'_>| matches!(f, Frame::Refused { reason: 1, text } if text.contains("7-9") && text.contains("2-3"));
+        |f: &Frame<'_>| matches!(f, Frame::Refused { reason: 1, text } if text.contains("7-9") && text.contains("2-4"));
     assert_eq!(stage.said(|to, f| to.addr == addr(STRANGER) && reason(f)), 1);
     assert_eq!(stage.engine.counters().joins_refused, 1);
     assert_eq!(stage.told(EventKind::Join, STRANGER), 0);

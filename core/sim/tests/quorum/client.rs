@@ -55,7 +55,7 @@ impl Talk {
             found: Vec::new(),
             has_ephemerals: false,
         };
-        self.client.on_reply(self.now, reply, &mut self.events);
+        self.client.on_reply(self.now, reply.leader, reply, &mut self.events);
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster;
+mod degraded;
 mod distant;
 mod durable;
 mod large_state;
@@ -10,6 +11,7 @@ mod one_group;
 mod one_holder;
 mod raft;
 mod restarts;
+mod round_trips;
 mod rules;
 mod stored_state;
 mod swarm;

@@ -153,6 +153,8 @@ fn a_new_leader_ends_no_session_too_early() {
         lock(&mut world, members[0])?;
         world.claim(members[1], LOCK, true, LONG)?;
         let fence = world.fence(members[0], LOCK);
+        // The followers learn that the session is committed.
+        world.run_for(LEASE / 4)?;
         world.kill(world.leader().unwrap(), true);
         world.run_for(Duration::from_secs(20))?;
         if world.fence(members[0], LOCK) == fence { Ok(()) } else { Err("the holder has lost its lock".to_owned()) }

@@ -357,7 +357,9 @@ impl World {
             return self.turn(mail.to, |node, cx, events| match (mail.say, &mut node.group) {
                 (Say::Raft(message), Some(group)) => group.on_message(cx, mail.from, message),
                 (Say::Request(request), Some(group)) => group.on_request(cx, mail.from, request),
-                (Say::Reply(reply), _) if reply.client == mail.to => node.client.on_reply(cx.now, reply, events),
+                (Say::Reply(reply), _) if reply.client == mail.to => {
+                    node.client.on_reply(cx.now, mail.from, reply, events)
+                }
                 (Say::Reply(reply), Some(group)) => group.on_reply(cx, mail.from, reply),
                 _ => {}
             });

@@ -10,7 +10,7 @@ use std::time::Instant as Clock;
 
 use super::agenda::Agenda;
 use super::flusher::Flusher;
-use super::{ExitMark, Member, OpenCollection, check_opening, opening};
+use super::{DISK_THREADS_MAX, ExitMark, Member, OpenCollection, check_opening, check_running, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::stats::RuntimeCounters;
@@ -55,8 +55,8 @@ pub(crate) struct Collections {
     version: AtomicU64,
     /// The time to which the engine's timer is set.
     armed: Mutex<Option<Instant>>,
-    /// Starts with the first collection, if there is a `data_dir`.
-    flusher: Mutex<Option<Arc<Flusher>>>,
+    /// With a `data_dir`, the first collections get one each, so that their fsyncs overlap.
+    flushers: Mutex<Vec<Arc<Flusher>>>,
 }
 
 impl Collections {
@@ -150,12 +150,24 @@ impl Collections {
     }
 
     fn flusher(&self, node: &Arc<Shared>, data_dir: &str) -> Result<Option<Arc<Flusher>>> {
-        let mut flusher = self.flusher.lock();
         let simulated = node.process().and_then(|process| process.directory(""));
-        if flusher.is_none() && (!data_dir.is_empty() || simulated.is_some()) {
-            *flusher = Some(Flusher::start(node, data_dir, simulated)?);
+        if data_dir.is_empty() && simulated.is_none() {
+            return Ok(None);
         }
-        Ok(flusher.clone())
+        let (open, mut pool) = (self.all(), self.flushers.lock());
+        let load = |flusher: &&Arc<Flusher>| {
+            open.iter()
+                .filter(|collection| collection.flusher().is_some_and(|its| std::ptr::eq(its, &***flusher)))
+                .count()
+        };
+        if let Some(idlest) = pool.iter().min_by_key(load).filter(|it| pool.len() == DISK_THREADS_MAX || load(it) == 0)
+        {
+            return Ok(Some(idlest.clone()));
+        }
+        // A stop that has begun would miss the new thread.
+        check_running(node)?;
+        pool.push(Flusher::start(node, data_dir, simulated)?);
+        Ok(pool.last().cloned())
     }
 
     /// Closes one handle. The last one closes the collection: `E_IO` if its last flush fails.
@@ -178,12 +190,12 @@ impl Collections {
 
     pub(super) fn stop(&self, node: &Arc<Shared>) {
         collections::stop(&Member(node));
-        self.flusher.lock().iter().for_each(|flusher| flusher.thread.stop());
+        self.flushers.lock().iter().for_each(|flusher| flusher.thread.stop());
     }
 
     pub(super) fn join(&self, deadline: Option<Clock>) -> bool {
-        let flusher = self.flusher.lock().clone();
-        flusher.is_none_or(|flusher| flusher.thread.join(deadline))
+        let flushers = self.flushers.lock().clone();
+        flushers.iter().all(|flusher| flusher.thread.join(deadline))
     }
 
     /// Adds the counters of the listed collections.

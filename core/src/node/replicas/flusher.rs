@@ -1,4 +1,4 @@
-//! The thread that flushes the journals of all collections, so that no other thread waits for the disk.
+//! A thread that flushes the journals of some collections, so that no other thread waits for the disk.
 
 use std::sync::{Arc, Weak};
 
@@ -13,7 +13,7 @@ use bruit_proto::storage::files::Files;
 use bruit_store::directory::Directory;
 
 pub(super) struct Flusher {
-    /// Each turn flushes all collections.
+    /// Each turn flushes all of its collections.
     pub thread: Arc<Worker>,
     files: Arc<dyn Files>,
     /// Gone once the node has unlocked the directory.
@@ -31,10 +31,14 @@ impl Flusher {
         let flusher = Flusher { thread: Arc::default(), files, ownership: Arc::downgrade(&ownership) };
         // The node and its directory stay until everything is written.
         let (node, held) = (node.clone(), (ownership, Standby::hold()));
+        let own = Arc::downgrade(&flusher.thread);
         let turn = move |is_last| {
             let _held = &held;
-            for collection in node.services.replicas.collections.all() {
-                collections::flush(&Member(&node), &*collection, is_last)
+            let is_own = |flusher: &Flusher| Arc::as_ptr(&flusher.thread) == own.as_ptr();
+            for collection in
+                node.services.replicas.collections.all().iter().filter(|it| it.flusher().is_some_and(is_own))
+            {
+                collections::flush(&Member(&node), &**collection, is_last)
                     .unwrap_or_else(|error| node.services.data_dir.report_at_stop(error));
             }
             None

@@ -1,5 +1,5 @@
-//! The list of open logs, and their workers: one for all built-in stores, and one for each store of the application,
-//! which may be slow.
+//! The list of open logs, and their workers: a bounded pool for the built-in stores, so that fsyncs overlap, and one
+//! for each store of the application, which may be slow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant as Clock};
 
 use super::collections::has_new_members;
 use super::log_worker::LogWorker;
-use super::{Member, OpenLog, check_opening, check_running, opening};
+use super::{DISK_THREADS_MAX, Member, OpenLog, check_opening, check_running, opening};
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::node::simulated::not_simulated;
@@ -98,18 +98,23 @@ impl Logs {
                 LogHome::Directory(segments.clone(), segments.files())
             }
         };
+        let is_durable = matches!(home, LogHome::Directory(..));
         warn_if_ignored(node, name, options);
         let (session, storage) = open_log(&host, &opening, access, home)?;
-        let log = Arc::new(OpenLog::new(session, storage, self.worker(node, is_shared)?));
+        let log = Arc::new(OpenLog::new(session, storage, self.worker(node, is_shared, is_durable)?));
         self.open.lock().insert(log.id(), log.clone());
         self.is_any.store(true, Release);
         self.wake();
         Ok(log)
     }
 
-    fn worker(&self, node: &Arc<Shared>, is_shared: bool) -> Result<Arc<LogWorker>> {
-        if let Some((worker, _)) = self.workers.lock().iter().find(|(_, shared)| is_shared && *shared) {
-            return Ok(worker.clone());
+    fn worker(&self, node: &Arc<Shared>, is_shared: bool, is_durable: bool) -> Result<Arc<LogWorker>> {
+        let (pool, open) = (self.shared_workers(), self.listed());
+        let load = |worker: &Arc<LogWorker>| open.iter().filter(|log| Arc::ptr_eq(&log.worker, worker)).count();
+        let may_grow = is_durable && pool.len() < DISK_THREADS_MAX;
+        let idlest = pool.into_iter().min_by_key(load).filter(|worker| is_shared && (!may_grow || load(worker) == 0));
+        if let Some(worker) = idlest {
+            return Ok(worker);
         }
         // A node stops when its last handle is dropped, and then the thread ends.
         let (own, mut held) = (node.clone(), Some((node.services.data_dir.share()?, Standby::hold())));
@@ -214,12 +219,13 @@ impl Logs {
         workers.iter().all(|(worker, _)| worker.thread.join(deadline))
     }
 
-    /// Waits only for the worker that serves bruit's own stores.
+    /// Waits only for the workers that serve bruit's own stores.
     pub(super) fn join_shared(&self, deadline: Clock) {
-        let shared = self.workers.lock().iter().find(|(_, is_shared)| *is_shared).cloned();
-        if let Some((worker, _)) = shared {
-            worker.thread.join(Some(deadline));
-        }
+        self.shared_workers().iter().for_each(|worker| _ = worker.thread.join(Some(deadline)));
+    }
+
+    fn shared_workers(&self) -> Vec<Arc<LogWorker>> {
+        self.workers.lock().iter().filter(|(_, is_shared)| *is_shared).map(|(worker, _)| worker.clone()).collect()
     }
 
     /// Runs under the engine's lock, and takes the messages for logs.

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Mappi
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, cast, overload
 
 from bruit import _loop_waker, _native
-from bruit._agreement import Agreed, AgreedEntry, made, value_or
+from bruit._agreement import Agreed, AgreedEntry, made, value_or, values_of
 from bruit._callbacks import check_is_no_generator
 from bruit._claims import Grant, KeyChanges, delayed
 from bruit._collections import Key, Value
@@ -107,6 +107,16 @@ class AgreedKeys(Agreed):
         """See `bruit.AgreedKeys.entry`. With ``consistent=True``, await the result."""
         return self._consistent_entry(key, timeout) if consistent else super().entry(key)
 
+    @overload
+    def snapshot(self, prefix: Key = "", *, consistent: Literal[False] = False) -> dict[str, bytes]: ...
+    @overload
+    def snapshot(
+        self, prefix: Key = "", *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
+    ) -> Coroutine[Any, Any, dict[str, bytes]]: ...
+    def snapshot(self, prefix: Key = "", *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
+        """See `bruit.AgreedKeys.snapshot`. With ``consistent=True``, await the result."""
+        return self._consistent_values(prefix, timeout) if consistent else super().snapshot(prefix)
+
     async def put(
         self,
         key: Key,
@@ -198,6 +208,9 @@ class AgreedKeys(Agreed):
 
     async def _consistent_value(self, key: Key, default: object, timeout: Optional[Duration]) -> object:
         return value_or(await self._consistent_entry(key, timeout), default)
+
+    async def _consistent_values(self, prefix: Key, timeout: Optional[Duration]) -> dict[str, bytes]:
+        return values_of(await finished(self._native.consistent_entries(as_bytes(prefix, "prefix"), seconds(timeout, "timeout"))))
 
     async def _consistent_entry(self, key: Key, timeout: Optional[Duration]) -> Optional[AgreedEntry]:
         raw = await finished(self._native.consistent_entry(as_bytes(key, "key"), seconds(timeout, "timeout")))

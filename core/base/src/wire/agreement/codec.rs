@@ -6,7 +6,7 @@ use super::super::cursor::{Malformed, Read, Reader, Writer};
 use super::transaction::is_extended;
 use super::{
     Act, Answer, Bytes, Command, Condition, Entry, Expiry, FEEDS_MAX, KEY_MAX, LIST_MAX, Lookup, News, Refusal, Reply,
-    Request, Session, Standing, WATCHES_MAX, WRITE_MAX, Watch, Write, size_of_write,
+    Request, Session, Standing, WATCHED_PREFIX_MAX, WATCHES_MAX, WRITE_MAX, Watch, Write, size_of_write,
 };
 use crate::id::{COUNTER_MAX, NodeName};
 
@@ -199,8 +199,8 @@ impl Command {
                 session.write(w);
                 w.text(name);
             }
-            Command::Act { session, number, settled, act } => {
-                w.byte(2);
+            Command::Act { session, number, settled, act } | Command::WideAct { session, number, settled, act } => {
+                w.byte(if matches!(self, Command::Act { .. }) { 2 } else { 9 });
                 session.write(w);
                 w.varint(*number);
                 w.varint(*settled);
@@ -243,12 +243,13 @@ impl Command {
         let r = &mut Reader::new(bytes);
         let command = match r.byte()? {
             1 => Command::Open { session: Session::read(r)?, name: read_name(r)? },
-            2 => Command::Act {
-                session: Session::read(r)?,
-                number: r.counter()?,
-                settled: r.counter()?,
-                act: Act::read(r)?,
-            },
+            kind @ (2 | 9) => {
+                let (session, number, settled, act) = (Session::read(r)?, r.counter()?, r.counter()?, Act::read(r)?);
+                match kind {
+                    2 => Command::Act { session, number, settled, act },
+                    _ => Command::WideAct { session, number, settled, act },
+                }
+            }
             3 => Command::End { session: Session::read(r)? },
             4 => Command::Keep { session: Session::read(r)?, upto: r.counter()?, claims: read_numbers(r)? },
             5 => Command::Resume,
@@ -272,7 +273,7 @@ impl Watch {
     fn read_all(r: &mut Reader<'_>) -> Read<Vec<Watch>> {
         let watches = read_list(r, Watch::read)?;
         let size: usize = watches.iter().map(|watch| watch.prefix.len()).sum();
-        if size <= WATCHES_MAX * 256 { Ok(watches) } else { Err(Malformed) }
+        if size <= WATCHES_MAX * WATCHED_PREFIX_MAX { Ok(watches) } else { Err(Malformed) }
     }
 
     fn read(r: &mut Reader<'_>) -> Read<Watch> {
@@ -301,7 +302,9 @@ impl Request {
             act.write(w);
         });
         write_list(w, &self.watches, |w, watch| watch.write(w));
-        if !self.lookups.is_empty() {
+        if self.omits_watches {
+            w.value(&(&self.lookups, true));
+        } else if !self.lookups.is_empty() {
             w.value(&self.lookups);
         }
     }
@@ -328,6 +331,7 @@ impl Request {
             acts: read_list(r, |r| Ok((r.counter()?, Act::read(r)?)))?,
             watches: Watch::read_all(r)?,
             lookups: read_lookups(r)?,
+            omits_watches: r.value()?,
         })
     }
 }

@@ -192,6 +192,7 @@ impl<'a> Frame<'a> {
             | Frame::Raft { body }
             | Frame::Agree { body }
             | Frame::Agreed { body }
+            | Frame::Part { body }
             | Frame::Revoked { body }
             | Frame::Tool { body } => w.bytes(body),
             Frame::Gone { origin, upto, before, age } => {
@@ -327,6 +328,7 @@ impl<'a> Frame<'a> {
             KEPT => Frame::Kept { body: r.bytes()? },
             RAFT => Frame::Raft { body: r.bytes()? },
             AGREE => Frame::Agree { body: r.bytes()? },
+            PART => Frame::Part { body: r.bytes()? },
             AGREED => Frame::Agreed { body: r.bytes()? },
             PACKED => Frame::Packed { len: r.varint()?, block: r.bytes()? },
             RELAY => Frame::Relay { to: r.run()?, packet: r.bytes()? },

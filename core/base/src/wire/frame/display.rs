@@ -103,6 +103,7 @@ impl fmt::Display for Frame<'_> {
             Frame::Kept { body } => write!(f, "KEPT {} B", body.len()),
             Frame::Raft { body } => write!(f, "RAFT {} B", body.len()),
             Frame::Agree { body } => write!(f, "AGREE {} B", body.len()),
+            Frame::Part { body } => write!(f, "PART {} B", body.len()),
             Frame::Agreed { body } => write!(f, "AGREED {} B", body.len()),
             Frame::Relay { to, packet } => write!(f, "RELAY {} B to {to:?}", packet.len()),
             Frame::Relayed { packet } => write!(f, "RELAYED {} B", packet.len()),

@@ -26,7 +26,7 @@ kinds! {
     OVERLAY_JOIN = 48; FORWARD_JOIN = 49; NEIGHBOR = 50; NEIGHBOR_REPLY = 51; DISCONNECT = 52;
     SHUFFLE = 53; SHUFFLE_REPLY = 54;
     GOSSIP = 56; IHAVE = 57; GRAFT = 58; PRUNE = 59; IDONTWANT = 60; VECTOR = 61; GONE = 62; KEPT = 63;
-    RAFT = 64; AGREE = 65; AGREED = 66; PACKED = 67; RELAY = 68; RELAYED = 69;
+    RAFT = 64; AGREE = 65; AGREED = 66; PACKED = 67; RELAY = 68; RELAYED = 69; PART = 70;
     TOOL = 72;
 }
 
@@ -101,6 +101,7 @@ impl Frame<'_> {
             Frame::Raft { .. } => RAFT,
             Frame::Agree { .. } => AGREE,
             Frame::Agreed { .. } => AGREED,
+            Frame::Part { .. } => PART,
             Frame::Packed { .. } => PACKED,
             Frame::Relay { .. } => RELAY,
             Frame::Relayed { .. } => RELAYED,

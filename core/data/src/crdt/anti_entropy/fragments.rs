@@ -60,10 +60,14 @@ impl Outbound {
         Outbound { id, size, serial: 0, pages: BTreeMap::new() }
     }
 
+    pub fn fits(&self, page: &[u8]) -> bool {
+        page.len() <= self.size
+    }
+
     /// Returns the page, or its first fragment.
     pub fn send(&mut self, to: RunId, number: u64, page: Vec<u8>, until: Instant) -> Option<Outgoing> {
         self.pages.remove(&to);
-        if page.len() <= self.size {
+        if self.fits(&page) {
             return Some(Outgoing { to, bytes: page, may_be_lost: false });
         }
         if self.pages.len() == KEPT_MAX {

@@ -1,11 +1,12 @@
-//! Answers a PULL with a page.
+//! Answers a PULL with one or more pages.
 
 use alloc::vec::Vec;
 
-use super::Fragment;
+use super::{Fragment, PAGES_MAX};
 use crate::crdt::entries::Sibling;
-use crate::crdt::messages::{Message, Outline, PageWriter, Pull, tombstones};
+use crate::crdt::messages::{Message, Outline, PageWriter, Pull, Sequel, tombstones};
 use crate::crdt::replica::{Outcome, Outgoing, Replica, stored};
+use bruit_base::blob::Blob;
 use bruit_base::id::RunId;
 use bruit_base::sorted::sort_by_key;
 use bruit_base::time::Now;
@@ -18,6 +19,14 @@ const FRAGMENT_WAIT: u32 = 32;
 
 /// The maximum number of keys in a TOMBSTONES message. They take at most 512 KiB.
 const TOMBSTONES_MAX: usize = 128;
+
+/// What is left of a PULL for its next page.
+struct Part<'a> {
+    number: u64,
+    after: Option<&'a [u8]>,
+    ranges: &'a [(Option<&'a [u8]>, u64)],
+    may_go_on: bool,
+}
 
 impl Replica {
     pub(in crate::crdt) fn on_pull(&mut self, now: Now, from: RunId, bytes: &[u8], pull: &Pull<'_>, out: &mut Outcome) {
@@ -46,14 +55,46 @@ impl Replica {
         out.outgoing.extend(self.pulls.outbound.answer(to, request, now.mono + self.settings.patience * FRAGMENT_WAIT));
     }
 
+    /// Sets how many bytes of pages the link to the next requester has room for. One page is always sent.
+    pub fn set_room(&mut self, bytes: usize) {
+        self.pulls.room = bytes;
+    }
+
     fn serve(&mut self, now: Now, from: RunId, pull: &Pull<'_>, out: &mut Outcome) {
+        let (mut after, mut room) = (None::<Blob>, self.pulls.room);
+        for served in 0..pull.pages.clamp(1, PAGES_MAX) {
+            let after_key = after.as_deref().or(pull.after);
+            let done = pull.ranges.partition_point(|&(upto, _)| upto.is_some_and(|upto| Some(upto) <= after_key));
+            let may_go_on = served + 1 < pull.pages.min(PAGES_MAX) && room >= 2 * self.settings.page;
+            let part = Part {
+                number: pull.number.wrapping_add(served),
+                after: after_key,
+                ranges: &pull.ranges[done..],
+                may_go_on,
+            };
+            let Some((end, bytes)) = self.serve_page(now, from, pull, part, out) else { return };
+            (after, room) = (Some(end), room.saturating_sub(bytes));
+        }
+    }
+
+    /// Returns the page's last key and its size, if another page must follow.
+    fn serve_page(
+        &mut self,
+        now: Now,
+        from: RunId,
+        pull: &Pull<'_>,
+        part: Part<'_>,
+        out: &mut Outcome,
+    ) -> Option<(Blob, usize)> {
         let is_public = |value: &&Sibling| !self.is_holding() || !self.tenure.has(value.dot);
         // One version vector applies to all keys of a page.
-        let (known, bound) = self.known.after(pull.after);
+        let (known, bound) = self.known.after(part.after);
         let all = [(None, 0)];
-        let ranges = if pull.ranges.is_empty() { &all[..] } else { &pull.ranges[..] };
-        let (mut page, mut after, mut end) = (PageWriter::default(), pull.after, bound.map(|bound| &**bound));
+        let ranges = if part.ranges.is_empty() { &all[..] } else { part.ranges };
+        let (mut page, mut after, mut end) = (PageWriter::default(), part.after, bound.map(|bound| &**bound));
         let (mut count, theirs) = (0, self.peers.exchanges.known_by(from));
+        page.sequel = (pull.pages > 0).then(|| Sequel { after: part.after, ..Sequel::default() });
+        let size = self.settings.page * usize::from(if pull.pages > 0 { 1 } else { 1 + pull.extra_pages });
         'ranges: for (number, &(upto, fingerprint)) in ranges.iter().enumerate() {
             let is_whole = bound.is_none_or(|bound| upto.is_some_and(|upto| *upto <= **bound));
             // A newcomer's last range is empty and open-ended. Fingerprinting it for every page would be quadratic.
@@ -64,16 +105,18 @@ impl Replica {
                 for entry in self.entries.after(after).take_while(|entry| is_in(&entry.key)) {
                     let mut siblings: Vec<&Sibling> = entry.siblings().filter(is_public).collect();
                     sort_by_key(&mut siblings, |sibling| sibling.dot);
-                    let is_new = |sibling: &&&Sibling| theirs.is_none_or(|theirs| !theirs.covers(sibling.dot));
+                    let is_new = |sibling: &&&Sibling| !theirs.unwrap_or(&pull.known).covers(sibling.dot);
                     count += siblings.iter().filter(is_new).count() as u64;
                     for sibling in siblings {
+                        if let Some(sequel) = page.sequel.as_mut().filter(|_| pull.known.covers(sibling.dot)) {
+                            sequel.kept.push(sibling.dot);
+                            continue;
+                        }
                         self.entries.proofs.get(sibling.dot).into_iter().for_each(|proof| page.proofs.push(proof));
                         page.write(&entry.key, sibling.dot, &stored(sibling, now.mono));
                     }
                     // The page with the last entry must be marked as last, or a whole copy could look partial.
-                    if page.bytes() >= self.settings.page * usize::from(1 + pull.extra_pages)
-                        && self.entries.after(Some(&entry.key)).next().is_some()
-                    {
+                    if page.bytes() >= size && self.entries.after(Some(&entry.key)).next().is_some() {
                         end = Some(&entry.key);
                         break 'ranges;
                     }
@@ -92,20 +135,26 @@ impl Replica {
         };
         let name = |tenure| self.names.get(tenure).map_or("", |name| &**name);
         page.is_of_newcomer = !self.is_complete();
-        if pull.after.is_none() || end.is_none() {
+        if part.after.is_none() || end.is_none() {
             page.backlog = self.peers.backlog(self.known.common());
         }
-        let bytes = page.finish((self.settings.id, pull.number), end, &known, name);
-        for keys in self.orphans.between(pull.after, end).chunks(TOMBSTONES_MAX) {
+        let has_ranges_left = ranges.last().is_some_and(|&(upto, _)| upto.is_none_or(|upto| Some(upto) > end));
+        let goes_on = part.may_go_on && end.is_some() && has_ranges_left;
+        page.sequel.iter_mut().for_each(|sequel| sequel.goes_on = goes_on);
+        let bytes = page.finish((self.settings.id, part.number), end, &known, name);
+        for keys in self.orphans.between(part.after, end).chunks(TOMBSTONES_MAX) {
             out.outgoing.push(Outgoing { to: from, bytes: tombstones(self.settings.id, keys), may_be_lost: false });
         }
         let is_last = end.is_none();
+        // The requester fetches a fragmented page by itself.
+        let next = end.filter(|_| goes_on && self.pulls.outbound.fits(&bytes)).map(|end| (Blob::new(end), bytes.len()));
         out.outgoing.extend(match pull.takes_fragments {
             true => {
-                self.pulls.outbound.send(from, pull.number, bytes, now.mono + self.settings.patience * FRAGMENT_WAIT)
+                self.pulls.outbound.send(from, part.number, bytes, now.mono + self.settings.patience * FRAGMENT_WAIT)
             }
             false => Some(Outgoing { to: from, bytes, may_be_lost: false }),
         });
         self.peers.has_served(now, from, count, is_last, &mut out.exchanged);
+        next
     }
 }

@@ -94,7 +94,7 @@ impl Format1 {
         let known = page.known.restore(&self.known).unwrap_or_default();
         page.known.dots.iter().for_each(|&dot| self.known.set(dot));
         replica.learn_names(&page.names);
-        replica.take_range(now, (after, page.upto), &page.values, &known, &mut Outcome::default());
+        replica.take_range(now, (after, page.upto), (&page.values, &[]), &known, &mut Outcome::default());
         replica.known.learn(after, page.upto, &known);
         self.upto = page.upto.map(Blob::new);
     }

@@ -92,6 +92,14 @@ impl DeadLinks {
         }
     }
 
+    /// Ends the check of a link whose lanes have started to move again. A ping can wait long behind their data.
+    #[inline]
+    pub fn on_lane_traffic(&mut self, run: RunId, is_stuck: impl FnOnce() -> bool) {
+        if self.of.get(&run).is_some_and(|watch| watch.stuck) && !is_stuck() {
+            self.of.remove(&run);
+        }
+    }
+
     /// Records a direct answer to a ping.
     pub fn on_answer(&mut self, run: RunId, seq: u64) {
         let Some(Watch { stage: Stage::Pinged { pings, lives, .. }, .. }) = self.of.get_mut(&run) else { return };

@@ -2,7 +2,10 @@
 
 use alloc::collections::VecDeque;
 
+use super::window::Window;
 use super::{DOUBLINGS, LaneItem, Queued};
+use crate::messaging::barrier::Barrier;
+use bruit_base::config::Config;
 use bruit_base::cx::Cx;
 use bruit_base::message::{Body, WEIGHT};
 use bruit_base::outbox::{Destination, Via};
@@ -11,6 +14,12 @@ use bruit_base::wire::frame::{Frame, Item, Lane};
 
 /// The initial credit, before the receiver has granted any.
 const INITIAL_CREDIT: u64 = 64 << 10;
+
+/// The most that a grown window sends in one turn. The next acknowledgement releases more.
+const BURST_MAX: usize = 1 << 20;
+
+/// The earliest repetition of a datagram, as in QUIC's tail loss probe.
+const REPEAT_MIN: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct Outbound {
@@ -27,12 +36,31 @@ pub(super) struct Outbound {
     /// The bytes from `sent` on.
     unsent: usize,
     pub room: u64,
-    /// The single item in flight went by datagram.
-    by_datagram: bool,
+    pub window: Window,
+    /// Set if the single item in flight went by datagram.
+    datagram: Option<Datagram>,
+    /// The first unanswered barrier, and the item that it precedes.
+    barrier: Option<(Barrier, u64)>,
+    /// The items before this one have left the link, so those without an acknowledgement are lost.
+    passed: u64,
     pub tries: u32,
     /// The number of links that closed since the last acknowledgement.
     pub severed: u32,
     pub again: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Datagram {
+    sent_at: Instant,
+    is_repeat: bool,
+}
+
+/// What a lane needs after its timer has fired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    None,
+    Flush,
+    Barrier,
 }
 
 #[derive(Debug)]
@@ -54,7 +82,10 @@ impl Outbound {
             in_flight: 0,
             unsent: 0,
             room: INITIAL_CREDIT,
-            by_datagram: false,
+            window: Window::default(),
+            datagram: None,
+            barrier: None,
+            passed: 0,
             tries: 0,
             severed: 0,
             again: None,
@@ -110,14 +141,15 @@ impl Outbound {
         }
         let is_small = matches!(lane, Lane::Small | Lane::Answer);
         let alone = self.in_flight == 0 && unsent == 1 && is_small && self.tries == 0;
-        if self.by_datagram {
+        let is_repeat = alone && self.datagram.is_some();
+        if self.datagram.is_some() {
             self.rewind();
         }
-        let before = self.sent;
+        let (before, most) = (self.sent, self.room.min((self.in_flight + BURST_MAX.max(cx.config.lane_window)) as u64));
         let via = if alone { Via::Datagram } else { Via::Stream };
         while let Some(item) = self.queue.get((self.sent - self.base) as usize) {
             let len = item.len();
-            if (self.in_flight + len) as u64 > self.room {
+            if (self.in_flight + len) as u64 > most {
                 break;
             }
             let mut frame = item.item(lane, series, self.sent, self.sent - self.base);
@@ -129,11 +161,76 @@ impl Outbound {
             self.unsent -= len;
             self.sent += 1;
         }
-        self.by_datagram = alone && self.sent > before;
+        let now = cx.now.mono;
+        self.datagram = (alone && self.sent > before).then_some(Datagram { sent_at: now, is_repeat });
+        if self.sent > before {
+            self.window.on_sent(now, self.sent, self.in_flight);
+        }
         if self.again.is_none() {
-            self.arm(cx.now.mono, if self.by_datagram { cx.config.gossip_interval } else { cx.config.probe_interval });
+            let Config { gossip_flush, gossip_interval, probe_interval, .. } = *cx.config;
+            let first = if is_repeat { gossip_interval } else { (gossip_flush + REPEAT_MIN).min(gossip_interval) };
+            self.arm(now, if self.datagram.is_some() { first } else { probe_interval });
         }
         Some(via)
+    }
+
+    /// Handles the timer. `timeout` is the member's retransmission timeout, if it is known.
+    pub(super) fn on_timer(
+        &mut self,
+        now: Instant,
+        config: &Config,
+        timeout: Option<Duration>,
+        barrier: Barrier,
+    ) -> Remedy {
+        self.again = None;
+        if let Some(datagram @ Datagram { sent_at, is_repeat }) = self.datagram {
+            // The receiver delays its acknowledgement.
+            let measured = timeout.map(|timeout| (timeout + config.gossip_flush).min(config.probe_interval));
+            let due = sent_at + measured.unwrap_or(config.gossip_interval);
+            if now < due {
+                self.again = Some(due);
+                return Remedy::None;
+            }
+            if !is_repeat && measured.is_some_and(|measured| measured < config.gossip_interval) {
+                self.rewind();
+                self.datagram = Some(datagram);
+                return Remedy::Flush;
+            }
+        } else if self.in_flight > 0 && self.passed <= self.acked {
+            self.tries += 1;
+            self.barrier.get_or_insert((barrier, self.sent));
+            self.arm(now, config.probe_interval);
+            return Remedy::Barrier;
+        }
+        self.tries += u32::from(self.passed <= self.acked);
+        self.rewind();
+        // Without credit, send a single item as a window probe.
+        self.room = self.room.max(self.queue.get((self.acked - self.base) as usize).map_or(0, |q| q.len() as u64));
+        Remedy::Flush
+    }
+
+    /// A barrier has returned. Acknowledgements of the items before it may follow until `until`.
+    pub(super) fn on_barrier(&mut self, barrier: Barrier, until: Instant) {
+        if let Some((_, end)) =
+            self.barrier.take_if(|(first, _)| *first <= barrier).filter(|&(_, end)| self.acked < end)
+        {
+            (self.passed, self.again) = (end, Some(until));
+        }
+    }
+
+    /// Handles an acknowledgement. Returns whether it proves that the link delivers.
+    pub(super) fn on_ack(&mut self, now: Instant, config: &Config, upto: u64, room: u64) -> bool {
+        let was_streamed = self.datagram.is_none();
+        let has_advanced = self.forget(upto);
+        if has_advanced {
+            (self.tries, self.severed) = (0, 0);
+            self.window.on_acknowledged(now, self.acked);
+            self.barrier.take_if(|(_, end)| *end <= self.acked);
+            self.arm(now, if self.acked < self.passed { config.gossip_interval } else { config.probe_interval });
+        }
+        // The local window caps the bytes in flight, whatever the member grants.
+        self.room = room.min(self.window.size(config) as u64);
+        has_advanced && was_streamed
     }
 
     /// Arms the retransmission timer.
@@ -144,11 +241,12 @@ impl Outbound {
     /// Marks everything in flight for retransmission.
     pub(super) fn rewind(&mut self) {
         self.unsent += self.in_flight;
-        (self.sent, self.in_flight, self.by_datagram) = (self.acked, 0, false);
+        (self.sent, self.in_flight, self.datagram, self.barrier, self.passed) = (self.acked, 0, None, None, 0);
+        self.window.on_retransmission();
     }
 
     /// Removes acknowledged messages. Returns whether the acknowledgement advanced.
-    pub(super) fn forget(&mut self, upto: u64) -> bool {
+    fn forget(&mut self, upto: u64) -> bool {
         let before = self.acked;
         let upto = upto.min(self.base + self.queue.len() as u64);
         let len = |seq: u64| self.queue[(seq - self.base) as usize].len();
@@ -169,7 +267,7 @@ impl Outbound {
             self.bytes[account as usize] -= self.queue.drain(..parts).map(|part| part.len()).sum::<usize>();
             self.base += parts as u64;
         }
-        self.by_datagram &= self.in_flight > 0;
+        self.datagram.take_if(|_| self.in_flight == 0);
         if self.queue.is_empty() {
             self.again = None;
         }

@@ -3,14 +3,15 @@
 use alloc::vec::Vec;
 
 use super::inbound::{EarlyItem, Inbound};
-use super::outbound::Outbound;
+use super::outbound::{Outbound, Remedy};
 use super::waiting::{CLASSES, Class, Waiting};
 use super::{Account, ArrivedMessage, Credit, Full, LaneItem, SMALL_MAX};
+use crate::messaging::barrier::Barrier;
 use bruit_base::config::Config;
 use bruit_base::cx::Cx;
 use bruit_base::message::WEIGHT;
 use bruit_base::outbox::{Destination, Via};
-use bruit_base::time::Instant;
+use bruit_base::time::{Duration, Instant};
 use bruit_base::view::member_stats::BothWays;
 use bruit_base::wire::frame::{Frame, Hold, Item, ItemKind, Lane};
 
@@ -55,7 +56,7 @@ pub(super) fn credit_in(which: usize, room: Credit, config: &Config) -> u64 {
     match which {
         SMALL | BULK => room.messages,
         ANSWER | LARGE_ANSWER => room.answers,
-        _ => config.lane_window as u64,
+        _ => config.lane_window_max() as u64,
     }
 }
 
@@ -210,17 +211,30 @@ impl Pair {
         via
     }
 
-    pub(super) fn resend(&mut self, cx: &mut Cx<'_>, to: Destination) {
-        let (series, small_acked) = (self.series, self.small_acked());
+    /// Runs the lanes' retransmission timers. `timeout` is the member's retransmission timeout, if it is known.
+    pub(super) fn resend(&mut self, cx: &mut Cx<'_>, to: Destination, timeout: Option<Duration>, barrier: Barrier) {
+        let (series, small_acked, mut needs_barrier) = (self.series, self.small_acked(), false);
         for (which, out) in self.out.iter_mut().enumerate() {
             let Some(out) = out.as_mut().filter(|out| out.again.is_some_and(|at| at <= cx.now.mono)) else { continue };
-            out.rewind();
-            out.tries += 1;
-            out.again = None;
-            // Without credit, send a single item as a window probe.
-            out.room = out.room.max(out.queue.get((out.acked - out.base) as usize).map_or(0, |q| q.len() as u64));
-            out.flush(cx, to, Lane::ALL[which], series, small_acked);
+            match out.on_timer(cx.now.mono, cx.config, timeout, barrier) {
+                Remedy::None => {}
+                Remedy::Flush => _ = out.flush(cx, to, Lane::ALL[which], series, small_acked),
+                Remedy::Barrier => needs_barrier = true,
+            }
         }
+        if needs_barrier {
+            barrier.send(to, cx.out);
+        }
+    }
+
+    /// The link delivers, so the lanes that have timed out are merely queued behind other data.
+    pub(super) fn on_sign_of_link(&mut self) {
+        self.out.iter_mut().flatten().for_each(|out| out.tries = 0);
+    }
+
+    /// The queued bytes of replication messages.
+    pub(super) fn replication_backlog(&self) -> usize {
+        self.bytes(Class::Small, Account::Replicas) + self.bytes(Class::Large, Account::Replicas)
     }
 
     /// The next deadline.

@@ -164,6 +164,14 @@ impl Two {
                 Frame::Topic { hold: Hold::Ask, topic } => {
                     self.asked.push(topic.into());
                 }
+                Frame::Ping { seq, .. } => {
+                    self.at(side, |_, cx, _| {
+                        cx.out.send(Destination { via, ..by }, &Frame::Ack { seq, beat: 0, fingerprint: 0 })
+                    });
+                }
+                Frame::Ack { seq, .. } => {
+                    self.at(side, |l, cx, _| l.on_barrier(cx, run(1 - side), Barrier::of_ack(seq).unwrap()));
+                }
                 other => panic!("{other}"),
             }
             self.got[side] = arrived;

@@ -100,6 +100,11 @@ impl Engine {
     /// Keeps a local copy of all keys with this prefix, and reports each change as an `Agreed::Changed`. Returns
     /// `E_LIMIT` for too many prefixes.
     pub fn watch_agreed(&mut self, now: Now, prefix: &Bytes, out: &mut Outbox) -> Result<()> {
+        self.copy_agreed(now, prefix, true, out)
+    }
+
+    /// Like [`Engine::watch_agreed`], which reports changes only if the copy `is_watched`.
+    pub fn copy_agreed(&mut self, now: Now, prefix: &Bytes, is_watched: bool, out: &mut Outbox) -> Result<()> {
         self.must_agree(&[prefix])?;
         let most = if self.agreement.has_old_voter() { WATCHES_MAX_V2 } else { WATCHES_MAX };
         if self.agreement.client.watches() >= most {
@@ -108,7 +113,7 @@ impl Engine {
                 format!("this node reads agreed keys under {most} names already; close some of them"),
             ));
         }
-        self.agree(now, out, |agreement, cx, _| agreement.client.watch(cx.now, prefix));
+        self.agree(now, out, |agreement, cx, _| agreement.client.copy(cx.now, prefix, is_watched));
         Ok(())
     }
 

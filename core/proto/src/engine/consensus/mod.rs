@@ -13,6 +13,7 @@
 //! | `reconnect` | finding the voters again after they have restarted |
 //! | `sequencers` | the locks and cuts of logs in total order |
 //! | `store` | the driver's interface to a durable voter |
+//! | `transport` | datagrams, the link, and the fallback from one to the other |
 //! | `voters` | the Raft configuration, and how the application changes it |
 
 mod exits;
@@ -23,6 +24,7 @@ mod option;
 mod reconnect;
 mod sequencers;
 mod store;
+mod transport;
 mod voters;
 
 use alloc::boxed::Box;
@@ -36,6 +38,7 @@ use self::option::QuorumOption;
 use self::reconnect::Outage;
 use self::sequencers::Sequencers;
 use self::store::Abstention;
+use self::transport::Transport;
 use self::voters::Reset;
 use super::application::view::Warning;
 use super::frames::Sender;
@@ -44,17 +47,15 @@ use super::{Engine, Identity};
 use bruit_base::config::{Config, Membership};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, RunId};
-use bruit_base::outbox::{Agreed, Completion, Destination, Outbox, Via};
+use bruit_base::outbox::{Agreed, Completion, Outbox};
 use bruit_base::sorted::SortedSet;
-use bruit_base::time::{Instant, Now, earliest};
-use bruit_base::wire::agreement::{
-    Act, Bytes, CLAIMS_MAX, Entry, KEY_MAX, LARGE_STORE, LIST_MAX, Reply, Request, Settings, WRITE_MAX_V2,
-};
+use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_base::wire::agreement::{Act, Bytes, CLAIMS_MAX, KEY_MAX, LARGE_STORE, LIST_MAX, Reply, Request, Settings};
 use bruit_base::wire::announcement::Process;
 use bruit_base::wire::certificate::Role;
-use bruit_base::wire::cursor::{Reader, Writer};
+use bruit_base::wire::cursor::Reader;
 use bruit_base::wire::frame::Frame;
-use bruit_base::wire::quorum::{Call, Message, Voter};
+use bruit_base::wire::quorum::{Message, Voter};
 use bruit_consensus::client::Client;
 use bruit_consensus::group::{Cx as GroupCx, Group, Say};
 use bruit_consensus::mutants::{Mutant, Rules};
@@ -81,6 +82,7 @@ pub(super) struct Agreement {
     pub group: Option<Box<Group>>,
     pub client: Client,
     sequencers: Sequencers,
+    pub transport: Transport,
     /// The runs that hold the seats, and their addresses. They outlive their entries in the member table.
     pub holders: Vec<(Voter, SocketAddr)>,
     /// The versions of the member table and of the published rosters when the holders were looked up.
@@ -138,6 +140,7 @@ impl Agreement {
             group: None,
             client: Client::new(me.run, me.name.clone(), Rules::default()),
             sequencers: Sequencers::default(),
+            transport: Transport::default(),
             holders: Vec::new(),
             versions: (0, 0),
             sought: Vec::new(),
@@ -207,6 +210,7 @@ impl Agreement {
             self.client.deadline(timing.heartbeat),
             self.arbiter.deadline(),
             self.reset.deadline(),
+            self.transport.parts_due,
         ])
     }
 
@@ -363,6 +367,11 @@ impl Engine {
         is_missing
     }
 
+    /// How long this voter's writes take, if that delays elections and commits.
+    pub fn slow_voter_flush(&self) -> Option<Duration> {
+        self.agreement.group.as_ref()?.flush_time().filter(|&time| time > timing(&self.config).election / 2)
+    }
+
     /// Whether this node is an admitted voter that has caught up, and its store works. A rolling deployment waits for
     /// this before it restarts the next voter.
     pub fn is_ready_voter(&self) -> bool {
@@ -422,19 +431,25 @@ impl Engine {
         }
         // The seats may have changed, and this node may be the last to learn it.
         let has_seat = name.is_some() || self.agreement.address(by.run).is_some();
-        let said = match frame {
-            Frame::Raft { body } if has_seat => Message::read(&mut Reader::new(body)).map(|m| m.map(Say::Raft)),
+        let (body, said) = match frame {
+            Frame::Raft { body } if has_seat => (body, Message::read(&mut Reader::new(body)).map(|m| m.map(Say::Raft))),
             Frame::Agree { body } if name.is_some() => {
-                Request::read(&mut Reader::new(body)).map(|r| Some(Say::Request(r)))
+                (body, Request::read(&mut Reader::new(body)).map(|r| Some(Say::Request(r))))
             }
-            Frame::Agreed { body } if has_seat => Reply::read(&mut Reader::new(body)).map(|r| Some(Say::Reply(r))),
+            Frame::Agreed { body } if has_seat => {
+                (body, Reply::read(&mut Reader::new(body)).map(|r| Some(Say::Reply(r))))
+            }
+            Frame::Part { body } if has_seat => return self.on_part(now, by, body, out),
             _ => {
                 self.counters.unexpected += 1;
                 return;
             }
         };
         match said {
-            Ok(Some(say)) => self.agree(now, out, |agreement, cx, events| agreement.on_say(cx, by.run, say, events)),
+            Ok(Some(say)) => {
+                self.note_transport(now.mono, by, &say, body.len());
+                self.agree(now, out, |agreement, cx, events| agreement.on_say(cx, by.run, say, events));
+            }
             Ok(None) => self.counters.frames_unknown += 1,
             Err(_) => self.counters.malformed += 1,
         }
@@ -497,6 +512,7 @@ impl Engine {
     fn agree_dyn(&mut self, now: Now, out: &mut Outbox, act: &mut Step<'_>) {
         let (mut said, mut events) = (Vec::new(), Vec::new());
         self.find_voters(now, &mut events, out);
+        self.estimate_round_trip();
         let (may_found, reset_obstacle) = (self.may_found(), self.reset_obstacle());
         let (agreement, me) = (&mut self.agreement, self.members.local().run);
         agreement.group.iter_mut().for_each(|group| group.allow_founding(may_found));
@@ -543,7 +559,8 @@ impl Engine {
         }
         self.count_agreed(now, &events);
         events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));
-        to_others.into_iter().for_each(|(to, say)| self.tell_voter(to, say, out));
+        to_others.into_iter().for_each(|(to, say)| self.tell_voter(now.mono, to, say, out));
+        self.repeat_parts(now.mono, out);
         out.completions.extend(events.into_iter().map(Completion::Agreed));
     }
 
@@ -559,40 +576,6 @@ impl Engine {
             self.agreement.leader = (leader, now.mono);
         }
     }
-
-    fn tell_voter(&self, to: RunId, say: Say, out: &mut Outbox) {
-        let is_new = matches!(say, Say::Raft(Message { call: Call::Exited { .. }, .. }));
-        let Some(to) = self.whereabouts(to).filter(|_| !is_new || self.published_status(to).is_some()) else { return };
-        let mut body = Vec::with_capacity(512);
-        let w = &mut Writer(&mut body);
-        match say {
-            Say::Raft(message) => {
-                message.write(w);
-                out.send(to, &Frame::Raft { body: &body });
-            }
-            Say::Request(request) => {
-                request.write(w);
-                out.send(to, &Frame::Agree { body: &body });
-            }
-            Say::Reply(mut reply) => {
-                // Protocol 2 would drop the whole reply, and lose its locks.
-                let client = self.members.find(reply.client).and_then(|peer| self.members.get(peer));
-                if client.is_some_and(|client| u32::from(client.protocol) < LARGE_STORE) {
-                    let is_readable =
-                        |entry: &Entry| entry.value.as_ref().is_none_or(|(_, value)| value.len() <= WRITE_MAX_V2);
-                    reply.news.retain(|page| page.entries.iter().all(is_readable));
-                }
-                reply.write(w);
-                out.send(to, &Frame::Agreed { body: &body });
-            }
-        }
-    }
-
-    fn whereabouts(&self, run: RunId) -> Option<Destination> {
-        let listed = self.members.find(run).and_then(|peer| self.members.get(peer)).map(|entry| entry.addr());
-        let addr = listed.or_else(|| self.agreement.address(run))?;
-        Some(Destination { addr, run: Some(run), via: Via::Datagram })
-    }
 }
 
 impl Agreement {
@@ -601,7 +584,9 @@ impl Agreement {
             return;
         }
         match (say, &mut self.group) {
-            (Say::Reply(reply), _) if reply.client == self.client.run() => self.client.on_reply(cx.now, reply, events),
+            (Say::Reply(reply), _) if reply.client == self.client.run() => {
+                self.client.on_reply(cx.now, from, reply, events)
+            }
             (Say::Reply(reply), Some(group)) => group.on_reply(cx, from, reply),
             (Say::Request(request), Some(group)) => group.on_request(cx, from, request),
             // A Raft message for a node without a voter means that it is about to get a seat.

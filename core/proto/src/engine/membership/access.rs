@@ -101,7 +101,7 @@ impl Engine {
             Frame::Hello { .. } | Frame::Cookie { .. } | Frame::Refused { .. } | Frame::Tool { .. } => true,
             Frame::Record(record) => *record.name == *self.members.local().name,
             // A voter's Raft address outlives its entry in the member table.
-            Frame::Raft { .. } | Frame::Agreed { .. } => self.agreement.address(from).is_some(),
+            Frame::Raft { .. } | Frame::Agreed { .. } | Frame::Part { .. } => self.agreement.address(from).is_some(),
             // Most members of a partial view are unlisted. The overlay takes only addresses from them, and answers with
             // DISCONNECT.
             Frame::Welcome { .. } | Frame::Ping { .. } | Frame::Ack { .. } | Frame::Vector { .. } => is_partial,

@@ -168,6 +168,7 @@ impl Engine {
             Fate::Copy => self.counters.items_seen += 1,
             Fate::Refused => self.counters.items_refused += 1,
         }
+        self.detection.probe.dead_links.on_lane_traffic(by.run, || self.messaging.lanes.is_stuck(by.run));
         for message in arrived.drain(..) {
             if lane == Lane::Stream {
                 self.on_stream_item(now, by.run, message, out);
@@ -203,6 +204,7 @@ impl Engine {
         route.run.into_iter().for_each(|run| self.detection.probe.dead_links.on_frame(run));
         let is_writable = self.messaging.lanes.on_ack(cx!(self, now, out), route, lane, series, upto, credit);
         let Some(run) = route.run else { return };
+        self.detection.probe.dead_links.on_lane_traffic(run, || self.messaging.lanes.is_stuck(run));
         if is_writable && self.messaging.refused.remove(&run) {
             self.report_writable(run, out);
         }

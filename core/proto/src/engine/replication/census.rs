@@ -199,6 +199,9 @@ impl Engine {
         if let Some([messages::HOLDER, notice @ ..]) = delivery.body.data().get(8..) {
             return self.on_holder_notice(now, delivery.run, notice);
         }
+        if self.absorb_repeated_request(&delivery, out) {
+            return;
+        }
         let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };
         let Some(to) = self.route_to(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else {
             return;

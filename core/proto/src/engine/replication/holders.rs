@@ -44,7 +44,7 @@ pub(in crate::engine) struct Holders {
     /// `data_dir` could not be listed, so it may contain any store.
     pub(super) is_unlisted: bool,
     departed: Vec<Holder>,
-    rules: Rules,
+    pub(super) rules: Rules,
 }
 
 #[derive(Debug)]

@@ -9,8 +9,10 @@ mod backlog;
 mod census;
 mod exits;
 mod holders;
+mod pages;
 pub(super) mod read_only;
 pub(super) mod stall;
+mod writes;
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -20,7 +22,7 @@ use super::{Engine, Life, cx};
 use bruit_base::config::Membership;
 use bruit_base::cx::Cx;
 use bruit_base::error::{Code, Error, Result};
-use bruit_base::message::{Body, DATA_TOPIC, ToAll};
+use bruit_base::message::{Body, DATA_TOPIC};
 use bruit_base::outbox::{Destination, Outbox, Via};
 use bruit_base::sorted::sort_by;
 use bruit_base::time::{Duration, Instant, Now, Wall};
@@ -44,6 +46,7 @@ pub(super) struct Open {
     collections: Vec<(CollectionId, Writer)>,
     logs: Vec<(CollectionId, Writer)>,
     pub(in crate::engine) backlog: backlog::Backlog,
+    pub(in crate::engine) laggards: writes::Laggards,
     census: census::CensusState,
     exits: exits::Exits,
     pub(in crate::engine) process: Option<Process>,
@@ -179,15 +182,10 @@ impl Engine {
         all
     }
 
-    /// Broadcasts writes to all replicas. Returns `E_BUSY` like `broadcast`, in which case nothing is sent.
-    pub fn broadcast_writes(&mut self, now: Now, delta: &[u8], out: &mut Outbox) -> Result<()> {
-        self.broadcast(now, Body::read(DATA_TOPIC, delta), ToAll::default(), out).map(drop)
-    }
-
-    /// Sends a replica's messages. Those that can be neither sent nor queued are dropped, and the replica retransmits
+    /// Sends a replica's messages, and ends the turn. Those that can be neither sent nor queued are dropped, and the replica retransmits
     /// them.
     pub fn send_data(&mut self, now: Now, outgoing: &[Outgoing], out: &mut Outbox) {
-        if !outgoing.is_empty() && self.must_be_there().is_ok() {
+        if self.must_be_there().is_ok() {
             // Piggyback a request about a delta on the delta's packet, so that the peer wakes only once.
             let deltas = 0..out.len();
             for message in outgoing {

@@ -5,6 +5,7 @@
 pub(super) mod damage;
 pub(super) mod restarts;
 pub(super) mod silent_seed;
+pub(super) mod slow_link;
 pub(super) mod unreached;
 
 use alloc::format;

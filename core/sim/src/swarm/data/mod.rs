@@ -13,7 +13,7 @@
 //! | `last_copy` | checks that the last in-memory replica finds a keeper, or reports the loss |
 //! | `only_store` | checks members with different retention while their only store restarts |
 //! | `founding` | checks that newcomers found no second replica set beside a closed stored copy |
-//! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer costs |
+//! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer and a slow link cost |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
 //! | `events` | appends to the log, and checks its batches |
@@ -54,6 +54,7 @@ pub use self::call_order::check as check_call_order;
 pub use self::catch_up::damage::check as check_damage_in_outage;
 pub use self::catch_up::restarts::check as check_restarted_writer;
 pub use self::catch_up::silent_seed::check as check_silent_seed;
+pub use self::catch_up::slow_link::check as check_slow_link;
 pub use self::catch_up::unreached::check as check_unreached_source;
 use self::faults::Round;
 pub use self::founding::{check_broken_chain, check_second_set};
@@ -179,6 +180,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::Joiner) && self.plan.has(Fault::Kill) {
             catch_up::check(self.plan)?;
             self.count("interrupted catch-up");
+        }
+        if self.plan.has_slow_link() {
+            check_slow_link(self.plan)?;
+            self.count("slow link");
         }
         if self.plan.has(Fault::Joiner) && self.plan.has(Fault::LostSegment) {
             check_damage_in_outage(self.plan)?;

@@ -236,6 +236,7 @@ impl Mutant {
             Mutant::Enrollment(Set::IgnoresOtherNewcomers | Set::TrustsNewCopy | Set::HidesProvisionalCopy) => {
                 plan.has(Fault::IdleRestart)
             }
+            Mutant::Enrollment(Set::ResendsPages) => plan.has_slow_link(),
             Mutant::Enrollment(Set::AcksUnsynced) => plan.is_durable,
             Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
                 plan.has(Fault::LongPartition)
@@ -323,6 +324,10 @@ impl Plan {
 
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.contains(&fault)
+    }
+
+    pub fn has_slow_link(&self) -> bool {
+        self.has(Fault::Joiner) && self.has(Fault::PacketLoss)
     }
 
     /// Agreed state needs a majority, so in each round of such a plan only one voter loses its state.

@@ -138,7 +138,7 @@ impl Engine {
 impl Messaging {
     /// The credit to grant per lane.
     pub(in crate::engine) fn credit(&self, config: &Config) -> Credit {
-        let (most, window) = (config.inbox_bytes, config.lane_window);
+        let (most, window) = (config.inbox_bytes, config.lane_window_max());
         let messages = self.unread.room(most).min(window) as u64;
         Credit { messages, answers: self.unread.room_for_answers(most).min(window) as u64 }
     }

@@ -1,0 +1,56 @@
+//! A lane's send window, which follows the bandwidth-delay product of its link.
+//!
+//! Once per round trip the lane samples its delivery rate, as BBR does. A queue lengthens the round trip but not the
+//! shortest one, so a slow link keeps the initial window.
+
+use bruit_base::config::Config;
+use bruit_base::time::{Duration, Instant, nanos};
+
+/// The window as a multiple of the bandwidth-delay product. It must outgrow TCP's slow start, which doubles.
+const GAIN: u64 = 3;
+
+/// With fewer bytes in flight, a sample would measure the receiver's delayed acknowledgement.
+const SAMPLE_MIN: usize = 32 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    /// 0 until the first sample.
+    estimate: usize,
+    pub shortest_round_trip: Option<Duration>,
+    sample: Option<Sample>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    /// It ends when the items before this one are acknowledged.
+    end: u64,
+    bytes: usize,
+    began: Instant,
+}
+
+impl Window {
+    pub fn size(&self, config: &Config) -> usize {
+        self.estimate.min(config.lane_window_max()).max(config.lane_window)
+    }
+
+    /// `in_flight` bytes precede the item `end`.
+    pub fn on_sent(&mut self, now: Instant, end: u64, in_flight: usize) {
+        if in_flight >= SAMPLE_MIN {
+            self.sample.get_or_insert(Sample { end, bytes: in_flight, began: now });
+        }
+    }
+
+    pub fn on_acknowledged(&mut self, now: Instant, upto: u64) {
+        let Some(Sample { bytes, began, .. }) = self.sample.take_if(|sample| sample.end <= upto) else { return };
+        let round_trip = now.since(began);
+        let shortest = *self.shortest_round_trip.insert(self.shortest_round_trip.unwrap_or(round_trip).min(round_trip));
+        let product = (bytes as u64).saturating_mul(nanos(shortest)) / nanos(round_trip).max(1);
+        // A pause of the application says nothing about the link, so the estimate decays slowly.
+        self.estimate = ((product * GAIN) as usize).max(self.estimate / 4 * 3);
+    }
+
+    /// Karn's rule: a retransmission yields no sample.
+    pub fn on_retransmission(&mut self) {
+        self.sample = None;
+    }
+}
