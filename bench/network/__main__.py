@@ -1,4 +1,6 @@
-"""Measures three members on links with delay and loss. It needs root on Linux, /dev/net/tun, util-linux and iproute2.
+"""Measures three members on links with delay, loss and limited rates, beside plain TCP, etcd and NATS JetStream.
+
+It needs root on Linux, /dev/net/tun, util-linux and iproute2.
 
 A complete run on an idle machine is recorded in bench/results and published in docs/design/performance.md. Every run is saved as
 build/network.json.
@@ -9,10 +11,12 @@ from __future__ import annotations
 import argparse
 import contextlib
 import sys
+import tempfile
 import time
 
 import bruit
 from client import brief, with_commit
+from packages import BUILT, fetch
 from publish import ROOT
 from running import leave_nobody_behind
 from samples import Figures, Trouble
@@ -22,7 +26,8 @@ from this_machine import this_machine, wait_until_idle
 from . import report
 from .cluster import Cluster, Process
 from .emulator import DelayLine, Link, emulate
-from .report import LINKS
+from .report import LINKS, item_count
+from .rivals import SERVERS
 from .workloads import WORKLOADS
 
 # Random loss slows CUBIC so much that it would hide the protocol's own limits.
@@ -71,12 +76,15 @@ def run(options: argparse.Namespace) -> ServerResults:
         wait_until_idle()
     made, began = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime()), time.monotonic()
     rounds, versions = 1 if options.quick else max(LINKS.values()), {"bruit": with_commit(bruit.__version__)}
+    rows = options.rows or list(WORKLOADS)
+    BUILT.mkdir(parents=True, exist_ok=True)
+    versions |= {system: fetch(system) for system in SERVERS if any(row.startswith(system) for row in rows)}
     results = ServerResults(made, this_machine(), rounds, options.quick, note, versions=versions)
     for number, link in ((number, link) for number in range(rounds) for link in links if number < LINKS[link]):
-        for row in options.rows or WORKLOADS:
+        for row in (row for row in rows if item_count(WORKLOADS[row], link)):
             found = trial(row, link, number, options)
             results.add(row, str(link), found)
-            print(f"{link!s:<16} {row:<11} {brief(found)}", flush=True)
+            print(f"{link!s:<18} {row:<11} {brief(found)}", flush=True)
     results.minutes = (time.monotonic() - began) / 60
     return results
 
@@ -84,11 +92,13 @@ def run(options: argparse.Namespace) -> ServerResults:
 def trial(row: str, link: Link, number: int, options: argparse.Namespace) -> Figures | str:
     """Runs one workload in new namespaces and processes, and returns its figures or its error."""
     workload, line, deadline = WORKLOADS[row], DelayLine(link, f"{row} {number}"), time.monotonic() + options.timeout
-    settings = {"profile": link.profile} | dict(text.split("=", 1) for text in options.set)
-    with emulate(line, options.congestion) as machines, contextlib.ExitStack() as stack:
+    settings = dict(text.split("=", 1) for text in options.set)
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(dir=BUILT))
+        machines = stack.enter_context(emulate(line, options.congestion))
         members = [stack.enter_context(contextlib.closing(Process(*named, deadline))) for named in zip("abc", machines)]
         try:
-            cluster = Cluster(members, line, settings, workload.count, workload.size)
+            cluster = Cluster(members, line, settings, item_count(workload, link), workload.size, folder)
             workload.run(cluster)
         except Trouble as trouble:
             return str(trouble)

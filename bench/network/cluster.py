@@ -59,8 +59,10 @@ class Process:
 
 
 class Cluster:
-    def __init__(self, members: Sequence[Process], line: DelayLine, options: dict[str, str], count: int, size: int) -> None:
-        self.members, self.count, self.size = members, count, size
+    def __init__(
+        self, members: Sequence[Process], line: DelayLine, options: dict[str, str], count: int, size: int, folder: str
+    ) -> None:
+        self.members, self.count, self.size, self._folder = members, count, size, folder
         self.figures: Figures = {"items": count}
         self._line = line
         self._options: dict[str, object] = {"keys": bruit.generate_key(), **options}
@@ -85,15 +87,27 @@ class Cluster:
         self._options = {"quorum": "a,b,c", "quorum_lease": "2s", "quorum_history": "1KiB", **self._options}
         self.start()
         call_all(self.members, "await_vote")
-        while sum(leads := call_all(self.members, "is_leader")) != 1:
-            time.sleep(0.05)
-        return self.members[leads.index(True)], self.members[leads.index(False)]
+        leader = find_leader(self.members, "is_leader")
+        return leader, next(member for member in self.members if member is not leader)
+
+    def start_servers(self, system: str, hosts: Sequence[Process]) -> Process:
+        """Returns the member that runs the leader."""
+        for member in self.members:
+            member.call("choose_server", system, member.machine.ip, [host.machine.ip for host in hosts])
+        call_all(hosts, "ask_server", "start", self._folder)
+        return find_leader(hosts, "ask_server", "is_leader")
 
     @contextlib.contextmanager
     def timed(self) -> Iterator[None]:
         began, sent = time.monotonic(), self._line.bytes_sent
         yield
         self.figures.update(seconds=time.monotonic() - began, wire_bytes=self._line.bytes_sent - sent)
+
+
+def find_leader(members: Sequence[Process], method: str, *arguments: object) -> Process:
+    while sum(leads := call_all(members, method, *arguments)) != 1:
+        time.sleep(0.05)
+    return members[leads.index(True)]
 
 
 def call_all(members: Sequence[Process], method: str, *arguments: object) -> list[Any]:

@@ -1,7 +1,7 @@
 """Network namespaces that are connected by a delay line.
 
 Each namespace has a TUN device and no other way out. A thread carries IP packets between the devices, so the kernel's TCP sees
-the delay and the loss. Unlike netem, this needs no optional qdisc, and drops single packets instead of offloaded batches.
+the delay, loss and rate. Unlike netem, this needs no optional qdisc, and drops single packets instead of offloaded batches.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import fcntl
+import heapq
 import os
 import random
 import select
@@ -16,7 +17,6 @@ import socket
 import struct
 import threading
 import time
-from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -25,7 +25,10 @@ from faults.machines import PORT, Machine, Namespaces
 
 CLONE_NEWNET, TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x40000000, 0x400454CA, 0x0001, 0x1000
 MTU = 1500
-IPV4_DESTINATION = slice(16, 20)
+IPV4_DESTINATION, IPV4_ADDRESSES = slice(16, 20), slice(12, 20)
+
+# A link with a limited rate drops what would wait longer than this.
+BUFFER_SECONDS = 0.25
 
 # The packets that a device queues. It exceeds any workload's data, so a slow emulator adds delay, but no loss.
 QUEUE_MAX = 30_000
@@ -36,14 +39,15 @@ BURST = 32
 
 @dataclass(frozen=True)
 class Link:
-    """The conditions in each direction between any two members, and the members' profile."""
+    """The conditions in each direction between any two members."""
 
     delay_ms: int
     loss_percent: int
-    profile: str = "lan"
+    kbit: int | None = None
 
     def __str__(self) -> str:
-        return f"{self.delay_ms} ms" + (f", {self.loss_percent} % loss" if self.loss_percent else "") + f", {self.profile}"
+        loss = f", {self.loss_percent} % loss" if self.loss_percent else ""
+        return f"{self.delay_ms} ms{loss}" + (f", {self.kbit:,} kbit/s" if self.kbit else "")
 
     @property
     def round_trip(self) -> float:
@@ -51,22 +55,28 @@ class Link:
 
 
 class DelayLine:
-    """Drops packets independently, and releases the others in order after the link's delay."""
+    """Drops packets independently, and releases the others in order at the link's rate, after its delay."""
 
     def __init__(self, link: Link, seed: str) -> None:
         self._delay, self._loss = link.round_trip / 2, link.loss_percent / 100
         self._random = random.Random(seed)
-        self._queue: deque[tuple[float, bytes]] = deque()
+        self._byte_time = 8 / 1000 / link.kbit if link.kbit else 0.0
+        self._busy_until: dict[bytes, float] = {}
+        self._queue: list[tuple[float, int, bytes]] = []
         self.bytes_sent = 0
 
     def push(self, now: float, packet: bytes) -> None:
+        begins = max(now, self._busy_until.get(packet[IPV4_ADDRESSES], now))
+        if begins - now > BUFFER_SECONDS:
+            return
         self.bytes_sent += len(packet)
+        ends = self._busy_until[packet[IPV4_ADDRESSES]] = begins + len(packet) * self._byte_time
         if self._random.random() >= self._loss:
-            self._queue.append((now + self._delay, packet))
+            heapq.heappush(self._queue, (ends + self._delay, self.bytes_sent, packet))
 
     def pop_due(self, now: float) -> Iterator[bytes]:
         while self._queue and self._queue[0][0] <= now:
-            yield self._queue.popleft()[1]
+            yield heapq.heappop(self._queue)[2]
 
     def timeout(self, now: float) -> float:
         return max(0.0, self._queue[0][0] - now) if self._queue else 0.05

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 
 from samples import Trouble
+
+# A transaction of this size fits in the default `quorum_max_write`.
+BATCH_BYTES = 15_000
 
 
 def value(number: int, size: int) -> bytes:
@@ -16,6 +19,11 @@ def value(number: int, size: int) -> bytes:
 
 def keyed(values: Iterable[bytes]) -> dict[str, bytes]:
     return {data[:4].hex(): data for data in values}
+
+
+def batches(values: list[bytes]) -> Iterator[list[bytes]]:
+    step = BATCH_BYTES // len(values[0])
+    return (values[first : first + step] for first in range(0, len(values), step))
 
 
 def verify(received: Iterable[object], expected: Iterable[object]) -> None:

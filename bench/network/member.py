@@ -8,23 +8,20 @@ from __future__ import annotations
 import json
 import socket
 import statistics
+import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
-from typing import Any, Callable
+from typing import Any
 
 import bruit
 from samples import Trouble
 
 from . import items
+from .rivals import NAME, SERVERS, wait_until
 
-NAME = "bench"
 TCP_PORT = 5001
 PINGS = 5
-
-# A transaction of this size fits in the default `quorum_max_write`.
-BATCH_BYTES = 15_000
 
 
 class Member:
@@ -37,10 +34,6 @@ class Member:
 
     def await_members(self, count: int) -> None:
         wait_until(lambda: len(self.node.members()) == count)
-
-    def pages_fetched(self) -> int:
-        stats = self.node.stats()
-        return stats["collection_pages"] + stats["event_log_pages"]
 
     # Plain TCP
 
@@ -78,7 +71,7 @@ class Member:
         wait_until(lambda: self.node.map(NAME).is_complete)
 
     def fill_map(self) -> None:
-        for batch in self._batches():
+        for batch in items.batches(self.values):
             self.node.map(NAME).update(items.keyed(batch))
 
     def await_map(self) -> None:
@@ -92,7 +85,7 @@ class Member:
         wait_until(lambda: self.node.log(NAME).is_complete)
 
     def fill_log(self) -> None:
-        for batch in self._batches():
+        for batch in items.batches(self.values):
             self.node.log(NAME).append_all(("", data) for data in batch)
 
     def await_log(self) -> None:
@@ -139,7 +132,7 @@ class Member:
         self.node.agreed(NAME).delete("absent", timeout=None)
 
     def fill_agreed(self) -> None:
-        *batches, last = self._batches()
+        *batches, last = items.batches(self.values)
         for batch in batches:
             self.node.agreed(NAME).write(items.keyed(batch), timeout=0)
         self.node.agreed(NAME).write(items.keyed(last), timeout=None)
@@ -173,14 +166,13 @@ class Member:
         items.verify(fences, sorted(set(fences)))
         return statistics.median(samples)
 
-    def _batches(self) -> Iterator[list[bytes]]:
-        step = BATCH_BYTES // len(self.values[0])
-        return (self.values[first : first + step] for first in range(0, len(self.values), step))
+    # etcd and NATS
 
+    def choose_server(self, system: str, ip: str, ips: list[str]) -> None:
+        self.server = SERVERS[system](ip, ips, self.values)
 
-def wait_until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        time.sleep(0.005)
+    def ask_server(self, method: str, *arguments: object) -> object:
+        return getattr(self.server, method)(*arguments)
 
 
 def main() -> None:
@@ -189,7 +181,7 @@ def main() -> None:
         method, *arguments = json.loads(line)
         try:
             reply = {"result": getattr(member, method)(*arguments)}
-        except (Trouble, bruit.BruitError, OSError) as error:
+        except (Trouble, bruit.BruitError, OSError, subprocess.CalledProcessError) as error:
             reply = {"error": str(error)}
         print(json.dumps(reply), flush=True)
 

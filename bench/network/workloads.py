@@ -24,8 +24,8 @@ class Workload:
     run: Callable[[Cluster], None]
     count: int
     size: int
-    # How many items fill one protocol message, ignoring keys and headers.
-    page: int | None = None
+    # How many members receive the items. Such a workload is compared with plain TCP, and also runs on slow links.
+    receivers: int | None = None
 
 
 def tcp(cluster: Cluster) -> None:
@@ -47,7 +47,6 @@ def catch_up(kind: str, cluster: Cluster) -> None:
     with cluster.timed():
         c.call(f"await_{kind}")
     c.call(f"verify_{kind}")
-    cluster.figures["pages_fetched"] = c.call("pages_fetched")
 
 
 def voter_catch_up(cluster: Cluster) -> None:
@@ -73,6 +72,26 @@ def replicate(kind: str, cluster: Cluster) -> None:
         call_all(readers, f"await_{kind}")
     writer.receive()
     call_all(readers, f"verify_{kind}")
+
+
+def read_server(system: str, cluster: Cluster) -> None:
+    host, reader, _ = cluster.members
+    cluster.start_servers(system, [host])
+    host.call("ask_server", "fill")
+    host.call("ask_server", "await_all")
+    with cluster.timed():
+        reader.call("ask_server", "read", host.machine.ip)
+    reader.call("ask_server", "verify")
+
+
+def replicate_server(system: str, cluster: Cluster) -> None:
+    leader = cluster.start_servers(system, cluster.members)
+    with cluster.timed():
+        leader.send("ask_server", "fill")
+        call_all([member for member in cluster.members if member is not leader], "ask_server", "await_all")
+    leader.receive()
+    leader.call("ask_server", "read", leader.machine.ip)
+    leader.call("ask_server", "verify")
 
 
 def drain(cluster: Cluster) -> None:
@@ -131,19 +150,22 @@ def lock(cluster: Cluster) -> None:
     cluster.figures["latency"] = follower.call("lock", cluster.count)
 
 
-# In the core, these are `Tuning::message`, `Tuning::log_page`, `PART_MAX`, `GRANT_BYTES` and `UNSETTLED_MAX`.
-MESSAGE, LOG_PAGE, SNAPSHOT_PART, GRANT, PUTS_PER_REQUEST = 48 << 10, 256 << 10, 96 << 10, 128 << 10, 64
+BULK = 16_000, 1000
 
 WORKLOADS = {
-    "tcp": Workload("Plain TCP", tcp, 8_000, 1000),
-    "map": Workload("Map catch-up", partial(catch_up, "map"), 4_000, 1000, MESSAGE // 1000),
-    "log": Workload("Log catch-up", partial(catch_up, "log"), 24_000, 1000, LOG_PAGE // 1000),
-    "voter": Workload("Voter catch-up", voter_catch_up, 4_000, 1000, SNAPSHOT_PART // 1000),
-    "map-steady": Workload("Map replication", partial(replicate, "map"), 8_000, 1000, MESSAGE // 1000),
-    "log-steady": Workload("Log replication", partial(replicate, "log"), 8_000, 1000, MESSAGE // 1000),
+    "tcp": Workload("Plain TCP", tcp, *BULK, 1),
+    "map": Workload("Map catch-up", partial(catch_up, "map"), *BULK, 1),
+    "log": Workload("Log catch-up", partial(catch_up, "log"), *BULK, 1),
+    "voter": Workload("Voter catch-up", voter_catch_up, *BULK, 1),
+    "etcd-read": Workload("etcd: range read", partial(read_server, "etcd"), *BULK, 1),
+    "nats-read": Workload("JetStream: push consumer", partial(read_server, "nats"), *BULK, 1),
+    "map-steady": Workload("Map replication", partial(replicate, "map"), *BULK, 2),
+    "log-steady": Workload("Log replication", partial(replicate, "log"), *BULK, 2),
+    "etcd": Workload("etcd: replication", partial(replicate_server, "etcd"), *BULK, 2),
+    "nats": Workload("JetStream: replication", partial(replicate_server, "nats"), *BULK, 2),
     "drain": Workload("Queue drain", drain, 30_000, 100),
-    "remote": Workload("Queue drain, one remote consumer", drain_remotely, 16_000, 1000, GRANT // 1000),
-    "produce": Workload("Produce and consume", produce_and_consume, 30_000, 100, MESSAGE // 100),
-    "puts": Workload("Pipelined agreed puts", agreed_puts, 1_000, 100, PUTS_PER_REQUEST),
+    "remote": Workload("Queue drain, one remote consumer", drain_remotely, 16_000, 1000),
+    "produce": Workload("Produce and consume", produce_and_consume, 30_000, 100),
+    "puts": Workload("Pipelined agreed puts", agreed_puts, 4_000, 100),
     "lock": Workload("Lock acquisition", lock, 7, 100),
 }

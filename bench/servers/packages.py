@@ -18,7 +18,11 @@ FROM_CONDA = {"redis": "redis-server", "valkey": "valkey-server"}
 # conda-forge lacks these or has old versions. They are Go and Java programs, so Debian's next release runs on older systems too.
 DEBIAN = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian forky main"
 JAVA_LIBRARIES = ("zookeeper", "commons-io", "dropwizard-metrics", "netty", "netty-buffer", "netty-common", "slf4j", "snappy")
-FROM_DEBIAN = {"etcd": ["etcd-server"], "nats": ["nats-server"], "zookeeper": [f"lib{name}-java" for name in JAVA_LIBRARIES]}
+FROM_DEBIAN = {
+    "etcd": ["etcd-server", "etcd-client"],
+    "nats": ["nats-server"],
+    "zookeeper": [f"lib{name}-java" for name in JAVA_LIBRARIES],
+}
 
 JARS = ("zookeeper", "zookeeper-jute", "commons-io", "metrics-core", "netty-*", "snappy-java", "slf4j-api", "slf4j-simple")
 SERVERS = (*FROM_CONDA, *FROM_DEBIAN)

@@ -113,13 +113,15 @@ def crate(name: str) -> Program:
 
 
 def release(revision: str) -> Program:
-    """Builds bruit's program as it was at a commit."""
+    """Builds today's program with bruit as it was at a commit."""
     folder = BUILT / f"bruit-{revision}"
     manifest = folder / "bench" / "peers" / "Cargo.toml"
     if not manifest.exists():
         folder.mkdir(parents=True, exist_ok=True)
         run(["git", "archive", f"--output={folder}.tar", revision])
         run(["tar", "--extract", f"--file={folder}.tar", f"--directory={folder}"])
+    for sources in "bench/peers/work/src", "bench/peers/bruit/src":
+        shutil.copytree(ROOT / sources, folder / sources, dirs_exist_ok=True)
     target = folder / "target"
     run(["cargo", "build", "--release", "--package=peer-bruit", f"--manifest-path={manifest}", f"--target-dir={target}"])
     return Program((str(target / "release" / "peer-bruit"),), revision, "Rust", {})

@@ -29,7 +29,16 @@ TOLERANCE = 1.05
 CONFIRMATION = 3
 
 # Those that take seconds. The others wait for timers, which `make papers` checks in simulation.
-DEFAULT_WORKS = "join-50,broadcast-10,direct,request,keys"
+DEFAULT_WORKS = "join-50,broadcast-10,direct,request,keys,events"
+
+# No peer has a log, so this workload is not part of `make bench-peers`.
+EVENTS = Work("events", ("events", "nodes=3", "messages=100000", "bytes=100", "settle=0.5"))
+COLUMNS = (
+    *(column for table in TABLES for column in table.columns),
+    Column("events", "ms", "", "100,000 events to three nodes"),
+    Column("events", "cpu_ms", "", "100,000 events to three nodes: CPU"),
+    Column("events", "wire_mb", "", "100,000 events to three nodes: bytes"),
+)
 
 
 @dataclass(frozen=True)
@@ -73,7 +82,7 @@ def regressed(entrants: Entrants, works: list[Work], rounds: int, against: str) 
     if results.failures:
         raise Trouble(f"trials failed: {results.failures}")
     print(f"{'':<46}{against:>10}{'now':>10}    cost (95 % interval)")
-    names = {column.work for table in TABLES for column in table.columns if compare(results, column)}
+    names = {column.work for column in COLUMNS if compare(results, column)}
     print(results.machine)
     return [work for work in works if work.name in names]
 
@@ -91,9 +100,9 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=15, help="default: %(default)s")
     parser.add_argument("--works", default=DEFAULT_WORKS, help="comma-separated prefixes of workloads (default: %(default)s)")
     options = parser.parse_args()
-    works = [work for work in WORKS if work.name.startswith(tuple(options.works.split(",")))]
+    works = [work for work in (*WORKS, EVENTS) if work.name.startswith(tuple(options.works.split(",")))]
     if not works:
-        parser.error(f"no such workload; choose from {', '.join(work.name for work in WORKS)}")
+        parser.error(f"no such workload; choose from {', '.join(work.name for work in (*WORKS, EVENTS))}")
     leave_nobody_behind()
     programs = {"release": release(commit_of(options.against)), "current": crate("bruit")}
     entrants = {name: program.entrants(name)["bruit"] for name, program in programs.items()}

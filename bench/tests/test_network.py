@@ -11,7 +11,7 @@ if sys.platform != "linux":
     pytest.skip("the benchmark needs Linux", allow_module_level=True)
 
 BENCH = pathlib.Path(__file__).resolve().parent.parent
-sys.path += [str(path) for path in (BENCH / "side_by_side", BENCH / "figures", BENCH, BENCH.parent / "tests")]
+sys.path += [str(path) for path in (BENCH / "side_by_side", BENCH / "figures", BENCH / "servers", BENCH, BENCH.parent / "tests")]
 
 from faults.machines import Machine  # noqa: E402
 from network import items, report, workloads  # noqa: E402
@@ -25,7 +25,7 @@ from this_machine import LOAD  # noqa: E402
 def complete_run() -> ServerResults:
     results = ServerResults("2026-12-20 10:00 UTC", {LOAD: "0.2"}, 3, quick=False)
     for row, workload in workloads.WORKLOADS.items():
-        figures = {"items": 7, "latency": 0.2} if row == "lock" else {"items": 640, "seconds": 2}
+        figures = {"items": 7, "latency": 0.2} if row == "lock" else {"items": 640, "seconds": 2, "wire_bytes": 800_000}
         for link, rounds in report.LINKS.items():
             for _ in range(rounds):
                 results.add(row, str(link), report.with_rates(figures, workload, link))
@@ -39,6 +39,13 @@ def test_packets_leave_in_order_after_the_delay() -> None:
     assert list(line.pop_due(1.049)) == []
     assert line.timeout(1.04) == pytest.approx(0.01)
     assert list(line.pop_due(1.061)) == [b"a", b"b"]
+
+
+def test_a_limited_rate_spaces_packets_and_drops_the_excess() -> None:
+    line = DelayLine(Link(0, 0, kbit=80), "seed")
+    for _ in range(10):
+        line.push(0, bytes(1000))
+    assert [len(list(line.pop_due(now))) for now in (0.09, 0.11, 0.21, 9)] == [0, 1, 1, 1]
 
 
 @pytest.mark.parametrize("percent", [0, 1])
@@ -71,18 +78,18 @@ def test_a_late_or_crashed_member_fails_the_trial(seconds: float, cause: str) ->
             member.call("no_such_method")
 
 
-def test_the_table_shows_pages_per_round_trip_and_failures() -> None:
+def test_the_table_shows_shares_of_tcp_and_failures() -> None:
     results = complete_run()
-    results.add("puts", "50 ms, 1 % loss, lan", "timed out")
+    results.add("map", "50 ms, 1 % loss", "timed out")
     text = "\n".join(report.table(results))
-    assert "| 320 (0.500) | failed |" in text
-    assert "round trips | | | 100 | 100 | 2.00 | 2.00 | 2.00 |" in text
+    assert "| 320 (1.00) | failed | 320 (1.00) | 1.25 |" in text
+    assert "round trips | | 100 | 2.00 | 2.00 |" in text
 
 
 def test_only_a_complete_default_run_on_an_idle_machine_is_recorded() -> None:
     good, failed, partial, tuned, busy = (complete_run() for _ in range(5))
-    failed.add("map", "1 ms, lan", "timed out")
-    partial.samples["map"]["1 ms, lan"].pop()
+    failed.add("map", "1 ms", "timed out")
+    partial.samples["map"]["1 ms"].pop()
     tuned.note = "profile=wan"
     busy.machine[LOAD] = "4.0"
     assert report.why_not_recorded(good) is None

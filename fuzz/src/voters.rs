@@ -113,7 +113,7 @@ impl World {
             (Say::Raft(message), Some(group)) => group.on_message(cx, from, message),
             (Say::Request(request), Some(group)) => group.on_request(cx, from, request),
             (Say::Reply(reply), Some(group)) => group.on_reply(cx, from, reply),
-            (Say::Reply(reply), None) => client.on_reply(cx.now, reply, events),
+            (Say::Reply(reply), None) => client.on_reply(cx.now, from, reply, events),
             _ => {}
         });
     }

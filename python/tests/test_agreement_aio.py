@@ -28,6 +28,13 @@ async def three():
 
 
 @simulated(quorum="n0,n1,n2", quorum_lease="10s")
+async def test_a_consistent_listing_is_awaited(cluster):
+    writer, reader, _ = (node.agreed("hosts") for node in cluster.nodes)
+    await writer.write({"eu/a": "1", "us/a": "2"}, timeout=30)
+    assert await reader.snapshot("eu/", consistent=True) == {"eu/a": b"1"}
+
+
+@simulated(quorum="n0,n1,n2", quorum_lease="10s")
 async def test_locks_and_keys(cluster):
     a, b, c = cluster.nodes
     async with a.lock("nightly", timeout=20) as lock:

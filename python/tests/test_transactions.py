@@ -35,6 +35,18 @@ def holds(keys: bruit.AgreedKeys, *when: bruit.Comparison) -> bool:
         return False
 
 
+def test_a_consistent_listing_has_the_latest_keys_of_its_prefix(nodes, keys):
+    long = "x" * 900
+    nodes[0].agreed(keys.name).write({"eu/a": "1", "eu/b": "2", "us/a": "3", long + "a": "4", long + "b": "5"})
+    assert keys.snapshot("eu/", consistent=True) == {"eu/a": b"1", "eu/b": b"2"}
+    assert keys.snapshot(long + "b", consistent=True) == {long + "b": b"5"}
+    nodes[1].agreed(keys.name).delete("eu/a")
+    assert keys.snapshot("eu/", consistent=True) == {"eu/b": b"2"}
+    assert len(keys.snapshot(consistent=True)) == 4
+    # More prefixes than a node can copy at once.
+    assert not any(keys.snapshot(f"none/{number}", consistent=True) for number in range(1100))
+
+
 def test_a_consistent_read_sees_the_latest_write_of_any_member(nodes, keys):
     assert keys.get("k", consistent=True) is keys.entry("k", consistent=True) is None
     assert keys.get("k", 7, consistent=True) == keys.get("k", default=7) == 7

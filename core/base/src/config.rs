@@ -846,10 +846,17 @@ const OTHER_NAMES: &[(&str, &str)] = &[
 
 const fn known_row(key: &str) -> usize {
     let mut row = 0;
-    while !DESCS[row].key.as_bytes().eq_ignore_ascii_case(key.as_bytes()) {
+    while !is_same(DESCS[row].key.as_bytes(), key.as_bytes()) {
         row += 1;
     }
     row
+}
+
+const fn is_same(one: &[u8], other: &[u8]) -> bool {
+    match (one, other) {
+        ([a, one @ ..], [b, other @ ..]) => *a == *b && is_same(one, other),
+        _ => one.is_empty() && other.is_empty(),
+    }
 }
 
 fn row(key: &str) -> Result<usize> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bruit_core::config::Config;
 use bruit_core::engine::Sending;
 use bruit_core::message::ToAll;
-use bruit_core::runtime::{Collection, CollectionKind, Node, Runtime, Wait};
+use bruit_core::runtime::{Collection, CollectionKind, EventLog, Node, Runtime, Wait};
 use work::{About, Peer, Plan};
 
 /// Each node has one thread for sockets and one for callbacks.
@@ -19,12 +19,17 @@ struct Bruit {
     node: Node,
     name: String,
     map: OnceLock<Collection>,
+    log: OnceLock<EventLog>,
 }
 
 impl Bruit {
     /// Only the work with keys opens it.
     fn map(&self) -> &Collection {
         self.map.get_or_init(|| self.node.collection(CollectionKind::Map, "bench").expect("the node runs"))
+    }
+
+    fn log(&self) -> &EventLog {
+        self.log.get_or_init(|| self.node.log("bench").expect("the node runs"))
     }
 }
 
@@ -55,7 +60,7 @@ impl Peer for Bruit {
         node.on_message("", Box::new(move |message| _ = heard.take(message.data()))).map_err(said)?;
         node.on_message("echo", Box::new(|question| _ = question.reply(question.data()))).map_err(said)?;
         node.start().map_err(said)?;
-        Ok(Bruit { node, name: plan.name, map: OnceLock::new() })
+        Ok(Bruit { node, name: plan.name, map: OnceLock::new(), log: OnceLock::new() })
     }
 
     fn address(&self) -> String {
@@ -85,6 +90,14 @@ impl Peer for Bruit {
 
     fn keys(&self) -> usize {
         self.map().len()
+    }
+
+    fn append(&self, data: &[u8]) {
+        self.log().append("", data).expect("there is room");
+    }
+
+    fn events(&self) -> usize {
+        self.log().len() as usize
     }
 }
 

@@ -89,6 +89,15 @@ pub trait Peer: Send + Sync + Sized + 'static {
     fn keys(&self) -> usize {
         unreachable!("ABOUT says that there is none")
     }
+
+    /// Appends to a log that all members get.
+    fn append(&self, _data: &[u8]) {
+        unreachable!("only bruit has a log")
+    }
+
+    fn events(&self) -> usize {
+        unreachable!("only bruit has a log")
+    }
 }
 
 pub fn main<P: Peer>() -> ExitCode {
@@ -109,6 +118,7 @@ pub fn main<P: Peer>() -> ExitCode {
         "direct" => works::direct::<P>(&options),
         "request" => works::request::<P>(&options),
         "keys" => works::keys::<P>(&options),
+        "events" => works::events::<P>(&options),
         "idle" => works::idle::<P>(&options),
         other => Err(format!("no work is called {other:?}")),
     };

@@ -657,7 +657,8 @@ mod tests {
         for write in &delta.writes {
             writer.write(write.seq, write.key, write.replaced.iter().copied(), write.stored);
         }
-        let mut page = PageWriter { same: Vec::from([0, 2]), ..PageWriter::default() };
+        let sequel = Some(Sequel { after: Some(b"a"), goes_on: true, kept: [dot(6, 1), dot(8, 2), dot(8, 7)].into() });
+        let mut page = PageWriter { same: Vec::from([0, 2]), sequel: sequel.clone(), ..PageWriter::default() };
         let values = Vec::from([
             (&b"k"[..], dot(6, 2), stored(Raw::Bytes(b""), Some(1))),
             (&b"k"[..], dot(8, 1), stored(Raw::Bytes(b"v"), None)),
@@ -676,8 +677,11 @@ mod tests {
             names,
             is_of_newcomer: false,
             backlog: &[],
+            sequel,
         };
         let ranges = Vec::from([(Some(&b"b"[..]), 5), (None, 6)]);
+        let mut covered = VersionVector::default();
+        covered.raise(dot(8, 7));
         let pulled = Pull {
             number: 4,
             after: Some(b"a"),
@@ -685,6 +689,8 @@ mod tests {
             takes_fragments: true,
             is_awaited: true,
             extra_pages: 5,
+            pages: 9,
+            known: covered,
             ranges,
         };
         let compared = Compare { known, entries: 77, wants: Wants::Recent };

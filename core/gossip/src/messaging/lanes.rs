@@ -363,7 +363,7 @@ impl Lanes {
     }
 
     /// Handles the return of a barrier.
-    pub fn on_barrier(&mut self, cx: &Cx<'_>, run: RunId, barrier: Barrier) {
+    pub fn on_barrier(&mut self, cx: &mut Cx<'_>, run: RunId, barrier: Barrier) {
         let Some(pair) = self.of.get_mut(&run) else { return };
         let until = cx.now.mono + cx.config.gossip_interval;
         pair.out.iter_mut().flatten().for_each(|out| out.on_barrier(barrier, until));

@@ -120,6 +120,7 @@ fn no_member_sends_the_replica_set_to_a_whole_crowd() {
         world.run_for(SECOND / 10);
         (0..200).all(|i| has_settled(world, i))
     }));
-    let busiest = (0..200).map(|i| world.sent_by(i).1).max().unwrap();
-    assert!(busiest < 1_600_000, "{busiest} bytes");
+    // The first member is the seed, which sends each of the others its member table.
+    let busiest = (1..200).map(|i| world.sent_by(i).1).max().unwrap();
+    assert!(busiest < 500_000, "{busiest} bytes");
 }

@@ -13,7 +13,7 @@ pub use broadcast::{broadcast, bulk};
 pub use detect::detect;
 pub use direct::{direct, request};
 pub use idle::idle;
-pub use keys::keys;
+pub use keys::{events, keys};
 
 /// Starts all nodes at once, with one seed, and waits until each node lists all nodes.
 pub fn join<P: Peer>(options: &Options) -> Result<String, String> {
