@@ -59,6 +59,9 @@ const DOUBLINGS: u32 = 3;
 /// it, new acts are batched. Enough for a release and the next claim.
 const PIPELINED_MAX: usize = 512;
 
+/// Acts of this size travel on a link, and may take long there. They are repeated only if the leader lacks them.
+const BULK_MIN: usize = 4 << 10;
+
 /// The earliest repetition of a request to the same voter, as in QUIC's tail loss probe.
 const REPEAT_MIN: Duration = Duration::from_millis(10);
 
@@ -115,6 +118,8 @@ pub struct Client {
     tries: u32,
     /// The outstanding request has been repeated to the same voter.
     is_repeated: bool,
+    /// The leader is committing earlier acts, or has yet to say whether it is.
+    are_acts_taken: bool,
     /// The round-trip times of the last two confirmed requests.
     round_trips: [Duration; 2],
     /// The number of unanswered requests since the last timeout.
@@ -201,6 +206,7 @@ impl Client {
             asked: None,
             tries: 0,
             is_repeated: false,
+            are_acts_taken: false,
             round_trips: [Duration::ZERO; 2],
             in_flight: 0,
             news: None,
@@ -560,7 +566,9 @@ impl Client {
             (self.heard, self.leader) = (self.heard.max(Some(stamp)), Some(reply.leader));
             // Later requests may still be answered.
             (self.asked, self.tries, self.is_repeated) = ((self.heard < Some(self.sent)).then_some(now), 0, false);
-            if core::mem::take(&mut self.is_reviving) && self.acts.awaits_request(&reply.answers) {
+            let resumes = self.withholds_acts() && !reply.is_committing;
+            self.are_acts_taken = reply.is_committing;
+            if (core::mem::take(&mut self.is_reviving) || resumes) && self.acts.awaits_request(&reply.answers) {
                 self.news = Some(now);
             }
             self.in_flight = self.asked.is_some().into();
@@ -571,7 +579,7 @@ impl Client {
                 self.silent.remove(&reply.leader);
                 self.gateway = Some(reply.leader);
             }
-            (self.asked, self.tries, self.in_flight) = (None, 0, 0);
+            (self.asked, self.tries, self.in_flight, self.are_acts_taken) = (None, 0, 0, false);
             self.refresh(now);
             self.lookups.retry(now);
         }
@@ -770,7 +778,12 @@ impl Client {
             self.lingering.remove(&claim);
             self.withdraw(cx.now, claim);
         }
-        if self.asked.is_some_and(|at| at + self.retry_timeout(cx.timing.heartbeat) <= cx.now) {
+        let is_overdue = self.asked.is_some_and(|at| at + self.retry_timeout(cx.timing.heartbeat) <= cx.now);
+        if is_overdue && self.has_bulk() && !self.are_acts_taken {
+            // A request without the acts tells a slow link from a silent voter.
+            (self.are_acts_taken, self.asked, self.in_flight) = (true, None, 0);
+            self.refresh(cx.now);
+        } else if is_overdue {
             // Fail over to another voter.
             let until = cx.now + self.lease.max(cx.timing.heartbeat * 10);
             self.silent.extend(self.gateway.filter(|run| self.voters.contains(run)).map(|run| (run, until)));
@@ -805,6 +818,14 @@ impl Client {
             let request = self.request(cx.now, cx.timing.heartbeat);
             cx.out.push((gateway, Say::Request(request)));
         }
+    }
+
+    fn has_bulk(&self) -> bool {
+        self.commands >= SLOW_LINKS && self.acts.weight() >= BULK_MIN && !self.rules.lack(Mutant::RepeatsActs)
+    }
+
+    fn withholds_acts(&self) -> bool {
+        self.are_acts_taken && self.has_bulk()
     }
 
     /// Whether a new session would end claims that other processes are using.
@@ -845,12 +866,14 @@ impl Client {
         self.is_reviving |= self.sent + self.lease / 2 <= now;
         // Only a claim can be submitted again if the session turns out to have ended. Protocol 2 could not withdraw it.
         let only_claims = !is_open || self.is_reviving && !self.has_ended;
-        let acts = match only_claims && (self.commands < LARGE_STORE || self.acts.weight() > PIPELINED_MAX) {
-            true => Vec::new(),
-            false => self.acts.batch(self.commands, only_claims, self.rules),
-        };
+        let is_polling = self.withholds_acts();
+        let acts =
+            match is_polling || only_claims && (self.commands < LARGE_STORE || self.acts.weight() > PIPELINED_MAX) {
+                true => Vec::new(),
+                false => self.acts.batch(self.commands, only_claims, self.rules),
+            };
         // A leaving member keeps its locks until its last writes are sent.
-        let lists_claims = is_open && !(self.has_ended && self.acts.has_unsent());
+        let lists_claims = is_open && !(self.has_ended && (is_polling || self.acts.has_unsent()));
         let is_renewal = self.has_ended || self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;
         if is_renewal {
             self.renewed = now;

@@ -200,6 +200,10 @@ impl Group {
         self.finish(cx);
     }
 
+    pub fn on_backlog(&mut self, now: Instant, voter: RunId) {
+        self.raft.on_backlog(now, voter);
+    }
+
     pub fn on_message(&mut self, cx: &mut Cx<'_>, run: RunId, message: Message) {
         if !knows_all(&message, self.version) {
             // A voter that skipped an entry would diverge from the others.

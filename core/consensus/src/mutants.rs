@@ -139,4 +139,6 @@ mutants! {
     HastyElections,
     /// A short silence restarts a snapshot transfer.
     RestartsSnapshots,
+    /// A client sends large writes to the next voter whenever their commit is slow.
+    RepeatsActs,
 }

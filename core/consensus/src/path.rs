@@ -119,6 +119,15 @@ impl Path {
         }
     }
 
+    /// Whether large messages are on their way, as far as the sender can tell.
+    pub fn has_backlog(&self, now: Instant, timeout: Duration) -> bool {
+        self.backlog > 0 && self.blocked_since.is_some_and(|since| now < since + timeout) || !self.splitter.is_empty()
+    }
+
+    pub fn backlog(&self) -> usize {
+        self.backlog as usize
+    }
+
     pub fn awaits_barrier(&self) -> bool {
         self.blocked_since.is_some()
     }
@@ -163,8 +172,8 @@ pub fn strip(say: &mut Say, carried: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
             }
         }
         Say::Request(request) => {
-            if let (Some((first, _)), Some((last, _))) = (request.acts.first(), request.acts.last())
-                && !is_new(key(&[request.client.get(), request.session, *first, *last]), true)
+            if let Some((first, _)) = request.acts.first()
+                && !is_new(key(&[request.client.get(), request.session, *first]), true)
             {
                 // A leaving member's list would release its locks ahead of its writes.
                 (request.acts, request.claims) = (Vec::new(), None);

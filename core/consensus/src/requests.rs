@@ -133,7 +133,7 @@ impl Requests {
         }
         // The reply to this request carries the watch updates.
         contact.is_told = !contact.watches.is_empty();
-        let before = leader.raft.last().index;
+        let (before, has_acts) = (leader.raft.last().index, !request.acts.is_empty());
         let mut is_taken = true;
         if request.remembers > machine.last() && !leader.rules.lack(Mutant::Forgetful) {
             is_taken &= leader.propose(&Command::Raise { above: request.remembers });
@@ -150,7 +150,8 @@ impl Requests {
             is_taken = is_taken && self.propose_acts(leader, session, &mut request);
         }
         let last = leader.raft.last().index;
-        let index = if last > before || !self.contacts[&session.run].proposed.is_empty() { last } else { Index(0) };
+        let awaits_acts = has_acts && !self.contacts[&session.run].proposed.is_empty();
+        let index = if last > before || awaits_acts { last } else { Index(0) };
         // If the log is full, the client retries.
         if (is_taken || machine.has(session) && self.is_stalled(cx))
             && let Some(round) = leader.raft.confirm()
@@ -304,6 +305,8 @@ impl Requests {
         let mut unanswered = request.lookups.clone();
         reply.found = look_up(leader, &mut unanswered);
         if let Some(contact) = self.contacts.get_mut(&run) {
+            let is_pending = |&number: &u64| machine.answer((run, number)).is_none();
+            reply.is_committing = reply.is_open && contact.proposed.last().is_some_and(is_pending);
             unanswered.retain(|(_, lookup)| lookup.is_feed());
             (contact.is_told, contact.feeds) = (brings_news, unanswered);
         }
@@ -419,5 +422,6 @@ fn blank(Leading { run, raft, machine, .. }: &Leading<'_>, session: Session) -> 
         blockers: Vec::new(),
         found: Vec::new(),
         has_ephemerals: machine.has_ephemerals(session.run),
+        is_committing: false,
     }
 }

@@ -181,7 +181,7 @@ impl Log {
                 return self.repair.on_equal();
             }
             if !self.taken.covers_all(theirs) {
-                self.repair.on_behind(now, from, theirs, false);
+                self.repair.on_behind(now, from, (&self.taken, theirs), false);
             }
         }
         out.outgoing.extend(self.repair.answer(from, compare, theirs.is_some(), (&self.stored, NO_ENTRIES)));

@@ -411,6 +411,7 @@ fn reply() -> Vec<u8> {
         blockers: Vec::new(),
         found: Vec::new(),
         has_ephemerals: false,
+        is_committing: false,
     };
     let mut bytes = Vec::new();
     reply.write(&mut Writer(&mut bytes));

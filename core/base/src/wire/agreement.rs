@@ -221,6 +221,8 @@ pub struct Reply {
     pub found: Vec<(u64, Found)>,
     /// The session owns values, so its client must keep renewing it.
     pub has_ephemerals: bool,
+    /// The leader's log has acts of this session that await a majority, so the client need not repeat them.
+    pub is_committing: bool,
 }
 
 impl Reply {

@@ -33,7 +33,7 @@ use bruit_base::wire::quorum::{Call, ENTRIES_MAX, Entry, Index, Message, Payload
 /// The bytes of entries in flight to one follower. Eight followers' messages fit in an outbox.
 const WINDOW: usize = 8 * ENTRIES_MAX;
 
-/// A silent follower that lacks more than a datagram of entries gets them only with a heartbeat, not in every round.
+/// A silent follower that lacks more than a datagram of entries gets them only after it has answered a probe.
 const PROBE_MAX: usize = 1 << 10;
 
 /// After this many consecutive rejections, a follower waits for the next heartbeat or round. One bad message from a
@@ -307,7 +307,7 @@ impl Raft {
                 let next = follower.next.max(Index(log.base().index.0 + 1));
                 let previous = log.position(Index(next.0 - 1)).expect("nobody is ahead of the log");
                 let is_full = if follower.is_probed {
-                    !is_due && log.weight_after(previous.index) > PROBE_MAX
+                    log.weight_after(previous.index) > PROBE_MAX
                 } else {
                     !follower.has_room(log)
                 };
@@ -323,6 +323,13 @@ impl Raft {
                     break;
                 }
             }
+        }
+    }
+
+    /// The link to this follower still carries large messages, so its rejections are no sign of a loss.
+    pub fn on_backlog(&mut self, now: Instant, follower: RunId) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.followers.get_mut(&follower).into_iter().for_each(|follower| follower.pace.start(now));
         }
     }
 

@@ -233,7 +233,9 @@ impl Replica {
             if is_behind && has_same_entries {
                 // The missing writes left no entries, or their entries have already arrived.
                 self.know_as_much(now, theirs, out);
-            } else if (is_behind || is_equal) && self.repair.on_behind(now, from, theirs, is_equal) {
+            } else if (is_behind || is_equal)
+                && self.repair.on_behind(now, from, (self.known.common(), theirs), is_equal)
+            {
                 // Equal vectors normally imply equal entries. The exception is a source that failed in the middle of a
                 // transfer: only the keys that it had sent reflect its last writes.
                 self.counts.diverged += u64::from(is_equal);

@@ -30,6 +30,9 @@ use bruit_base::time::{Duration, Instant, Now, earliest, nanos};
 /// messages, so it gets twice as many.
 const TRIES_MAX: u32 = 3;
 
+/// The longest pause in a flow of writes, in units of `patience`. Not derived.
+const FLOWING: u32 = 10;
+
 #[derive(Debug)]
 pub struct AntiEntropy {
     id: CollectionId,
@@ -55,7 +58,14 @@ pub struct AntiEntropy {
 #[derive(Debug)]
 enum Stage {
     Idle,
-    Behind { from: RunId, theirs: VersionVector, has_diverged: bool, until: Instant },
+    /// `lacks` is the number of their writes that were missing when the wait began.
+    Behind {
+        from: RunId,
+        theirs: VersionVector,
+        has_diverged: bool,
+        lacks: u64,
+        until: Instant,
+    },
     Fetching(Transfer),
 }
 
@@ -189,7 +199,12 @@ impl AntiEntropy {
     /// Handles the timeout of the current stage.
     pub fn tick(&mut self, now: Now, peers: &mut Peers, known: &VersionVector, ended: &mut Vec<Ended>) -> Option<Step> {
         match &mut self.stage {
-            Stage::Behind { from, theirs, has_diverged, until } if *until <= now.mono => {
+            Stage::Behind { from, theirs, has_diverged, lacks, until } if *until <= now.mono => {
+                if (1..*lacks).contains(&known.lacks(theirs)) {
+                    // The writes are still arriving, so a fetch would bring them twice.
+                    (*lacks, *until) = (known.lacks(theirs), now.mono + self.patience * FLOWING);
+                    return None;
+                }
                 let is_needed = *has_diverged || !known.covers_all(theirs);
                 let step = is_needed.then(|| Step::Start(*from, core::mem::take(theirs)));
                 self.stop();
@@ -323,11 +338,18 @@ impl AntiEntropy {
 
     /// Schedules a fetch from a partner that is ahead. Returns false if one is already scheduled or running.
     /// `has_diverged`: the vectors are equal but the data is not, so no broadcast can make the fetch unnecessary.
-    pub fn on_behind(&mut self, now: Now, from: RunId, theirs: &VersionVector, has_diverged: bool) -> bool {
+    pub fn on_behind(
+        &mut self,
+        now: Now,
+        from: RunId,
+        (ours, theirs): (&VersionVector, &VersionVector),
+        has_diverged: bool,
+    ) -> bool {
         let is_idle = self.is_idle();
         if is_idle {
             self.ahead = theirs.clone();
-            self.stage = Stage::Behind { from, theirs: theirs.clone(), has_diverged, until: now.mono + self.patience };
+            let (lacks, until) = (ours.lacks(theirs), now.mono + self.patience);
+            self.stage = Stage::Behind { from, theirs: theirs.clone(), has_diverged, lacks, until };
         }
         is_idle
     }

@@ -21,6 +21,9 @@ use bruit_base::time::{Duration, Instant, Now};
 /// With more peers, a broadcast tree relieves the writer's link. Not derived.
 const DIRECT_MAX: usize = 8;
 
+/// Messages of this size go directly even while the peers change. Not derived.
+const BULK_MIN: usize = 2 << 10;
+
 /// How long the peers must be unchanged before writes go only to them, in units of `patience`.
 const STEADY: u32 = 5;
 
@@ -107,9 +110,11 @@ impl Peers {
     }
 
     /// The members that get this replica's writes directly, or `None` if they must be broadcast. Members tend to open
-    /// data together, so shortly after a change of the peers others may be missing from the member table.
-    pub fn recipients(&mut self, now: Instant) -> Option<Vec<RunId>> {
-        if !self.acks.replicas.has_steady_peers(now, self.patience * STEADY) || self.live().nth(DIRECT_MAX).is_some() {
+    /// data together, so shortly after a change of the peers others may be missing from the member table. Those
+    /// are left to anti-entropy only if the message is large, because a new tree carries every broadcast several times.
+    pub fn recipients(&mut self, now: Instant, size: usize) -> Option<Vec<RunId>> {
+        let wait = if size < BULK_MIN { self.patience * STEADY } else { Duration::ZERO };
+        if !self.acks.replicas.has_steady_peers(now, wait) || self.live().nth(DIRECT_MAX).is_some() {
             return None;
         }
         self.wrote_directly = Some(now);

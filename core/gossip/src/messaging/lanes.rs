@@ -37,6 +37,7 @@
 //! This file manages the lanes of all members. `pair` holds one member's lanes, and `outbound` and `inbound` implement
 //! one lane in each direction.
 
+pub mod barrier;
 mod inbound;
 mod outbound;
 mod pair;
@@ -47,8 +48,8 @@ use alloc::collections::btree_map::{BTreeMap, Entry, VacantEntry};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
+use self::barrier::{Barrier, Barriers};
 use self::pair::{BULK, LANES, Pair, SMALL, STREAM, credit_in};
-use super::barrier::{Barrier, Barriers};
 use crate::membership::table::Members;
 use bruit_base::config::Config;
 use bruit_base::cx::Cx;

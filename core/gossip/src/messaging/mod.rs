@@ -1,7 +1,6 @@
 //! Messages to one member: ordered [`lanes`], [`request`]s, [`query`] gathering, byte [`stream`]s, and
 //! [`flow_control`].
 
-pub mod barrier;
 pub mod flow_control;
 pub mod lanes;
 pub mod query;

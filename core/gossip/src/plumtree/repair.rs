@@ -178,23 +178,31 @@ impl Plumtree {
         None
     }
 
-    pub fn on_graft(&mut self, cx: &mut Cx<'_>, members: &Members, from: Destination, graft: Graft<'_>) {
+    /// Returns the last broadcast of the answer, and the answer's size.
+    pub fn on_graft(
+        &mut self,
+        cx: &mut Cx<'_>,
+        members: &Members,
+        from: Destination,
+        graft: Graft<'_>,
+    ) -> Option<(u64, usize)> {
         let Graft { origin: run, grow, own, here, spans } = graft;
         let now = cx.now.mono;
         let slot = from.run.and_then(|run| self.slot(run));
         if let Some((_, last)) = spans.iter().last().filter(|_| run != members.local().run) {
             self.note_exists(cx, members, run, last);
         }
-        let Some(origin) = self.origins.get_mut(&run) else { return };
+        let origin = self.origins.get_mut(&run)?;
         // A member that has missed everything so far may not know of the tree.
         let own = own || !spans.0.is_empty() && origin.lazy.is_some();
         if let Some(slot) = slot.filter(|_| grow) {
             *lazy_in(&mut self.shared, origin, own) &= !(1 << slot);
             if spans.0.is_empty() {
-                return self.push_late(cx, run, slot, own);
+                self.push_late(cx, run, slot, own);
+                return None;
             }
         }
-        let Some((first, _)) = spans.iter().next() else { return };
+        let (first, _) = spans.iter().next()?;
         let (before, sent) = self.window.before(run, now - Duration::from_millis(here));
         if before >= first {
             self.counts.before += 1;
@@ -202,7 +210,7 @@ impl Plumtree {
             cx.out.send(from, &Frame::Gone { origin: run, upto: before, before: true, age });
         }
         let (low, high) = (self.window.low(run).max(before + 1), self.window.high(run));
-        let (mut bytes, mut first_sent, mut rest) = (0, None, None);
+        let (mut bytes, mut first_sent, mut last_sent, mut rest) = (0, None, None, None);
         'all: for (first, last) in spans.iter() {
             for seq in first.max(low)..=last.min(high) {
                 let Some(kept) = self.window.get_mut(run, seq) else { continue };
@@ -211,6 +219,7 @@ impl Plumtree {
                     break 'all;
                 }
                 first_sent.get_or_insert(seq);
+                last_sent = Some(seq);
                 bytes += kept.body.len();
                 kept.had |= slot.map_or(0, |slot| 1 << slot);
                 self.counts.answered += 1;
@@ -231,6 +240,7 @@ impl Plumtree {
             cx.out.send(from, &Frame::Gone { origin: run, upto: gone, before: false, age: 0 });
         }
         rest.into_iter().for_each(|rest| cx.out.send(from, &Frame::Ihave(rest)));
+        Some((last_sent?, bytes))
     }
 
     /// A request proves that a broadcast exists. Acting on that lets all members search for a lost one concurrently

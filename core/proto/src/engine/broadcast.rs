@@ -1,5 +1,8 @@
 //! Broadcasts: the HyParView overlay, and the Plumtree broadcast tree over its links.
 
+mod repairs;
+
+use self::repairs::Repairs;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -54,6 +57,7 @@ pub(super) struct Broadcasts {
     pub overlay: Hyparview,
     pub neighbourhood: Neighbourhood,
     pub tree: Plumtree,
+    pub repairs: Repairs,
     /// Backpressure rejected one of the application's broadcasts.
     broadcaster_waits: bool,
     /// A large broadcast was rejected because an earlier one was still being sent.
@@ -398,7 +402,7 @@ impl Engine {
                 }
             }
             Frame::Ihave(ihave) => self.broadcasts.tree.on_ihave(cx, members, from, ihave),
-            Frame::Graft(graft) => self.broadcasts.tree.on_graft(cx, members, to, graft),
+            Frame::Graft(graft) => self.on_graft(now, from, to, graft, out),
             Frame::Prune { origin, own } => self.broadcasts.tree.on_prune(cx, from, origin, own),
             Frame::Idontwant { origin, seq } => self.broadcasts.tree.on_idontwant(cx, members, from, origin, seq),
             Frame::Vector { ask, neighbour, marks } => {
@@ -596,6 +600,7 @@ impl Broadcasts {
             overlay: Hyparview::default(),
             neighbourhood: Neighbourhood::new(now, me),
             tree: Plumtree::new(now),
+            repairs: Repairs::default(),
             broadcaster_waits: false,
             large_waits: false,
             collections_wait: false,

@@ -19,7 +19,7 @@ use bruit_base::wire::{PROTOCOL_MAX, PROTOCOL_MIN};
 use bruit_gossip::membership::name_conflict::{HolderStatus, holder_patience};
 use bruit_gossip::membership::suspicion::DurationInputs;
 use bruit_gossip::membership::table::Arrival;
-use bruit_gossip::messaging::barrier::Barrier;
+use bruit_gossip::messaging::lanes::barrier::Barrier;
 
 /// Reasons for refusing a joiner. The values are part of the wire format, and never change.
 pub const REFUSED_PROTOCOL: u32 = 1;
@@ -547,6 +547,7 @@ impl Engine {
         if let Some(barrier) = Barrier::of_ack(seq) {
             self.detection.on_sign_of_link(by);
             self.agreement.transport.on_barrier(now.mono, &self.config, by.run, barrier);
+            self.broadcasts.repairs.on_barrier(by.run, barrier);
             return self.messaging.lanes.on_barrier(cx!(self, now, out), by.run, barrier);
         }
         if Engine::is_of_check(seq) {

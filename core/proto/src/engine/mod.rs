@@ -267,6 +267,7 @@ impl Engine {
                 }
                 self.on_severed(now, run, out);
                 self.agreement.transport.on_severed(run);
+                self.broadcasts.repairs.on_severed(run);
                 self.on_link_severed(now, run, out);
             }
             Input::Resolved { seed, addrs } => {

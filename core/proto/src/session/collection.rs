@@ -111,9 +111,9 @@ impl Replicated for Replica {
         let (bytes, last) = self.next_delta(now.mono)?;
         let has_all = last == Replica::last_write(self);
         Some(Broadcast {
+            replicas: self.peers.recipients(now.mono, bytes.len()),
             bytes,
             is_for_all: true,
-            replicas: self.peers.recipients(now.mono),
             outgoing: self.with_delta(now, last),
             last,
             has_all,

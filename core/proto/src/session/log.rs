@@ -393,9 +393,9 @@ impl Replicated for Log {
         let bytes = self.next_message()?;
         let addressed = self.addressed(&bytes);
         Some(Broadcast {
+            replicas: self.peers.recipients(now.mono, bytes.len()),
             bytes,
             is_for_all: addressed.is_none(),
-            replicas: self.peers.recipients(now.mono),
             outgoing: addressed.unwrap_or_default(),
             last: 0,
             has_all: false,

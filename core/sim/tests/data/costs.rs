@@ -8,7 +8,7 @@ use bruit_proto::crdt::replica::Kind;
 use bruit_proto::executor::opening::Tuning;
 use bruit_proto::rng::Rng;
 use bruit_sim::disk::Disk;
-use bruit_sim::{NodeIndex, World};
+use bruit_sim::{Network, NodeIndex, World};
 
 const SECOND: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(60);
@@ -67,6 +67,21 @@ fn a_member_that_opens_a_map_soon_gets_the_writes_that_crossed_its_catch_up() {
         assert!(time < SECOND / 2, "{time:?} at n{newcomer}");
         world.run_for(SECOND * 5);
     }
+}
+
+#[test]
+fn writes_cross_a_slow_link_about_once() {
+    const BULK: [u8; 10_000] = [7; 10_000];
+    let world = &mut cluster(2);
+    let [id, _] = [0, 1].map(|i| open_map(world, i));
+    world.run_for(SECOND / 2);
+    world.set_network(Network { bandwidth: Some(32_000), ..Network::default() }).unwrap();
+    let before = world.sent_by(0).1;
+    (0..50).for_each(|key| put(world, id, key, &BULK));
+    world.run_until(LONG, |world| len(world, 1, id) == 50).unwrap();
+    world.run_for(SECOND * 20);
+    let sent = world.sent_by(0).1 - before;
+    assert!(sent < 60 * BULK.len() as u64, "{sent} bytes");
 }
 
 #[test]

@@ -54,6 +54,7 @@ impl Talk {
             blockers: Vec::new(),
             found: Vec::new(),
             has_ephemerals: false,
+            is_committing: false,
         };
         self.client.on_reply(self.now, reply.leader, reply, &mut self.events);
     }

@@ -59,7 +59,7 @@ fn slow_disks(seed: u64, mutant: Option<Mutant>) -> Check {
     ensure(cluster.world.fence(CLIENT, claim).is_some(), "the lease is lost")
 }
 
-/// A client reads all keys, and then a voter that keeps pausing gets a snapshot, over a slow link.
+/// Over a slow link, a client reads all keys, two members write, and a voter that keeps pausing gets a snapshot.
 fn transfers(seed: u64, mutant: Option<Mutant>) -> Check {
     const KEYS: usize = 100;
     const SIZE: usize = 12_000;
@@ -79,14 +79,27 @@ fn transfers(seed: u64, mutant: Option<Mutant>) -> Check {
 
     let before = cluster.world.traffic().all_bytes();
     ensure(cluster.read(CLIENT, "k")?.len() == KEYS, "a read misses keys")?;
+    cluster.world.run_for(secs(2));
     check_bytes("a read", cluster.world.traffic().all_bytes() - before, KEYS * SIZE)?;
 
+    // Only one follower runs, so a write crosses one link from the leader, and two from the client.
+    for (writer, links) in [(leader, 1), (CLIENT, 2)] {
+        let before = cluster.world.traffic().all_bytes();
+        let writes = (0..10).filter_map(|key| cluster.put(writer, &[(&format!("w{key}"), &[8; SIZE])]));
+        let last = writes.last().ok_or("the writes are refused")?;
+        cluster.answer(writer, last)?;
+        check_bytes("replication", cluster.world.traffic().all_bytes() - before, links * 10 * SIZE)?;
+    }
+
     // A snapshot has each value twice: under its key, and in the history for watches.
-    let (before, bytes) = (cluster.world.traffic().all_bytes(), 2 * KEYS * SIZE);
+    let (before, bytes) = (cluster.world.traffic().all_bytes(), (2 * KEYS + 30) * SIZE);
     let share = Duration::from_millis(bytes as u64 * 1000 / rate / 3);
     cluster.rejoin(&[behind]);
     for _ in 0..20 {
-        if cluster.world.run_until(share, |world| world.engine(behind).counters().quorum_keys == KEYS as u64).is_some()
+        if cluster
+            .world
+            .run_until(share, |world| world.engine(behind).counters().quorum_keys == KEYS as u64 + 10)
+            .is_some()
         {
             return check_bytes("a snapshot", cluster.world.traffic().all_bytes() - before, bytes);
         }
@@ -115,5 +128,6 @@ fn voters_with_slow_disks_elect_a_leader() {
 fn every_transfer_ends_within_one_and_a_half_times_its_bytes() {
     each_seed(8, |seed| transfers(seed, None));
     catches(Mutant::ResendsPayloads, "a read takes", transfers);
+    catches(Mutant::RepeatsActs, "replication takes", transfers);
     catches(Mutant::RestartsSnapshots, "a snapshot takes", transfers);
 }

@@ -401,8 +401,11 @@ impl Reply {
             w.varint(news.gone);
             write_list(w, &news.entries, |w, entry| entry.write(w));
         });
-        if !self.blockers.is_empty() || !self.found.is_empty() || self.has_ephemerals {
+        if !self.blockers.is_empty() || !self.found.is_empty() || self.has_ephemerals || self.is_committing {
             w.value(&(&self.blockers, &self.found, self.has_ephemerals));
+        }
+        if self.is_committing {
+            w.value(&true);
         }
     }
 
@@ -426,6 +429,7 @@ impl Reply {
             blockers: r.value()?,
             found: r.value()?,
             has_ephemerals: r.value()?,
+            is_committing: r.value()?,
         })
     }
 }

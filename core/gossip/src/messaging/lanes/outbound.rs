@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 
 use super::window::Window;
 use super::{DOUBLINGS, LaneItem, Queued};
-use crate::messaging::barrier::Barrier;
+use crate::messaging::lanes::barrier::Barrier;
 use bruit_base::config::Config;
 use bruit_base::cx::Cx;
 use bruit_base::message::{Body, WEIGHT};

@@ -6,7 +6,7 @@ use super::inbound::{EarlyItem, Inbound};
 use super::outbound::{Outbound, Remedy};
 use super::waiting::{CLASSES, Class, Waiting};
 use super::{Account, ArrivedMessage, Credit, Full, LaneItem, SMALL_MAX};
-use crate::messaging::barrier::Barrier;
+use crate::messaging::lanes::barrier::Barrier;
 use bruit_base::config::Config;
 use bruit_base::cx::Cx;
 use bruit_base::message::WEIGHT;

@@ -20,7 +20,7 @@ use bruit_base::wire::quorum::{Call, Message};
 use bruit_consensus::cx::Say;
 use bruit_consensus::mutants::Mutant;
 use bruit_consensus::path::{Path, is_question, may_precede_news, strip};
-use bruit_gossip::messaging::barrier::Barrier;
+use bruit_gossip::messaging::lanes::barrier::Barrier;
 
 /// The datagram size that every path carries (RFC 9000 §14), and the largest that the profiles assume.
 const DATAGRAM_SAFE: usize = 1200;
@@ -189,12 +189,13 @@ impl Engine {
             // An earlier release can still get what fits `max_datagram`.
             out.send(if is_link_down { to } else { Destination { via: Via::Stream, ..to } }, &frame(&say, &body));
         }
-        let pause = match (is_link_down, is_bulk) {
+        let path = self.agreement.transport.path(now, run);
+        let pause = match (is_link_down, !is_stripped && path.backlog() >= BULK_MIN || is_bulk) {
             (true, _) => self.config.probe_interval,
             (false, true) => Duration::ZERO,
             (false, false) => heartbeat / 4,
         };
-        if self.agreement.transport.path(now, run).begin_barrier(now, barrier.number(), pause) {
+        if path.begin_barrier(now, barrier.number(), pause) {
             barrier.send(to, out);
             // This replaces a dead link, and warns if the new one is dead too.
             self.detection.probe.dead_links.on_sent(now, run, || self.members.find(run).is_some());
@@ -229,6 +230,13 @@ impl Engine {
             (_, true, true) => path.on_streamed_question(now + self.config.quorum_lease / 2),
             (_, false, false) => path.on_large_answer(),
             _ => {}
+        }
+        if let (Say::Raft(Message { call: Call::Appended { matched: false, .. }, trailer, .. }), Some(group)) =
+            (say, &mut self.agreement.group)
+            && path.has_backlog(now, self.config.link_timeout)
+            && !self.agreement.rules.lack(Mutant::ResendsPayloads)
+        {
+            group.on_backlog(now, trailer.store.map_or(by.run, |store| store.id));
         }
     }
 

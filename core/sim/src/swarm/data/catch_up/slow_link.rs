@@ -1,4 +1,4 @@
-//! Checks that every catch-up ends, within 1.5 times its bytes, over a link with a drawn rate, delay, MTU and loss.
+//! Checks that every catch-up ends, within 1.5 times its bytes, over a link with a drawn rate, queue, delay, MTU and loss.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -29,6 +29,7 @@ pub fn check(plan: &Plan) -> Checked {
         delay: Delay::Fixed(Duration::from_millis(1 << rng.below(7))),
         mtu: rng.chance(1, 3).then_some(1280),
         loss: Loss::Iid(if rng.chance(1, 3) { 0.01 } else { 0.0 }),
+        queue: 4096 << rng.below(6),
         ..Network::default()
     };
     let (is_log, objects) = (rng.chance(1, 2), [1, 4, 20][rng.index(3)]);
