@@ -90,14 +90,14 @@ def relayed(network: Network, count: int, **options: Any) -> Iterator[Callable[.
     """Returns a function that starts the next of `count` members."""
     sockets, loop = [free_port() for _ in range(count)], asyncio.new_event_loop()
     ports, key = [listener.getsockname()[1] for listener, _ in sockets], bruit.generate_key()
-    for pair in sockets:
-        loop.create_task(network.serve(*pair))
+    # The loop holds only weak references to its tasks.
+    relays = [loop.create_task(network.serve(*pair)) for pair in sockets]
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
 
     async def cancel_all() -> None:
         tasks = [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.cancel()]
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.gather(*relays, *tasks, return_exceptions=True)
 
     with contextlib.ExitStack() as stack:
         stack.callback(loop.close)
