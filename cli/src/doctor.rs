@@ -144,7 +144,9 @@ fn ask_through_node(program: &mut Program, findings: &mut [Finding]) -> Result<(
     {
         match answer {
             Ok(mut pieces) => finding.info = pieces.pop().map(|piece| piece.value),
-            Err(e) => finding.problems.push(format!("through {}: {e}; check its process", program.place)),
+            Err(e) => finding
+                .problems
+                .push(format!("through {}: {e}; check its process, and that its port is open for TCP", program.place)),
         }
     }
     Ok(())

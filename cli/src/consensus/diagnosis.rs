@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::output;
 
-pub(super) const NO_LEADER: &str = "no voter reports a Raft leader; start the missing voters, or if a majority is lost for good, run `bruit voters reset`";
+const NO_VOTER: &str = "no voter reports a Raft leader, because none has answered; start the voters, or if they run, open their ports for TCP too";
+const NO_LEADER: &str = "no voter reports a Raft leader; start the missing voters, or if a majority is lost for good, run `bruit voters reset`";
 
 pub fn problems(infos: &[&Value]) -> Vec<String> {
     [slow_disks(infos).or_else(|| no_leader(infos)), pending_change(infos), mixed_voters(infos), old_voters(infos)]
@@ -30,7 +31,13 @@ fn slow_disks(infos: &[&Value]) -> Option<String> {
 
 fn no_leader(infos: &[&Value]) -> Option<String> {
     let has_voters = infos.iter().any(|info| names(&info["voters"]).next().is_some());
-    (has_voters && !infos.iter().any(|info| info["leader"].is_string())).then(|| NO_LEADER.into())
+    (has_voters && !infos.iter().any(|info| info["leader"].is_string())).then(|| why_no_leader(infos).into())
+}
+
+/// A reset loses writes, so it is no advice for a group that is merely out of this tool's reach.
+pub(super) fn why_no_leader(infos: &[&Value]) -> &'static str {
+    let is_voter = |info: &&Value| names(&info["voters"]).any(|name| info["name"] == name);
+    if infos.iter().any(is_voter) { NO_LEADER } else { NO_VOTER }
 }
 
 pub(super) fn pending_change(infos: &[&Value]) -> Option<String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bruit_core::runtime::tools::{ConsensusCall, Request};
 use serde_json::{Value, json};
 
-use super::diagnosis::{NO_LEADER, pending_change};
+use super::diagnosis::{pending_change, why_no_leader};
 use crate::args::Args;
 use crate::connection::Program;
 use crate::settings::Settings;
@@ -30,8 +30,8 @@ fn list(args: &Args) -> Result<u8> {
     let info = program.ask_one(&Request::Info {})?;
     let answers = super::survey(&mut program, &info, patience)?;
     // A partitioned voter has seen fewer elections.
-    let infos = answers.iter().filter_map(|(_, info)| info.as_ref().ok());
-    let latest = infos.max_by_key(|info| (info["leader"].is_string(), info["elections"].as_u64()));
+    let infos = Vec::from_iter(answers.iter().filter_map(|(_, info)| info.as_ref().ok()));
+    let latest = infos.iter().copied().max_by_key(|info| (info["leader"].is_string(), info["elections"].as_u64()));
     let leader = latest.and_then(|info| info["leader"].as_str());
     let describe = |(name, info): &(String, Result<Value>)| {
         let (error, info) = (info.as_ref().err().map(Failure::to_string), info.as_ref().ok());
@@ -53,7 +53,7 @@ fn list(args: &Args) -> Result<u8> {
         output::line(&output::columns(&rows))?;
         pending_change(latest.as_slice()).iter().try_for_each(|text| output::line(&format!("note: {text}")))?;
     }
-    leader.map(|_| WELL).ok_or_else(|| Failure::new(NO, NO_LEADER))
+    leader.map(|_| WELL).ok_or_else(|| Failure::new(NO, why_no_leader(&infos)))
 }
 
 fn row(voter: &Value) -> Vec<String> {

@@ -65,6 +65,9 @@ const BULK_MIN: usize = 4 << 10;
 /// The earliest repetition of a request to the same voter, as in QUIC's tail loss probe.
 const REPEAT_MIN: Duration = Duration::from_millis(10);
 
+/// How long to await large results that follow their confirmation on a link, before the reads are repeated.
+const RESULTS_DELAY: Duration = Duration::from_millis(100);
+
 /// With up to this many watches, every request lists them all.
 const WATCHES_LISTED: usize = 2;
 
@@ -610,10 +613,10 @@ impl Client {
             }
             _ => {}
         }
-        let pending = self.pending();
+        let (pending, has_results) = (self.pending(), !reply.found.is_empty());
         reply.found.into_iter().for_each(|(number, found)| self.lookups.on_found(number, found, events));
         if reply.stamp > 0 && self.lookups.retry(stamp) {
-            self.news = Some(now);
+            self.news = if has_results { Some(now) } else { self.news.or(Some(now + RESULTS_DELAY)) };
         }
         if matches!(self.session, Session::Open { ticket, .. } if ticket == reply.session) {
             self.ephemerals = self.ephemerals.max((reply.ticket, reply.has_ephemerals));

@@ -88,6 +88,12 @@ impl Path {
             && self.heard_at.is_some_and(|at| now < at + timeout)
     }
 
+    /// Whether the peer is in direct contact, and its link is not known to be blocked.
+    pub fn is_working(&self, now: Instant, timeout: Duration) -> bool {
+        self.blocked_since.is_none_or(|since| now < since + timeout)
+            && (self.backlog > 0 || self.heard_at.is_some_and(|at| now < at + timeout))
+    }
+
     pub fn link_carries(&self, now: Instant, key: u64) -> bool {
         self.carried.iter().any(|carried| carried.key == key && carried.until.is_none_or(|until| now < until))
     }
@@ -155,8 +161,9 @@ pub fn is_question(say: &Say) -> bool {
 }
 
 /// Removes the payloads that are `carried`. Returns the keys of the others, and whether any was removed. Raft paces its
-/// entries by itself, and a gap in them would cost more than a duplicate.
-pub fn strip(say: &mut Say, carried: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
+/// entries by itself, and a gap in them would cost more than a duplicate. `awaits_results`: the client pauses before it
+/// repeats a read that a reply has left out.
+pub fn strip(say: &mut Say, awaits_results: bool, carried: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
     let (mut keys, mut is_stripped) = (Vec::new(), false);
     let mut is_new = |key: u64, may_strip: bool| {
         let is_new = !may_strip || !carried(key);
@@ -182,6 +189,7 @@ pub fn strip(say: &mut Say, carried: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
         Say::Reply(reply) => {
             let (client, may_strip) = (reply.client, may_precede_news(reply));
             reply.news.retain(|page| page.entries.is_empty() || is_new(page_key(client, page), may_strip));
+            reply.found.retain(|&(number, _)| is_new(key(&[client.get(), number]), awaits_results));
         }
         Say::Raft(_) => {}
     }

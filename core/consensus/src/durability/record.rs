@@ -85,6 +85,10 @@ impl Header {
     }
 
     pub fn read(bytes: &[u8]) -> Option<Header> {
+        // This record has a header's size, and can be the first one after a bad sector.
+        if let Some((_, Ok(Record::SnapshotEnd))) = Record::read(bytes, u32::from_le_bytes(*bytes.first_chunk()?)) {
+            return None;
+        }
         let (&format, rest) = bytes.split_first()?;
         let (salt, synced) = rest.split_first_chunk()?;
         Some(Header { format, salt: u32::from_le_bytes(*salt), synced: u64::from_le_bytes(synced.try_into().ok()?) })
@@ -102,5 +106,16 @@ impl<'a> Record<'a> {
     pub fn read(bytes: &'a [u8], salt: u32) -> Option<(u64, postcard::Result<Record<'a>>)> {
         let (number, rest) = bytes.strip_prefix(&salt.to_le_bytes())?.split_first_chunk()?;
         Some((u64::from_le_bytes(*number), postcard::from_bytes(rest)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_snapshot_is_not_the_header_of_a_later_format() {
+        assert!(Header::read(&Record::SnapshotEnd.write(123, 4)).is_none());
+        assert!(Header::read(&Header { format: FORMAT + 1, salt: 123, synced: 4 }.write()).is_some());
     }
 }

@@ -210,11 +210,21 @@ impl AntiEntropy {
                 self.stop();
                 step
             }
+            // This process was paused, and the page may be waiting in its socket.
+            Stage::Fetching(transfer) if transfer.until + self.patience < now.mono => {
+                transfer.until = now.mono + self.patience;
+                None
+            }
             Stage::Fetching(transfer) if transfer.until <= now.mono => {
                 transfer.tries += 1;
-                if transfer.is_paused
-                    || transfer.tries < TRIES_MAX << u32::from(transfer.is_congested) && peers.is_live(transfer.from)
-                {
+                // Without another source, one that seems dead may as well be awaited: its late pages still count.
+                let is_only_source = peers.live().next().is_none() && peers.is_listed(transfer.from);
+                let most = match peers.is_live(transfer.from) {
+                    true => TRIES_MAX << u32::from(transfer.is_congested),
+                    false if is_only_source => TRIES_MAX,
+                    false => 0,
+                };
+                if transfer.is_paused || transfer.tries < most {
                     return Some(Step::Retry);
                 }
                 self.abandon(now, now.mono, peers, ended);

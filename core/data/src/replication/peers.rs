@@ -109,6 +109,10 @@ impl Peers {
         self.live().any(|peer| peer.run == run)
     }
 
+    pub fn is_listed(&self, run: RunId) -> bool {
+        self.acks.replicas.peers().iter().any(|peer| peer.run == run)
+    }
+
     /// The members that get this replica's writes directly, or `None` if they must be broadcast. Members tend to open
     /// data together, so shortly after a change of the peers others may be missing from the member table. Those
     /// are left to anti-entropy only if the message is large, because a new tree carries every broadcast several times.

@@ -589,6 +589,12 @@ impl Engine {
             self.detection.suspicions.renew(clock, &self.config, inputs, peer, entry.incarnation);
         }
         self.counters.acks_by_stream += u64::from(answer.by_stream);
+        if answer.by_stream {
+            self.detection.lose_datagrams.retain(|&run| self.members.find(run).is_some());
+            self.detection.lose_datagrams.insert(answer.run);
+        } else if by.run == answer.run && by.back.via == Via::Datagram {
+            self.detection.lose_datagrams.remove(&answer.run);
+        }
         if answer.again && !self.is_by_stream_only(answer.run) {
             let text = format!("{} answers by TCP and not by UDP: datagrams are lost on the way", entry.name);
             self.views.warn(now, Warning::UdpBlocked, || text, out);

@@ -95,6 +95,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("counter cache_resets", "as cache_entries"),
     ("counter cache_calls_canceled", "as cache_entries"),
     ("frame KEPT", "no listener here wants a history; core/sim/tests/engine/late_listeners.rs has some"),
+    ("frame PART", "it needs large agreed values without TCP; core/sim/tests/quorum/degraded.rs has a swarm for that"),
     ("frame RELAY", "the driver wraps packets for relays; core/tests/sockets/unreachable_members.rs tests it"),
     ("frame RELAYED", "as RELAY"),
     ("frame REVOKED", "it needs an authority; python/tests/test_authority.py has its tests"),

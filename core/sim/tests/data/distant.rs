@@ -7,6 +7,7 @@ use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::crdt::replica::Kind;
 use bruit_proto::id::NodeName;
 use bruit_proto::log::consumer_groups::{ConsumerOptions, JobVerdict};
+use bruit_proto::replication::peers::Copies;
 use bruit_sim::{Delay, Network, NodeIndex, World};
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
@@ -173,4 +174,16 @@ fn assert_waits_for_killed_source(world: &mut World, is_complete: impl Fn(&mut W
     assert!(world.run_until(LONG / 10, is_complete).is_none());
     assert!(world.forget_replica(1, &NodeName::new("n0").unwrap()));
     assert!(world.run_until(LONG / 10, is_complete).is_some());
+}
+
+#[test]
+fn a_write_is_confirmed_without_udp() {
+    let world = &mut pair(None);
+    let [id, _] = [0, 1].map(|i| open_log(world, i));
+    world.run_for(ROUND_TRIP * 50);
+    world.set_network(Network { udp_blocked: true, ..Network::default() }).unwrap();
+    let seq = world.append(0, id, &[&[("", b"event")]]).remove(0).unwrap();
+    world.begin_wait(0, id, seq, Copies::All).unwrap();
+    world.run_for(ROUND_TRIP * 50);
+    world.check_confirmed(0, id, seq, Copies::All.into()).unwrap();
 }

@@ -119,10 +119,27 @@ impl Engine {
         }
         let body = encode(&say);
         if body.len() <= small_max(&self.config) {
-            self.send_small(now, (run, to), &say, &body, out);
-        } else {
-            self.send_large(now, (run, to), say, body, out);
+            return self.send_small(now, (run, to), &say, &body, out);
         }
+        let mut route = (run, to);
+        if let Say::Reply(reply) = &say
+            && may_precede_news(reply)
+            && (reply.found.is_empty() || self.protocol_of(reply.client) >= Some(SLOW_LINKS))
+        {
+            // A client whose link is busy tries other voters. Copies through each of them would slow it further.
+            route = self.working_link(now, reply.client).unwrap_or(route);
+            if reply.stamp > 0 && (body.len() >= BULK_MIN || route.0 != run) {
+                // Without a prompt confirmation, the client would turn to another voter.
+                let confirmation = Say::Reply(Reply { news: Vec::new(), found: Vec::new(), ..reply.clone() });
+                self.send_small(now, (run, to), &confirmation, &encode(&confirmation), out);
+            }
+        }
+        self.send_large(now, route, say, body, out);
+    }
+
+    fn working_link(&self, now: Instant, run: RunId) -> Option<(RunId, Destination)> {
+        self.agreement.transport.paths.get(&run).filter(|path| path.is_working(now, self.config.link_timeout))?;
+        Some((run, self.whereabouts(run)?))
     }
 
     fn send_small(&mut self, now: Instant, (run, to): (RunId, Destination), say: &Say, body: &[u8], out: &mut Outbox) {
@@ -152,24 +169,16 @@ impl Engine {
     ) {
         let (heartbeat, rules) = (self.config.quorum_heartbeat, self.agreement.rules);
         let takes_parts = self.protocol_of(run) >= Some(SLOW_LINKS) && !rules.lack(Mutant::NeedsStreams);
+        let awaits_results = matches!(&say, Say::Reply(reply) if self.protocol_of(reply.client) >= Some(SLOW_LINKS));
         let path = self.agreement.transport.path(now, run);
         let is_link_down = path.is_link_down(now, self.config.link_timeout);
         let is_split = is_link_down && takes_parts;
         let carried = |key| if is_split { path.splitter.carries(key) } else { path.link_carries(now, key) };
-        let (keys, is_stripped) = strip(&mut say, |key| carried(key) && !rules.lack(Mutant::ResendsPayloads));
+        let (keys, is_stripped) =
+            strip(&mut say, awaits_results, |key| carried(key) && !rules.lack(Mutant::ResendsPayloads));
         let body = if is_stripped { encode(&say) } else { body };
         let [opening, barrier] = [(); 2].map(|()| self.messaging.lanes.barriers.next(now));
         let is_bulk = body.len() >= BULK_MIN;
-        if let Say::Reply(reply) = &say
-            && is_bulk
-            && reply.stamp > 0
-            && reply.found.is_empty()
-            && may_precede_news(reply)
-        {
-            // Without a prompt confirmation, the client would turn to another voter.
-            let confirmation = Say::Reply(Reply { news: Vec::new(), ..reply.clone() });
-            self.send_small(now, (run, to), &confirmation, &encode(&confirmation), out);
-        }
         let path = self.agreement.transport.path(now, run);
         if matches!(&say, Say::Reply(reply) if reply.is_greeting()) {
             // Nothing is left of this notification.

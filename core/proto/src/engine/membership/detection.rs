@@ -8,8 +8,10 @@ use crate::engine::{Engine, cx};
 use bruit_base::config::{Config, Membership};
 use bruit_base::cx::Cx;
 use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::RunId;
 use bruit_base::outbox::{Outbox, Via};
 use bruit_base::rng::Rng;
+use bruit_base::sorted::SortedSet;
 use bruit_base::time::{Duration, Instant, Now};
 use bruit_base::view::overview::RoundTrips;
 use bruit_gossip::membership::flap_damping::Damping;
@@ -30,6 +32,8 @@ pub(in crate::engine) struct Detection {
     pub clock: SuspicionClock,
     pub damping: Damping,
     pub round_trips: RoundTrips,
+    /// The members that have answered their last probe only by stream.
+    pub lose_datagrams: SortedSet<RunId>,
 }
 
 impl Detection {
@@ -43,6 +47,7 @@ impl Detection {
             stalls: Stalls::default(),
             clock: SuspicionClock::new(now),
             damping: Damping::default(),
+            lose_datagrams: SortedSet::new(),
             round_trips: RoundTrips::default(),
         }
     }

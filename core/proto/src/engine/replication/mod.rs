@@ -213,7 +213,11 @@ impl Engine {
                 continue;
             }
             if *may_be_lost {
-                out.send(route, &Frame::Message { topic: DATA_TOPIC, data: bytes });
+                let frame = Frame::Message { topic: DATA_TOPIC, data: bytes };
+                out.send(route, &frame);
+                if self.detection.lose_datagrams.contains(to) && !self.is_by_stream_only(*to) {
+                    out.send(Destination { via: Via::Stream, ..route }, &frame);
+                }
                 continue;
             }
             let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };

@@ -289,6 +289,9 @@ fn check_first_job(run: &mut Run<'_>) -> Checked {
     let id = log_id(NAME);
     run.append(STORE)?;
     run.world.run_for(SETTLING);
+    // A newcomer that learns of a missed broadcast compares early.
+    run.world.call(STORE, |engine, now, out| engine.send_writes(now, &[], None, out)).map_err(text)?;
+    run.world.run_for(SETTLING);
     run.add(2, STORE);
     run.open(2, false)?;
     let consumer = run.world.use_log(2, id, |log, now| log.consume(now.mono, "group", Default::default()));

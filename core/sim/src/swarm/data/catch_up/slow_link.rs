@@ -1,4 +1,5 @@
-//! Checks that every catch-up ends, within 1.5 times its bytes, over a link with a drawn rate, queue, delay, MTU and loss.
+//! Checks that every catch-up ends, within 1.5 times its bytes, over a link with a drawn rate, queue, delay, MTU and loss,
+//! and across a pause of either member.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -53,6 +54,13 @@ pub fn check(plan: &Plan) -> Checked {
         true => world.event_log(NEWCOMER, id).map_or(0, |log| log.events() as usize),
         false => world.replica(NEWCOMER, id).map_or(0, |map| map.len()),
     };
+    if rng.chance(1, 2) {
+        let i = [SOURCE, NEWCOMER][rng.index(2)];
+        world.run_for(Duration::from_millis(bytes * 1000 / rate / 2));
+        world.pause(i);
+        world.run_for(Duration::from_millis(rng.below(4000)));
+        world.resume(i);
+    }
     let limit = Duration::from_secs(20 + 2 * bytes / rate);
     let what = format!("the catch-up of {objects} {} at {rate} B/s", if is_log { "logs" } else { "maps" });
     if world.run_until(limit, |world| ids.iter().map(|&id| len(world, id)).sum::<usize>() == ITEMS).is_none() {
@@ -68,6 +76,7 @@ fn add(world: &mut World, is_log: bool, objects: usize, tuning: Tuning) -> Check
     config.seeds = Vec::from([address(SOURCE).to_string()]);
     let i = world.add(&format!("n{}", world.len()), config);
     world.call(i, |engine, _, _| engine.offer_replica_lists());
+    world.call(i, |engine, _, _| engine.set_holder_rules(tuning.enrollment_rules));
     let open = |object: usize| match is_log {
         true => world.open_log(i, (&object.to_string(), &Config::new(), Default::default()), tuning, |_, _| {}),
         false => world.open_named_collection(i, (Kind::Map, Duration::ZERO, &object.to_string()), tuning, |_| {}),
