@@ -130,6 +130,11 @@ impl Path {
         self.backlog > 0 && self.blocked_since.is_some_and(|since| now < since + timeout) || !self.splitter.is_empty()
     }
 
+    /// When a link that has answered should have delivered its backlog.
+    pub fn drained_by(&self, now: Instant) -> Instant {
+        self.blocked_since.map_or(now, |since| since.max(now))
+    }
+
     pub fn backlog(&self) -> usize {
         self.backlog as usize
     }

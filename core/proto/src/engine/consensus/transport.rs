@@ -207,7 +207,7 @@ impl Engine {
         if path.begin_barrier(now, barrier.number(), pause) {
             barrier.send(to, out);
             // This replaces a dead link, and warns if the new one is dead too.
-            self.detection.probe.dead_links.on_sent(now, run, || self.members.find(run).is_some());
+            self.detection.probe.dead_links.on_sent(path.drained_by(now), run, || self.members.find(run).is_some());
         }
     }
 
@@ -233,6 +233,7 @@ impl Engine {
 
     /// Records how a message has arrived. `len` is its size.
     pub(super) fn note_transport(&mut self, now: Instant, by: &Sender, say: &Say, len: usize) {
+        self.detection.on_sign_of_link(by);
         let path = self.agreement.transport.path(now, by.run);
         match (by.back.via, len <= small_max(&self.config), is_question(say)) {
             (Via::Datagram, _, is_question) => path.on_datagram(now, is_question),
