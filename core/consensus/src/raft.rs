@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `log` | the entries, including configurations |
 //! | `election` | pre-vote, voting, and leadership transfer |
+//! | `congestion` | longer timeouts on a link that is full |
 //! | `replication` | log replication and commitment |
 //! | `snapshot` | catching up a follower that is behind the log |
 //! | `stable` | what a durable server stores |
@@ -23,6 +24,7 @@
 //! - The state machine is its own snapshot, and is serialized only when a follower or the store needs it.
 
 pub mod bootstrap;
+mod congestion;
 mod election;
 pub mod log;
 mod reconfiguration;
@@ -33,6 +35,7 @@ mod stable;
 use alloc::vec::Vec;
 
 use self::bootstrap::{Founder, MayFound, Order};
+use self::congestion::Congestion;
 use self::election::Campaign;
 use self::log::Log;
 use self::replication::Leader;
@@ -130,6 +133,7 @@ pub struct Raft {
     due: Instant,
     /// The number of votes cast since the last leader.
     votes_cast: u32,
+    congestion: Congestion,
     incoming: Option<Incoming>,
     rules: Rules,
 }
@@ -202,6 +206,7 @@ impl Raft {
             role: Role::Follower { leader: None },
             due: cx.now,
             votes_cast: 0,
+            congestion: Congestion::default(),
             incoming: None,
             rules,
         };
@@ -236,6 +241,7 @@ impl Raft {
             Call::RequestVote { ballot, last } => self.on_request_vote(cx, from, (group, term), ballot, last),
             Call::Vote { ballot, granted } => self.on_vote(cx, from, term, ballot, granted),
             Call::AppendEntries { round, previous, commit, entries } => {
+                self.congestion.on_append(cx.now, cx.timing, from, previous.index > self.log.last().index);
                 if !self.on_leader(cx, from, (group, term)) {
                     return None;
                 }
@@ -472,14 +478,14 @@ impl Raft {
     fn hears_leader(&self, cx: &Cx<'_>) -> bool {
         match &self.role {
             Role::Leader(_) => true,
-            Role::Follower { leader: Some((_, heard)) } => cx.now < *heard + cx.timing.election,
+            Role::Follower { leader: Some((_, heard)) } => cx.now < *heard + self.congestion.timeout(cx.now, cx.timing),
             _ => false,
         }
     }
 
     /// Raft §5.2: "election timeouts are chosen randomly from a fixed interval".
     fn restart_timeout(&mut self, cx: &mut Cx<'_>) {
-        let shortest = cx.timing.election;
+        let shortest = self.congestion.timeout(cx.now, cx.timing);
         let more = cx.rng.below(bruit_base::time::nanos(shortest));
         self.due = cx.now + shortest + Duration::from_nanos(more);
     }

@@ -117,9 +117,10 @@ impl Follower {
         self.next = end;
     }
 
-    /// When the next heartbeat is due. It comes sooner while entries are unacknowledged.
+    /// When the next heartbeat is due. It comes sooner while datagrams with entries are unacknowledged.
     fn due(&self, timing: Timing) -> Instant {
-        let waits = !self.is_probed && self.transfer.is_none() && self.next.0 > self.matched.0 + 1;
+        let waits =
+            !self.is_probed && self.transfer.is_none() && !self.awaits_bulk() && self.next.0 > self.matched.0 + 1;
         self.sent + if waits { timing.heartbeat / 4 } else { timing.heartbeat }
     }
 }
@@ -240,10 +241,13 @@ impl Raft {
     pub(super) fn check_quorum(&mut self, cx: &mut Cx<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         leader.transferee = leader.transferee.filter(|&(_, until)| cx.now < until);
+        // One silent follower among responsive ones has more likely crashed.
+        let delays = leader.followers.values().filter(|f| f.awaits_bulk()).map(|f| cx.now.since(f.heard));
+        self.congestion.on_delay(cx.now, cx.timing, delays.min().unwrap_or_default());
+        let timeout = self.congestion.timeout(cx.now, cx.timing);
         let Role::Leader(leader) = &self.role else { return };
         let is_there = |run| {
-            run == self.me.run
-                || leader.followers.get(&run).is_some_and(|follower| cx.now < follower.heard + cx.timing.election)
+            run == self.me.run || leader.followers.get(&run).is_some_and(|follower| cx.now < follower.heard + timeout)
         };
         if !self.is_quorum(is_there) || self.is_dismissed() {
             self.follow(cx, self.term, None);
@@ -274,6 +278,7 @@ impl Raft {
     /// state machine, including everything that [`Raft::next_committed`] has returned, for a follower of that protocol
     /// version, if it can.
     pub fn flush(&mut self, cx: &mut Cx<'_>, state: impl Fn(u32) -> Option<Parts>) {
+        let timeout = self.congestion.timeout(cx.now, cx.timing);
         let Raft { role: Role::Leader(leader), log, group, term, commit, applied, rules, .. } = self else { return };
         let asks = core::mem::take(&mut leader.asks);
         for (&run, follower) in &mut leader.followers {
@@ -283,7 +288,7 @@ impl Raft {
                 follower.refusals = 0;
             }
             let has_transfer = follower.transfer.is_some() && !rules.lack(Mutant::RestartsSnapshots);
-            if follower.heard + cx.timing.election * if has_transfer { TRANSFER_PATIENCE } else { 1 } < cx.now {
+            if follower.heard + if has_transfer { cx.timing.election * TRANSFER_PATIENCE } else { timeout } < cx.now {
                 (follower.is_probed, follower.transfer) = (true, None);
             }
             if follower.next <= log.base().index && !follower.is_probed && follower.transfer.is_none() {

@@ -110,6 +110,26 @@ fn transfers(seed: u64, mutant: Option<Mutant>) -> Check {
     Err(format!("a snapshot takes forever at {rate} B/s"))
 }
 
+/// Writes fill the leader's link, whose queue then delays the heartbeats by more than the election timeout.
+fn full_link(seed: u64) -> Check {
+    let mut cluster = cluster(seed, None)?;
+    let (claim, _) = cluster.lock(CLIENT, b"job")?;
+    let [leader, ..] = cluster.roles()?;
+    let term = cluster.world.engine(leader).counters().quorum_term;
+    cluster.world.set_network(Network { bandwidth: Some(32_000), queue: 24_000, ..Network::default() }).unwrap();
+    let writes = (0..10).filter_map(|key| cluster.put(CLIENT, &[(&key.to_string(), &[7; 16_000])]));
+    let last = writes.last().ok_or("the writes are refused")?;
+    cluster.world.run_for(secs(30));
+    cluster.answer(CLIENT, last)?;
+    ensure(cluster.world.engine(leader).counters().quorum_term <= term + 1, "the leader keeps changing")?;
+    ensure(cluster.world.fence(CLIENT, claim).is_some(), "the lease is lost")
+}
+
+#[test]
+fn large_writes_on_a_slow_link_cost_no_lease() {
+    each_seed(4, full_link);
+}
+
 #[test]
 fn writes_and_leases_survive_the_loss_of_a_transport() {
     each_seed(8, |seed| one_transport(seed, None));
