@@ -24,7 +24,7 @@ def item_count(workload: Workload, link: Link) -> int:
     """0 if the workload does not run on this link."""
     if link.kbit is None:
         return workload.count
-    return link.kbit * 1000 // 8 * LIMITED_SECONDS // workload.size if workload.receivers else 0
+    return link.kbit * 1000 // 8 * LIMITED_SECONDS // workload.size if workload.receivers and workload.is_paced else 0
 
 
 def with_rates(figures: Figures, workload: Workload, link: Link) -> Figures:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import pathlib
 import socket
 import subprocess
 import tempfile
@@ -113,6 +114,9 @@ class Nats(Server):
         here = ["--name", self.ip.replace(".", "-"), "--addr", self.ip, f"--port={CLIENT_PORT}", f"--http_port={MONITOR_PORT}"]
         routes = ",".join(f"nats://{ip}:{PEER_PORT}" for ip in self.ips)
         cluster = ["--cluster_name", NAME, "--cluster", f"nats://{self.ip}:{PEER_PORT}", "--routes", routes]
+        # By default, the server disconnects a consumer whose link takes 10 s for one write.
+        (config := pathlib.Path(folder, "nats.conf")).write_text('write_deadline: "1h"\n')
+        here += ["--config", str(config)]
         return [program("nats"), *here, "--jetstream", "--store_dir", folder, *(cluster if len(self.ips) > 1 else [])]
 
     def is_leader(self) -> bool:

@@ -26,6 +26,8 @@ class Workload:
     size: int
     # How many members receive the items. Such a workload is compared with plain TCP, and also runs on slow links.
     receivers: int | None = None
+    # False if it writes faster than its servers can cope with on a slow link.
+    is_paced: bool = True
 
 
 def tcp(cluster: Cluster) -> None:
@@ -161,8 +163,8 @@ WORKLOADS = {
     "nats-read": Workload("JetStream: push consumer", partial(read_server, "nats"), *BULK, 1),
     "map-steady": Workload("Map replication", partial(replicate, "map"), *BULK, 2),
     "log-steady": Workload("Log replication", partial(replicate, "log"), *BULK, 2),
-    "etcd": Workload("etcd: replication", partial(replicate_server, "etcd"), *BULK, 2),
-    "nats": Workload("JetStream: replication", partial(replicate_server, "nats"), *BULK, 2),
+    "etcd": Workload("etcd: replication", partial(replicate_server, "etcd"), *BULK, 2, is_paced=False),
+    "nats": Workload("JetStream: replication", partial(replicate_server, "nats"), *BULK, 2, is_paced=False),
     "drain": Workload("Queue drain", drain, 30_000, 100),
     "remote": Workload("Queue drain, one remote consumer", drain_remotely, 16_000, 1000),
     "produce": Workload("Produce and consume", produce_and_consume, 30_000, 100),

@@ -68,6 +68,8 @@ pub struct Group {
     is_renamed: bool,
     /// This voter's store was unreadable, and may hold keys that no other voter has.
     has_unread_store: bool,
+    /// The last leader whose process is known to have exited. Its late heartbeats must not delay the election.
+    exited_leader: Option<RunId>,
     rules: Rules,
 }
 
@@ -138,6 +140,7 @@ impl Group {
             replaced: None,
             is_renamed: false,
             has_unread_store: false,
+            exited_leader: None,
             rules,
         }
     }
@@ -221,6 +224,7 @@ impl Group {
             }
             Call::RequestVote { .. } | Call::Vote { .. }
                 if self.peers.is_on_probation(cx.now, cx.timing, &self.raft) => {}
+            Call::AppendEntries { .. } if self.exited_leader == Some(run) => {}
             // That leader would count this run as a new server, whatever id it claims.
             Call::AppendEntries { .. } if self.has_resumed() && self.peers.speaks_protocol_2(run) => self.renounce(cx),
             _ => self.step(cx, from, message),
@@ -310,6 +314,7 @@ impl Group {
     /// Handles the kernel's report that a run's process has exited. Its session ends without waiting for the lease.
     pub fn on_exit(&mut self, cx: &mut Cx<'_>, run: RunId) {
         if !self.raft.leads() && self.leader() == Some(run) && !self.rules.lack(Mutant::AwaitsExitedLeader) {
+            self.exited_leader = Some(run);
             raft!(self, cx, |raft, inner| raft.on_leader_exit(inner));
         }
         self.note_exit(run);

@@ -240,6 +240,11 @@ impl Lanes {
         self.of.get(&run).is_some_and(|pair| pair.out.iter().flatten().any(|out| out.tries >= STUCK))
     }
 
+    /// The member sends large messages outside the lanes, behind which its acknowledgements queue.
+    pub fn on_other_bulk(&mut self, run: RunId) {
+        self.of.get_mut(&run).into_iter().for_each(|pair| pair.on_sign_of_link());
+    }
+
     /// The unacknowledged bytes of byte streams to all members.
     pub fn streaming(&self) -> usize {
         self.streaming

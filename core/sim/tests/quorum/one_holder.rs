@@ -267,6 +267,8 @@ fn leader_failover(seed: u64, witnesses: usize, mutant: Option<Mutant>) -> Resul
 fn voters_on_their_leaders_machine_replace_it_at_once() {
     let run = |seed, mutant| ensure(leader_failover(seed, 2, mutant)?[0] < Duration::from_millis(100), "late election");
     each_seed(20, |seed| run(seed, None));
+    // The last heartbeat arrives after the leader's exit.
+    run(74_000_042, None).unwrap();
     catches(Mutant::AwaitsExitedLeader, "late election", run);
 }
 

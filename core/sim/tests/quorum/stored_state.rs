@@ -92,17 +92,16 @@ fn a_reset_succeeds_once_the_voters_without_a_store_are_stopped() {
 fn unreadable_stores(seed: u64, mutant: Option<Mutant>) -> Check {
     let (mut cluster, mut rng) = with_key(seed, VOTERS, mutant)?;
     let broken = Vec::from_iter(0..=rng.index(3));
+    // A leader that survives has every committed write, and passes them on before it steps down.
+    let is_running = broken.len() == 1 || !broken.contains(&cluster.roles()?[0]);
     for &i in &broken {
         cluster.cut_power(i);
         (0..16).for_each(|block| cluster.disks[i].spoil("raft", block));
     }
     cluster.rejoin(&broken);
     cluster.world.run_for(secs(30));
-    ensure(
-        cluster.world.engine(0).is_ready_voter() == (broken.len() == 1),
-        "only a running group may replace a store",
-    )?;
-    if broken.len() == 2 && rng.chance(1, 2) {
+    ensure(cluster.world.engine(0).is_ready_voter() == is_running, "only a running group may replace a store")?;
+    if broken.len() == 2 && !is_running && rng.chance(1, 2) {
         cluster.world.call(0, |engine, now, out| engine.reset_voters(now, &["n0", "n1", "n2"], out)).unwrap();
         return keeps_key(&mut cluster, CLIENT);
     }

@@ -234,6 +234,10 @@ impl Engine {
     /// Records how a message has arrived. `len` is its size.
     pub(super) fn note_transport(&mut self, now: Instant, by: &Sender, say: &Say, len: usize) {
         self.detection.on_sign_of_link(by);
+        if by.back.via == Via::Stream && len > small_max(&self.config) {
+            self.messaging.lanes.on_other_bulk(by.run);
+            self.detection.probe.dead_links.on_lane_traffic(by.run, || false);
+        }
         let path = self.agreement.transport.path(now, by.run);
         match (by.back.via, len <= small_max(&self.config), is_question(say)) {
             (Via::Datagram, _, is_question) => path.on_datagram(now, is_question),
