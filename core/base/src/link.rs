@@ -177,7 +177,9 @@ impl LinkEnd {
     /// When the driver must act if the link stays idle.
     pub fn deadline(&self, limits: &LinkLimits) -> Instant {
         match self.stage {
-            Stage::Connecting { until } | Stage::Stranger { until } | Stage::Claimed { until, .. } => until,
+            Stage::Connecting { until } | Stage::Stranger { until } => until,
+            // On a slow link, the echo waits behind the data that the dialing end sent first.
+            Stage::Claimed { until, .. } => (self.last + limits.timeout).min(self.opened + limits.idle).max(until),
             Stage::Open { run: None } => (self.last + limits.idle).min(self.opened + limits.timeout * MUTE),
             Stage::Open { run: Some(_) } => self.last + limits.idle,
         }
