@@ -367,9 +367,12 @@ def test_skipped_jobs_reach_standard_error_without_any_logging_setup(script):
 def test_a_replica_that_has_expired_part_of_a_batch_does_not_confirm_it(member):
     log = member.log("jobs")
     with bruit.Node("small", seeds=member.address, **OPTIONS) as small:
-        assert not list(small.log("jobs", keep_events=10).read(timeout=30))
-        batch = log.append_all([("", bytes(30_000))] * 100)
-        until(lambda: 0 < small.stats()["event_log_records"] < 100, 30)
+        copy = small.log("jobs", keep_events=10)
+        assert not list(copy.read(timeout=30))
+        batch = log.append_all([("", bytes(30_000))] * 99 + [("last", b"")])
+        # The batch is stored in several writes, so a low count alone does not show that a part has expired.
+        until(lambda: [event.topic for event in copy.read(last=1)] == ["last"], 30)
+        until(lambda: small.stats()["event_log_records"] < 100, 30)
         with pytest.raises(bruit.LostError, match="this node still has the event"):
             batch.wait(1, timeout=30)
         with bruit.Node("large", seeds=member.address, **OPTIONS) as large:
