@@ -59,6 +59,8 @@ def test_a_killed_writer_leaves_whole_batches_on_its_disk_and_at_others(bruit_cl
         node = bruit.Node(**json.loads(sys.argv[1])).start()
         node.settled(timeout=20)
         orders = node.log("orders")
+        # A copy that is killed during its first catch-up cannot be read alone.
+        list(orders.read(last=1, timeout=60))
         for call in itertools.count():
             orders.append_all([(f"{sys.argv[2]}/{call}", bytes(20_000))] * 200)
             print("stored", call)
