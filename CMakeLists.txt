@@ -27,9 +27,9 @@ function(bruit_find_tool variable description)
 endfunction()
 
 # IDEs often start CMake without rustup's directory on the PATH.
-bruit_find_tool(BRUIT_CARGO "cargo (Rust 1.88 or later)" NAMES cargo PATHS "$ENV{CARGO_HOME}/bin" "$ENV{HOME}/.cargo/bin")
+bruit_find_tool(BRUIT_CARGO "cargo (Rust 1.100 or later)" NAMES cargo PATHS "$ENV{CARGO_HOME}/bin" "$ENV{HOME}/.cargo/bin")
 get_filename_component(rust_bin "${BRUIT_CARGO}" DIRECTORY)
-bruit_find_tool(BRUIT_RUSTC "rustc (Rust 1.88 or later)" NAMES rustc HINTS "${rust_bin}")
+bruit_find_tool(BRUIT_RUSTC "rustc (Rust 1.100 or later)" NAMES rustc HINTS "${rust_bin}")
 bruit_find_tool(BRUIT_MAKE "GNU make" NAMES gmake make)
 bruit_find_tool(BRUIT_PYTHON "Python 3.9 or later" NAMES python3)
 

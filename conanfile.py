@@ -54,7 +54,7 @@ class Bruit(ConanFile):  # type: ignore[misc]
 
     def build(self) -> None:
         if self.run("command -v cargo", ignore_errors=True, quiet=True) != 0:
-            raise ConanException("building bruit needs cargo (Rust 1.88 or later) on the PATH: install it with rustup")
+            raise ConanException("building bruit needs cargo (Rust 1.100 or later) on the PATH: install it with rustup")
         self._make("release")
 
     def package(self) -> None:

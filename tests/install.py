@@ -366,7 +366,7 @@ def test_cmake_names_a_missing_cargo(installed: Installed) -> None:
     hide = installed.folder / "hide.cmake"
     hide.write_text("set(CMAKE_FIND_ROOT_PATH /nonexistent)\nset(CMAKE_FIND_ROOT_PATH_MODE_PROGRAM ONLY)\n")
     said = failure(need("cmake"), "-S", ROOT, "-B", installed.folder / "no-cargo", f"-DCMAKE_PROJECT_bruit_INCLUDE={hide}")
-    assert "needs cargo (Rust 1.88 or later)" in said, said
+    assert "needs cargo (Rust 1.100 or later)" in said, said
 
 
 def test_the_licences_of_linked_crates_are_installed(installed: Installed) -> None:

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 /// Scripts that answer `tests/tools.sh` like tools that are recent enough.
-const GOOD: &[(&str, &str)] = &[("cargo", "echo 'cargo 1.88.0 (of a test)'"), ("cc", "exit 0"), ("python3", "exit 0")];
+const GOOD: &[(&str, &str)] = &[("cargo", "echo 'cargo 1.100.0 (of a test)'"), ("cc", "exit 0"), ("python3", "exit 0")];
 
 #[test]
 fn complete_tools_need_no_message() {
@@ -19,7 +19,7 @@ fn complete_tools_need_no_message() {
 #[test]
 fn a_missing_tool_is_named() {
     for (tool, named) in
-        [("cargo", "cargo (Rust 1.88"), ("cc", "a C compiler (cc)"), ("python3", "Python 3.9 or later")]
+        [("cargo", "cargo (Rust 1.100"), ("cc", "a C compiler (cc)"), ("python3", "Python 3.9 or later")]
     {
         let (ok, text) = output(&format!("no-{tool}"), |path| fs::remove_file(path.join(tool)).unwrap());
         let missing: Vec<&str> = text.lines().filter(|line| line.starts_with("missing: ")).collect();
@@ -36,8 +36,8 @@ fn all_missing_tools_are_named_at_once() {
 
 #[test]
 fn an_old_tool_is_named_with_its_version() {
-    let (ok, text) = output("old-cargo", |path| tool(path, "cargo", "echo 'cargo 1.87.0 (of a test)'"));
-    assert!(!ok && text.contains("missing: cargo 1.88 or later (found 1.87)"), "{text}");
+    let (ok, text) = output("old-cargo", |path| tool(path, "cargo", "echo 'cargo 1.99.0 (of a test)'"));
+    assert!(!ok && text.contains("missing: cargo 1.100 or later (found 1.99)"), "{text}");
     let old = "case $1 in --version) echo Python 3.8.1;; *) exit 1;; esac";
     let (ok, text) = output("old-python", |path| tool(path, "python3", old));
     assert!(!ok && text.contains("missing: Python 3.9 or later (found Python 3.8.1)"), "{text}");

@@ -8,11 +8,12 @@ need() { # the name of the tool, and how to install it
 }
 
 if ! command -v "$CARGO" >/dev/null 2>&1; then
-    need 'cargo (Rust 1.88 or later)' 'install Rust with rustup, or the cargo package of a recent distribution'
+    need 'cargo (Rust 1.100 or later)' 'install Rust with rustup, or the cargo package of a recent distribution'
 else
     minor=$("$CARGO" --version | sed -n 's/^cargo 1\.\([0-9]*\).*/\1/p')
-    if [ -n "$minor" ] && [ "$minor" -lt 88 ]; then
-        need "cargo 1.88 or later (found 1.$minor)" 'rustup update stable'
+    # Cross builds may fall back on an older toolchain: see packaging/cross/env.sh.
+    if [ -z "${BRUIT_OLDER_CARGO:-}" ] && [ -n "$minor" ] && [ "$minor" -lt 100 ]; then
+        need "cargo 1.100 or later (found 1.$minor)" 'rustup update stable'
     fi
 fi
 

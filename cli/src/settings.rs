@@ -32,7 +32,7 @@ pub struct Login {
 
 impl Login {
     pub fn new(file: Option<String>, config: &Config) -> Login {
-        let file = file.or_else(|| Some(config.identity.clone()).filter(|_| !config.identity_authority.is_empty()));
+        let file = file.or_else(|| (!config.identity_authority.is_empty()).then(|| config.identity.clone()));
         Login { file, name: config.name.clone(), authorities: config.authorities() }
     }
 }

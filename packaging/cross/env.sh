@@ -1,7 +1,13 @@
 # Sourced by the scripts in this directory: locates the tools that tools.sh installs.
 here=$(cd "$(dirname "$0")" && pwd)
 tools=${CROSS_TOOLS:-$here/../../build/cross/tools}
-PATH=$tools/rust/bin:$tools/venv/bin:$tools/actionlint/bin:$PATH
+PATH=$tools/venv/bin:$tools/actionlint/bin:$PATH
+
+# The toolchain from conda-forge is older than the manifests require.
+if [ -x "$tools/rust/bin/rustc" ]; then
+    PATH=$here/older-rust:$tools/rust/bin:$PATH
+    export BRUIT_OLDER_CARGO="$tools/rust/bin/cargo"
+fi
 
 # Prints the prefix of the GNU toolchain for a Rust target, or nothing if zig links that target.
 gnu_prefix() {

@@ -7,7 +7,8 @@ set -eu
 mode=$1
 shift
 
-RUST=1.94.0
+# For machines on which rustup cannot add targets: the latest that conda-forge has.
+RUST=1.96.0
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -54,10 +55,11 @@ conda_forge() { # the directory, and the packages
 
 provide_std() {
     [ -x "$tools/rust/bin/rustc" ] || conda_forge rust --no-deps rust=$RUST rust-std-x86_64-unknown-linux-gnu=$RUST
+    . "$here/env.sh"
     hash -r
     case $1 in
     x86_64-unknown-linux-gnu) ;;
-    aarch64-unknown-linux-gnu | aarch64-apple-darwin | x86_64-pc-windows-msvc) conda_forge rust --no-deps "rust-std-$1=$RUST" ;;
+    aarch64-apple-darwin | x86_64-pc-windows-msvc) conda_forge rust --no-deps "rust-std-$1=$RUST" ;;
     *) build_std "$1" ;;
     esac
 }

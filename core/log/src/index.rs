@@ -504,7 +504,7 @@ impl Index {
         }
         let has = |span: &&Span| span.dots.iter().any(|last| last.writer == dot.writer && last.seq >= dot.seq);
         let is_open = self.writers.get(&dot.writer).is_some_and(|&seq| seq >= dot.seq);
-        let span = self.spans.iter().find(has).or(Some(&self.open).filter(|_| is_open))?;
+        let span = self.spans.iter().find(has).or(is_open.then_some(&self.open))?;
         Some(span.first..span.end)
     }
 

@@ -21,6 +21,7 @@ use super::mutants::{Mutant, Rules};
 use super::record::Record;
 use super::store::{Found, Store, StoreError, Stored};
 use bruit_base::sorted::SortedMap;
+use bruit_base::wire::cursor::with_value;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
 pub(super) const CHECKPOINT: &str = "checkpoint";
@@ -157,7 +158,7 @@ pub(super) fn abort(store: &dyn Store, position: u64, events: &VersionVector, er
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, Vec::from([VERSION])).expect("a vector takes all bytes")
+    with_value(Vec::from([VERSION]), value)
 }
 
 /// `None` if the value is absent or unreadable. The log opens without it.

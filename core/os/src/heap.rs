@@ -12,7 +12,7 @@ static REQUESTS: AtomicU64 = AtomicU64::new(0);
 pub fn trim_soon() {
     let Some(trim) = sys::TRIM_HEAP.filter(|_| !simulated::is_active()) else { return };
     let idle = u64::from(fork::generation()) << 32;
-    let (Ok(before) | Err(before)) = REQUESTS.fetch_update(SeqCst, SeqCst, |requests| Some(requests.max(idle) + 1));
+    let (Ok(before) | Err(before)) = REQUESTS.try_update(SeqCst, SeqCst, |requests| Some(requests.max(idle) + 1));
     let serve = move || {
         loop {
             let served = REQUESTS.load(SeqCst);

@@ -71,7 +71,7 @@ impl Completion {
         node.start_dispatcher()?;
         node.delivery.tasks.start()?;
         let one_more = |count| (count < limit).then_some(count + 1);
-        if node.delivery.completions.fetch_update(Relaxed, Relaxed, one_more).is_err() {
+        if node.delivery.completions.try_update(Relaxed, Relaxed, one_more).is_err() {
             let text = format!("{limit} calls already await their completion callbacks; nothing was started");
             return Err(Error::new(Code::Limit, text));
         }

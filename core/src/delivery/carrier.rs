@@ -83,7 +83,7 @@ impl Carrier {
     /// Notes a packet that has arrived. False: too much waits for the event loop.
     pub(crate) fn arrives(&self, bytes: usize) -> bool {
         let fits = |waiting: usize| (waiting + bytes <= ARRIVING_MAX).then_some(waiting + bytes);
-        self.arriving.fetch_update(Relaxed, Relaxed, fits).is_ok()
+        self.arriving.try_update(Relaxed, Relaxed, fits).is_ok()
     }
 
     /// The event loop has taken it.

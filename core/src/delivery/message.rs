@@ -212,7 +212,7 @@ impl Message {
     /// Returns `E_STATE` if the message is not awaiting a verdict.
     pub fn judge(&self, verdict: Verdict) -> Result<()> {
         let left = match verdict {
-            Verdict::Accept => self.0.validators.fetch_update(AcqRel, Acquire, |left| left.checked_sub(1)),
+            Verdict::Accept => self.0.validators.try_update(AcqRel, Acquire, |left| left.checked_sub(1)),
             Verdict::Reject => {
                 Ok(self.0.validators.swap(0, AcqRel)).and_then(|left| if left > 0 { Ok(1) } else { Err(0) })
             }

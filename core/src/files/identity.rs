@@ -148,7 +148,7 @@ impl IdentityFile {
             "# The identity of a member of a bruit cluster. Who has this file can speak as that member.\n",
         ));
         let secret = Zeroizing::new(hex(&*self.secret));
-        let _ = writeln!(text, "secret = {}\nstart = {}", &*secret, self.start);
+        let _ = writeln!(text, "secret = {}\nstart = {}", *secret, self.start);
         if let Some(Certificate { terms, signature }) = &self.certificate {
             let _ = writeln!(text, "certificate = {terms} {}", hex(signature));
         }

@@ -44,7 +44,7 @@ impl Shared {
     /// STOPPED is final: a stop may happen while the results of a turn are being carried out.
     pub(super) fn set_state(&self, new: NodeState) {
         let stays = |old| (old != NodeState::Stopped as i32).then_some(new as i32);
-        let _ = self.state.fetch_update(AcqRel, Acquire, stays);
+        let _ = self.state.try_update(AcqRel, Acquire, stays);
         self.services.replicas.on_state_change();
     }
 

@@ -1,6 +1,6 @@
 //! The connection over which the measuring process directs a member.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 
 use serde::de::DeserializeOwned;
@@ -59,16 +59,17 @@ impl Control {
     }
 
     pub fn send(&mut self, message: &impl Serialize) -> Result<()> {
-        // COBS cannot frame an empty message.
-        Ok(self.0.get_mut().write_all(&postcard::to_stdvec_cobs(&(1u8, message))?)?)
+        let body = postcard::to_vec(message)?;
+        let length = u32::try_from(body.len())?.to_le_bytes();
+        Ok(self.0.get_mut().write_all(&[&length[..], &body].concat())?)
     }
 
     pub fn receive<T: DeserializeOwned>(&mut self) -> Result<T> {
-        let mut frame = Vec::new();
-        if self.0.read_until(0, &mut frame)? == 0 {
-            return Err("a member failed; see its log in build/servers".into());
-        }
-        Ok(postcard::from_bytes_cobs::<(u8, T)>(&mut frame)?.1)
+        let mut length = [0; 4];
+        self.0.read_exact(&mut length).map_err(|_| "a member failed; see its log in build/servers")?;
+        let mut body = vec![0; u32::from_le_bytes(length) as usize];
+        self.0.read_exact(&mut body)?;
+        Ok(postcard::from_bytes(&body)?)
     }
 
     pub fn call<T: DeserializeOwned>(&mut self, request: &impl Serialize) -> Result<T> {

@@ -354,7 +354,7 @@ pub(super) fn key_bytes(text: &str) -> Option<Zeroizing<[u8; 32]>> {
     let mut key = Zeroizing::new([0; 32]);
     match text.len() {
         64 => {
-            for (byte, pair) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+            for (byte, pair) in key.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
                 let digit = |b: u8| char::from(b).to_digit(16);
                 *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
             }

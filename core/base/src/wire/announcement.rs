@@ -119,7 +119,7 @@ impl Announcement {
         }
         let Some(status) = &self.status else { return bytes };
         bytes.push(FORMAT);
-        let mut bytes = postcard::to_extend(status, bytes).expect("a vector takes any number of bytes");
+        Writer(&mut bytes).value(status);
         let flags = (u8::from(status.is_renamed) * RENAMED) | (u8::from(status.lacks_store) * LACKS_STORE);
         bytes.extend((flags != 0).then_some(flags));
         bytes

@@ -201,7 +201,7 @@ impl Writer<'_> {
 
     /// Any serde value, in postcard.
     pub fn value(&mut self, value: &impl Serialize) {
-        *self.0 = postcard::to_extend(value, core::mem::take(self.0)).expect("a vector takes any number of bytes");
+        postcard::to_extend(value, self.0).expect("a vector takes any number of bytes");
     }
 
     pub fn text(&mut self, text: &str) {
@@ -261,6 +261,12 @@ pub fn cut(text: &str, max: usize) -> &str {
         end -= 1;
     }
     &text[..end]
+}
+
+/// Returns `bytes` followed by `value` in postcard.
+pub fn with_value(mut bytes: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
+    Writer(&mut bytes).value(value);
+    bytes
 }
 
 #[cfg(test)]

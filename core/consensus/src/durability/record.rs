@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::super::raft::Saved;
 use super::witness::Witness;
 use bruit_base::id::NodeName;
-use bruit_base::wire::cursor::Writer;
+use bruit_base::wire::cursor::{Malformed, Writer};
 use bruit_base::wire::quorum::{Configuration, Entry, Index, Position};
 
 pub const FORMAT: u8 = 1;
@@ -103,9 +103,9 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the record's number and its content, or `None` if it has another salt.
-    pub fn read(bytes: &'a [u8], salt: u32) -> Option<(u64, postcard::Result<Record<'a>>)> {
+    pub fn read(bytes: &'a [u8], salt: u32) -> Option<(u64, Result<Record<'a>, Malformed>)> {
         let (number, rest) = bytes.strip_prefix(&salt.to_le_bytes())?.split_first_chunk()?;
-        Some((u64::from_le_bytes(*number), postcard::from_bytes(rest)))
+        Some((u64::from_le_bytes(*number), postcard::from_bytes(rest).map_err(|_| Malformed)))
     }
 }
 

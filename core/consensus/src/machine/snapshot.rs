@@ -198,7 +198,7 @@ impl Decoder {
                     self.on_record(record)?;
                     rest = after;
                 }
-                Err(postcard::Error::DeserializeUnexpectedEnd) => break,
+                Err(postcard::DeserializerError::Decode(postcard::DecodeError::Pop(_))) => break,
                 Err(_) => return Err(Malformed),
             }
         }

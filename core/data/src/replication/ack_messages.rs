@@ -13,7 +13,7 @@ use super::holes::Missing;
 use super::replica_set::Record;
 use super::version_vector::{Dot, VersionVector, Writer};
 use bruit_base::rng::mix;
-use bruit_base::wire::cursor::{Malformed, Read};
+use bruit_base::wire::cursor::{Malformed, Read, with_value};
 
 /// docs/reference/abi.md names the commit that introduced each version.
 const VERSION: u8 = 1;
@@ -123,7 +123,7 @@ pub struct Remembered {
 
 pub fn append(mut bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
     bytes.push(VERSION);
-    postcard::to_extend(part, bytes).expect("these types always serialize, and a vector grows")
+    with_value(bytes, part)
 }
 
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<Option<T>> {

@@ -76,7 +76,7 @@ impl Holdings {
     }
 
     fn entries(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.as_deref().unwrap_or_default().chunks_exact(16)
+        self.0.as_deref().unwrap_or_default().as_chunks::<16>().0.iter().map(|entry| &entry[..])
     }
 }
 

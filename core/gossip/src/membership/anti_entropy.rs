@@ -206,8 +206,8 @@ impl AntiEntropy {
         let (mut sums, mut bytes) = ([0u32; 1 << BUCKET_BITS_MAX], [0u8; 4 << BUCKET_BITS_MAX]);
         let n = 1 << bits;
         members.sums(bits, &mut sums[..n]);
-        for (sum, bytes) in sums[..n].iter().zip(bytes.chunks_exact_mut(4)) {
-            bytes.copy_from_slice(&sum.to_le_bytes());
+        for (sum, bytes) in sums[..n].iter().zip(bytes.as_chunks_mut().0) {
+            *bytes = sum.to_le_bytes();
         }
         cx.out.send(with, &Frame::Digest { sums: &bytes[..4 * n] });
     }

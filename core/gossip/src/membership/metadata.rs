@@ -22,6 +22,7 @@ use bruit_base::time::Instant;
 use bruit_base::view::Meta;
 use bruit_base::view::member_stats::BothWays;
 use bruit_base::wire::announcement::Process;
+use bruit_base::wire::cursor::with_value;
 use bruit_base::wire::frame::{Entries, META_KEYS_MAX, StateEntry, Traits};
 use bruit_base::wire::identity::Signature;
 
@@ -253,7 +254,7 @@ impl Metadata {
         let is_empty = value.is_empty();
         // Shorter than an entry of the list, so an earlier release ignores it.
         if let Some(process) = process {
-            value = postcard::to_extend(&process, value).expect("a vector grows");
+            value = with_value(value, &process);
         }
         if open.len() > COLLECTIONS_MAX || !open.is_empty() && others + value.len() > METADATA_MAX {
             let text = alloc::format!("{} collections are open, which is the limit; nothing changed", open.len() - 1);
@@ -266,7 +267,9 @@ impl Metadata {
     pub fn collections(&self) -> impl Iterator<Item = (CollectionId, Writer)> + '_ {
         let open = self.get(COLLECTIONS_KEY).map_or(&[][..], |open| open);
         let number = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
-        open.chunks_exact(16)
+        open.as_chunks::<16>()
+            .0
+            .iter()
             .filter_map(move |one| Some((CollectionId(number(&one[..8])), Writer::new(number(&one[8..]))?)))
     }
 
@@ -277,7 +280,7 @@ impl Metadata {
 
     /// Where the member's process is, and whether it stores its data. `None` unless it has something open.
     pub fn replica_process(&self) -> Option<(Process, bool)> {
-        postcard::from_bytes(self.get(COLLECTIONS_KEY)?.chunks_exact(16).remainder()).ok()
+        postcard::from_bytes(self.get(COLLECTIONS_KEY)?.as_chunks::<16>().1).ok()
     }
 
     pub fn is_replica(&self) -> bool {

@@ -131,7 +131,7 @@ pub(super) fn exchange(a: &Socket, b: &Socket) {
     let read = |mut from: &Socket| {
         let mut bytes = vec![0; 4 * WORDS as usize];
         from.read_exact(&mut bytes).unwrap();
-        let words = bytes.chunks_exact(4).map(|word| u32::from_le_bytes(word.try_into().unwrap()));
+        let words = bytes.as_chunks().0.iter().map(|&word| u32::from_le_bytes(word));
         assert!(words.eq(0..WORDS));
     };
     thread::scope(|scope| {

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use bruit_base::wire::cursor::with_value;
 use serde::{Deserialize, Serialize};
 
 use super::options::GroupKey;
@@ -75,7 +76,7 @@ pub struct Demand {
 
 impl Notice {
     pub fn bytes(&self, id: CollectionId) -> Vec<u8> {
-        postcard::to_extend(self, start(id, GROUP)).expect("a vector takes all bytes")
+        with_value(start(id, GROUP), self)
     }
 
     pub fn read(body: &[u8]) -> Option<(Notice, &[u8])> {

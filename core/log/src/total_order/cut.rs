@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::{read_vector, vector_bytes};
 use bruit_base::id::COUNTER_MAX;
-use bruit_base::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
+use bruit_base::wire::cursor::{Malformed, Read, Reader, Writer as Bytes, with_value};
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
 /// The topic of notes. Applications cannot use it.
@@ -72,7 +72,7 @@ impl Cut {
         let mut bytes = Vec::new();
         [self.number, self.before, self.size].into_iter().for_each(|number| Bytes(&mut bytes).varint(number));
         bytes.extend(vector_bytes(&self.covered));
-        postcard::to_extend(&(TRAILER, self.term, &self.list), bytes).expect("a vector takes all bytes")
+        with_value(bytes, &(TRAILER, self.term, &self.list))
     }
 
     pub fn read(bytes: &[u8]) -> Read<Cut> {

@@ -53,7 +53,7 @@ fn take_cells(size: usize) -> Option<NonNull<u8>> {
     let (pool, cells) = (pool()?, cells(size));
     let first_free = |used: u64| (0..=cells.leading_zeros()).find(|first| used & cells << first == 0);
     USED.iter().enumerate().find_map(|(page, used)| {
-        let before = used.fetch_update(Acquire, Relaxed, |used| Some(used | cells << first_free(used)?)).ok()?;
+        let before = used.try_update(Acquire, Relaxed, |used| Some(used | cells << first_free(used)?)).ok()?;
         // SAFETY: page and cell lie within the pool.
         Some(unsafe { pool.add(page * PAGE + first_free(before)? as usize * CELL) })
     })

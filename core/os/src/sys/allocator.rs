@@ -148,7 +148,7 @@ fn is_foreign(block: *mut u8, layout: Layout) -> bool {
 ///
 /// As for `dealloc`, and a [`Block`] must fit.
 unsafe fn list(block: *mut Block, layout: Layout) {
-    let _ = LISTED.fetch_update(Release, Relaxed, |next| {
+    let _ = LISTED.try_update(Release, Relaxed, |next| {
         // SAFETY: the caller has given the block up.
         unsafe { block.write_unaligned(Block { next, layout }) };
         Some(block)

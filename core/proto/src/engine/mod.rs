@@ -182,8 +182,7 @@ impl Engine {
     /// Like [`Engine::new`], with only membership and messaging.
     pub fn minimal(config: Arc<Config>, me: Identity, now: Now, seed: [u8; 32]) -> Engine {
         let mut rng = Rng::new(
-            seed.chunks_exact(8)
-                .fold(0, |all, c| bruit_base::rng::mix(all ^ u64::from_le_bytes(c.try_into().expect("eight bytes")))),
+            seed.as_chunks().0.iter().fold(0, |all, &word| bruit_base::rng::mix(all ^ u64::from_le_bytes(word))),
         );
         let max_message = config.max_message as u64;
         let max_message = if max_message == MAX_MESSAGE_DEFAULT { 0 } else { max_message };

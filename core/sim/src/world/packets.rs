@@ -435,10 +435,7 @@ impl World {
 }
 
 fn hash(seed: u64, bytes: &[u8]) -> u64 {
-    let mut chunks = bytes.chunks_exact(8);
-    let mut hash = seed;
-    for chunk in &mut chunks {
-        hash = mix(hash ^ u64::from_le_bytes(chunk.try_into().expect("eight bytes")));
-    }
-    chunks.remainder().iter().fold(hash, |h, &b| mix(h ^ u64::from(b)))
+    let (words, rest) = bytes.as_chunks();
+    let hash = words.iter().fold(seed, |h, &word| mix(h ^ u64::from_le_bytes(word)));
+    rest.iter().fold(hash, |h, &b| mix(h ^ u64::from(b)))
 }

@@ -449,7 +449,7 @@ fn swarm_with(seed: u64, spares: usize, mutant: Option<Mutant>, amnesia: bool) -
                 world.replace(seat);
             }
             9 => {
-                let gone: Vec<RunId> = world.replaced.drain(..).collect();
+                let gone = std::mem::take(&mut world.replaced);
                 gone.iter().for_each(|run| _ = world.servers.remove(run));
             }
             7 => {

@@ -57,7 +57,7 @@ fn play(world: &mut World, rng: &mut Rng, changes: bool) -> Check {
                 world.replace(seat);
             }
             9 => {
-                let gone: Vec<RunId> = world.replaced.drain(..).collect();
+                let gone = std::mem::take(&mut world.replaced);
                 gone.iter().for_each(|run| _ = world.nodes.remove(run));
             }
             _ => {
@@ -77,7 +77,7 @@ fn play(world: &mut World, rng: &mut Rng, changes: bool) -> Check {
     world.loss = 0;
     let now = world.now;
     world.nodes.values_mut().for_each(|node| node.paused = now);
-    let gone: Vec<RunId> = world.replaced.drain(..).collect();
+    let gone = std::mem::take(&mut world.replaced);
     gone.iter().for_each(|run| _ = world.nodes.remove(run));
     (0..seats).for_each(|seat| {
         if !world.seats[seat].1 {

@@ -128,7 +128,6 @@ impl OpenCollection {
                 Edit::new(0, 0, text)
             }
         };
-        Some((Step::Edit(step), Position(next)))
-            .filter(|_| inner.session.replica.text().is_ok_and(|text| !text.is_empty()))
+        inner.session.replica.text().is_ok_and(|text| !text.is_empty()).then_some((Step::Edit(step), Position(next)))
     }
 }

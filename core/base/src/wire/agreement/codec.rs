@@ -317,7 +317,7 @@ impl Request {
             name => Some(NodeName::new(name).map_err(|_| Malformed)?),
         };
         let is_renewal = r.byte()? != 0;
-        let claims = Some(read_numbers(r)?).filter(|_| is_renewal);
+        let claims = is_renewal.then_some(read_numbers(r)?);
         Ok(Request {
             client,
             stamp,

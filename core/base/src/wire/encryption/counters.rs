@@ -62,7 +62,7 @@ impl Counters {
             for next in &self.next {
                 // A clock that was years behind must not exhaust the counter.
                 let skip = |next: u64| Some(next + lost.min(COUNTER_END.saturating_sub(next) / 64));
-                let _ = next.fetch_update(Relaxed, Relaxed, skip);
+                let _ = next.try_update(Relaxed, Relaxed, skip);
             }
         }
         // Store this last, so that a thread that seals concurrently also skips.

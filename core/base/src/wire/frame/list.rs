@@ -139,7 +139,7 @@ impl<'a> Runs<'a> {
 
     /// Skips zero, which is not a valid run id.
     pub fn iter(self) -> impl Iterator<Item = RunId> + 'a {
-        self.0.chunks_exact(8).filter_map(|c| RunId::new(u64::from_le_bytes(c.try_into().expect("eight bytes"))))
+        self.0.as_chunks().0.iter().filter_map(|&id| RunId::new(u64::from_le_bytes(id)))
     }
 }
 

@@ -40,7 +40,7 @@ impl Block {
         };
         let head = head(rest);
         // Unlike a binary search, these loads are independent, so their cache misses overlap.
-        let line = self.heads.chunks_exact(LINE).filter(|line| line[LINE - 1] < head).count() * LINE;
+        let line = self.heads.as_chunks::<LINE>().0.iter().filter(|line| line[LINE - 1] < head).count() * LINE;
         let start = line + self.heads[line..self.len().min(line + LINE)].partition_point(|other| *other < head);
         let len = self.heads[start..].iter().take_while(|other| **other == head).count();
         // These keys agree up to this length. If either one ends within it, the lengths decide.

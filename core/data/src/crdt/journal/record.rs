@@ -14,6 +14,7 @@ use crate::replication::version_vector::{Dot, Writer};
 use bruit_base::id::COUNTER_MAX;
 use bruit_base::time::{Duration, Wall};
 use bruit_base::wire::authorship::PROOF_MAX;
+use bruit_base::wire::cursor::with_value;
 
 /// The format that this version writes. docs/reference/abi.md names the commit that introduced each one.
 pub const FORMAT: u8 = 2;
@@ -163,7 +164,7 @@ impl<'a> RecordWriter<'a> {
         if self.items.len() >= self.page {
             self.end_record(false);
         }
-        self.items = encode(item, core::mem::take(&mut self.items));
+        self.items = with_value(core::mem::take(&mut self.items), item);
     }
 
     /// The size of all items so far.
@@ -181,13 +182,9 @@ impl<'a> RecordWriter<'a> {
 
     fn end_record(&mut self, is_commit: bool) {
         let record = Record { number: self.number, wall: self.wall.0, is_commit, items: Bytes(&self.items) };
-        self.out.push(encode(&record, Vec::from([FORMAT])));
+        self.out.push(with_value(Vec::from([FORMAT]), &record));
         self.number += 1;
         self.finished += self.items.len();
         self.items.clear();
     }
-}
-
-fn encode(value: &impl Serialize, buf: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, buf).expect("a vector takes any number of bytes")
 }

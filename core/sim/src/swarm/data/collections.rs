@@ -200,7 +200,8 @@ fn at(i: NodeIndex, object: Object) -> impl Fn(String) -> String {
 fn write(replica: &mut Replica, now: Now, rng: &mut Rng, prefix: &[u8], has_ttls: bool) -> Option<(Blob, bool)> {
     let inner = if rng.chance(1, 2) { 0 } else { rng.below(20) as u8 };
     let (key, value) = ([prefix, &[inner]].concat(), rng.next_u64().to_le_bytes().repeat(rng.index(50)));
-    let ttl = Some(Duration::from_millis(rng.below(3_000))).filter(|_| has_ttls && rng.chance(1, 4));
+    let ttl = Duration::from_millis(rng.below(3_000));
+    let ttl = (has_ttls && rng.chance(1, 4)).then_some(ttl);
     let write = match (replica.settings().kind, rng.below(20)) {
         (_, 0) => Write::new(prefix, Operation::DeleteAll),
         (Kind::Counter, 1) => Write::new(&key, Operation::Clear),
