@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -12,6 +13,7 @@ import textwrap
 import threading
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, Callable, Optional
 
 import bruit
@@ -132,6 +134,21 @@ def script() -> Iterator[Callable[..., Script]]:
         with contextlib.suppress(ProcessLookupError):
             one.process.kill()
         one.process.communicate()
+
+
+@pytest.fixture
+def preload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
+    """Compiles C source into a library that is preloaded into the programs that start afterwards."""
+    compiler = os.environ.get("CC", "cc").split()
+    if shutil.which(compiler[0]) is None:
+        pytest.skip("no C compiler")
+
+    def build(source: str) -> None:
+        library = tmp_path / "preloaded.so"
+        subprocess.run([*compiler, "-shared", "-fPIC", "-o", library, "-xc", "-"], input=source, text=True, check=True, timeout=50)
+        monkeypatch.setenv("LD_PRELOAD", str(library))
+
+    return build
 
 
 # A node in a process of its own. The argument of the program has its options.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import importlib.util
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -281,15 +280,9 @@ int getaddrinfo(const char *node, const char *service, const struct addrinfo *hi
 
 
 @pytest.fixture
-def slow_lookup(tmp_path, monkeypatch):
+def slow_lookup(preload):
     """In programs that are started from now on, resolving a host name takes a minute."""
-    compiler = os.environ.get("CC", "cc").split()
-    if shutil.which(compiler[0]) is None:
-        pytest.skip("no C compiler")
-    source, library = tmp_path / "lookup.c", tmp_path / "lookup.so"
-    source.write_text(SLOW_LOOKUP)
-    subprocess.run([*compiler, "-shared", "-fPIC", "-o", library, source], check=True, timeout=50)
-    monkeypatch.setenv("LD_PRELOAD", str(library))
+    preload(SLOW_LOOKUP)
 
 
 @pytest.mark.linux("/proc")

@@ -8,13 +8,15 @@
 //! | 10 | SEEK | to one member | asks for single events, because their records are damaged |
 //! | 11 | FOUND | answers SEEK | those of them that the sender has, up to a page |
 //! | 37 | GROUP | to one member | the progress and the jobs of a [consumer group](super::groups) |
+//! | 42 | COMMITTED | to each replica | the [sequencer](super::sequencer) has committed a proposal |
 //!
 //! Records are length-prefixed. Fields that a later version appends to a part are skipped.
 
 use alloc::vec::Vec;
 
 use super::record::{read_vector, vector_bytes};
-use bruit_base::wire::cursor::{Read, Reader, Writer as Bytes};
+use super::total_order::CommitNotice;
+use bruit_base::wire::cursor::{Read, Reader, Writer as Bytes, with_value};
 use bruit_data::crdt::messages::{CollectionId, Message as Common, list, read_dot, start, write_dot};
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
@@ -24,6 +26,7 @@ const EVENTS_PAGE: u8 = 9;
 pub const SEEK: u8 = 10;
 const FOUND: u8 = 11;
 pub(super) const GROUP: u8 = 37;
+const COMMITTED: u8 = 42;
 
 /// Ends a FOUND whose sender has lost none of the requested events. It is encoded as an empty `Removed` record.
 pub(super) const VOUCHER: &[u8] = &[3, 0];
@@ -43,6 +46,7 @@ pub enum Message<'a> {
     /// The number of the SEEK, and the records.
     Found(u64, &'a [u8]),
     Group(&'a [u8]),
+    Committed(CommitNotice),
     Common(Common<'a>),
 }
 
@@ -98,6 +102,10 @@ pub fn found(id: CollectionId, number: u64) -> Vec<u8> {
     let mut bytes = start(id, FOUND);
     Bytes(&mut bytes).varint(number);
     bytes
+}
+
+pub fn committed(id: CollectionId, notice: CommitNotice) -> Vec<u8> {
+    with_value(start(id, COMMITTED), &notice)
 }
 
 pub fn add(message: &mut Vec<u8>, record: &[u8]) {
@@ -212,6 +220,7 @@ impl<'a> Message<'a> {
                 })
             }
             GROUP => Message::Group(rest),
+            COMMITTED => Message::Committed(r.value()?),
             SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),
             FOUND => Message::Found(r.varint()?, r.rest()),
             _ => return Ok(Common::read(bytes)?.map(Message::Common)),

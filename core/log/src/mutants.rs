@@ -91,4 +91,6 @@ mutants! {
     AssumesNoHistory,
     /// A non-blocking purge runs before the appends that were called earlier are stored.
     PurgesEarly,
+    /// A sequencer sends the commit notice before the anchors have stored its proposal.
+    NotifiesEarly,
 }

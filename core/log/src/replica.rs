@@ -277,7 +277,8 @@ impl Log {
 
     /// The last position in total order that readers can reach.
     pub fn ordered_until(&self) -> u64 {
-        self.order.announced().until
+        let announced = self.order.announced();
+        announced.next.map_or(announced.until, |cut| cut.end())
     }
 
     /// The version vector of the events that readers can see.

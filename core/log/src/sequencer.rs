@@ -7,6 +7,9 @@
 //! Volatile voters can forget the last cut. So, as in Paxos, a new holder first fences off its predecessors with a
 //! higher term, fetches from a majority of the anchors, and re-proposes the proposal with the highest term.
 //!
+//! A committed cut is therefore final as long as the anchors keep their stores. If they are durable, an unstored commit
+//! notice lets readers continue two fsyncs before the announcement does.
+//!
 //! ```text
 //! Idle ─▶ Acquiring ─▶ Refreshing ─▶ Fencing ─▶ Syncing ─▶ Leading ─▶ Drafting ─▶ Preparing ─▶ Replicating ─▶ Committing
 //!                                                             ▲───────────────── Announcing ◀───────────────────┘
@@ -22,13 +25,15 @@ use alloc::vec::Vec;
 
 use self::anchors::Anchors;
 use self::stall::Stall;
+use super::messages;
 use super::mutants::Mutant;
 use super::pages::Job;
 use super::record::Tag;
 use super::replica::{Log, Outcome};
-use super::total_order::{CUT_TOPIC, Cut, Draft, Drafted, Note};
+use super::total_order::{CUT_TOPIC, CommitNotice, Cut, Draft, Drafted, Note};
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::time::{Duration, Instant, Now};
+use bruit_data::crdt::replica::Outgoing;
 use bruit_data::replication::peers::Copies;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
@@ -201,7 +206,12 @@ impl Sequencer {
             }
             State::Fencing(_) | State::Committing(_) if status.commit == Commit::Failed => return RESIGN,
             State::Fencing(agreed) if is_written => State::Syncing { agreed, since: now.mono, asked: Vec::new() },
-            State::Committing(cut) if is_written => announce(now, cut, log),
+            State::Committing(cut) if is_written => {
+                if cut.list.is_some() && Anchors::new(log, &status.voters).are_durable() {
+                    notify(&cut, log, out);
+                }
+                announce(now, cut, log)
+            }
             State::Syncing { agreed, since, mut asked } => {
                 let anchors = Anchors::new(log, &status.voters);
                 if anchors.may_resume(&agreed, since) {
@@ -225,6 +235,9 @@ impl Sequencer {
                 }
             }
             State::Preparing { cut, note } if note <= stored => {
+                if log.rules.lack(Mutant::NotifiesEarly) {
+                    notify(&cut, log, out);
+                }
                 State::Replicating { cut, note, wait: log.peers.acks.wait(now, note, Copies::All, &mut out.outgoing) }
             }
             State::Replicating { cut, note, wait } if Anchors::new(log, &status.voters).have_stored(note) => {
@@ -306,6 +319,17 @@ impl Sequencer {
 }
 
 const RESIGN: (State, Step) = (State::Idle, Step::Request(Request::Resign));
+
+fn notify(cut: &Cut, log: &mut Log, out: &mut Outcome) {
+    let notice = CommitNotice { term: cut.term, number: cut.number };
+    let bytes = messages::committed(log.id(), notice);
+    out.outgoing.extend(log.peers.live().map(|peer| Outgoing {
+        to: peer.run,
+        bytes: bytes.clone(),
+        may_be_lost: true,
+    }));
+    out.has_news |= log.order.on_notice(notice, &log.stored);
+}
 
 fn announce(now: Now, cut: Cut, log: &mut Log) -> State {
     State::Announcing { note: append(now, &Note::Announcement(cut), log) }

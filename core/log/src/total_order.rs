@@ -23,6 +23,6 @@ mod tail;
 pub use cut::{CUT_TOPIC, Cut, List, Note};
 pub use draft::{Draft, Drafted};
 pub(super) use numbering::{Item, Numbering};
-pub(super) use progress::{Announced, ORDER, Progress};
+pub(super) use progress::{Announced, CommitNotice, ORDER, Progress};
 pub use sorter::{Known, Slot, Sorter};
 pub(super) use tail::Tail;

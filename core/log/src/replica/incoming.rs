@@ -34,6 +34,7 @@ impl Log {
             Ok(Some(Message::Fetch(fetch))) => self.on_fetch((from, name), fetch, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, (from, name), &page, out),
             Ok(Some(Message::Group(body))) => self.on_group_message(now, (from, name), body, out),
+            Ok(Some(Message::Committed(notice))) => out.has_news |= self.order.on_notice(notice, &self.stored),
             Ok(Some(Message::Seek(number, dots))) => self.on_seek((from, name), number, &dots, out),
             Ok(Some(Message::Found(number, records))) => self.on_found(now, (from, number), records, out),
             Ok(Some(Message::Common(Common::Compare(compare)))) => self.on_compare(now, from, &compare, out),

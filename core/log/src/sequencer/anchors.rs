@@ -36,6 +36,13 @@ impl<'a> Anchors<'a> {
         self.is_majority(|peer| self.log.peers.acks.has(peer, note))
     }
 
+    /// Whether every anchor stores the log on disk.
+    pub fn are_durable(&self) -> bool {
+        let replicas = &self.log.peers.acks.replicas;
+        let names = replicas.names().chain([&self.log.settings.name]);
+        names.filter(|name| self.has(name)).all(|name| replicas.is_store(name))
+    }
+
     /// Whether the fetches since `since` have delivered every cut that a reader may have seen, or have shown that it is
     /// lost.
     pub fn may_resume(&self, agreed: &Cut, since: Instant) -> bool {

@@ -159,6 +159,10 @@ impl Numbering {
     pub fn on_end(&mut self, announced: &Announced) -> Vec<(Item, u64)> {
         let mut items = Vec::new();
         self.pass_lost_cuts(announced.until, &mut items);
+        // Its announcement will be a duplicate.
+        if let Some(cut) = announced.next.as_deref().filter(|cut| cut.number > self.last.number) {
+            items.extend(self.on_cut(cut.clone()));
+        }
         items
     }
 

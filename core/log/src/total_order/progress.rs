@@ -27,6 +27,10 @@ pub struct Progress {
     last: Cut,
     ordered: Arc<VersionVector>,
     proposal: Cut,
+    /// The latest commit notice.
+    notice: CommitNotice,
+    /// The proposal after `last`, once it is known to be committed and its events are stored.
+    committed: Option<Arc<Cut>>,
     /// The notes that no cut covers yet.
     notes: BTreeSet<Dot>,
     /// Up to this position, each announcement is in the store or will never come.
@@ -46,6 +50,15 @@ pub struct Announced {
     pub until: u64,
     /// The events up to `until`, unless later cuts are known.
     pub events: Option<Arc<VersionVector>>,
+    /// The cut after `until`, if it is committed and only its announcement is outstanding.
+    pub next: Option<Arc<Cut>>,
+}
+
+/// The sequencer of `term` has committed its proposals up to `number`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CommitNotice {
+    pub term: u64,
+    pub number: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -93,6 +106,7 @@ impl Progress {
         if !stored.covers_all(&needed) {
             self.fetched = Some((core::mem::take(&mut self.passed), needed));
         }
+        self.apply_notice(stored);
     }
 
     pub fn last(&self) -> &Cut {
@@ -136,7 +150,28 @@ impl Progress {
     }
 
     pub fn announced(&self) -> Announced {
-        Announced { until: self.passed, events: (self.passed >= self.last.end()).then(|| self.ordered.clone()) }
+        let events = (self.passed >= self.last.end()).then(|| self.ordered.clone());
+        let next = self.committed.clone().filter(|cut| cut.follows(&self.last));
+        Announced { until: self.passed, events, next }
+    }
+
+    /// Returns whether readers may continue.
+    pub fn on_notice(&mut self, notice: CommitNotice, stored: &VersionVector) -> bool {
+        self.notice = self.notice.max(notice);
+        self.apply_notice(stored)
+    }
+
+    fn apply_notice(&mut self, stored: &VersionVector) -> bool {
+        let cut = &self.proposal;
+        self.committed.take_if(|committed| committed.number <= self.last.number);
+        let applies = self.committed.is_none()
+            && (cut.term == self.notice.term && cut.number <= self.notice.number)
+            && (cut.list.is_some() && cut.follows(&self.last) && self.passed >= self.last.end())
+            && stored.covers_all(&cut.covered);
+        if applies {
+            (self.committed, self.is_changed) = (Some(Arc::new(cut.clone())), true);
+        }
+        applies
     }
 
     /// Call when an application event is stored, or a gap that ends with it.
@@ -178,13 +213,15 @@ impl Progress {
             return Vec::new();
         }
         let proposal = Some(&self.proposal).filter(|cut| cut.number > self.last.number).map(Cut::bytes);
-        recovery::encode(&Summary {
+        let summary = Summary {
             last: self.last.bytes(),
             ordered: vector_bytes(&self.ordered),
             proposal: proposal.unwrap_or_default(),
             notes: self.notes.iter().copied().collect(),
             passed: self.passed,
-        })
+        };
+        // Earlier releases ignore what follows the summary.
+        if self.committed.is_some() { recovery::encode(&(summary, self.notice)) } else { recovery::encode(&summary) }
     }
 
     /// Merges a page's summary. `known` is the sender's version vector, given with the last page of a fetch.
@@ -196,13 +233,17 @@ impl Progress {
 
     /// Returns whether readers may continue.
     pub fn on_stored(&mut self, stored: &VersionVector) -> bool {
-        let Some((passed, _)) = self.fetched.take_if(|(_, known)| stored.covers_all(known)) else { return false };
-        (self.passed, self.is_changed) = (self.passed.max(passed), true);
-        true
+        let fetched = self.fetched.take_if(|(_, known)| stored.covers_all(known));
+        if let Some((passed, _)) = fetched {
+            (self.passed, self.is_changed) = (self.passed.max(passed), true);
+        }
+        self.apply_notice(stored) || fetched.is_some()
     }
 
     fn merge(&mut self, bytes: &[u8]) -> Option<u64> {
-        let summary: Summary = recovery::decode(bytes)?;
+        let without_notice = || Some((recovery::decode(bytes)?, CommitNotice::default()));
+        let (summary, notice): (Summary, CommitNotice) = recovery::decode(bytes).or_else(without_notice)?;
+        self.notice = self.notice.max(notice);
         let last = Cut::read(&summary.last).ok()?;
         self.cover(&read_vector(&mut Reader::new(&summary.ordered)).ok()?);
         if last.number > self.last.number {

@@ -55,7 +55,7 @@ impl Trial<'_> {
         self.converge()
     }
 
-    /// Appends an event, and stops the time at the next announcement. Returns the member that has made it.
+    /// Appends an event, and stops the time when it has a position. Returns the member that has assigned it.
     fn order_marker(&mut self, writer: NodeIndex) -> Checked<Option<NodeIndex>> {
         let position =
             |trial: &Trial<'_>, i| trial.world.event_log(i, trial.ids[LOG]).map_or(0, |log| log.ordered_until());

@@ -272,7 +272,9 @@ impl Mutant {
             }
             Mutant::Log(Log::NeverRestores) => compacts && plan.is_durable,
             Mutant::Log(Log::CountsPlaceholders) => plan.has_secrets,
-            Mutant::Log(Log::ResumesAlone | Log::DropsProposal) => plan.is_durable && plan.is_ordered,
+            Mutant::Log(Log::ResumesAlone | Log::DropsProposal | Log::NotifiesEarly) => {
+                plan.is_durable && plan.is_ordered
+            }
             Mutant::Log(Log::ListsNothing | Log::SkipsNumbers) => compacts && plan.is_ordered,
             Mutant::Log(Log::LeavesHoles | Log::MovesTailAfterHole | Log::TrustsShuffledPlaces) => {
                 keeps_all && plan.is_durable
