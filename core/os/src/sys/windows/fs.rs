@@ -153,7 +153,7 @@ pub fn id_of(file: &File) -> io::Result<FileId> {
     let (buffer, size) = ((&raw mut about).cast(), size_of::<win::FILE_STANDARD_INFO>() as u32);
     // SAFETY: the handle is open, and the buffer has the type of that information class.
     check(unsafe { win::GetFileInformationByHandleEx(file.as_raw_handle(), win::FileStandardInfo, buffer, size) })?;
-    if about.DeletePending {
+    if about.DeletePending != 0 {
         return Err(ErrorKind::NotFound.into());
     }
     volume_and_id(file).map(|(_, id)| id)
