@@ -145,7 +145,8 @@ def preload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], 
 
     def build(source: str) -> None:
         library = tmp_path / "preloaded.so"
-        subprocess.run([*compiler, "-shared", "-fPIC", "-o", library, "-xc", "-"], input=source, text=True, check=True, timeout=50)
+        command = [*compiler, "-shared", "-fPIC", "-o", str(library), "-xc", "-"]
+        subprocess.run(command, input=source, text=True, check=True, timeout=50)
         monkeypatch.setenv("LD_PRELOAD", str(library))
 
     return build

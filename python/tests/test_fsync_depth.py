@@ -41,8 +41,8 @@ import bruit
 disk, nodes = ctypes.CDLL(None), []
 
 def start(name):
-    seeds = [node.address for node in nodes[:1]]
-    return bruit.Node(name, bind="127.0.0.1:0", seeds=seeds, data_dir=f"{sys.argv[1]}/{name}", quorum="a,b,c", quorum_lease="5s").start()
+    seeds, data_dir = [node.address for node in nodes[:1]], f"{sys.argv[1]}/{name}"
+    return bruit.Node(name, bind="127.0.0.1:0", seeds=seeds, data_dir=data_dir, quorum="a,b,c", quorum_lease="5s").start()
 
 def print_depth(call, callers):
     def depth(caller):
@@ -83,7 +83,7 @@ print_depth(deliver, 1)
 """
 
 
-@pytest.mark.parametrize(("workload", "most"), [(LOGS, 5), (MAPS, 3), (ORDER, 5)], ids=["eight logs", "eight maps", "total order"])
+@pytest.mark.parametrize(("workload", "most"), [(LOGS, 5), (MAPS, 3), (ORDER, 5)], ids=["logs", "maps", "total order"])
 def test_independent_fsyncs_overlap(preload, script, tmp_path, workload, most):
     preload(DISK)
     assert 1 <= int(script(VOTERS + workload, str(tmp_path)).expect("depth", 100)) <= most
