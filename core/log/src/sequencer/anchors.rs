@@ -39,8 +39,8 @@ impl<'a> Anchors<'a> {
     /// Whether every anchor stores the log on disk.
     pub fn are_durable(&self) -> bool {
         let replicas = &self.log.peers.acks.replicas;
-        let names = replicas.names().chain([&self.log.settings.name]);
-        names.filter(|name| self.has(name)).all(|name| replicas.is_store(name))
+        (!self.has(&self.log.settings.name) || replicas.retention.is_some_and(|own| own.is_durable()))
+            && replicas.names().filter(|name| self.has(name)).all(|name| replicas.is_store(name))
     }
 
     /// Whether the fetches since `since` have delivered every cut that a reader may have seen, or have shown that it is
