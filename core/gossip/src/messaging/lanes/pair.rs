@@ -183,14 +183,20 @@ impl Pair {
 
     /// Moves waiting messages into the lanes while the credit allows.
     fn refill(&mut self) {
-        while !self.waiting.is_clear() && self.takes(SMALL) {
+        while !self.waiting.is_clear() {
+            // Only `pop_small` finds the small messages that must follow their topic into the bulk lane.
             let bulk = &self.out[BULK];
-            let Some(message) = self.waiting.pop_small(|message| has_topic(bulk, message)) else { break };
-            self.enter(SMALL, message);
-        }
-        while !self.waiting.is_clear() && self.takes(BULK) {
-            let Some(message) = self.waiting.pop_large() else { break };
-            self.enter(BULK, message);
+            if self.takes(SMALL)
+                && let Some(message) = self.waiting.pop_small(|message| has_topic(bulk, message))
+            {
+                self.enter(SMALL, message);
+            } else if self.takes(BULK)
+                && let Some(message) = self.waiting.pop_large()
+            {
+                self.enter(BULK, message);
+            } else {
+                break;
+            }
         }
     }
 

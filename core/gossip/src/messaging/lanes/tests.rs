@@ -312,6 +312,15 @@ fn a_small_message_overtakes_a_large_one_of_another_topic_only() {
 }
 
 #[test]
+fn small_messages_behind_a_large_one_fill_the_window() {
+    let mut two = Two::new(1);
+    two.push(0, message("a", &[7; 1 << 20]));
+    (0..2000).for_each(|_| assert!(two.push(0, message("a", &[7; 100]))));
+    two.run(Duration::from_millis(500));
+    assert_eq!(two.got[1].len(), 2001);
+}
+
+#[test]
 fn a_full_queue_refuses_and_an_empty_one_takes_anything() {
     let mut two = Two::new(1);
     two.config.send_queue = 100_000;
