@@ -636,6 +636,16 @@ impl Config {
         LANE_WINDOW_MAX.min(self.inbox_bytes / 4).max(self.lane_window)
     }
 
+    /// The send buffer of a link. Unless `link_queue` is set, it has room for the windows of its lanes.
+    #[doc(hidden)]
+    pub fn link_queue_max(&self) -> usize {
+        if self.explicit[const { known_row("lane_window") }] && !self.explicit[const { known_row("link_queue") }] {
+            return self.link_queue.max(4 * self.lane_window);
+        }
+        // The small and the bulk lane may both have grown.
+        self.link_queue + 2 * (self.lane_window_max() - self.lane_window)
+    }
+
     /// Whether the node accepts only encrypted packets.
     pub fn is_sealed(&self) -> bool {
         !self.keys.is_empty() && self.plaintext == Plaintext::Refused

@@ -79,8 +79,7 @@ impl LinkLimits {
     pub fn of(config: &Config) -> LinkLimits {
         LinkLimits {
             links: config.max_links,
-            // The small and the bulk lane may both have grown.
-            queue: config.link_queue + 2 * (config.lane_window_max() - config.lane_window),
+            queue: config.link_queue_max(),
             idle: config.link_idle,
             timeout: config.link_timeout,
         }
@@ -286,6 +285,15 @@ mod tests {
 
     /// Found by fuzzing: a broadcast of more than 128 KiB was the first record of a new link, and the peer closed the
     /// link.
+    #[test]
+    fn the_queue_follows_the_window_unless_it_is_set() {
+        let mut config = Config::new();
+        config.set("lane_window", "4MiB").unwrap();
+        assert_eq!(LinkLimits::of(&config).queue, 16 << 20);
+        config.set("link_queue", "2MiB").unwrap();
+        assert_eq!(LinkLimits::of(&config).queue, 2 << 20);
+    }
+
     #[test]
     fn a_large_first_packet_follows_an_empty_record() {
         let (run, addr, now) = (|id| RunId::new(id).unwrap(), "127.0.0.1:1".parse().unwrap(), Instant::ZERO);

@@ -464,7 +464,7 @@ group "Limits and resources" {
     derive_rate: usize as Count = 1000, in 1 to 1000000, unit "per second", from "heuristic: a fraction of a core";
     /// The maximum number of open links (TCP connections). The least recently used is closed first.
     max_links: usize as Count = 64, in 1 to 65536, unit "links", from "heuristic: well below 1,024 descriptors";
-    /// The send buffer of one link. Excess data is dropped and counted. A window that grows (see `lane_window`) gets extra space.
+    /// The send buffer of one link. Excess data is dropped and counted. If unset, it grows with `lane_window`.
     link_queue: usize as Size = "1MiB" / "4MiB" / "1MiB", in "128KiB" to "1GiB", from "4 × `lane_window`";
     /// The idle timeout of a link.
     link_idle: Duration as Time = "1m", in "1s" to "24h", from "heuristic";
