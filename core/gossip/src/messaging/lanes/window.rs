@@ -43,10 +43,12 @@ impl Window {
     pub fn on_acknowledged(&mut self, now: Instant, upto: u64) {
         let Some(Sample { bytes, began, .. }) = self.sample.take_if(|sample| sample.end <= upto) else { return };
         let round_trip = now.since(began);
+        // While samples get faster, TCP is in slow start, and may double several times during the next one.
+        let gain = if self.shortest_round_trip > Some(round_trip) { 2 * GAIN } else { GAIN };
         let shortest = *self.shortest_round_trip.insert(self.shortest_round_trip.unwrap_or(round_trip).min(round_trip));
         let product = (bytes as u64).saturating_mul(nanos(shortest)) / nanos(round_trip).max(1);
         // A pause of the application says nothing about the link, so the estimate decays slowly.
-        self.estimate = ((product * GAIN) as usize).max(self.estimate / 4 * 3);
+        self.estimate = ((product * gain) as usize).max(self.estimate / 4 * 3);
     }
 
     /// Karn's rule: a retransmission yields no sample.

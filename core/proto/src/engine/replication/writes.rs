@@ -4,13 +4,14 @@
 //! has drained, and anti-entropy brings it up to date. So one slow or paused member does not stall the others.
 
 use crate::engine::{Engine, cx};
+use bruit_base::config::Config;
 use bruit_base::cx::Cx;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::RunId;
 use bruit_base::message::{Body, DATA_TOPIC, ToAll};
 use bruit_base::outbox::{Outbox, Via};
 use bruit_base::sorted::SortedMap;
-use bruit_base::time::{Instant, Now};
+use bruit_base::time::{Duration, Instant, Now};
 use bruit_base::wire::certificate::Role;
 use bruit_base::wire::frame::ItemKind;
 use bruit_gossip::messaging::lanes::{LaneItem, Load};
@@ -26,7 +27,7 @@ pub(in crate::engine) struct Laggards(SortedMap<RunId, Lag>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lag {
-    AwaitedUntil(Instant),
+    Awaited { since: Instant, until: Instant },
     Skipped,
 }
 
@@ -36,8 +37,12 @@ impl Laggards {
         if self.0.is_empty() {
             return None;
         }
-        self.0.values().filter_map(|&lag| if let Lag::AwaitedUntil(at) = lag { Some(at) } else { None }).min()
+        self.0.values().filter_map(|&lag| if let Lag::Awaited { until, .. } = lag { Some(until) } else { None }).min()
     }
+}
+
+fn patience(config: &Config, round_trip: Option<Duration>) -> Duration {
+    config.gossip_interval * PATIENCE + round_trip.unwrap_or_default() * ROUND_TRIPS
 }
 
 impl Engine {
@@ -52,11 +57,11 @@ impl Engine {
         for &run in replicas {
             let Load { backlog, limit, round_trip } = self.messaging.lanes.replication_load(run, &self.config);
             if backlog >= limit {
-                let patience = self.config.gossip_interval * PATIENCE + round_trip.unwrap_or_default() * ROUND_TRIPS;
-                self.open.laggards.0.entry(run).or_insert(Lag::AwaitedUntil(now.mono + patience));
+                let until = now.mono + patience(&self.config, round_trip);
+                self.open.laggards.0.entry(run).or_insert(Lag::Awaited { since: now.mono, until });
             }
         }
-        if replicas.iter().any(|run| matches!(self.open.laggards.0.get(run), Some(Lag::AwaitedUntil(_)))) {
+        if replicas.iter().any(|run| matches!(self.open.laggards.0.get(run), Some(Lag::Awaited { .. }))) {
             self.counters.broadcasts_busy += 1;
             return Err(Error::new(Code::Busy, "the queues to the replicas are full; nothing was sent"));
         }
@@ -83,8 +88,11 @@ impl Engine {
             return;
         }
         self.open.laggards.0.retain(|&run, lag| {
-            let Load { backlog, limit, .. } = self.messaging.lanes.replication_load(run, &self.config);
-            let Lag::AwaitedUntil(until) = *lag else { return backlog > limit / 8 };
+            let Load { backlog, limit, round_trip } = self.messaging.lanes.replication_load(run, &self.config);
+            let Lag::Awaited { since, .. } = *lag else { return backlog > limit / 8 };
+            // A new lane measures its first round trip during the wait.
+            let until = since + patience(&self.config, round_trip);
+            *lag = Lag::Awaited { since, until };
             let is_full = backlog > limit / 2;
             if is_full && until <= now.mono {
                 *lag = Lag::Skipped;
