@@ -70,14 +70,17 @@ class BruitStorage(BaseStorage):  # type: ignore[misc]
         self._handles.queue.add(data)
 
     def dequeue(self) -> Optional[bytes]:
-        data, receipt = self.reserve()
-        if receipt is not None:
-            receipt.ack()
-        return data
-
-    def reserve(self) -> tuple[Optional[bytes], Optional[Job]]:
         job = self._handles.queue.reserve(self._read_timeout)
-        return (None, None) if job is None else (job.data, job)
+        if job is None:
+            return None
+        job.ack()
+        return job.data
+
+    def reserve(self) -> tuple[Any, ...]:
+        job = self._handles.queue.reserve(self._read_timeout)
+        reserved = (None, None) if job is None else (job.data, job)
+        # Since 3.6.3, huey also expects the retries that are left, which only storages with `task_leases` count.
+        return (*reserved, None) if hasattr(BaseStorage, "task_leases") else reserved
 
     def ack(self, receipt: Job) -> bool:
         receipt.ack()
