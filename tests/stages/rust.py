@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import re
 import subprocess
 import sys
@@ -22,7 +23,10 @@ def main() -> bool:
     parser.add_argument("--pass", dest="options", action="append", default=[], help="an argument for the programs")
     arguments = parser.parse_args()
 
-    messages = map(json.loads, arguments.messages.read_text().splitlines())
+    messages = list(map(json.loads, arguments.messages.read_text().splitlines()))
+    for message in messages:
+        if "staticlib" in message.get("target", {}).get("kind", ()) and not message["profile"]["test"]:
+            os.environ.setdefault("BRUIT_LIB_DIR", str(Path(message["filenames"][0]).parent))
     built = [message for message in messages if message.get("executable") and message["profile"]["test"]]
     names = {message["target"]["name"] for message in built}
     if unknown := {*arguments.programs, *arguments.without} - names:

@@ -61,11 +61,14 @@ pub fn header(tree: &Path) -> String {
     kept
 }
 
-/// A library of this build. `cargo test` leaves it only in the folder of the test programs.
+/// A library of this build. `cargo test` leaves it only in `build/bruit-c/HASH/out`, and does not tell the hash.
+/// `make test` does, with `BRUIT_LIB_DIR`. Otherwise the newest one is used.
 pub fn library(name: &str) -> PathBuf {
     let dir = env::var_os("BRUIT_LIB_DIR").map(PathBuf::from).unwrap_or_else(|| {
         let this = env::current_exe().expect("a running program has a path");
-        this.parent().expect("and is in a folder").to_owned()
+        let units = fs::read_dir(this.ancestors().nth(3).expect("it is in a build directory")).unwrap();
+        let built_at = |dir: &PathBuf| dir.join(name).metadata().and_then(|file| file.modified()).ok();
+        units.map(|unit| unit.unwrap().path().join("out")).max_by_key(built_at).expect("it has this test")
     });
     let path = dir.join(name);
     assert!(path.exists(), "{} is missing: cargo builds it, or set BRUIT_LIB_DIR", path.display());
