@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
+from conftest import alone
 
 pytestmark = [pytest.mark.slow, pytest.mark.linux("LD_PRELOAD")]
 
@@ -113,3 +116,24 @@ for name in "abc":
 print("kept")
 """
     script(VOTERS + program, str(tmp_path)).expect("kept", 100)
+
+
+def test_after_a_crash_a_read_never_ends_before_what_was_delivered(preload, script, tmp_path):
+    preload(DISK)
+    program = """
+import os
+nodes.append(start("d"))
+logs = [node.log("orders", one_order=True) for node in nodes]
+reader = logs[3].follow()
+logs[0].append(b"first")
+assert reader.next(30)
+disk.disk_slow_down()
+logs[0].append(b"second")
+print("delivered", reader.next(30).position)
+os._exit(0)
+"""
+    member = script(VOTERS + program, str(tmp_path))
+    assert member.expect("delivered", 100) == "2"
+    member.process.wait()
+    with alone("d", data_dir=tmp_path / "d", quorum="a,b,c") as node, contextlib.suppress(TimeoutError):
+        assert [event.data for event in node.log("orders", one_order=True).read(timeout=3)] == [b"first", b"second"]

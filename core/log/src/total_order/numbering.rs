@@ -33,7 +33,7 @@ pub struct Numbering {
     has_hole: bool,
     /// The last event of each writer that a gap has named.
     lost: VersionVector,
-    /// This member's own events, which must be ordered before the reader is ready.
+    /// The events that must be ordered before the reader is ready: this member's own, and those in doubt.
     awaited: VersionVector,
 }
 

@@ -27,6 +27,10 @@ pub struct Progress {
     last: Cut,
     ordered: Arc<VersionVector>,
     proposal: Cut,
+    /// The term and number of the last proposal whose note is stored here, so that a restart finds it.
+    stored_proposal: (u64, u64),
+    /// The events of the proposal that this opening has found. Readers may have got them before a crash.
+    in_doubt: Option<Arc<VersionVector>>,
     /// The latest commit notice.
     notice: CommitNotice,
     /// The proposal after `last`, once it is known to be committed and its events are stored.
@@ -52,6 +56,8 @@ pub struct Announced {
     pub events: Option<Arc<VersionVector>>,
     /// The cut after `until`, if it is committed and only its announcement is outstanding.
     pub next: Option<Arc<Cut>>,
+    /// Events that an earlier opening may have delivered without an announcement. No reader is ready without them.
+    pub in_doubt: Option<Arc<VersionVector>>,
 }
 
 /// The sequencer of `term` has committed its proposals up to `number`.
@@ -96,6 +102,9 @@ impl Progress {
             }
             position < until
         })?;
+        let cut = &progress.proposal;
+        progress.stored_proposal = (cut.term, cut.number);
+        progress.in_doubt = (cut.list.is_some() && cut.follows(&progress.last)).then(|| Arc::new(cut.covered.clone()));
         Ok(progress)
     }
 
@@ -152,7 +161,7 @@ impl Progress {
     pub fn announced(&self) -> Announced {
         let events = (self.passed >= self.last.end()).then(|| self.ordered.clone());
         let next = self.committed.clone().filter(|cut| cut.follows(&self.last));
-        Announced { until: self.passed, events, next }
+        Announced { until: self.passed, events, next, in_doubt: self.in_doubt.clone() }
     }
 
     /// Returns whether readers may continue.
@@ -165,6 +174,7 @@ impl Progress {
         let cut = &self.proposal;
         self.committed.take_if(|committed| committed.number <= self.last.number);
         let applies = self.committed.is_none()
+            && (cut.term, cut.number) == self.stored_proposal
             && (cut.term == self.notice.term && cut.number <= self.notice.number)
             && (cut.list.is_some() && cut.follows(&self.last) && self.passed >= self.last.end())
             && stored.covers_all(&cut.covered);
@@ -184,7 +194,10 @@ impl Progress {
     pub fn on_note(&mut self, event: &Event<'_>, position: u64, index: &mut Index) {
         self.add_note(event.dot);
         match Note::read(event.payload) {
-            Some(Note::Proposal(cut)) => self.propose(cut),
+            Some(Note::Proposal(cut)) => {
+                self.stored_proposal = (cut.term, cut.number);
+                self.propose(cut);
+            }
             Some(Note::Announcement(cut)) => {
                 if cut.number > self.last.number {
                     self.replayed = VersionVector::default();
