@@ -17,7 +17,7 @@ use bruit_base::wire::cursor::Writer;
 const SEGMENT: u64 = 60 << 10;
 /// With its headers, this fits the default `max_datagram`.
 const DATAGRAM: u64 = 1200;
-const WINDOW: u64 = 512 << 10;
+pub const WINDOW: u64 = 512 << 10;
 
 /// Backpressure threshold: with more than this queued, further operations wait at their callers. Not derived.
 const BACKLOG_MAX: u64 = 32 << 20;

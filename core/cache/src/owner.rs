@@ -9,6 +9,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use super::channel::WINDOW;
 use super::link::Links;
 use super::mutants::{Mutant, Rules};
 use super::operations::{Effect, apply};
@@ -21,9 +22,10 @@ use bruit_base::rng::Rng;
 use bruit_base::time::Instant;
 use bruit_base::wire::cache::{Message, Operation, Outcome, Refusal};
 
-/// The maximum number of concurrent transfers, normally and when operations are waiting for them. Not derived.
-const TRANSFERS: usize = 16;
-const TRANSFERS_URGENT: usize = 64;
+/// The bounds on concurrent transfers, and how many more may run when operations are waiting for them. Not derived.
+const TRANSFERS_MIN: usize = 16;
+const TRANSFERS_MAX: usize = 256;
+const TRANSFERS_URGENT: usize = 48;
 
 /// The memory limit for queued operations. Further ones wait at their callers. Not derived.
 const QUEUED_MAX: usize = 64 << 20;
@@ -34,6 +36,8 @@ pub struct Owner {
     /// The partitions that need a transfer under the accepted ring, with their backups.
     due: BTreeMap<Partition, Option<RunId>>,
     pub transfers: BTreeMap<Partition, Transfer>,
+    /// The transfers that have ended under the current ring, and the bytes of their partitions.
+    moved: (usize, usize),
     queued: BTreeMap<Partition, Vec<Request>>,
     queued_bytes: usize,
     /// Replies that are ready to be sent.
@@ -75,6 +79,7 @@ impl Owner {
             states: alloc::vec![State::Foreign; PARTITIONS],
             due: BTreeMap::new(),
             transfers: BTreeMap::new(),
+            moved: (0, 0),
             queued: BTreeMap::new(),
             queued_bytes: 0,
             answers: Vec::new(),
@@ -140,6 +145,7 @@ impl Owner {
         }
         self.due.clear();
         self.transfers.clear();
+        self.moved = (0, 0);
         self.redirect_queued();
     }
 
@@ -188,10 +194,11 @@ impl Owner {
     /// Advances the transfers, and starts further ones.
     pub fn run_transfers(&mut self, now: Instant, (era, round): (u64, u64), links: &mut Links) {
         while self.is_moving() {
+            let window = self.window();
             let urgent = self.queued.keys().filter(|partition| self.due.contains_key(partition));
-            let urgent = urgent.take(TRANSFERS_URGENT.saturating_sub(self.transfers.len()));
+            let urgent = urgent.take((window + TRANSFERS_URGENT).saturating_sub(self.transfers.len()));
             for partition in BTreeSet::from_iter(
-                urgent.chain(self.due.keys().take(TRANSFERS.saturating_sub(self.transfers.len()))).copied(),
+                urgent.chain(self.due.keys().take(window.saturating_sub(self.transfers.len()))).copied(),
             ) {
                 self.states[partition.index()] = State::Assigned;
                 self.transfers
@@ -208,12 +215,21 @@ impl Owner {
             }
             for (partition, backup) in ended {
                 self.states[partition.index()] = State::Served { backup, written: 0 };
+                self.moved = (self.moved.0 + 1, self.moved.1 + self.store.bytes_of(partition));
                 for request in self.queued.remove(&partition).unwrap_or_default() {
                     self.queued_bytes -= request.weight();
                     self.on_request(now, era, request, links);
                 }
             }
         }
+    }
+
+    /// How many transfers may run at once. Each takes round trips, however small its partition is, so as many run as
+    /// fill the channel. More would only keep their partitions unserved for longer.
+    fn window(&self) -> usize {
+        let (partitions, bytes) = self.moved;
+        let fitting = WINDOW as usize * partitions / bytes.max(1);
+        fitting.min(4 * partitions).clamp(TRANSFERS_MIN, TRANSFERS_MAX)
     }
 
     pub fn is_moving(&self) -> bool {

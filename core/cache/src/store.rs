@@ -94,6 +94,10 @@ impl Store {
         self.shards[partition.index()].entries.len() as u64
     }
 
+    pub fn bytes_of(&self, partition: Partition) -> usize {
+        self.shards[partition.index()].bytes
+    }
+
     /// Iterates in LRU order, least recently used first.
     pub fn entries(&self, partition: Partition) -> impl Iterator<Item = (&Blob, &Entry)> {
         self.shards[partition.index()].entries.iter().map(|(key, (entry, _))| (key, entry))

@@ -7,9 +7,9 @@ use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::outbox::Completion;
 use bruit_proto::time::Duration;
 use bruit_proto::wire::cache::{Action, Operation};
-use bruit_sim::World;
 use bruit_sim::swarm::cache::{Mutant, run};
 use bruit_sim::world::address;
+use bruit_sim::{Delay, Network, World};
 
 #[test]
 fn a_short_swarm_passes() {
@@ -68,4 +68,29 @@ fn set_large_values(caches: u64) {
     world.run_for(Duration::from_millis(400 + 100 * caches));
     let is_stored = |done: &Completion| matches!(done, Completion::Cached { outcomes: Ok(_), .. });
     assert_eq!(world.take_completions(0).into_iter().filter(is_stored).count(), ids.len());
+}
+
+#[test]
+fn a_small_cache_is_handed_over_in_a_few_round_trips() {
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+    const ID: CollectionId = CollectionId(1);
+    let open = |world: &mut World, i| {
+        world.call(i, |engine, now, out| {
+            engine.offer_replica_lists();
+            engine.open_cache(now, ID, "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
+        });
+    };
+    let mut world = World::new(1);
+    world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::default() }).unwrap();
+    world.cluster(2, &Config::new());
+    open(&mut world, 0);
+    let set = |key: u32| Operation::new(&key.to_be_bytes(), Action::Set { ttl: None, if_version: None }, &[7; 100]);
+    world.call(0, |engine, now, out| engine.call_cache(now, ID, Some((0..1000).map(set).collect()), out)).unwrap();
+    world.run_for(ROUND_TRIP * 100);
+
+    open(&mut world, 1);
+    world.run_for(ROUND_TRIP * 2);
+    world.call(0, |engine, now, out| engine.leave(now, ROUND_TRIP * 40, out)).unwrap();
+    world.run_for(ROUND_TRIP * 100);
+    assert_eq!(world.engine(1).cache_stats(ID).unwrap().entries, 1000);
 }
