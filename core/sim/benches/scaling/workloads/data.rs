@@ -45,6 +45,7 @@ fn run(feature: Feature, members: usize) -> Vec<Figure> {
         if members <= LATE_OPEN_MAX { open_late(feature, members) } else { Default::default() };
     let world = &mut cluster(members, &Config::new(), Topology::One);
     let ((mut shared, open_time), open) = Sent::during(world, |world| Shared::open(world, feature));
+    let joiners = open.without_seed();
     let unwritten = idle(world);
     // The first broadcast builds the overlay.
     shared.write(world, 0);
@@ -60,6 +61,7 @@ fn run(feature: Feature, members: usize) -> Vec<Figure> {
     vec![
         ("All start, join and open it at once, ms", vec![millis(open_time)]),
         ("… kB", open.per(1e3).mean_and_max()),
+        ("… kB, without the seed", joiners.per(1e3).mean_and_max()),
         ("All open it at once in a running cluster, ms", late_time),
         ("… kB", late_open),
         ("Idle, B/s", unwritten.mean_and_max()),

@@ -59,6 +59,10 @@ impl Sent {
         Sent(self.0.into_iter().map(|bytes| bytes / divisor).collect())
     }
 
+    fn without_seed(&self) -> Sent {
+        Sent(self.0[1..].to_vec())
+    }
+
     fn mean_and_max(&self) -> Vec<f64> {
         vec![self.0.iter().sum::<f64>() / self.0.len() as f64, self.0.iter().copied().fold(0.0, f64::max)]
     }
