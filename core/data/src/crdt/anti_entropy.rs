@@ -62,6 +62,8 @@ pub struct Pulls {
     number: u64,
     /// See [`Replica::set_room`].
     room: usize,
+    /// See [`Replica::take_unserved`].
+    unserved: Option<Vec<u8>>,
     has_synced: bool,
     /// A pull has run to completion, even if the replica was already complete.
     has_fetched: bool,
@@ -95,6 +97,7 @@ impl Pulls {
             current: Pulling::default(),
             number: settings.writer.request_base(),
             room: 0,
+            unserved: None,
             has_synced: false,
             has_fetched: false,
             follows_claim: false,

@@ -291,6 +291,7 @@ impl Engine {
         }
         self.lane_tick(now, out);
         self.review_laggards(now, out);
+        self.release_continuations(out);
         self.send_parts(now, out);
         self.send_own_changes(now, out);
         let piggyback = out.ridden..out.len();

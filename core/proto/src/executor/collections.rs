@@ -5,7 +5,9 @@
 use alloc::vec::Vec;
 
 use super::closing::BRIEFLY;
-use super::{Counter, Host, SessionLock, Wake, member_updates, parking, report_incidents, send, send_writes};
+use super::{
+    Counter, Host, SessionLock, Wake, continue_request, member_updates, parking, report_incidents, send, send_writes,
+};
 use crate::session::batching::Dispatch;
 use crate::session::{Actions, Input, Session};
 use bruit_base::error::Result;
@@ -55,13 +57,18 @@ pub fn visit<H: Host>(host: &H, open: &[H::Collection], arrived: &[Delivery]) {
         if messages::is_comparison(delivery.body.data()) {
             send_writes(host, &**collection);
         }
-        if messages::requested_page(delivery.body.data()).is_some() {
+        let is_request = messages::requested_page(delivery.body.data()).is_some();
+        if is_request {
             // The pages for earlier requests must count against the room.
             send(host, &core::mem::take(&mut outgoing));
             let room = host.peek(|engine| engine.room_for_pages(delivery.run)).unwrap_or_default();
             collection.lock(|session| session.replica.set_room(room));
         }
         handle(host, &**collection, Input::Message(delivery), stall, &mut outgoing);
+        if is_request && let Some(rest) = collection.lock(|session| session.replica.take_unserved()) {
+            send(host, &core::mem::take(&mut outgoing));
+            continue_request(host, delivery.run, collection.id(), rest);
+        }
     }
     for listed in open {
         let (collection, now) = (&**listed, host.now().mono);

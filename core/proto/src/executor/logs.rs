@@ -10,7 +10,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Counter, Host, SessionLock, Wake, member_updates, report_incidents, send, send_writes};
+use super::{Counter, Host, SessionLock, Wake, continue_request, member_updates, report_incidents, send, send_writes};
 use crate::session::appends::Errand;
 use crate::session::batching::Dispatch;
 use crate::session::log::LogSession;
@@ -165,12 +165,19 @@ pub fn execute(host: &impl Host, log: &(impl LogLock + ?Sized), mut actions: Act
     }
     let Storage { name, store, page, .. } = log.storage();
     let mut jobs = VecDeque::from(core::mem::take(&mut actions.jobs));
+    let mut first_jobs = jobs.len();
     while let Some(mut job) = jobs.pop_front() {
+        let is_follow_up = first_jobs == 0;
+        first_jobs = first_jobs.saturating_sub(1);
         let mut page = *page;
         if let Job::Page(wanted) = &mut job {
             let room = host.peek(|engine| engine.room_for_pages(wanted.to.0)).unwrap_or_default();
+            if is_follow_up && room < page {
+                continue_request(host, wanted.to.0, log.id(), bruit_log::messages::fetch(log.id(), &wanted.fetch));
+                continue;
+            }
             // Many logs can share a link. Once it is full, each gets one small page per request.
-            wanted.fetch.pages = if room < 2 * page { 1 } else { wanted.fetch.pages };
+            wanted.fetch.pages = if !is_follow_up && room < 2 * page { 1 } else { wanted.fetch.pages };
             page = room.clamp(page.min(PAGE_MIN), page);
         }
         let holes =

@@ -34,7 +34,7 @@ use self::logs::LogLock;
 use crate::engine::Engine;
 use crate::session::{Actions, Input, Replicated, Report, Sent, Session};
 use bruit_base::error::Result;
-use bruit_base::id::NodeName;
+use bruit_base::id::{NodeName, RunId};
 use bruit_base::outbox::Outbox;
 use bruit_base::time::{Duration, Now};
 use bruit_data::crdt::messages::CollectionId;
@@ -257,6 +257,10 @@ fn send_writes(host: &impl Host, open: &(impl SessionLock + ?Sized)) -> Sent {
         }
         return sent;
     }
+}
+
+fn continue_request(host: &impl Host, run: RunId, id: CollectionId, request: Vec<u8>) {
+    let _ = host.call(|engine, now, out| engine.continue_request(now, run, id, request, out));
 }
 
 fn report_incidents(host: &impl Host, open: &(impl SessionLock + ?Sized), actions: &Actions) {

@@ -88,6 +88,13 @@ fn a_map_catches_up_by_several_pages_per_round_trip() {
 
 #[test]
 #[ignore = "slow"]
+fn a_source_continues_a_request_without_waiting_for_the_next() {
+    let times = [fetch_log(&mut pair(None), COUNT, &ITEM).1, fetch_map(&mut pair(None))];
+    assert!(times.iter().all(|&time| time < ROUND_TRIP * 6), "{times:?}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_log_catches_up_by_several_pages_per_round_trip() {
     let (_, time) = fetch_log(&mut pair_with(("profile", "wan"), None), 3 * COUNT, &ITEM);
     let pages = 3 * COUNT * ITEM.len() as u32 / (256 << 10);

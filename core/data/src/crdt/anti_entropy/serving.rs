@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Fragment, PAGES_MAX};
 use crate::crdt::entries::Sibling;
-use crate::crdt::messages::{Message, Outline, PageWriter, Pull, Sequel, tombstones};
+use crate::crdt::messages::{self, Message, Outline, PageWriter, Pull, Sequel, tombstones};
 use crate::crdt::replica::{Outcome, Outgoing, Replica, stored};
 use bruit_base::blob::Blob;
 use bruit_base::id::RunId;
@@ -35,7 +35,7 @@ impl Replica {
             self.choose_id();
         }
         if !self.has_unsent() {
-            self.serve(now, from, pull, out);
+            self.serve(now, from, pull, true, out);
         } else if self.pulls.deferred.len() < DEFERRED_MAX {
             // A page would expose values that may be replaced before their delta is sent.
             self.pulls.deferred.push((from, bytes.to_vec()));
@@ -46,7 +46,7 @@ impl Replica {
     pub(in crate::crdt) fn serve_deferred_pulls(&mut self, now: Now, out: &mut Outcome) {
         for (from, bytes) in core::mem::take(&mut self.pulls.deferred) {
             if let Ok(Some(Message::Pull(pull))) = Message::read(&bytes) {
-                self.serve(now, from, &pull, out);
+                self.serve(now, from, &pull, false, out);
             }
         }
     }
@@ -60,18 +60,28 @@ impl Replica {
         self.pulls.room = bytes;
     }
 
-    fn serve(&mut self, now: Now, from: RunId, pull: &Pull<'_>, out: &mut Outcome) {
+    /// Returns a PULL for the pages of the last request that did not fit the room. Its requester expects them.
+    pub fn take_unserved(&mut self) -> Option<Vec<u8>> {
+        self.pulls.unserved.take()
+    }
+
+    /// `may_continue`: [`Replica::take_unserved`] follows.
+    fn serve(&mut self, now: Now, from: RunId, pull: &Pull<'_>, may_continue: bool, out: &mut Outcome) {
         let (mut after, mut room) = (None::<Blob>, self.pulls.room);
-        for served in 0..pull.pages.clamp(1, PAGES_MAX) {
+        // Many collections can share a link. Once it is full, each gets one page per request.
+        let pages = if room < 2 * self.settings.page { 1 } else { pull.pages.clamp(1, PAGES_MAX) };
+        for served in 0..pages {
             let after_key = after.as_deref().or(pull.after);
             let done = pull.ranges.partition_point(|&(upto, _)| upto.is_some_and(|upto| Some(upto) <= after_key));
-            let may_go_on = served + 1 < pull.pages.min(PAGES_MAX) && room >= 2 * self.settings.page;
-            let part = Part {
-                number: pull.number.wrapping_add(served),
-                after: after_key,
-                ranges: &pull.ranges[done..],
-                may_go_on,
-            };
+            let (number, ranges) = (pull.number.wrapping_add(served), &pull.ranges[done..]);
+            if may_continue && served > 0 && room < self.settings.page {
+                let rest =
+                    Pull { number, after: after_key, ranges: ranges.to_vec(), pages: pages - served, ..pull.clone() };
+                self.pulls.unserved = Some(messages::pull(self.settings.id, &rest));
+                return;
+            }
+            let may_go_on = served + 1 < pages && (may_continue || room >= 2 * self.settings.page);
+            let part = Part { number, after: after_key, ranges, may_go_on };
             let Some((end, bytes)) = self.serve_page(now, from, pull, part, out) else { return };
             (after, room) = (Some(end), room.saturating_sub(bytes));
         }

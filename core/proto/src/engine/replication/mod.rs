@@ -47,6 +47,7 @@ pub(super) struct Open {
     logs: Vec<(CollectionId, Writer)>,
     pub(in crate::engine) backlog: backlog::Backlog,
     pub(in crate::engine) laggards: writes::Laggards,
+    continuations: pages::Continuations,
     census: census::CensusState,
     exits: exits::Exits,
     pub(in crate::engine) process: Option<Process>,

@@ -2,16 +2,26 @@
 //!
 //! A requester cannot tell a slow link from a lost page, so it repeats its request after a timeout. The source can: it
 //! answers with BUSY for as long as the lane still carries that page.
+//!
+//! A request for more pages than the lane has room for is served in parts. The engine keeps the rest as a request of its
+//! own, and delivers it when the lane has drained, so that the link does not idle for the requester's round trip.
+
+use alloc::vec::Vec;
 
 use crate::engine::Engine;
 use bruit_base::id::RunId;
-use bruit_base::message::{DATA_TOPIC, Delivery};
+use bruit_base::message::{Account, Body, DATA_TOPIC, Delivery, Manner, Passage};
 use bruit_base::outbox::Outbox;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::Now;
 use bruit_base::wire::SLOW_LINKS;
 use bruit_base::wire::frame::Frame;
-use bruit_data::crdt::messages::{self, BUSY};
+use bruit_data::crdt::messages::{self, BUSY, CollectionId};
 use bruit_data::replication::enrollment::Mutant;
 use bruit_gossip::messaging::lanes::LaneItem;
+
+/// The unserved rest of each member's latest request.
+pub(super) type Continuations = SortedMap<(RunId, CollectionId), Vec<u8>>;
 
 impl Engine {
     /// How many more bytes of pages the link to that member needs to stay busy.
@@ -20,8 +30,40 @@ impl Engine {
         load.limit.saturating_sub(load.backlog)
     }
 
+    /// Delivers `request` as that member's, once its lane has room.
+    pub fn continue_request(&mut self, now: Now, run: RunId, id: CollectionId, request: Vec<u8>, out: &mut Outbox) {
+        self.open.continuations.insert((run, id), request);
+        // The lane may have drained already.
+        self.finish(now, out);
+    }
+
+    #[inline]
+    pub(in crate::engine) fn release_continuations(&mut self, out: &mut Outbox) {
+        if self.open.continuations.is_empty() {
+            return;
+        }
+        self.open.continuations.retain(|&(run, _), request| {
+            let Some(member) = self.members.find(run).and_then(|peer| self.members.get(peer)) else { return false };
+            let load = self.messaging.lanes.replication_load(run, &self.config);
+            let is_full = load.backlog > load.limit / 2;
+            if !is_full {
+                out.data.push(Delivery {
+                    from: member.name.clone(),
+                    epoch: member.epoch,
+                    run,
+                    manner: Manner::Reliable,
+                    body: Body::read(DATA_TOPIC, request),
+                    receipt: 0,
+                    account: Account::NONE,
+                    passage: Passage::default(),
+                });
+            }
+            is_full
+        });
+    }
+
     /// Answers a request for a page that is still on its way. Returns `false` for any other message.
-    pub(super) fn absorb_repeated_request(&self, request: &Delivery, out: &mut Outbox) -> bool {
+    pub(super) fn absorb_repeated_request(&mut self, request: &Delivery, out: &mut Outbox) -> bool {
         let bytes = request.body.data();
         let number = messages::requested_page(bytes).or_else(|| bruit_log::messages::requested_page(bytes));
         let (Some(id), Some(_)) = (messages::collection(bytes), number) else { return false };
@@ -32,6 +74,7 @@ impl Engine {
                 && messages::page_number(bytes).or_else(|| bruit_log::messages::page_number(bytes)) == number
         };
         if !self.messaging.lanes.carries(request.run, is_answer) || self.open.holders.rules.lack(Mutant::ResendsPages) {
+            self.open.continuations.remove(&(request.run, id));
             return false;
         }
         let requester = self.members.find(request.run).and_then(|peer| self.members.get(peer));
