@@ -122,7 +122,9 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
         handle(host, log, Input::Tick);
     }
     store_replica_set(host, log);
-    send_writes(host, log);
+    if !log.lock(|log| log.session.is_collecting_writes(now)) {
+        send_writes(host, log);
+    }
     let is_sequencer_busy = is_ordered && (0..SEQUENCER_STEPS).all(|_| step_sequencer(host, log));
     step_groups(host, log);
     if log.lock(|log| log.take_tidy_turn(now)) {
@@ -350,7 +352,7 @@ pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     if wrote.dispatch == Dispatch::Now {
         host.without_signals(|| send_writes(host, log));
     }
-    if wrote.dispatch != Dispatch::Now || is_leading {
+    if wrote.dispatch == Dispatch::Scheduled || is_leading {
         log.wake_own_worker(host);
     }
 }

@@ -165,7 +165,8 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         demand: impl Into<Demand>,
         register: impl FnOnce(u64),
     ) -> Result<Option<u64>> {
-        self.send_deltas(host);
+        // A request about a write must not overtake it.
+        send_writes(host, self);
         self.step_with(host, L::Target::defer, |session, now, actions| {
             Ok(session.wait(now, write, demand.into(), actions)?.inspect(|&id| register(id)))
         })
@@ -173,17 +174,10 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
 
     /// Like [`Open::begin_wait`], for [`Session::exchange`].
     pub fn begin_exchange(&self, host: &impl Host, with: Option<NodeName>, register: impl FnOnce(u64)) -> Result<u64> {
-        self.send_deltas(host);
+        send_writes(host, self);
         self.step_with(host, L::Target::defer, |session, now, actions| {
             session.exchange(now, with, actions).inspect(|&id| register(id))
         })
-    }
-
-    /// Sends pending writes first, so that a request about a write cannot overtake it.
-    fn send_deltas(&self, host: &impl Host) {
-        if let Open::Collection(collection) = self {
-            send_writes(host, &**collection);
-        }
     }
 
     /// Runs one step from any thread, and carries out its actions.

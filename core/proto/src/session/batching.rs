@@ -19,8 +19,10 @@ const BURST_OVER: Duration = Duration::from_millis(10);
 /// A windowed counter sends one delta per hundredth of its window, and at least this often.
 const RATE_INTERVAL_MAX: Duration = Duration::from_millis(10);
 
-/// A log's events this close together are left to its worker, which sends them in one broadcast.
+/// A log's appends this close together form a streak. Its events wait for as long as it has lasted, within these bounds,
+/// so a producer that pauses for a reply loses little time.
 const EVENT_GAP: Duration = Duration::from_micros(50);
+const EVENT_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// The delay before a log retries a broadcast that the engine has refused.
 const EVENT_RETRY: Duration = Duration::from_millis(1);
@@ -59,6 +61,8 @@ pub struct Batching {
     sent_at: Instant,
     /// How long the next delta waits for more writes. Zero outside a burst.
     burst: Duration,
+    /// The first and the last append of a log's latest streak.
+    streak: Option<(Instant, Instant)>,
     is_sending: bool,
     /// Another sender has found a broadcast in flight.
     is_contended: bool,
@@ -73,6 +77,7 @@ impl Batching {
             due: Due::Nothing,
             sent_at: Instant::ZERO,
             burst: Duration::ZERO,
+            streak: None,
             is_sending: false,
             is_contended: false,
             refused_at: None,
@@ -87,10 +92,17 @@ impl Batching {
     #[inline]
     pub fn on_write(&mut self, now: Instant, follows: bool) -> Dispatch {
         let at = match self.policy {
-            Policy::Events if now < self.sent_at + EVENT_GAP => return Dispatch::Scheduled,
+            Policy::Events => {
+                let delay = |(first, last): (Instant, Instant)| last.since(first).clamp(EVENT_GAP, EVENT_DELAY_MAX);
+                // A pause for a reply includes the delay, so it always ends the streak.
+                let streak = self.streak.filter(|&streak| now < streak.1 + EVENT_GAP.max(delay(streak) / 2));
+                let extended = streak.map(|(first, _)| (first, now));
+                self.streak = extended.or(Some((now, now)));
+                now + extended.map_or(Duration::ZERO, delay)
+            }
             Policy::Rate(window) => self.sent_at + (window / 100).clamp(BURST, RATE_INTERVAL_MAX),
             Policy::Bursts if follows || now < self.sent_at + self.gap() => now + self.burst.max(BURST),
-            Policy::Bursts | Policy::Events => now,
+            Policy::Bursts => now,
         };
         if at <= now {
             Dispatch::Now
@@ -155,11 +167,16 @@ impl Batching {
         }
     }
 
+    /// Whether writes are waiting for more to join them.
+    pub fn is_collecting(&self, now: Instant) -> bool {
+        matches!(self.due, Due::At(at) if now < at)
+    }
+
     /// A collection needs no timer after a refusal: the packets that free credit also run its worker.
     pub fn deadline(&self) -> Option<Instant> {
         match (self.policy, self.due) {
-            (Policy::Events, _) => self.refused_at.map(|at| at + EVENT_RETRY),
             (_, Due::At(at)) => Some(at),
+            (Policy::Events, _) => self.refused_at.map(|at| at + EVENT_RETRY),
             _ => None,
         }
     }
@@ -186,6 +203,19 @@ mod tests {
             batching.on_write(START, false);
         }
         assert_eq!(batching.on_write(START + BURST_OVER, false), Dispatch::Now);
+    }
+
+    #[test]
+    fn events_wait_for_as_long_as_their_streak_has_lasted() {
+        let (mut batching, step) = (Batching::new(Policy::Events), EVENT_GAP / 2);
+        assert_eq!(batching.on_write(START, false), Dispatch::Now);
+        for steps in 1..100 {
+            let now = START + step * steps;
+            assert_eq!([(); 2].map(|()| batching.on_write(now, false)), [Dispatch::Scheduled, Dispatch::Joined]);
+            assert_eq!(batching.deadline(), Some(now + (step * steps).clamp(EVENT_GAP, EVENT_DELAY_MAX)));
+            assert!(batching.is_collecting(now) && batching.try_begin());
+        }
+        assert_eq!(batching.on_write(START + step * 99 + EVENT_DELAY_MAX / 2, false), Dispatch::Now);
     }
 
     #[test]

@@ -389,6 +389,11 @@ impl<R: Replicated + ?Sized> Session<R> {
         self.batching.is_due(now)
     }
 
+    /// See [`Batching::is_collecting`].
+    pub fn is_collecting_writes(&self, now: Instant) -> bool {
+        self.batching.is_collecting(now)
+    }
+
     /// The next broadcast. [`Session::end_broadcast`] must follow.
     pub fn begin_broadcast(&mut self, now: Now) -> core::result::Result<Broadcast, Sent> {
         if !self.batching.try_begin() {
