@@ -142,7 +142,7 @@ fn events_larger_than_the_send_queue_rarely_wait_for_a_timeout() {
     open_log(&mut world, 1);
     let time = world.run_until(LONG, |world| world.event_log(1, id).unwrap().is_complete()).unwrap();
     assert_eq!(world.event_log(1, id).unwrap().events(), 30);
-    // Such a page needs an empty lane, so another message can still displace it. A timeout costs eight round trips.
+    // A timeout costs eight round trips.
     assert!(time < ROUND_TRIP * (30 + 3 * 8), "{time:?}");
 }
 

@@ -62,7 +62,8 @@ impl Engine {
         });
     }
 
-    /// Answers a request for a page that is still on its way. Returns `false` for any other message.
+    /// Answers a request for a page that is still on its way, or that must wait for room. Returns `false` for any
+    /// other message.
     pub(super) fn absorb_repeated_request(&mut self, request: &Delivery, out: &mut Outbox) -> bool {
         let bytes = request.body.data();
         let number = messages::requested_page(bytes).or_else(|| bruit_log::messages::requested_page(bytes));
@@ -74,8 +75,12 @@ impl Engine {
                 && messages::page_number(bytes).or_else(|| bruit_log::messages::page_number(bytes)) == number
         };
         if !self.messaging.lanes.carries(request.run, is_answer) || self.open.holders.rules.lack(Mutant::ResendsPages) {
-            self.open.continuations.remove(&(request.run, id));
-            return false;
+            if self.messaging.lanes.replication_load(request.run, &self.config).backlog <= self.config.send_queue {
+                self.open.continuations.remove(&(request.run, id));
+                return false;
+            }
+            // The lane would drop the page.
+            self.open.continuations.insert((request.run, id), bytes.to_vec());
         }
         let requester = self.members.find(request.run).and_then(|peer| self.members.get(peer));
         if let Some(requester) = requester.filter(|entry| u32::from(entry.protocol) >= SLOW_LINKS) {
