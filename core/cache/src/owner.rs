@@ -22,9 +22,8 @@ use bruit_base::rng::Rng;
 use bruit_base::time::Instant;
 use bruit_base::wire::cache::{Message, Operation, Outcome, Refusal};
 
-/// The bounds on concurrent transfers, and how many more may run when operations are waiting for them. Not derived.
+/// How many transfers may always run at once, and how many more when operations are waiting for them. Not derived.
 const TRANSFERS_MIN: usize = 16;
-const TRANSFERS_MAX: usize = 256;
 const TRANSFERS_URGENT: usize = 48;
 
 /// The memory limit for queued operations. Further ones wait at their callers. Not derived.
@@ -229,7 +228,7 @@ impl Owner {
     fn window(&self) -> usize {
         let (partitions, bytes) = self.moved;
         let fitting = WINDOW as usize * partitions / bytes.max(1);
-        fitting.min(4 * partitions).clamp(TRANSFERS_MIN, TRANSFERS_MAX)
+        fitting.min(TRANSFERS_MIN * partitions).max(TRANSFERS_MIN)
     }
 
     pub fn is_moving(&self) -> bool {

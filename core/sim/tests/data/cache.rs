@@ -90,7 +90,7 @@ fn a_small_cache_is_handed_over_in_a_few_round_trips() {
 
     open(&mut world, 1);
     world.run_for(ROUND_TRIP * 2);
-    world.call(0, |engine, now, out| engine.leave(now, ROUND_TRIP * 40, out)).unwrap();
+    world.call(0, |engine, now, out| engine.leave(now, ROUND_TRIP * 25, out)).unwrap();
     world.run_for(ROUND_TRIP * 100);
     assert_eq!(world.engine(1).cache_stats(ID).unwrap().entries, 1000);
 }
