@@ -218,7 +218,18 @@ pub fn finished<H: Host>(host: &H) -> Option<Vec<OpenAt<H>>> {
     let mut lingering = all(host);
     lingering.retain(|open| is_lingering(open) && !is_parked(open));
     seek_replicas(host, &lingering);
+    lingering.iter().filter(|&open| is_pending(open)).for_each(|open| outlast_transfer(host, open));
     (!lingering.is_empty()).then(|| lingering.into_iter().filter(|open| !is_pending(open)).collect())
+}
+
+/// Extends the hand-over of a closed session while a slow link still carries its data. A leave keeps its timeout.
+fn outlast_transfer<H: Host>(host: &H, closed: &OpenAt<H>) {
+    let replicas = closed.session(|session| Vec::from_iter(session.acks().replicas.live().map(|peer| peer.run)));
+    let id = closed.id();
+    if host.peek(|engine| engine.is_staying() && replicas.iter().any(|&run| engine.carries_bulk(run, id))) == Some(true)
+    {
+        hand_over(host, closed, host.now().mono + OWN_WRITES);
+    }
 }
 
 /// Removes a session that [`finished`] has returned, unless it is already gone.

@@ -147,6 +147,23 @@ fn events_larger_than_the_send_queue_rarely_wait_for_a_timeout() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_closed_source_stays_until_a_slow_transfer_has_ended() {
+    let world = &mut pair(Some(200_000));
+    let map = open_filled_map(world);
+    world.run_until(LONG, |world| world.replica(1, map).unwrap().len() > 100).unwrap();
+    world.close(0, map).unwrap();
+    assert!(world.run_until(LONG, |world| world.replica(1, map).unwrap().len() == COUNT as usize).is_some());
+
+    let (log, _) = (open_log(world, 0), open_log(world, 1));
+    world.run_for(ROUND_TRIP * 50);
+    (0..300).for_each(|_| _ = world.append(0, log, &[&[("", &[7; 10_000])]]).remove(0).unwrap());
+    world.close(0, log).unwrap();
+    assert!(world.run_until(LONG, |world| world.event_log(1, log).unwrap().events() == 300).is_some());
+    assert!(world.run_until(LONG / 10, |world| world.event_log(0, log).is_none()).is_some());
+}
+
+#[test]
 fn a_log_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
     let mut world = pair(None);
     let id = open_log(&mut world, 0);

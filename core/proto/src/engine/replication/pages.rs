@@ -20,6 +20,9 @@ use bruit_data::crdt::messages::{self, BUSY, CollectionId};
 use bruit_data::replication::enrollment::Mutant;
 use bruit_gossip::messaging::lanes::LaneItem;
 
+/// Questions and acknowledgements are smaller. Not derived.
+const BULK_MIN: usize = 4 << 10;
+
 /// The unserved rest of each member's latest request.
 pub(super) type Continuations = SortedMap<(RunId, CollectionId), Vec<u8>>;
 
@@ -28,6 +31,16 @@ impl Engine {
     pub fn room_for_pages(&self, run: RunId) -> usize {
         let load = self.messaging.lanes.replication_load(run, &self.config);
         load.limit.saturating_sub(load.backlog)
+    }
+
+    /// Whether pages or large writes of a collection are on their way to that member.
+    pub fn carries_bulk(&self, run: RunId, id: CollectionId) -> bool {
+        let is_bulk = |item: &LaneItem| {
+            item.body.len() >= BULK_MIN
+                && item.body.is_under(DATA_TOPIC)
+                && messages::collection(item.body.data()) == Some(id)
+        };
+        self.open.continuations.contains_key(&(run, id)) || self.messaging.lanes.carries(run, is_bulk)
     }
 
     /// Delivers `request` as that member's, once its lane has room.
