@@ -54,6 +54,8 @@ def catch_up(kind: str, cluster: Cluster) -> None:
 def voter_catch_up(cluster: Cluster) -> None:
     leader, follower = cluster.start_voters()
     leader.call("fill_agreed")
+    # A write needs only one follower. The other one's entries would count as bytes of the catch-up.
+    call_all(cluster.members, "await_agreed")
     follower.close()
     follower.spawn()
     follower.call("prepare", cluster.count, cluster.size)
