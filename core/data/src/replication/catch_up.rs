@@ -43,6 +43,9 @@ const WRITERS_MAX: usize = 64 << 10;
 /// flight. Not derived.
 const RETRIES: u32 = 4;
 
+/// The same while a live member has a seat, but is not listed as a replica. Not derived: several gossip rounds.
+const METADATA_RETRIES: u32 = 25;
+
 /// What a replica lacks, as it is sent and stored. An empty part follows if a disk has lost some of it. If it is
 /// [empty](Backlog::is_empty), its sources are those of [`Unreached`]. In a page, one without sources marks an
 /// [`UnheardSeed`].
@@ -118,6 +121,7 @@ pub struct CatchUp {
     has_met_complete: bool,
     unreached: Unreached,
     retries: u32,
+    metadata_retries: u32,
     shortfall: Option<Shortfall>,
     has_given_up: bool,
     has_reported: bool,
@@ -268,6 +272,11 @@ impl CatchUp {
             let interrupted = Shortfall::Interrupted(self.sources.iter().cloned().collect());
             self.shortfall = Some(if self.has_lost { Shortfall::Lost } else { interrupted });
         } else if !(self.has_reported || self.has_met_complete || self.was_whole || self.has_lost) {
+            // A seat can overtake the metadata that shows its opening, and its member is then not down.
+            if replicas.awaits_metadata(&|_| true) && self.metadata_retries < METADATA_RETRIES {
+                self.metadata_retries += 1;
+                return false;
+            }
             self.review_unreached(replicas);
             if self.unreached.is_empty() {
                 self.unreached.begin(replicas);

@@ -18,7 +18,7 @@ use bruit_proto::replication::version_vector::{Dot, VersionVector};
 use bruit_proto::rng::Rng;
 use bruit_sim::disk::Disk;
 use bruit_sim::world::address;
-use bruit_sim::{NodeIndex, World};
+use bruit_sim::{Late, Network, NodeIndex, World};
 
 const NAME: &str = "map";
 static MAP: LazyLock<CollectionId> = LazyLock::new(|| collection_id(Kind::Map, NAME, Duration::ZERO));
@@ -725,4 +725,27 @@ fn a_ring_of_single_seeds_founds_a_set() {
             assert_eq!(others, Some(size - 1), "seed {seed}, member {i}");
         }
     }
+}
+
+/// A seat travels directly, so it can overtake the metadata that shows its opening. Its member then looked absent.
+#[test]
+fn members_that_open_together_on_a_jittery_network_do_not_warn_of_each_other() {
+    let mut config = Config::new();
+    config.set("profile", "local").and(config.set("suspicion_mult", "100")).unwrap();
+    let failures = crate::seeds(200).filter_map(|seed| {
+        let mut world = World::new(seed);
+        let late = Late { share: 0.3, most: Duration::from_millis(1000) };
+        world.cluster(2, &config);
+        (0..2).for_each(|i| world.host(i));
+        world.run_for(Duration::from_secs(5));
+        world.set_network(Network { late, ..Network::default() }).unwrap();
+        for i in 0..2 {
+            world.host_log(i, "log", None, Default::default()).unwrap();
+            world.host_collection(i, Kind::Map, "map").unwrap();
+            world.run_for(Duration::from_millis(seed % 100));
+        }
+        world.run_for(Duration::from_secs(20));
+        (0..2).flat_map(|i| world.take_told(i).reports).next().map(|report| (seed, report.text))
+    });
+    assert_eq!(Vec::from_iter(failures), []);
 }
