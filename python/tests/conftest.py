@@ -28,6 +28,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # Python 3.12 and later warn if a process with threads forks. These tests do that on purpose.
 WARNINGS = ["-W", "error", "-W", "ignore:This process:DeprecationWarning"]
 
+# With the profile `local`, a member that gets no CPU for half a second is declared dead, and a script may rightly warn.
+NO_FALSE_DEATHS = {"suspicion_mult": 100}
+
 # Ends a process that hangs. On Unix, faulthandler then prints its stacks.
 ABORT = signal.SIGTERM if sys.platform == "win32" else signal.SIGABRT
 
@@ -116,7 +119,7 @@ class Script:
     def succeed(self, timeout: float = 20.0) -> str:
         """Its output. The process must have succeeded, without any output on standard error."""
         code, out, errors = self.finish(timeout)
-        assert (code, errors) == (0, ""), f"exit code {code}\n{out}\n{errors}"
+        assert (code, errors) == (0, ""), f"exit code {code}, errors {errors!r}\n{out}\n{errors}"
         return out
 
 

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import bruit
 import pytest
-from conftest import until
+from conftest import NO_FALSE_DEATHS, until
 
 # With the default window, a member that joins could still get expired events as broadcasts.
 OPTIONS = {"bind": "127.0.0.1:0", "profile": "local", "cluster": "only-store", "broadcast_window": "128KiB"}
@@ -29,9 +29,9 @@ STORE = """
         may_leave.wait()
 """
 
-ONE_JOB = """
+ONE_JOB = f"""
     import sys, bruit
-    node = bruit.Node(bind="127.0.0.1:0", profile="local", cluster="only-store", seeds=sys.argv[1], data_dir=sys.argv[2]).start()
+    node = bruit.Node(seeds=sys.argv[1], data_dir=sys.argv[2], **{OPTIONS}, **{NO_FALSE_DEATHS}).start()
     job = node.log("jobs").consume("render").next(30)
     node.map("results").put(job.data, "done")
     job.ack()
