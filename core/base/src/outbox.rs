@@ -34,6 +34,12 @@ const SMALL_MAX: usize = 4096;
 
 const _: () = assert!(TOGETHER_MAX + encryption::OVERHEAD <= stream::RECORD_MAX_STRANGER);
 
+/// The largest datagram that needs no proof of the path's MTU. Tunnels often drop the largest ones that the default
+/// `max_datagram` allows, but not those of 1,200 bytes (RFC 9000 §14). A raised limit is trusted.
+pub fn safe_datagram(max_datagram: usize) -> usize {
+    if max_datagram > 1400 { max_datagram } else { max_datagram.min(1200) }
+}
+
 /// A packet's destination. Without a run id, the packet is sealed for a node that is not yet a member, and may contain
 /// only HELLO, COOKIE and REFUSED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -334,6 +340,18 @@ impl Outbox {
         self.datagram_max = usual.min(limit);
         self.send(to, frame);
         self.datagram_max = usual;
+    }
+
+    /// Like [`Outbox::send`], for a frame that would be the same at each retry, so a small MTU must not drop it. One
+    /// that exceeds a [safe datagram](safe_datagram) goes by both transports, because either may be blocked.
+    pub fn send_repair(&mut self, to: Destination, frame: &Frame<'_>) {
+        let first = self.used;
+        self.send_within(safe_datagram(self.datagram_max), to, frame);
+        let is_streamed =
+            |packet: &Packet| packet.to.via != to.via && packet.buf.len() + encryption::TAG <= self.datagram_max;
+        if self.packets[first..self.used].iter().any(is_streamed) {
+            self.send(to, frame);
+        }
     }
 
     /// Starts a new packet, to which rumors can be added.

@@ -240,7 +240,7 @@ impl AntiEntropy {
                 return;
             }
             budget = budget.saturating_sub(buf.len());
-            cx.out.send(from, &Frame::Summary { bits, bucket: i as u32, entries: Entries(buf) });
+            cx.out.send_repair(from, &Frame::Summary { bits, bucket: i as u32, entries: Entries(buf) });
         }
     }
 
@@ -275,7 +275,7 @@ impl AntiEntropy {
             if better && budget > 0 {
                 let record = entry_frames.record(now, cx.config, e);
                 budget -= 64 + record.state.0.len() as isize;
-                cx.out.send(from, &Frame::Record(record));
+                cx.out.send_repair(from, &Frame::Record(record));
                 self.told += 1;
             }
         }

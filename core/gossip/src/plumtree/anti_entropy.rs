@@ -73,7 +73,7 @@ impl Plumtree {
         }
         if ask || n > 0 {
             self.counts.vectors += 1;
-            cx.out.send(to, &Frame::Vector { ask, neighbour, marks: Marks(&self.scratch) });
+            cx.out.send_repair(to, &Frame::Vector { ask, neighbour, marks: Marks(&self.scratch) });
         }
     }
 

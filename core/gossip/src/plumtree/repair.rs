@@ -225,7 +225,7 @@ impl Plumtree {
                 self.counts.answered += 1;
                 let way = Way { repair: true, own, ..Way::default() };
                 let answer = origin.gossip(cx.config, now, (run, seq), kept, way);
-                cx.out.send(from, &Frame::Gossip(answer));
+                cx.out.send_repair(from, &Frame::Gossip(answer));
             }
         }
         // Send GONE after the retained broadcasts, which it would otherwise cover. A broadcast that awaits a verdict

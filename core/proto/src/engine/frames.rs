@@ -400,7 +400,7 @@ impl Engine {
                 if let Some(entry) = members.find(run).and_then(|p| members.get(p)) {
                     if entry.metadata.version() > have && !entry.metadata.is_declined() {
                         self.counters.state_pulls += 1;
-                        cx.out.send(route, &entry_frames.metadata(entry, have));
+                        cx.out.send_repair(route, &entry_frames.metadata(entry, have));
                     }
                 }
             }
@@ -412,7 +412,7 @@ impl Engine {
     pub(super) fn send_member(&mut self, now: Now, to: Destination, run: RunId, out: &mut Outbox) {
         let Some(entry) = self.members.find(run).and_then(|p| self.members.get(p)) else { return };
         if entry.is_live() {
-            out.send(to, &Frame::Record(self.entry_frames.record(now.mono, &self.config, entry)));
+            out.send_repair(to, &Frame::Record(self.entry_frames.record(now.mono, &self.config, entry)));
         } else {
             out.send(to, &self.entry_frames.status(now.mono, entry, core::iter::empty()));
         }

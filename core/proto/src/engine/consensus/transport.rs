@@ -7,7 +7,7 @@ use crate::engine::frames::Sender;
 use crate::engine::{Engine, Inbound};
 use bruit_base::config::Config;
 use bruit_base::id::RunId;
-use bruit_base::outbox::{Destination, Outbox, Via};
+use bruit_base::outbox::{Destination, Outbox, Via, safe_datagram};
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant, Now};
 use bruit_base::view::MemberState;
@@ -21,10 +21,6 @@ use bruit_consensus::cx::Say;
 use bruit_consensus::mutants::Mutant;
 use bruit_consensus::path::{Path, is_question, may_precede_news, strip};
 use bruit_gossip::messaging::lanes::barrier::Barrier;
-
-/// The datagram size that every path carries (RFC 9000 §14), and the largest that the profiles assume.
-const DATAGRAM_SAFE: usize = 1200;
-const DATAGRAM_USUAL: usize = 1400;
 
 /// The envelope and the frame's header, and a part's own fields.
 const AROUND: usize = 48;
@@ -73,10 +69,9 @@ impl Transport {
     }
 }
 
-/// The largest message that travels as one datagram. Tunnels often drop the largest ones that the default allows.
+/// The largest message that travels as one datagram.
 fn small_max(config: &Config) -> usize {
-    let is_raised = config.max_datagram > DATAGRAM_USUAL;
-    (if is_raised { config.max_datagram } else { config.max_datagram.min(DATAGRAM_SAFE) }) - AROUND
+    safe_datagram(config.max_datagram) - AROUND
 }
 
 fn encode(say: &Say) -> Vec<u8> {
