@@ -355,7 +355,7 @@ group "Messages" {
     compressor: String as Name = "lz4", from "the faster of the two";
     /// The unacknowledged bytes queued per member in each of the two lanes. Further sends fail with E_BUSY. An empty queue accepts a message of any size.
     send_queue: usize as Size = "8MiB", in "64KiB" to "4GiB", from "heuristic: 2 × `max_message`", live;
-    /// The bytes in flight per member and lane. Unless this, `link_queue` or `resources` is set, the window grows to at most 4MiB on long links.
+    /// The bytes in flight per member and lane. Unless this, `link_queue` or `resources` is set, the window grows to at most 4MiB on long links. On slow links it shrinks to a second's worth, and at least 64KiB.
     lane_window: usize as Size = "256KiB" / "1MiB" / "256KiB", in "64KiB" to "16MiB", from "bandwidth-delay product: 1 GB/s at 250 us; wan: 20 MB/s at 50 ms";
     /// The bytes of messages queued for the application. Beyond this, senders get backpressure and the oldest best-effort messages are dropped.
     inbox_bytes: usize as Size = "16MiB", in "64KiB" to "4GiB", from "heuristic: 4 × `max_message`";

@@ -224,7 +224,7 @@ impl Outbound {
         let has_advanced = self.forget(upto);
         if has_advanced {
             (self.tries, self.severed) = (0, 0);
-            self.window.on_acknowledged(now, self.acked);
+            self.window.on_acknowledged(now, config, self.acked);
             self.barrier.take_if(|(_, end)| *end <= self.acked);
             self.arm(now, if self.acked < self.passed { config.gossip_interval } else { config.probe_interval });
         }
