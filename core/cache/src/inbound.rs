@@ -91,15 +91,23 @@ impl Cache {
                     link.sender.push(copy(self.era, Some(round), key, entry));
                 }
                 link.sender.push(Message::Holding { round, partition, count: store.count(Partition::new(partition)) });
+                if fetch {
+                    self.owner.note_holder(Partition::new(partition), from, link.sender.end);
+                }
             }
             Message::Holding { round, partition, count } => {
                 let transfer = self.owner.transfers.get_mut(&Partition::new(partition)).filter(|_| round == self.round);
                 transfer.into_iter().for_each(|transfer| transfer.on_holding(from, count));
             }
             Message::Copy { era, round, .. } if era != self.era || round.is_some_and(|round| round != self.round) => {}
-            Message::Copy { key, version, expires, value, .. } => {
+            Message::Copy { key, version, expires, value, round, .. } => {
                 let expires = expires.map(|at| now.plus(at.saturating_sub(header.sent)));
-                store.insert(Partition::of(&key), key, Entry { value, version, expires });
+                let partition = Partition::of(&key);
+                store.insert(partition, key, Entry { value, version, expires });
+                if round.is_none() {
+                    // It comes from the owner, to its backup.
+                    self.owner.note_holder(partition, from, 0);
+                }
                 self.is_established = true;
             }
             Message::Remove { key } => store.remove(Partition::of(&key), &key),

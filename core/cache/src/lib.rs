@@ -105,8 +105,8 @@ pub struct Output {
 pub enum Loss {
     Pause,
     Merge,
-    /// The cache was closed before other members had taken over its entries.
-    HandOver,
+    /// The cache was closed before other members had confirmed this many entries.
+    HandOver(u64),
 }
 
 pub struct Cache {
@@ -250,9 +250,9 @@ impl Cache {
     }
 
     pub fn end(mut self, out: &mut Output) {
-        out.losses.extend(
-            (self.owner.store.len > 0 && self.rank == Rank::Leaving && self.has_owners()).then_some(Loss::HandOver),
-        );
+        if self.rank == Rank::Leaving && self.has_owners() {
+            out.losses.extend(Some(self.owner.unconfirmed(&self.links)).filter(|&count| count > 0).map(Loss::HandOver));
+        }
         self.links
             .keys()
             .for_each(|&run| out.send(run, Packet::Goodbye { opening: self.opening }.bytes(self.id), true));
@@ -270,8 +270,9 @@ impl Cache {
         [self.calls.retry_at, self.review_at].into_iter().flatten().fold(self.next_beat, Instant::min)
     }
 
-    /// Processes the inputs since the last step, and any expired timers.
-    pub fn step(&mut self, now: Instant, out: &mut Output) {
+    /// Processes the inputs since the last step, and any expired timers. `is_carried`: whether the lanes to a member
+    /// still hold packets of this cache.
+    pub fn step(&mut self, now: Instant, is_carried: &dyn Fn(RunId) -> bool, out: &mut Output) {
         if !self.has_input && now < self.deadline() {
             return;
         }
@@ -291,6 +292,7 @@ impl Cache {
         }
         let is_review = self.review_at.take_if(|at| *at <= now).is_some();
         for (&run, link) in &mut self.links {
+            link.retransmit_if_lost(now, || is_carried(run));
             let must_send = is_review && link.review(now) || is_beat;
             link.flush(now, run, (self.id, self.era), self.window, must_send, out);
             if link.is_pending() {

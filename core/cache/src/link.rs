@@ -90,12 +90,17 @@ impl Link {
         }
         self.echoed = self.echoed.max(Instant::from_nanos(header.echo).min(now));
         self.sender.on_ack(header.acked);
-        // The peer receives heartbeats but the stream makes no progress, so retransmit.
-        if self.progressed + 2 * BEAT < self.echoed {
-            self.sender.rewind();
-            self.progressed = now;
-        }
         true
+    }
+
+    /// Retransmits if the peer receives heartbeats but the stream makes no progress, unless a slow lane is the cause.
+    pub fn retransmit_if_lost(&mut self, now: Instant, is_carried: impl FnOnce() -> bool) {
+        if self.progressed + 2 * BEAT < self.echoed {
+            self.progressed = now;
+            if !is_carried() {
+                self.sender.rewind();
+            }
+        }
     }
 
     /// Takes the held replies whose writes the peer has applied.
@@ -133,7 +138,7 @@ impl Link {
         loop {
             let segment = self.sender.next(self.datagrams_from <= now, window).filter(|_| self.theirs.is_some());
             let is_needed = core::mem::take(&mut self.owes_ack) || segment.is_some() || self.receiver.owes_credit();
-            if !core::mem::take(&mut is_beat) && !is_needed {
+            if !is_beat && !is_needed {
                 return;
             }
             self.receiver.reported = self.receiver.received;
@@ -148,9 +153,13 @@ impl Link {
                 acked: self.receiver.received,
             };
             let mut bytes = Packet::Segment(header).bytes(cache);
-            segment.into_iter().for_each(|segment| self.sender.fill(segment, window, &mut bytes));
-            // Heartbeats use datagrams only while datagrams get through.
+            // Heartbeats use only datagrams while those get through.
             let is_optional = !is_needed && now < self.echoed + BEAT * 3 / 2;
+            if core::mem::take(&mut is_beat) && !is_optional && self.sender.bytes_in_lanes() > 0 {
+                // On a slow link, the lease would lapse while the heartbeat waits behind the data.
+                out.send(to, bytes.clone(), true);
+            }
+            segment.into_iter().for_each(|segment| self.sender.fill(segment, window, &mut bytes));
             out.send(to, bytes, is_optional || matches!(segment, Some((_, Via::Datagram))));
         }
     }

@@ -20,7 +20,7 @@ use bruit_base::footprint::footprint;
 use bruit_base::id::RunId;
 use bruit_base::rng::Rng;
 use bruit_base::time::Instant;
-use bruit_base::wire::cache::{Message, Operation, Outcome, Refusal};
+use bruit_base::wire::cache::{Message, Operation, Outcome, Rank, Refusal};
 
 /// How many transfers may always run at once, and how many more when operations are waiting for them. Not derived.
 const TRANSFERS_MIN: usize = 16;
@@ -32,6 +32,8 @@ const QUEUED_MAX: usize = 64 << 20;
 pub struct Owner {
     pub store: Store,
     states: Vec<State>,
+    /// For each partition, another member that has its entries once it has acknowledged this offset.
+    other_holders: Vec<Option<(RunId, u64)>>,
     /// The partitions that need a transfer under the accepted ring, with their backups.
     due: BTreeMap<Partition, Option<RunId>>,
     pub transfers: BTreeMap<Partition, Transfer>,
@@ -76,6 +78,7 @@ impl Owner {
         Owner {
             store: Store::new(max_bytes, HashKeys(rng.next_u64(), rng.next_u64())),
             states: alloc::vec![State::Foreign; PARTITIONS],
+            other_holders: alloc::vec![None; PARTITIONS],
             due: BTreeMap::new(),
             transfers: BTreeMap::new(),
             moved: (0, 0),
@@ -136,6 +139,9 @@ impl Owner {
     /// Immediately gives up the partitions that a new ring assigns to other members.
     pub fn install(&mut self, me: RunId, ring: &Ring) {
         for (partition, state) in Partition::all().zip(&mut self.states) {
+            if let State::Served { backup, written } = *state {
+                self.other_holders[partition.index()] = backup.map(|run| (run, written));
+            }
             *state = match *state {
                 _ if ring.owner(partition) != Some(me) => State::Foreign,
                 State::Foreign => State::Assigned,
@@ -162,6 +168,7 @@ impl Owner {
     pub fn on_link_end(&mut self, member: RunId, held: impl Iterator<Item = Answer>, links: &mut Links) {
         self.suspend(|backup| backup == Some(member));
         self.redirect_queued();
+        self.other_holders.iter_mut().for_each(|holder| _ = holder.take_if(|(run, _)| *run == member));
         self.unbacked.extend(held);
         [&mut self.answers, &mut self.unbacked].into_iter().for_each(|all| all.retain(|answer| answer.to != member));
         links.values_mut().for_each(|link| link.held.retain(|(_, answer)| answer.to != member));
@@ -214,6 +221,7 @@ impl Owner {
             }
             for (partition, backup) in ended {
                 self.states[partition.index()] = State::Served { backup, written: 0 };
+                self.other_holders[partition.index()] = None;
                 self.moved = (self.moved.0 + 1, self.moved.1 + self.store.bytes_of(partition));
                 for request in self.queued.remove(&partition).unwrap_or_default() {
                     self.queued_bytes -= request.weight();
@@ -229,6 +237,21 @@ impl Owner {
         let (partitions, bytes) = self.moved;
         let fitting = WINDOW as usize * partitions / bytes.max(1);
         fitting.min(TRANSFERS_MIN * partitions).max(TRANSFERS_MIN)
+    }
+
+    /// Records that `member` has the partition's entries once it has acknowledged `offset`.
+    pub fn note_holder(&mut self, partition: Partition, member: RunId, offset: u64) {
+        self.other_holders[partition.index()] = Some((member, offset));
+    }
+
+    /// The number of entries that no remaining member is known to have.
+    pub fn unconfirmed(&self, links: &Links) -> u64 {
+        let is_confirmed = |(run, offset): (RunId, u64)| {
+            links.get(&run).is_some_and(|link| link.rank != Rank::Leaving && link.sender.acked >= offset)
+        };
+        let at_risk =
+            Partition::all().filter(|partition| !self.other_holders[partition.index()].is_some_and(is_confirmed));
+        at_risk.map(|partition| self.store.count(partition)).sum()
     }
 
     pub fn is_moving(&self) -> bool {

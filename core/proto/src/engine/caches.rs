@@ -14,6 +14,7 @@ use super::services::{Incoming, Service, is_minimal};
 use super::{Counters, Engine};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::RunId;
+use bruit_base::message::DATA_TOPIC;
 use bruit_base::outbox::{Completion, Outbox};
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant, Now};
@@ -25,6 +26,7 @@ use bruit_cache::{Cache, Listing, Loss, Output, PAUSE_MAX, Settings, Stats};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::replication::version_vector::Writer;
 use bruit_gossip::membership::table::Entry;
+use bruit_gossip::messaging::lanes::LaneItem;
 
 /// The maximum number of pending operations per cache. Further calls fail with `E_LIMIT`. Not derived.
 const IN_FLIGHT_MAX: usize = 1 << 20;
@@ -204,6 +206,7 @@ impl Engine {
         let has_new_members = core::mem::replace(&mut self.caches.version, version) != version;
         let is_node_leaving = self.is_closing() && !self.is_awaiting_application();
         // The caches share half of `send_queue`, and each has a minimum so that none starves. Two always fit.
+        // A leave has a deadline, so a sole cache then gets as much as a catch-up would.
         let (half, count) = (self.config.send_queue as u64 / 2, self.caches.open.len() as u64);
         let load = |cache: &Cache| if count > 2 { cache.bytes_in_lanes() } else { 0 };
         let mut used: u64 = self.caches.open.values().map(|open| load(&open.cache)).sum();
@@ -220,8 +223,16 @@ impl Engine {
             let rank = if self.config.cache_standby { Rank::Standby } else { Rank::Owner };
             open.cache.set_rank(if is_leaving { Rank::Leaving } else { rank });
             used = used.saturating_sub(load(&open.cache));
-            open.cache.window = half.saturating_sub(used).clamp(half / 2 / count, half / 2);
-            open.cache.step(now.mono, &mut self.caches.out);
+            open.cache.window = match count == 1 && is_node_leaving {
+                true => half * 3 / 2,
+                false => half.saturating_sub(used).clamp(half / 2 / count, half / 2),
+            };
+            let is_segment = |item: &LaneItem| {
+                let packet =
+                    Some(item.body.data()).filter(|bytes| item.body.is_under(DATA_TOPIC) && Packet::is_one(bytes));
+                packet.and_then(Packet::read).is_some_and(|(cache, _, segment)| cache == id.0 && !segment.is_empty())
+            };
+            open.cache.step(now.mono, &|run| self.messaging.lanes.carries(run, is_segment), &mut self.caches.out);
             used += load(&open.cache);
             if is_leaving && (open.cache.has_handed_over() || !open.cache.has_owners() && !self.offer_cache(now, id)) {
                 self.end_cache(now, id, out);
@@ -342,9 +353,9 @@ impl Engine {
                 Loss::Merge => {
                     "its members have been serving it without each other; check the network for partitions".into()
                 }
-                Loss::HandOver => {
-                    "the leave timed out before other members had taken them; allow a longer timeout".into()
-                }
+                Loss::HandOver(count) => format!(
+                    "the leave timed out; no other member has confirmed {count} of them, so allow a longer timeout"
+                ),
             };
             self.counters.cache_resets += 1;
             self.views.warn(

@@ -1,11 +1,14 @@
 //! The cache swarm.
 
+use std::sync::Arc;
+
 use bruit_proto::cache::Settings;
 use bruit_proto::cache::mutants::Rules;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::outbox::Completion;
 use bruit_proto::time::Duration;
+use bruit_proto::view::EventKind;
 use bruit_proto::wire::cache::{Action, Operation};
 use bruit_sim::swarm::cache::{Mutant, run};
 use bruit_sim::world::address;
@@ -70,9 +73,18 @@ fn set_large_values(caches: u64) {
     assert_eq!(world.take_completions(0).into_iter().filter(is_stored).count(), ids.len());
 }
 
-#[test]
-fn a_small_cache_is_handed_over_in_a_few_round_trips() {
-    const ROUND_TRIP: Duration = Duration::from_millis(100);
+const ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// What a leave has achieved.
+#[derive(Debug)]
+struct HandOver {
+    arrived: u64,
+    bytes: u64,
+    warnings: Vec<Arc<str>>,
+}
+
+/// One member fills a cache, and leaves `delay` after another has opened it.
+fn hand_over(config: &Config, rate: Option<u32>, (count, size): (u32, usize), delay: u32, timeout: u32) -> HandOver {
     const ID: CollectionId = CollectionId(1);
     let open = |world: &mut World, i| {
         world.call(i, |engine, now, out| {
@@ -82,15 +94,56 @@ fn a_small_cache_is_handed_over_in_a_few_round_trips() {
     };
     let mut world = World::new(1);
     world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::default() }).unwrap();
-    world.cluster(2, &Config::new());
+    world.throttle_links(rate);
+    world.cluster(2, config);
     open(&mut world, 0);
-    let set = |key: u32| Operation::new(&key.to_be_bytes(), Action::Set { ttl: None, if_version: None }, &[7; 100]);
-    world.call(0, |engine, now, out| engine.call_cache(now, ID, Some((0..1000).map(set).collect()), out)).unwrap();
+    let value = vec![7; size];
+    let set = |key: u32| Operation::new(&key.to_be_bytes(), Action::Set { ttl: None, if_version: None }, &value);
+    world.call(0, |engine, now, out| engine.call_cache(now, ID, Some((0..count).map(set).collect()), out)).unwrap();
     world.run_for(ROUND_TRIP * 100);
 
+    let before = world.traffic().all_bytes();
     open(&mut world, 1);
-    world.run_for(ROUND_TRIP * 2);
-    world.call(0, |engine, now, out| engine.leave(now, ROUND_TRIP * 25, out)).unwrap();
-    world.run_for(ROUND_TRIP * 100);
-    assert_eq!(world.engine(1).cache_stats(ID).unwrap().entries, 1000);
+    world.run_for(ROUND_TRIP * delay);
+    world.call(0, |engine, now, out| engine.leave(now, ROUND_TRIP * timeout, out)).unwrap();
+    world.run_for(ROUND_TRIP * (timeout + 100));
+    let warnings = world.take_events(0).into_iter().filter(|(_, event)| event.kind == EventKind::Warning);
+    HandOver {
+        arrived: world.engine(1).cache_stats(ID).unwrap().entries,
+        bytes: world.traffic().all_bytes() - before,
+        warnings: warnings.filter_map(|(_, event)| event.text).filter(|text| text.contains("cache")).collect(),
+    }
+}
+
+#[test]
+fn a_small_cache_is_handed_over_in_a_few_round_trips() {
+    assert_eq!(hand_over(&Config::new(), None, (1000, 100), 2, 25).arrived, 1000);
+}
+
+#[test]
+fn a_hand_over_uses_most_of_a_small_send_queue() {
+    let mut config = Config::new();
+    config.set("send_queue", "64KiB").unwrap();
+    assert_eq!(hand_over(&config, None, (3000, 200), 2, 45).arrived, 3000);
+}
+
+#[test]
+fn a_hand_over_on_a_slow_link_sends_each_entry_once() {
+    let done = hand_over(&Config::new(), Some(32_000), (100, 10_000), 2, 600);
+    assert!(done.arrived == 100 && done.bytes < 1_300_000, "{done:?}");
+}
+
+#[test]
+fn a_leave_that_times_out_reports_only_the_unconfirmed_entries() {
+    let early = hand_over(&Config::new(), Some(200_000), (200, 10_000), 2, 50);
+    let missing = 200 - early.arrived;
+    let reported = |count| early.warnings.iter().any(|text| text.contains(&format!("confirmed {count} of them")));
+    // The entries in flight may still arrive.
+    assert!(missing > 0 && (missing..missing + 60).any(reported), "{early:?}");
+
+    // The other member is the backup already, so a leave can end at any step.
+    for timeout in [2, 6] {
+        let backed_up = hand_over(&Config::new(), None, (200, 100), 100, timeout);
+        assert!(backed_up.arrived == 200 && backed_up.warnings.is_empty(), "{backed_up:?}");
+    }
 }

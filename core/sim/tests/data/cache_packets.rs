@@ -34,7 +34,7 @@ fn run(seed: u64) -> usize {
         ];
         now = now + Duration::from_millis(20);
         caches[from].call(call, Some(vec![Operation::new(&[rng.below(99) as u8], actions[rng.index(4)], b"7")]));
-        caches[from].step(now, out);
+        caches[from].step(now, &|_| false, out);
         for mut sent in std::mem::take(&mut out.packets) {
             let at = rng.index(sent.bytes.len());
             sent.bytes[at] ^= u8::from(rng.chance(call, 5000)) << rng.below(8);
