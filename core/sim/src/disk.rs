@@ -52,6 +52,7 @@ struct Content {
     is_stalled: bool,
     /// How many syncs wait because of that.
     waiting: usize,
+    syncs: u64,
 }
 
 #[derive(Clone, Default)]
@@ -81,6 +82,7 @@ impl Disk {
             room: u64::MAX,
             is_stalled: false,
             waiting: 0,
+            syncs: 0,
         };
         Disk(Arc::new((Mutex::new(content), Condvar::new())))
     }
@@ -179,6 +181,11 @@ impl Disk {
     pub fn stall(&self, is_stalled: bool) {
         self.content().is_stalled = is_stalled;
         self.0.1.notify_all();
+    }
+
+    /// How many syncs have succeeded.
+    pub(crate) fn syncs(&self) -> u64 {
+        self.content().syncs
     }
 
     /// How many syncs wait.
@@ -472,6 +479,7 @@ impl File for OpenFile {
             content.files[self.id].unsynced.clear();
             return Err(StoreError("cannot sync: input/output error".into()));
         }
+        content.syncs += 1;
         let lies = content.lies;
         if lies.is_none_or(|of| !content.rng.chance(1, of)) {
             content.files[self.id].sync();

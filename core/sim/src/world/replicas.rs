@@ -3,6 +3,7 @@
 mod application;
 mod hosting;
 mod lockers;
+mod slow_disk;
 
 use alloc::format;
 use alloc::sync::Arc;

@@ -117,14 +117,12 @@ impl World {
             self.nodes[i].engine.handle(now, Input::Interfaces { addrs: &here }, out);
         }
         self.park_requested(i, now, out);
-        let Node { engine, replicas, .. } = &mut self.nodes[i];
-        if replicas.is_any_open() {
-            replicas.serve(engine, now, out);
-            engine.wake_at(replicas.deadline().filter(|_| replicas.is_any_open()));
+        if self.nodes[i].replicas.is_any_open() {
+            self.nodes[i].serve_replicas(now, out);
         } else {
             out.data.clear();
         }
-        if let Some(unread) = &mut replicas.observer.unread {
+        if let Some(unread) = &mut self.nodes[i].replicas.observer.unread {
             unread.is_any |= !(out.events.is_empty() && out.messages.is_empty() && out.completions.is_empty());
         }
         for event in out.events.drain(..) {

@@ -14,17 +14,12 @@ const SLACK: u64 = 4096;
 
 pub(super) struct VoterWriter {
     store: VoterStore,
-    latency: Duration,
+    pub latency: Duration,
     is_due: bool,
     is_busy: bool,
 }
 
 impl World {
-    /// Sets the time that each write of node `i`'s voter takes in this run.
-    pub fn set_voter_latency(&mut self, i: NodeIndex, latency: Duration) {
-        self.nodes[i].voter.iter_mut().for_each(|voter| voter.latency = latency);
-    }
-
     pub(super) fn attach_voter_store(&mut self, i: NodeIndex, disk: &Disk) {
         let (store, recovery) =
             VoterStore::open(disk.directory(), self.nodes[i].name.clone(), SLACK).expect("the disk has power");

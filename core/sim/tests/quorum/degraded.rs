@@ -48,7 +48,7 @@ fn one_transport(seed: u64, mutant: Option<Mutant>) -> Check {
 fn slow_disks(seed: u64, mutant: Option<Mutant>) -> Check {
     let (mut cluster, mut rng) = (cluster(seed, mutant)?, Rng::new(seed));
     let [leader, ..] = cluster.roles()?;
-    (0..3).for_each(|i| cluster.world.set_voter_latency(i, Duration::from_millis(500 + rng.below(500))));
+    (0..3).for_each(|i| cluster.world.set_disk_latency(i, Duration::from_millis(500 + rng.below(500))));
     put(&mut cluster, CLIENT, "before", 10)?;
     cluster.cut_power(leader);
     cluster.roles()?;

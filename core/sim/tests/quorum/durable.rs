@@ -162,9 +162,9 @@ impl Swarm {
             3 => disk.into_iter().for_each(|disk| disk.lose_power_after(self.rng.below(30))),
             4 => disk.into_iter().for_each(|disk| disk.fail_after(self.rng.below(30))),
             5 => disk.into_iter().for_each(|disk| disk.set_room(self.rng.below(50_000))),
-            6 | 7 => some
-                .into_iter()
-                .for_each(|i| world.set_voter_latency(i, Duration::from_millis(1 << self.rng.below(10)))),
+            6 | 7 => {
+                some.into_iter().for_each(|i| world.set_disk_latency(i, Duration::from_millis(1 << self.rng.below(10))))
+            }
             8 => world.pause(i),
             9 => world.part(&some, &(0..SIZE).filter(|j| !some.contains(j)).collect::<Vec<_>>()),
             10 => world
@@ -213,7 +213,7 @@ impl Swarm {
         for (i, disk) in self.cluster.disks.iter().enumerate() {
             disk.cancel_faults();
             disk.set_room(u64::MAX);
-            self.cluster.world.set_voter_latency(i, Duration::from_millis(1));
+            self.cluster.world.set_disk_latency(i, Duration::from_millis(1));
         }
         (0..SIZE).for_each(|i| self.start(i));
         self.cluster.world.set_network(Network::default()).map_err(|e| e.text)

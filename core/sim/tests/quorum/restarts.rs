@@ -117,9 +117,9 @@ fn a_restored_backup_has_no_vote() {
         cluster.disks[has] = backup;
         cluster.rejoin(&[0, 1, 2]);
         // The only witness is too slow to win the election.
-        cluster.world.set_voter_latency(leader, secs(5));
+        cluster.world.set_disk_latency(leader, secs(5));
         cluster.world.run_for(secs(4));
-        cluster.world.set_voter_latency(leader, Duration::ZERO);
+        cluster.world.set_disk_latency(leader, Duration::ZERO);
         has_key(&mut cluster)?;
         assert!(cluster.has_warned(has, "restored or cloned"));
         Ok(())
@@ -177,7 +177,7 @@ fn a_term_that_had_a_leader_is_never_forgotten() {
         let mut cluster = durable(4, mutant)?;
         let [leader, one, other] = cluster.roles()?;
         cluster.cut_power(leader);
-        [one, other].into_iter().for_each(|i| cluster.world.set_voter_latency(i, Duration::from_millis(50)));
+        [one, other].into_iter().for_each(|i| cluster.world.set_disk_latency(i, Duration::from_millis(50)));
         let [leader, ..] = cluster.roles()?;
         let term = |cluster: &Cluster, i| cluster.world.engine(i).counters().quorum_term;
         let led = term(&cluster, leader);
@@ -191,7 +191,7 @@ fn a_term_that_had_a_leader_is_never_forgotten() {
 fn a_holder_keeps_its_lock_while_all_disks_stall() -> Check {
     let mut cluster = durable(5, None)?;
     let (claim, fence) = cluster.lock(CLIENT, b"held")?;
-    (0..3).for_each(|i| cluster.world.set_voter_latency(i, LEASE * 4));
+    (0..3).for_each(|i| cluster.world.set_disk_latency(i, LEASE * 4));
     let write = cluster.put(CLIENT, &[(KEY, b"")]).unwrap();
     cluster.world.run_for(LEASE * 3);
     assert_eq!(cluster.world.fence(CLIENT, claim), Some(fence));

@@ -27,6 +27,7 @@ pub type FlushHook = Box<dyn FnMut(&mut Replica, Now, bool) + Send>;
 pub(in crate::world) struct Application {
     /// The node's `data_dir`, and the [life](Disk::life) in which the run began.
     pub(super) disk: Option<(Disk, u64)>,
+    pub(super) slow_disk: Option<Box<super::slow_disk::SlowDisk>>,
     pub(super) lockers: Option<super::Lockers>,
     pub(super) told: Told,
     pub(super) flush_hook: Option<FlushHook>,
