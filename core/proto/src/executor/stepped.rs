@@ -136,6 +136,14 @@ impl<O: Observer> Replicas<O> {
 
     /// Takes the messages in `out.data`, and runs the workers, the flusher and the reaper.
     pub fn serve(&mut self, engine: &mut Engine, now: Now, out: &mut Outbox) {
+        self.serve_once(engine, now, out);
+        // The engine answers some messages itself.
+        while !out.data.is_empty() {
+            self.serve_once(engine, now, out);
+        }
+    }
+
+    fn serve_once(&mut self, engine: &mut Engine, now: Now, out: &mut Outbox) {
         let is_for_log = |delivery: &Delivery| {
             messages::collection(delivery.body.data()).is_some_and(|id| self.logs.contains_key(&id))
         };
