@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import socket
 import sys
@@ -14,7 +15,7 @@ from typing import Any, Callable
 
 import bruit
 import pytest
-from conftest import until
+from conftest import Script, until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it needs a second loopback address")
 
@@ -86,8 +87,8 @@ def free_port() -> tuple[socket.socket, socket.socket]:
 
 
 @contextlib.contextmanager
-def relayed(network: Network, count: int, **options: Any) -> Iterator[Callable[..., bruit.Node]]:
-    """Returns a function that starts the next of `count` members."""
+def relayed(network: Network, count: int, **options: Any) -> Iterator[Callable[..., Any]]:
+    """Returns a function that starts the next of `count` members, or passes its options to `spawn` as JSON."""
     sockets, loop = [free_port() for _ in range(count)], asyncio.new_event_loop()
     ports, key = [listener.getsockname()[1] for listener, _ in sockets], bruit.generate_key()
     # The loop holds only weak references to its tasks.
@@ -106,10 +107,13 @@ def relayed(network: Network, count: int, **options: Any) -> Iterator[Callable[.
         stack.callback(lambda: asyncio.run_coroutine_threadsafe(cancel_all(), loop).result())
         unused = iter(enumerate(ports))
 
-        def start(**more: Any) -> bruit.Node:
+        def start(spawn: Callable[[str], Script] | None = None, **more: Any) -> Any:
             number, port = next(unused)
             where = {"bind": f"{BACK}:{port}", "advertise": f"{FRONT}:{port}", "seeds": [f"{FRONT}:{ports[0]}"][:number]}
-            node = bruit.Node(f"n{number}", keys=key, **where, **options, **more).start()
+            arguments = {"name": f"n{number}", "keys": key, **where, **options, **more}
+            if spawn:
+                return spawn(json.dumps(arguments))
+            node = bruit.Node(**arguments).start()
             stack.callback(node.stop)
             return node
 
@@ -132,13 +136,61 @@ def test_writes_and_a_lock_survive(passes_streams: bool, datagram_max: int) -> N
             assert lock.check() == lock.fence
 
 
-def test_a_catch_up_over_a_slow_link_is_sent_once() -> None:
-    network, events = Network(bytes_per_second=100_000), [os.urandom(1000) for _ in range(400)]
+def test_metadata_arrives_through_a_small_mtu() -> None:
+    with relayed(Network(datagram_max=1232), 2) as start:
+        owner, other = start(), start()
+        for size in range(1150, 1400, 50):
+            owner.meta["key"] = value = os.urandom(size // 2).hex()
+            other.wait_for(lambda members, value=value: any(one.meta.get("key") == value for one in members), timeout=60)
+
+
+# It writes ITEMS values of 1,000 bytes, and closes its copy at the message "close".
+SOURCE = """
+    import json, os, sys, threading, bruit
+    node, kind, count = bruit.Node(**json.loads(sys.argv[1])).start(), sys.argv[2], int(sys.argv[3])
+    data, may_close = getattr(node, kind)("data"), threading.Event()
+    node.on_message("close", lambda message: may_close.set())
+    for number in range(count):
+        data.append(os.urandom(1000)) if kind == "log" else data.put(str(number), os.urandom(1000))
+    print("ready")
+    may_close.wait()
+    data.close()
+    threading.Event().wait()
+"""
+ITEMS = 1200
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["log", "map"])
+@pytest.mark.parametrize("fault", ["pause", "close"])
+def test_a_catch_up_over_a_slow_link_is_sent_once(script: Callable[..., Script], kind: str, fault: str) -> None:
+    network = Network(bytes_per_second=100_000)
+    with relayed(network, 2, broadcast_window="64KiB", max_broadcast="16KiB") as start:
+        source = start(lambda options: script(SOURCE, options, kind, str(ITEMS)))
+        source.expect("ready", 60)
+        newcomer = start()
+        copy = getattr(newcomer, kind)("data")
+        until(lambda: len(copy) > 0, timeout=60)
+        if fault == "pause":
+            source.pause()
+            newcomer.wait_for(lambda members: len(members.alive) == 1, timeout=60)
+            source.resume()
+        else:
+            # The rest takes longer than a hand-over normally lasts.
+            newcomer.send("n0", b"", topic="close", reliable=True)
+        until(lambda: len(copy) == ITEMS, timeout=120)
+        assert network.streamed < 1.5 * ITEMS * 1000
+
+
+@pytest.mark.slow
+def test_a_cache_is_handed_over_on_a_slow_link() -> None:
+    network, entries = Network(bytes_per_second=40_000), {str(key): os.urandom(5000) for key in range(80)}
     with relayed(network, 2) as start:
-        source = start(broadcast_window="64KiB", max_broadcast="16KiB")
-        for event in events:
-            source.log("log").append(event)
-        log = start().log("log")
-        until(lambda: len(log) == len(events), timeout=120)
-        assert [event.data for event in log.read()] == events
-        assert network.streamed < 1.5 * sum(map(len, events))
+        leaver = start()
+        old = leaver.cache("cache", copies=1, timeout=60)
+        old.set_many(entries)
+        new = start().cache("cache", copies=1, timeout=60)
+        until(lambda: old.stats().members == 2, timeout=60)
+        leaver.leave(120)
+        assert new.get_many(entries) == entries
+        assert network.streamed < 1.5 * sum(map(len, entries.values()))

@@ -25,7 +25,7 @@ use bruit_base::time::{Instant, Now};
 use bruit_data::crdt::messages::Compare;
 use bruit_data::crdt::replica::Outgoing;
 use bruit_data::replication::acks::Heard;
-use bruit_data::replication::anti_entropy::Step;
+use bruit_data::replication::anti_entropy::{Step, cancel};
 use bruit_data::replication::catch_up;
 use bruit_data::replication::newcomers::Next;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
@@ -139,6 +139,7 @@ impl Log {
             Some(Step::Retry) => self.repeat_fetch(now, out),
             Some(Step::Discard) | None => {}
         }
+        out.outgoing.extend(self.repair.take_cancel(&self.peers));
         if !self.repair.begin_round(now) {
             return;
         }
@@ -307,8 +308,8 @@ impl Log {
     }
 
     pub(super) fn on_page(&mut self, now: Now, (from, name): (RunId, &NodeName), page: &Page<'_>, out: &mut Outcome) {
-        if !self.repair.is_fetching_from(from) {
-            return;
+        if !self.repair.resume(now, from, &self.peers) {
+            return out.outgoing.push(cancel(self.settings.id, from));
         }
         // Even a stale page is progress: it precedes the awaited one on the link.
         self.fetches.pace.advance(now.mono);

@@ -586,6 +586,7 @@ impl Log {
         } else if self.peers.unasked_source().is_some() {
             self.repair.compare_by(now.mono);
         }
+        out.outgoing.extend(self.repair.take_cancel(&self.peers));
         self.review_holders(now, out);
     }
 

@@ -20,7 +20,7 @@ use super::messages::{self, Compare, Message, Page, Pull, Stored};
 use super::replica::{Kind, Outcome, Outgoing, Replica, Settings, sibling, stored};
 use super::tenure::{self, Tenure};
 use crate::replication::acks::Heard;
-use crate::replication::anti_entropy::{Step, Transfer};
+use crate::replication::anti_entropy::{Step, Transfer, cancel};
 use crate::replication::catch_up;
 use crate::replication::newcomers::Next;
 use crate::replication::version_vector::{Dot, VersionVector};
@@ -83,6 +83,8 @@ struct Pulling {
     after: Option<Blob>,
     /// The ranges that the last PULL described.
     ranges: Vec<Range>,
+    /// This replica's vector for those ranges, if it is ahead of the common one.
+    lead: Option<VersionVector>,
     /// The source's vector as of its last page.
     theirs: Option<VersionVector>,
     wants_whole: bool,
@@ -173,6 +175,7 @@ impl Replica {
             Some(Step::Discard) => self.pulls.current = Pulling::default(),
             None => {}
         }
+        out.outgoing.extend(self.repair.take_cancel(&self.peers));
         if !self.repair.begin_round(now) {
             return;
         }
@@ -288,10 +291,21 @@ impl Replica {
     fn describe(&mut self, with_ranges: bool) {
         let pulling = &mut self.pulls.current;
         let least = self.settings.range.max(self.entries.len() / RANGES_IN_ALL);
-        pulling.ranges = match with_ranges && !self.entries.is_empty() {
-            true => self.entries.ranges(pulling.after.as_deref(), least, RANGES_MAX),
-            false => Vec::new(),
-        };
+        (pulling.ranges, pulling.lead) = (Vec::new(), None);
+        if !with_ranges || self.entries.is_empty() {
+            return;
+        }
+        let (after, ranges) = (pulling.after.as_deref(), &mut pulling.ranges);
+        *ranges = self.entries.ranges(after, least, RANGES_MAX);
+        // The keys that an interrupted transfer has brought get a request of their own, so that none is sent again.
+        let Some((lead, end)) = self.known.lead_after(after) else { return };
+        ranges.retain(|range| range.upto.as_ref().is_some_and(|upto| upto < end));
+        if ranges.len() < RANGES_MAX {
+            let start = ranges.last().map_or(after, |range| range.upto.as_deref());
+            let fingerprint = self.entries.fingerprint_of(start, Some(end));
+            ranges.push(Range { upto: Some(end.clone()), fingerprint });
+        }
+        pulling.lead = Some(lead).filter(|lead| lead.len() <= VECTOR_MAX);
     }
 
     fn pull(&mut self, now: Now, out: &mut Outcome) {
@@ -306,7 +320,7 @@ impl Replica {
             is_awaited: self.peers.exchanges.is_with(from, now.mono),
             extra_pages: if tries == 0 && pulling.after.is_some() { EXTRA_PAGES } else { 0 },
             pages: PAGES_MAX,
-            known: if sends_vector { known.clone() } else { VersionVector::default() },
+            known: pulling.lead.as_ref().or(sends_vector.then_some(known)).cloned().unwrap_or_default(),
             ranges: pulling.ranges.iter().map(|range| (range.upto.as_deref(), range.fingerprint)).collect(),
         };
         out.outgoing.push(Outgoing { to: from, bytes: messages::pull(self.settings.id, &pull), may_be_lost: false });
@@ -348,6 +362,9 @@ impl Replica {
     }
 
     pub(super) fn on_page(&mut self, now: Now, (from, name): (RunId, &NodeName), page: &Page<'_>, out: &mut Outcome) {
+        if !self.repair.resume(now, from, &self.peers) {
+            out.outgoing.push(cancel(self.settings.id, from));
+        }
         let after = self.pulls.current.after.as_deref();
         let is_next = page.upto.is_none_or(|upto| after.is_none_or(|after| upto > after))
             // A retried request is answered twice, and the page boundaries may differ.

@@ -47,6 +47,22 @@ impl Knowledge {
         part.map_or((&self.common, None), |part| (&part.known, part.upto.as_ref()))
     }
 
+    /// If the keys that follow `key` are ahead of the rest, as after an interrupted transfer: a vector that applies to
+    /// all of those, and the last of them.
+    pub fn lead_after(&self, key: Option<&[u8]>) -> Option<(VersionVector, &Blob)> {
+        let mut lead: Option<(VersionVector, &Blob)> = None;
+        loop {
+            match (self.after(lead.as_ref().map(|(_, end)| &***end).or(key)), &mut lead) {
+                ((known, Some(upto)), None) if *known != self.common => lead = Some((known.clone(), upto)),
+                ((known, Some(upto)), Some((all, end))) if *known != self.common => {
+                    all.meet(known);
+                    *end = upto;
+                }
+                _ => return lead,
+            }
+        }
+    }
+
     fn part_after(&self, is_before: impl Fn(&[u8]) -> bool) -> Option<&Part> {
         self.parts.get(self.parts.partition_point(|part| part.upto.as_deref().is_some_and(&is_before)))
     }

@@ -19,6 +19,7 @@
 //! | 39 | HOLDER | to a new member | a departed member, and the stored copies that only it has |
 //! | 40 | | | all packets of caches (`wire::cache`) |
 //! | 41 | BUSY | answers a repeated PULL or FETCH | the requested page is still on its way |
+//! | 43 | CANCEL | answers an unwanted page | the sender has stopped fetching from the receiver |
 //!
 //! ASK, HAVE and LISTED end with a part about the replica set (`ack_messages`). Event logs use COMPARE, ASK, HAVE, LIST
 //! and LISTED as well, and have further messages of their own (`log::messages`).
@@ -60,6 +61,7 @@ pub const PARK: u8 = 36;
 const TOMBSTONES: u8 = 38;
 pub const HOLDER: u8 = 39;
 pub const BUSY: u8 = 41;
+pub const CANCEL: u8 = 43;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {

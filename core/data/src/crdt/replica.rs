@@ -371,6 +371,7 @@ impl Replica {
         } else if self.peers.unasked_source().is_some() {
             self.repair.compare_by(now.mono);
         }
+        out.outgoing.extend(self.repair.take_cancel(&self.peers));
         self.end_step(now, None, out);
     }
 

@@ -10,6 +10,8 @@
 //!                           └──broadcasts deliver them──▶ Idle
 //! ```
 //!
+//! If the source was the only one and returns, as after a pause, its transfer continues where it stopped.
+//!
 //! [`AntiEntropy`] decides when to fetch and from whom. Its owner, a collection or a log, requests and applies the
 //! pages. A method that returns a source expects the owner to [start](AntiEntropy::start) a transfer from it.
 
@@ -22,6 +24,7 @@ use super::messages::{self, CollectionId, Compare, Outline, RECENT_MAX, Wants};
 use super::newcomers::{Newcomers, Next};
 use super::peers::{Outgoing, Peers};
 use super::version_vector::{VersionVector, Writer};
+use crate::crdt::messages::CANCEL;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::rng::Rng;
 use bruit_base::time::{Duration, Instant, Now, earliest, nanos};
@@ -29,6 +32,12 @@ use bruit_base::time::{Duration, Instant, Now, earliest, nanos};
 /// How many times a page is requested before its source is abandoned. A congested link drops some of its source's BUSY
 /// messages, so it gets twice as many.
 const TRIES_MAX: u32 = 3;
+
+/// The timeout on a congested link starts at this backoff, because retries would take a share of its rate. Not derived.
+const CONGESTED_DOUBLINGS: u32 = 2;
+
+/// How often partial copies fetch from each other while their source is down, in units of `patience`. Not derived.
+const WHILE_SOURCE_IS_DOWN: u32 = 5;
 
 /// The longest pause in a flow of writes, in units of `patience`. Not derived.
 const FLOWING: u32 = 10;
@@ -40,6 +49,10 @@ pub struct AntiEntropy {
     compare_every: Duration,
     compare_at: Option<Instant>,
     stage: Stage,
+    /// A transfer whose only source seems dead, and that source's opening. Its pages may still come.
+    suspended: Option<(Transfer, Writer)>,
+    /// The source of an abandoned transfer, until it is sent a CANCEL.
+    deserted: Option<RunId>,
     /// The vector of the last partner that was ahead of this replica.
     ahead: VersionVector,
     /// The first catch-up has ended: the replica has fetched from a complete replica or from all others, or was alone.
@@ -108,6 +121,15 @@ pub struct Round {
 /// What a replica advertises in a COMPARE: its version vector, and the fingerprint of its entries.
 pub type Summary<'a> = (&'a VersionVector, u64);
 
+/// Tells a source that its pages are no longer wanted.
+pub fn cancel(id: CollectionId, source: RunId) -> Outgoing {
+    Outgoing { to: source, bytes: messages::start(id, CANCEL), may_be_lost: false }
+}
+
+fn opening_of(run: RunId, peers: &Peers) -> Option<Writer> {
+    peers.acks.replicas.peers().iter().find(|peer| peer.run == run).map(|peer| peer.writer)
+}
+
 impl AntiEntropy {
     pub fn new(id: CollectionId, patience: Duration, compare_every: Duration) -> AntiEntropy {
         AntiEntropy {
@@ -116,6 +138,8 @@ impl AntiEntropy {
             compare_every,
             compare_at: None,
             stage: Stage::Idle,
+            suspended: None,
+            deserted: None,
             ahead: VersionVector::default(),
             is_complete: false,
             newcomers: Newcomers::default(),
@@ -175,6 +199,9 @@ impl AntiEntropy {
 
     /// Call it when the first peer appears or the last one disappears. Returns the source to fetch from.
     pub fn meet_others(&mut self, now: Now, peers: &mut Peers, rng: &mut Rng, needs_fetch: bool) -> Option<RunId> {
+        if let Some(peer) = peers.live().next() {
+            self.resume(now, peer.run, peers);
+        }
         match peers.draw(rng, &[]) {
             None if self.is_complete => {}
             // Another replica's metadata may still be in flight.
@@ -222,13 +249,17 @@ impl AntiEntropy {
                 let most = match peers.is_live(transfer.from) {
                     true => TRIES_MAX << u32::from(transfer.is_congested),
                     false if is_only_source => TRIES_MAX,
+                    // It has closed its copy, but a slow link may still carry its last pages. A retry finds out.
+                    false if transfer.is_congested && !peers.is_listed(transfer.from) => 2,
                     false => 0,
                 };
                 if transfer.is_paused || transfer.tries < most {
                     return Some(Step::Retry);
                 }
+                let suspended = Some(*transfer).zip(opening_of(transfer.from, peers)).filter(|_| is_only_source);
                 self.abandon(now, now.mono, peers, ended);
-                Some(Step::Discard)
+                self.suspended = suspended;
+                suspended.is_none().then_some(Step::Discard)
             }
             _ => None,
         }
@@ -369,6 +400,7 @@ impl AntiEntropy {
     /// Replaces any transfer in progress. The owner then requests the first page.
     pub fn start(&mut self, now: Now, from: RunId) {
         let (began, until) = (now.mono, now.mono);
+        self.suspended = None;
         self.stage = Stage::Fetching(Transfer {
             from,
             until,
@@ -378,6 +410,17 @@ impl AntiEntropy {
             began,
             received: 0,
         });
+    }
+
+    /// Call it for each page. Continues a suspended transfer from its source, and returns whether one is running.
+    pub fn resume(&mut self, now: Now, from: RunId, peers: &Peers) -> bool {
+        let is_back = |(transfer, opening): &mut (Transfer, Writer)| {
+            transfer.from == from && opening_of(from, peers) == Some(*opening)
+        };
+        if let Some((transfer, _)) = self.suspended.take_if(is_back) {
+            self.stage = Stage::Fetching(Transfer { tries: 0, until: now.mono + self.patience, ..transfer });
+        }
+        self.is_fetching_from(from)
     }
 
     #[inline]
@@ -393,7 +436,8 @@ impl AntiEntropy {
     /// Restarts the request timeout, with exponential backoff. Returns the transfer, if there is one.
     pub fn restart_timeout(&mut self, now: Now) -> Option<&mut Transfer> {
         let Stage::Fetching(transfer) = &mut self.stage else { return None };
-        transfer.until = now.mono + self.patience * 4 * (1 << transfer.tries.min(4));
+        let doublings = if transfer.is_congested { CONGESTED_DOUBLINGS } else { 0 };
+        transfer.until = now.mono + self.patience * 4 * (1 << transfer.tries.clamp(doublings, 4));
         Some(transfer)
     }
 
@@ -454,7 +498,10 @@ impl AntiEntropy {
         }
         match next {
             Next::Complete => (self.is_complete, self.newcomers) = (true, Newcomers::default()),
-            Next::Pause => self.compare_by(now.mono + self.patience),
+            Next::Pause => {
+                let awaits_source = peers.catch_up.awaited(&peers.acks.replicas).next().is_some();
+                self.compare_by(now.mono + self.patience * if awaits_source { WHILE_SOURCE_IS_DOWN } else { 1 });
+            }
             Next::Ask(_) => {}
         }
         next
@@ -464,6 +511,7 @@ impl AntiEntropy {
     pub fn abandon(&mut self, now: Now, retry_at: Instant, peers: &mut Peers, ended: &mut Vec<Ended>) {
         let Some(Transfer { from, began, received, .. }) = self.transfer() else { return };
         let broken = Some(if peers.is_live(from) { Broken::Silent } else { Broken::Gone });
+        self.deserted = Some(from);
         peers.partners.was_silent(from);
         if let Some(peer) = peers.acks.replicas.peers().iter().find(|peer| peer.run == from) {
             peers.catch_up.on_silence(&peer.name);
@@ -471,6 +519,12 @@ impl AntiEntropy {
         }
         peers.exchanges.give_up(now.mono, from, broken, ended);
         self.start_over(retry_at);
+    }
+
+    /// The CANCEL for an abandoned source, once it is reachable. Call it after a tick and after the peers have changed.
+    pub fn take_cancel(&mut self, peers: &Peers) -> Option<Outgoing> {
+        let source = self.deserted.take_if(|&mut source| peers.is_live(source))?;
+        (!self.is_fetching_from(source)).then(|| cancel(self.id, source))
     }
 
     /// Cancels any fetch, and compares again no later than `at`.
@@ -481,6 +535,6 @@ impl AntiEntropy {
 
     /// Cancels any fetch.
     pub fn stop(&mut self) {
-        self.stage = Stage::Idle;
+        (self.stage, self.suspended) = (Stage::Idle, None);
     }
 }

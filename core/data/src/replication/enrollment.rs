@@ -119,6 +119,10 @@ mutants! {
     AcksGaps,
     /// A source sends a page again although its link still carries it.
     ResendsPages,
+    /// A source serves the rest of a request that was replaced or canceled.
+    SendsUnwantedPages,
+    /// A closed session ends while its data is still on the way to a replica.
+    ClosesDuringTransfer,
 }
 
 #[derive(Debug)]

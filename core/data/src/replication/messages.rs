@@ -11,8 +11,8 @@ use bruit_base::wire::cursor::{Malformed, Read, Reader, Writer as Bytes};
 /// How many recent writers a COMPARE or a PAGE lists. They usually suffice to reconstruct the whole vector.
 pub const RECENT_MAX: usize = 64;
 
-pub(crate) const COMPARE: u8 = 2;
-pub(crate) const ASK: u8 = 5;
+pub const COMPARE: u8 = 2;
+pub const ASK: u8 = 5;
 pub(crate) const HAVE: u8 = 6;
 pub const LIST: u8 = 32;
 pub const LISTED: u8 = 33;

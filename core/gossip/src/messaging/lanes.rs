@@ -223,6 +223,19 @@ impl Lanes {
         self.of.get(&run).is_some_and(|pair| pair.messages().any(is_meant))
     }
 
+    /// Whether a matching replication message to that member is waiting to enter a lane.
+    pub fn is_waiting(&self, run: RunId, is_meant: impl Fn(&[u8]) -> bool) -> bool {
+        let is_meant = |message: &LaneItem| message.account() == Account::Replicas && is_meant(message.body.data());
+        self.of.get(&run).is_some_and(|pair| pair.waiting.messages().any(is_meant))
+    }
+
+    /// Drops the matching replication messages to that member, unless they have entered a lane.
+    pub fn withdraw(&mut self, run: RunId, is_meant: impl Fn(&[u8]) -> bool) {
+        if let Some(pair) = self.of.get_mut(&run) {
+            pair.waiting.withdraw(DATA_TOPIC, |message| is_meant(message.body.data()));
+        }
+    }
+
     /// The state of replication traffic to that member.
     pub fn replication_load(&self, run: RunId, config: &Config) -> Load {
         let pair = self.of.get(&run);
@@ -432,6 +445,16 @@ impl Lanes {
             }
         }
         pair.ask_soon(cx.now.mono + cx.config.gossip_interval);
+        self.rearm(run);
+    }
+
+    /// Schedules the acknowledgements that were omitted while the member seemed dead. Without them it would retransmit.
+    pub fn on_return(&mut self, now: Instant, run: RunId) {
+        let Some(pair) = self.of.get_mut(&run) else { return };
+        pair.inbound
+            .iter_mut()
+            .filter(|inbound| inbound.unacknowledged > 0)
+            .for_each(|inbound| inbound.ack = Some(now));
         self.rearm(run);
     }
 

@@ -442,6 +442,7 @@ impl Engine {
     pub(super) fn on_member_up(&mut self, now: Now, peer: Peer, by_us: bool, out: &mut Outbox) {
         let Some(run) = self.members.get(peer).map(|e| e.run) else { return };
         self.messaging.queries.receipts.resume(now.mono, run);
+        self.messaging.lanes.on_return(now.mono, run);
         self.offer_as_neighbour(now, run, by_us, out);
         if !by_us {
             self.pass_on_holders(now, run, out);

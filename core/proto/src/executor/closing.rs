@@ -18,6 +18,7 @@ use crate::session::{Home, Input, Phase, Sent};
 use bruit_base::error::Result;
 use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages::CollectionId;
+use bruit_data::replication::enrollment::Mutant;
 use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 
 /// How long a closed session's own writes may wait for credit, and then again for a replica.
@@ -226,6 +227,9 @@ pub fn finished<H: Host>(host: &H) -> Option<Vec<OpenAt<H>>> {
 fn outlast_transfer<H: Host>(host: &H, closed: &OpenAt<H>) {
     let replicas = closed.session(|session| Vec::from_iter(session.acks().replicas.live().map(|peer| peer.run)));
     let id = closed.id();
+    if closed.session(|session| session.acks().replicas.rules.lack(Mutant::ClosesDuringTransfer)) {
+        return;
+    }
     if host.peek(|engine| engine.is_staying() && replicas.iter().any(|&run| engine.carries_bulk(run, id))) == Some(true)
     {
         hand_over(host, closed, host.now().mono + OWN_WRITES);

@@ -145,7 +145,11 @@ fn assert_outages_pass(seeds: impl IntoIterator<Item = u64>) {
 fn assert_check_passes(check: fn(&Plan) -> Result<(), String>, seeds: impl IntoIterator<Item = u64>) {
     let failure = |seed| Some((seed, check(&Plan::draw(seed)).err()?));
     let failures = Vec::from_iter(seeds.into_iter().filter_map(failure));
-    assert!(failures.is_empty(), "{failures:?}");
+    assert!(
+        failures.is_empty(),
+        "{}",
+        failures.iter().map(|(seed, text)| format!("\nseed {seed}: {text}")).collect::<String>()
+    );
 }
 
 #[test]

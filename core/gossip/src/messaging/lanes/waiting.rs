@@ -116,6 +116,24 @@ impl Waiting {
         self.pop(i)
     }
 
+    /// Drops the matching messages of a topic.
+    pub(super) fn withdraw(&mut self, topic: &str, is_meant: impl Fn(&LaneItem) -> bool) {
+        let Some(&i) = self.numbers.get(topic) else { return };
+        let Topic { messages, is_held, has_turn, .. } = &mut self.topics[i];
+        let before = messages.len();
+        messages.retain(|message| {
+            let (class, stays) = (if *is_held { Class::Held } else { Class::of(message) }, !is_meant(message));
+            self.bytes[class as usize][message.account() as usize] -= if stays { 0 } else { weight(message) };
+            stays
+        });
+        if messages.len() < before {
+            // The next message may be of the other class.
+            *has_turn = false;
+            self.turns.iter_mut().for_each(|turns| turns.retain(|&other| other != i));
+            self.take_turn(i);
+        }
+    }
+
     /// Pauses a topic. Returns `false` if the member has already paused too many.
     pub(super) fn hold(&mut self, topic: &str) -> bool {
         if self.is_held(topic) {

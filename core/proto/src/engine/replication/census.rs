@@ -199,7 +199,7 @@ impl Engine {
         if let Some([messages::HOLDER, notice @ ..]) = delivery.body.data().get(8..) {
             return self.on_holder_notice(now, delivery.run, notice);
         }
-        if self.absorb_repeated_request(&delivery, out) {
+        if self.pace_pages(now, &delivery, out) {
             return;
         }
         let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };

@@ -215,10 +215,13 @@ impl Engine {
             }
             if *may_be_lost {
                 let frame = Frame::Message { topic: DATA_TOPIC, data: bytes };
-                out.send(route, &frame);
+                out.send_repair(route, &frame);
                 if self.detection.lose_datagrams.contains(to) && !self.is_by_stream_only(*to) {
                     out.send(Destination { via: Via::Stream, ..route }, &frame);
                 }
+                continue;
+            }
+            if self.absorb_repetition(*to, bytes, out) {
                 continue;
             }
             let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };

@@ -2,14 +2,14 @@
 
 use alloc::vec::Vec;
 
-use bruit_data::crdt::messages::{Compare, Message, Outline, PULL, Wants, collection, compare};
+use bruit_data::crdt::messages::{CANCEL, Compare, Message, Outline, PULL, Wants, collection, compare};
 use bruit_data::replication::messages::{LIST, LISTED};
 use bruit_data::replication::version_vector::VersionVector;
 use bruit_log::messages::{FETCH, SEEK};
 
 /// Reduces a message to a form that cannot change its receiver's data, or returns `None`.
 pub fn as_read_only(bytes: &[u8]) -> Option<Vec<u8>> {
-    if let PULL | LIST | LISTED | FETCH | SEEK = *bytes.get(8)? {
+    if let PULL | CANCEL | LIST | LISTED | FETCH | SEEK = *bytes.get(8)? {
         return Some(bytes.into());
     }
     match Message::read(bytes).ok()?? {

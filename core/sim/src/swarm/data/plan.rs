@@ -236,7 +236,9 @@ impl Mutant {
             Mutant::Enrollment(Set::IgnoresOtherNewcomers | Set::TrustsNewCopy | Set::HidesProvisionalCopy) => {
                 plan.has(Fault::IdleRestart)
             }
-            Mutant::Enrollment(Set::ResendsPages) => plan.has_slow_link(),
+            Mutant::Enrollment(Set::ResendsPages | Set::SendsUnwantedPages | Set::ClosesDuringTransfer) => {
+                plan.has_slow_link()
+            }
             Mutant::Enrollment(Set::AcksUnsynced) => plan.is_durable,
             Mutant::Replica(replica::Mutant::ShowsDeadOwners | replica::Mutant::ForgetsEphemerals) => {
                 plan.has(Fault::LongPartition)
