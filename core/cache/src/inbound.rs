@@ -27,6 +27,7 @@ impl Cache {
 
     fn on_segment(&mut self, now: Instant, from: RunId, header: &Header, bytes: &[u8], out: &mut Output) -> Option<()> {
         let link = self.find_link(now, from, header)?;
+        let unacked = link.sender.acked + 1;
         link.on_header(now, header).then_some(())?;
         let is_first = link.was_established.1.replace(header.was_established).is_none();
         // Both members have been serving independently, so any entry may be stale.
@@ -43,6 +44,10 @@ impl Cache {
         out.malformed += u64::from(messages.is_none());
         for message in messages? {
             self.install_ring();
+            if matches!(message, Message::Propose { .. }) {
+                // From now on the peer acknowledges, but drops, what it had fetched under its previous ring.
+                self.owner.forget_holder(from, unacked);
+            }
             self.on_message(now, from, header, message, out);
             // Only a member that keeps sending requests without acknowledging anything reaches this limit.
             let sender = &self.links[&from].sender;

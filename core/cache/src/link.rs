@@ -155,8 +155,8 @@ impl Link {
             let mut bytes = Packet::Segment(header).bytes(cache);
             // Heartbeats use only datagrams while those get through.
             let is_optional = !is_needed && now < self.echoed + BEAT * 3 / 2;
-            if core::mem::take(&mut is_beat) && !is_optional && self.sender.bytes_in_lanes() > 0 {
-                // On a slow link, the lease would lapse while the heartbeat waits behind the data.
+            if core::mem::take(&mut is_beat) && !is_optional {
+                // On a slow link, the lease would lapse while the heartbeat waits behind other data.
                 out.send(to, bytes.clone(), true);
             }
             segment.into_iter().for_each(|segment| self.sender.fill(segment, window, &mut bytes));

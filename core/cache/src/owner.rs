@@ -168,7 +168,7 @@ impl Owner {
     pub fn on_link_end(&mut self, member: RunId, held: impl Iterator<Item = Answer>, links: &mut Links) {
         self.suspend(|backup| backup == Some(member));
         self.redirect_queued();
-        self.other_holders.iter_mut().for_each(|holder| _ = holder.take_if(|(run, _)| *run == member));
+        self.forget_holder(member, 0);
         self.unbacked.extend(held);
         [&mut self.answers, &mut self.unbacked].into_iter().for_each(|all| all.retain(|answer| answer.to != member));
         links.values_mut().for_each(|link| link.held.retain(|(_, answer)| answer.to != member));
@@ -242,6 +242,11 @@ impl Owner {
     /// Records that `member` has the partition's entries once it has acknowledged `offset`.
     pub fn note_holder(&mut self, partition: Partition, member: RunId, offset: u64) {
         self.other_holders[partition.index()] = Some((member, offset));
+    }
+
+    /// Undoes [`Owner::note_holder`] for this offset and later ones.
+    pub fn forget_holder(&mut self, member: RunId, from: u64) {
+        self.other_holders.iter_mut().for_each(|holder| _ = holder.take_if(|it| it.0 == member && it.1 >= from));
     }
 
     /// The number of entries that no remaining member is known to have.

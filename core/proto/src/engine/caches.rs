@@ -358,12 +358,12 @@ impl Engine {
                 ),
             };
             self.counters.cache_resets += 1;
-            self.views.warn(
-                now,
-                Warning::Cache,
-                || format!("cache {name:?} has dropped its entries here, because {cause}"),
-                out,
-            );
+            let text = format!("cache {name:?} has dropped its entries here, because {cause}");
+            match loss {
+                // It happens once per cache, and all caches end together.
+                Loss::HandOver(_) => self.views.report_warning(now, Warning::Cache, text, out),
+                _ => self.views.warn(now, Warning::Cache, || text, out),
+            }
         }
     }
 }

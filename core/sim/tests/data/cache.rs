@@ -83,23 +83,38 @@ struct HandOver {
     warnings: Vec<Arc<str>>,
 }
 
-/// One member fills a cache, and leaves `delay` after another has opened it.
-fn hand_over(config: &Config, rate: Option<u32>, (count, size): (u32, usize), delay: u32, timeout: u32) -> HandOver {
-    const ID: CollectionId = CollectionId(1);
+/// The number of caches, and the number and size of each one's entries.
+type Contents = (u64, u32, usize);
+
+/// One member fills the caches, and leaves `delay` round trips after another has opened them.
+fn hand_over(
+    config: &Config,
+    rate: Option<u32>,
+    (caches, count, size): Contents,
+    delay: u32,
+    timeout: u32,
+) -> HandOver {
+    // A full queue drops some datagrams.
+    let loss = if rate.is_some() { 0.03 } else { 0.0 };
+    let ids = || (1..=caches).map(CollectionId);
     let open = |world: &mut World, i| {
         world.call(i, |engine, now, out| {
             engine.offer_replica_lists();
-            engine.open_cache(now, ID, "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
+            for id in ids() {
+                engine.open_cache(now, id, "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
+            }
         });
     };
     let mut world = World::new(1);
-    world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::default() }).unwrap();
+    world.set_network(Network { delay: Delay::Fixed(ROUND_TRIP / 2), ..Network::lossy(loss) }).unwrap();
     world.throttle_links(rate);
     world.cluster(2, config);
     open(&mut world, 0);
     let value = vec![7; size];
     let set = |key: u32| Operation::new(&key.to_be_bytes(), Action::Set { ttl: None, if_version: None }, &value);
-    world.call(0, |engine, now, out| engine.call_cache(now, ID, Some((0..count).map(set).collect()), out)).unwrap();
+    for id in ids() {
+        world.call(0, |engine, now, out| engine.call_cache(now, id, Some((0..count).map(set).collect()), out)).unwrap();
+    }
     world.run_for(ROUND_TRIP * 100);
 
     let before = world.traffic().all_bytes();
@@ -109,7 +124,7 @@ fn hand_over(config: &Config, rate: Option<u32>, (count, size): (u32, usize), de
     world.run_for(ROUND_TRIP * (timeout + 100));
     let warnings = world.take_events(0).into_iter().filter(|(_, event)| event.kind == EventKind::Warning);
     HandOver {
-        arrived: world.engine(1).cache_stats(ID).unwrap().entries,
+        arrived: ids().map(|id| world.engine(1).cache_stats(id).unwrap().entries).sum(),
         bytes: world.traffic().all_bytes() - before,
         warnings: warnings.filter_map(|(_, event)| event.text).filter(|text| text.contains("cache")).collect(),
     }
@@ -117,33 +132,35 @@ fn hand_over(config: &Config, rate: Option<u32>, (count, size): (u32, usize), de
 
 #[test]
 fn a_small_cache_is_handed_over_in_a_few_round_trips() {
-    assert_eq!(hand_over(&Config::new(), None, (1000, 100), 2, 25).arrived, 1000);
+    assert_eq!(hand_over(&Config::new(), None, (1, 1000, 100), 2, 25).arrived, 1000);
 }
 
 #[test]
 fn a_hand_over_uses_most_of_a_small_send_queue() {
     let mut config = Config::new();
     config.set("send_queue", "64KiB").unwrap();
-    assert_eq!(hand_over(&config, None, (3000, 200), 2, 45).arrived, 3000);
+    assert_eq!(hand_over(&config, None, (1, 3000, 200), 2, 45).arrived, 3000);
 }
 
 #[test]
 fn a_hand_over_on_a_slow_link_sends_each_entry_once() {
-    let done = hand_over(&Config::new(), Some(32_000), (100, 10_000), 2, 600);
-    assert!(done.arrived == 100 && done.bytes < 1_300_000, "{done:?}");
+    for caches in [1, 10] {
+        let done = hand_over(&Config::new(), Some(32_000), (caches, 300 / caches as u32, 10_000), 2, 1500);
+        assert!(done.arrived == 300 && done.bytes < 4_500_000, "{caches} caches: {done:?}");
+    }
 }
 
 #[test]
 fn a_leave_that_times_out_reports_only_the_unconfirmed_entries() {
-    let early = hand_over(&Config::new(), Some(200_000), (200, 10_000), 2, 50);
-    let missing = 200 - early.arrived;
-    let reported = |count| early.warnings.iter().any(|text| text.contains(&format!("confirmed {count} of them")));
+    let early = hand_over(&Config::new(), Some(200_000), (3, 100, 10_000), 2, 50);
+    let count = |text: &Arc<str>| text.split(' ').find_map(|word| word.parse::<u64>().ok()).unwrap();
+    let (missing, reported) = (300 - early.arrived, early.warnings.iter().map(count).sum::<u64>());
     // The entries in flight may still arrive.
-    assert!(missing > 0 && (missing..missing + 60).any(reported), "{early:?}");
+    assert!(missing > 0 && (missing..missing + 60).contains(&reported), "{early:?}");
 
     // The other member is the backup already, so a leave can end at any step.
     for timeout in [2, 6] {
-        let backed_up = hand_over(&Config::new(), None, (200, 100), 100, timeout);
+        let backed_up = hand_over(&Config::new(), None, (1, 200, 100), 100, timeout);
         assert!(backed_up.arrived == 200 && backed_up.warnings.is_empty(), "{backed_up:?}");
     }
 }

@@ -270,8 +270,9 @@ impl Views {
         }
     }
 
+    /// Warns without a rate limit.
     #[cold]
-    fn report_warning(&mut self, now: Now, sort: Warning, text: String, out: &mut Outbox) {
+    pub(in crate::engine) fn report_warning(&mut self, now: Now, sort: Warning, text: String, out: &mut Outbox) {
         self.warned[sort as usize] = Some(now.mono);
         let mut event = Event::new(EventKind::Warning, self.version).text(text);
         if matches!(sort, Warning::Refused) {
