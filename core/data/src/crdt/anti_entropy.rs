@@ -44,9 +44,10 @@ const PAGES_MAX: u64 = 128;
 /// An earlier release sends one page per request, which is asked to be larger by this many times the usual size.
 const EXTRA_PAGES: u8 = 4;
 
-/// A PULL carries the version vector only if the replica has this many entries per writer, and at most
-/// [`VECTOR_MAX`] writers. Otherwise the vector would cost more than it saves. Not derived.
+/// A PULL carries a version vector of more than [`VECTOR_SMALL`] writers only if the replica has this many entries per
+/// writer, and at most [`VECTOR_MAX`] writers. Otherwise the vector would cost more than it saves. Not derived.
 const ENTRIES_PER_WRITER: usize = 4;
+const VECTOR_SMALL: usize = 64;
 const VECTOR_MAX: usize = 4096;
 
 /// The maximum size of a reassembled page, unless `collection_bytes` is larger. Not derived.
@@ -311,7 +312,7 @@ impl Replica {
     fn pull(&mut self, now: Now, out: &mut Outcome) {
         let Some(&mut Transfer { from, tries, .. }) = self.repair.restart_timeout(now) else { return };
         let (pulling, known) = (&self.pulls.current, self.known.common());
-        let sends_vector = known.len() <= VECTOR_MAX.min(self.entries.len() / ENTRIES_PER_WRITER);
+        let sends_vector = known.len() <= (self.entries.len() / ENTRIES_PER_WRITER).clamp(VECTOR_SMALL, VECTOR_MAX);
         let pull = Pull {
             number: self.pulls.number,
             after: pulling.after.as_deref(),
