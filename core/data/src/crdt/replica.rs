@@ -328,7 +328,7 @@ impl Replica {
             Ok(Some(Message::Tombstones(keys))) => {
                 keys.iter().for_each(|(key, dots)| self.on_tombstones(now, key, dots, out))
             }
-            Ok(Some(Message::Busy)) => self.repair.on_busy(now, run),
+            Ok(Some(Message::Busy)) => self.repair.on_busy(now, (run, name), &mut self.peers),
             Ok(Some(Message::Succession(notice))) => self.on_notice(run, notice, out),
             Ok(Some(Message::Page(page))) => self.on_page(now, (run, name), &page, out),
             Ok(Some(message @ (Message::Ask(..) | Message::Have(..) | Message::Listed(_)))) => {

@@ -442,9 +442,12 @@ impl AntiEntropy {
     }
 
     /// The awaited page is still queued for the link, so the source is not silent.
-    pub fn on_busy(&mut self, now: Now, from: RunId) {
+    pub fn on_busy(&mut self, now: Now, (from, name): (RunId, &NodeName), peers: &mut Peers) {
         if let Some(transfer) = self.transfer_mut().filter(|transfer| transfer.from == from) {
             (transfer.tries, transfer.is_congested) = (0, true);
+            if !self.is_complete {
+                peers.catch_up.on_busy(name);
+            }
             self.restart_timeout(now);
         }
     }

@@ -110,7 +110,7 @@ pub struct CatchUp {
     /// What the sources of earlier fetches had, and which of them were interrupted.
     expected: VersionVector,
     sources: SortedSet<NodeName>,
-    /// A source did not say what it has: the first page of a log from release 0.1.1 does not.
+    /// A source did not say what it has: its first page never came, or is of a log from release 0.1.1.
     is_unmeasured: bool,
     /// A disk has lost some of `expected`. A complete replica may never have had those writes, so its answer does not
     /// end the wait.
@@ -165,6 +165,13 @@ impl CatchUp {
         if offered.iter().any(is_news) || has_more && offered.is_empty() {
             self.fetch = Some((from.clone(), offered.clone()));
             (self.is_stored, self.is_unsaved) = (self.is_stored || has_more, self.is_unsaved || has_more);
+        }
+    }
+
+    /// The first page may be queued behind those of other collections. If it never comes, the fetch was interrupted too.
+    pub(super) fn on_busy(&mut self, from: &NodeName) {
+        if self.fetch.is_none() && !self.was_whole {
+            self.fetch = Some((from.clone(), VersionVector::default()));
         }
     }
 

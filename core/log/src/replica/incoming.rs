@@ -47,7 +47,7 @@ impl Log {
                     self.note_copied(name);
                 }
             }
-            Ok(Some(Message::Common(Common::Busy))) => self.repair.on_busy(now, from),
+            Ok(Some(Message::Common(Common::Busy))) => self.repair.on_busy(now, (from, name), &mut self.peers),
             Ok(Some(Message::Common(_)) | None) => {}
         }
         out.has_news |= self.is_stuck;

@@ -223,15 +223,13 @@ pub fn finished<H: Host>(host: &H) -> Option<Vec<OpenAt<H>>> {
     (!lingering.is_empty()).then(|| lingering.into_iter().filter(|open| !is_pending(open)).collect())
 }
 
-/// Extends the hand-over of a closed session while a slow link still carries its data. A leave keeps its timeout.
+/// Extends the hand-over of a closed session while a slow link is still busy with replication. A leave keeps its timeout.
 fn outlast_transfer<H: Host>(host: &H, closed: &OpenAt<H>) {
     let replicas = closed.session(|session| Vec::from_iter(session.acks().replicas.live().map(|peer| peer.run)));
-    let id = closed.id();
     if closed.session(|session| session.acks().replicas.rules.lack(Mutant::ClosesDuringTransfer)) {
         return;
     }
-    if host.peek(|engine| engine.is_staying() && replicas.iter().any(|&run| engine.carries_bulk(run, id))) == Some(true)
-    {
+    if host.peek(|engine| engine.is_staying() && replicas.iter().any(|&run| engine.carries_bulk(run))) == Some(true) {
         hand_over(host, closed, host.now().mono + OWN_WRITES);
     }
 }

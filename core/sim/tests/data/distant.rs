@@ -164,6 +164,25 @@ fn a_closed_source_stays_until_a_slow_transfer_has_ended() {
 }
 
 #[test]
+fn a_copy_whose_first_page_is_queued_waits_for_a_paused_source() {
+    let world = &mut pair(Some(100_000));
+    let open =
+        |world: &mut World, i| ["a", "b", "c"].map(|name| world.host_log(i, name, None, Default::default()).unwrap());
+    let ids = open(world, 0);
+    ids.iter().for_each(|&id| _ = world.append(0, id, &[&[("", &ITEM[..]); 500]]).remove(0).unwrap());
+    world.run_for(LONG);
+    open(world, 1);
+    world.run_for(ROUND_TRIP * 20);
+    world.pause(0);
+    let logs =
+        |world: &World| ids.map(|id| world.event_log(1, id).map(|log| (log.is_complete(), log.events())).unwrap());
+    assert!(world.run_until(LONG / 20, |world| logs(world).iter().any(|&(is_complete, _)| is_complete)).is_none());
+    world.resume(0);
+    assert!(world.run_until(LONG, |world| logs(world) == [(true, 500); 3]).is_some());
+    assert!(world.take_told(1).reports.is_empty());
+}
+
+#[test]
 fn a_log_whose_only_source_dies_is_incomplete_until_that_is_forgotten() {
     let mut world = pair(None);
     let id = open_log(&mut world, 0);

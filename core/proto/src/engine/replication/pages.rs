@@ -38,14 +38,10 @@ impl Engine {
         load.limit.saturating_sub(load.backlog)
     }
 
-    /// Whether pages or large writes of a collection are on their way to that member.
-    pub fn carries_bulk(&self, run: RunId, id: CollectionId) -> bool {
-        let is_bulk = |item: &LaneItem| {
-            item.body.len() >= BULK_MIN
-                && item.body.is_under(DATA_TOPIC)
-                && messages::collection(item.body.data()) == Some(id)
-        };
-        self.open.continuations.contains_key(&(run, id)) || self.messaging.lanes.carries(run, is_bulk)
+    /// Whether pages or large writes are on their way to that member. Those of any collection delay all others.
+    pub fn carries_bulk(&self, run: RunId) -> bool {
+        let is_bulk = |item: &LaneItem| item.body.len() >= BULK_MIN && item.body.is_under(DATA_TOPIC);
+        self.messaging.lanes.carries(run, is_bulk)
     }
 
     /// Delivers `request` as that member's, once its lane has room.

@@ -51,7 +51,7 @@ pub fn check(plan: &Plan) -> Checked {
         queue: 4096 << rng.below(6),
         ..Network::default()
     };
-    let (is_log, objects, items) = (rng.chance(1, 2), [1, 4, 20][rng.index(3)], [40, 800][rng.index(2)]);
+    let (is_log, objects, mut items) = (rng.chance(1, 2), [1, 4, 20][rng.index(3)], [40, 800][rng.index(2)]);
     let (sources, members) = [(1, 2), (1, 3), (2, 3)][rng.index(3)];
     let latency = rng.chance(1, 3).then(|| Duration::from_millis(1 << rng.below(10)));
     let fault = match rng.below(5) {
@@ -64,7 +64,7 @@ pub fn check(plan: &Plan) -> Checked {
     let mut run =
         Run { world: World::new(plan.seed), tuning, is_log, objects, ids: Vec::new(), latency, disks: Vec::new() };
     (0..sources).try_for_each(|_| run.add())?;
-    run.fill(items)?;
+    run.write(0..items, BYTES / items)?;
     run.await_items(0..sources, items, Duration::from_secs(60)).ok_or("the sources do not converge")?;
     run.world.run_for(Duration::from_secs(10));
     run.world.set_network(network).map_err(|error| error.text)?;
@@ -92,7 +92,12 @@ pub fn check(plan: &Plan) -> Checked {
             let kept: usize = (sources..members).map(|i| len(&run.world, i, &run.ids)).sum();
             before = run.world.traffic().all_bytes() - (kept * BYTES / items) as u64;
         }
-        Fault::Close => (0..sources).try_for_each(|i| run.close(i))?,
+        Fault::Close => {
+            // These queue behind the pages of all objects.
+            run.write(items..items + objects, 10)?;
+            items += objects;
+            (0..sources).try_for_each(|i| run.close(i))?;
+        }
     }
     run.await_items(sources..members, items, limit).ok_or_else(|| format!("{what} does not end within {limit:?}"))?;
     // Pages that nobody awaits any more count too.
@@ -127,9 +132,9 @@ impl Run {
         Ok(())
     }
 
-    fn fill(&mut self, items: usize) -> Checked {
-        let (world, value) = (&mut self.world, alloc::vec![7; BYTES / items]);
-        for (item, &id) in (0..items).zip(self.ids.iter().cycle()) {
+    fn write(&mut self, items: Range<usize>, size: usize) -> Checked {
+        let (world, value) = (&mut self.world, alloc::vec![7; size]);
+        for (item, &id) in items.zip(self.ids.iter().cycle()) {
             let error = match self.is_log {
                 true => world.append(0, id, &[&[("", &value)]]).remove(0).err(),
                 false => {
