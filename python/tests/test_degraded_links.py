@@ -96,15 +96,22 @@ def relayed(network: Network, count: int, **options: Any) -> Iterator[Callable[.
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
 
-    async def cancel_all() -> None:
-        tasks = [task for task in asyncio.all_tasks() if task is not asyncio.current_task() and task.cancel()]
-        await asyncio.gather(*relays, *tasks, return_exceptions=True)
+    async def end_relays() -> None:
+        # Canceling a connection that is being set up would leak its socket. The members are gone, so all end by themselves.
+        network.bytes_per_second = float("inf")
+        for listener, _ in sockets:
+            loop.remove_reader(listener)
+        while connections := asyncio.all_tasks() - {asyncio.current_task(), *relays}:
+            await asyncio.gather(*connections, return_exceptions=True)
+        for relay in relays:
+            relay.cancel()
+        await asyncio.gather(*relays, return_exceptions=True)
 
     with contextlib.ExitStack() as stack:
         stack.callback(loop.close)
         stack.callback(thread.join)
         stack.callback(loop.call_soon_threadsafe, loop.stop)
-        stack.callback(lambda: asyncio.run_coroutine_threadsafe(cancel_all(), loop).result())
+        stack.callback(lambda: asyncio.run_coroutine_threadsafe(end_relays(), loop).result(60))
         unused = iter(enumerate(ports))
 
         def start(spawn: Callable[[str], Script] | None = None, **more: Any) -> Any:
@@ -112,7 +119,9 @@ def relayed(network: Network, count: int, **options: Any) -> Iterator[Callable[.
             where = {"bind": f"{BACK}:{port}", "advertise": f"{FRONT}:{port}", "seeds": [f"{FRONT}:{ports[0]}"][:number]}
             arguments = {"name": f"n{number}", "keys": key, **where, **options, **more}
             if spawn:
-                return spawn(json.dumps(arguments))
+                process = spawn(json.dumps(arguments))
+                stack.callback(process.kill)
+                return process
             node = bruit.Node(**arguments).start()
             stack.callback(node.stop)
             return node
