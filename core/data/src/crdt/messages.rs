@@ -61,7 +61,6 @@ pub const PARK: u8 = 36;
 const TOMBSTONES: u8 = 38;
 pub const HOLDER: u8 = 39;
 pub const BUSY: u8 = 41;
-pub const CANCEL: u8 = 43;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {

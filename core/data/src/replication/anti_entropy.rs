@@ -20,11 +20,10 @@ use alloc::vec::Vec;
 
 use super::enrollment::Mutant;
 use super::exchange::{Broken, Ended};
-use super::messages::{self, CollectionId, Compare, Outline, RECENT_MAX, Wants};
+use super::messages::{self, CANCEL, CollectionId, Compare, Outline, RECENT_MAX, Wants};
 use super::newcomers::{Newcomers, Next};
 use super::peers::{Outgoing, Peers};
 use super::version_vector::{VersionVector, Writer};
-use crate::crdt::messages::CANCEL;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::rng::Rng;
 use bruit_base::time::{Duration, Instant, Now, earliest, nanos};

@@ -1,4 +1,4 @@
-//! The messages that collections and logs share: the common header, COMPARE, and the four that acknowledge writes.
+//! The messages that collections and logs share: the common header, COMPARE, CANCEL, and the four that acknowledge writes.
 //!
 //! The table of all messages is in [`crdt::messages`](crate::crdt::messages).
 
@@ -16,6 +16,7 @@ pub const ASK: u8 = 5;
 pub(crate) const HAVE: u8 = 6;
 pub const LIST: u8 = 32;
 pub const LISTED: u8 = 33;
+pub const CANCEL: u8 = 43;
 
 /// A message for [`Acks`](super::acks::Acks). The bytes are its part of [`ack_messages`](super::ack_messages).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,10 +18,10 @@ use bruit_base::sorted::SortedMap;
 use bruit_base::time::Now;
 use bruit_base::wire::SLOW_LINKS;
 use bruit_base::wire::frame::Frame;
-use bruit_data::crdt::messages::{self, BUSY, CANCEL, CollectionId};
+use bruit_data::crdt::messages::{self, BUSY, CollectionId};
 use bruit_data::replication::anti_entropy::cancel;
 use bruit_data::replication::enrollment::Mutant;
-use bruit_data::replication::messages::{ASK, COMPARE};
+use bruit_data::replication::messages::{ASK, CANCEL, COMPARE};
 use bruit_gossip::membership::table::Entry;
 use bruit_gossip::messaging::lanes::LaneItem;
 

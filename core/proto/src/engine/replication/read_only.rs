@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use bruit_data::crdt::messages::{CANCEL, Compare, Message, Outline, PULL, Wants, collection, compare};
-use bruit_data::replication::messages::{LIST, LISTED};
+use bruit_data::crdt::messages::{Compare, Message, Outline, PULL, Wants, collection, compare};
+use bruit_data::replication::messages::{CANCEL, LIST, LISTED};
 use bruit_data::replication::version_vector::VersionVector;
 use bruit_log::messages::{FETCH, SEEK};
 
