@@ -225,6 +225,15 @@ pub const COMMANDS: &[Command] = &[
         run: voters::voters,
     },
     Command {
+        name: "stores",
+        also: "",
+        words: "list|set|add|remove|reset|retain|delete [ARG...]",
+        about: "List or change the stores and their data",
+        options: &[opt("timeout", "TIME", "Give up after this time without progress (default: 1m)")],
+        example: "bruit stores retain jobs keep_time=7d",
+        run: crate::stores::stores,
+    },
+    Command {
         name: "snapshot",
         also: "",
         words: "save|verify|restore FILE",

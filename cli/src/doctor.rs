@@ -60,8 +60,9 @@ pub fn doctor(args: &Args) -> Result<u8> {
     let mut problems = Vec::new();
     for member in &mut findings {
         for (check, text) in member.info.iter().flat_map(health::findings) {
-            // Every member reports a missing voter, without being unhealthy itself.
-            let list = if check == "voter_down" { &mut problems } else { &mut member.problems };
+            // Every member reports a missing voter or store, without being unhealthy itself.
+            let list =
+                if check == "voter_down" || check == "store_down" { &mut problems } else { &mut member.problems };
             list.extend((!list.contains(&text)).then_some(text));
         }
     }

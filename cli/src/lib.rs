@@ -14,6 +14,7 @@
 //! | `serf` | Serf's command line and configuration |
 //! | `identity` | identities, certificates and revocations |
 //! | `store` | inspects, verifies, backs up and restores a `data_dir` |
+//! | `stores` | the declared stores, and what they keep |
 //! | `lock` | runs a command under a lock |
 //! | `why`, `doctor`, `report`, `top` | diagnostics that combine responses from several members |
 //! | `agent` | a standalone node with Serf-style event handlers |
@@ -41,6 +42,7 @@ mod settings;
 mod shared;
 mod sim;
 mod store;
+mod stores;
 mod top;
 mod why;
 

@@ -331,6 +331,10 @@ const LANE_WINDOW_MAX: usize = 4 << 20;
 /// The maximum number of voters. Nine tolerate four failures, and more would slow commits.
 pub const SEATS_MAX: usize = 9;
 
+/// The options that one log can set for itself.
+const LOG_OPTIONS: &[&str] =
+    &["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "one_order"];
+
 impl Config {
     /// How long a joiner can be expected to wait for its admission. A program that exits gives up then.
     #[doc(hidden)]
@@ -685,10 +689,36 @@ impl Config {
     /// The options for one log: this node's, except for those that `own` sets.
     #[doc(hidden)]
     pub fn for_log(&self, own: Option<&Config>) -> Result<Config> {
-        self.merge(own, &["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "one_order"])
+        self.merge(own, LOG_OPTIONS)
     }
 
-    /// The same for a cache.
+    /// The options of a log that differ from the defaults.
+    #[doc(hidden)]
+    pub fn log_options(&self) -> Vec<(String, String)> {
+        let defaults = Config::new();
+        let value = |config: &Config, key: &str| (ACCESS[row(key).expect("it is an option")].get)(config);
+        let set = LOG_OPTIONS.iter().filter(|key| value(self, key) != value(&defaults, key));
+        set.map(|&key| (key.into(), value(self, key))).collect()
+    }
+
+    /// An option of a log that is set here, and has another value in `recorded`. Returns that value.
+    #[doc(hidden)]
+    pub fn conflict_with_log(&self, recorded: &Config) -> Option<(&'static str, String)> {
+        let defaults = Config::new();
+        LOG_OPTIONS.iter().find_map(|&key| {
+            let row = row(key).expect("it is an option");
+            let [own, default, recorded] = [self, &defaults, recorded].map(ACCESS[row].get);
+            ((self.explicit[row] || own != default) && own != recorded).then_some((key, recorded))
+        })
+    }
+
+    /// The members that the option `stores` lists.
+    #[doc(hidden)]
+    pub fn store_names(&self) -> impl Iterator<Item = NodeName> + '_ {
+        text::names(&self.stores).filter_map(|name| NodeName::new(name).ok())
+    }
+
+    /// Like [`Config::for_log`], for a cache.
     #[doc(hidden)]
     pub fn for_cache(&self, own: Option<&Config>) -> Result<Config> {
         self.merge(own, &["cache_bytes", "cache_copies"])

@@ -235,6 +235,10 @@ impl Groups {
         self.all.values_mut().for_each(|group| _ = wake(group));
     }
 
+    pub(super) fn wake_coordinators(&mut self) {
+        self.all.values_mut().filter(|group| group.coordinator.is_some()).for_each(|group| _ = wake(group));
+    }
+
     pub(super) fn on_scanned(&mut self, key: &GroupKey, scanned: Scanned) {
         if let Some(coordinator) = self.touch(key).and_then(|group| group.coordinator.as_mut()) {
             coordinator.backlog.on_scanned(scanned);

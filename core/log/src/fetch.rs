@@ -110,13 +110,13 @@ impl Fetches {
 impl Log {
     /// Whether the first catch-up has ended, and its events are stored.
     pub fn is_complete(&self) -> bool {
-        self.repair.is_complete() && self.stored.covers_all(&self.fetches.fetched)
+        self.has_opened().unwrap_or_else(|| self.repair.is_complete() && self.stored.covers_all(&self.fetches.fetched))
     }
 
     /// The same, without the grace period of a node that is alone by intent.
     pub fn is_current(&self) -> bool {
         let census = self.peers.acks.replicas.census();
-        let is_alone = census.is_some_and(|census| census.members.is_empty() && !census.seeds.has_any);
+        let is_alone = census.is_some_and(|it| it.members.is_empty() && !it.seeds.has_any && it.stores.is_none());
         // A catch-up can end before the member table arrives. A coordinator's survey would then ask nobody.
         let knows_peers = self.peers.acks.replicas.has_peers() || self.rules.lack(Mutant::SurveysNobody);
         self.is_complete() && knows_peers || is_alone && self.peers.are_all(&[])
@@ -152,6 +152,14 @@ impl Log {
         out.outgoing.extend(round.partner.map(|to| self.repair.probe(to, (&self.stored, NO_ENTRIES))));
     }
 
+    pub(super) fn follow_survey(&mut self, now: Now, out: &mut Outcome) {
+        let source = self.repair.follow_survey(now, &mut self.peers, &self.stored, &mut out.outgoing);
+        // What it has fetched may still be on the way to the disk.
+        if let Some(from) = source.filter(|_| self.queued_bytes == 0 || self.peers.survey.is_stuck(now.mono)) {
+            self.fetch_from(now, from, out);
+        }
+    }
+
     /// Extends an expired timeout while the source keeps its usual pace, and notes a source that times out repeatedly.
     fn review_timeout(&mut self, now: Now) {
         let expired = self.repair.transfer_mut().filter(|transfer| transfer.until <= now.mono && !transfer.is_paused);
@@ -167,6 +175,9 @@ impl Log {
     /// Acts on the result of the acknowledgement protocol. `from`: the sender of the message that it handled, if any.
     pub(super) fn follow_acks(&mut self, now: Now, from: Option<RunId>, heard: Heard, out: &mut Outcome) {
         out.confirmed.extend(heard.confirmed);
+        if self.is_client() {
+            return;
+        }
         if let Some(from) = from.filter(|&from| heard.should_fetch && self.repair.accept_urgent(from, &self.peers)) {
             self.fetch_from(now, from, out);
         }
@@ -343,7 +354,9 @@ impl Log {
             // A copy that has lost all its records still has readers with positions.
             let is_new = !self.repair.is_complete() && is_empty && !self.positions.has_lost_tail();
             // This member would have kept the events, and so may one that is down.
-            let may_exist = self.settings.keep == Keep::ALL && !self.peers.acks.replicas.missing().is_empty();
+            let may_exist = self.settings.keep == Keep::ALL
+                && self.peers.acks.replicas.stores().is_none()
+                && !self.peers.acks.replicas.missing().is_empty();
             if !is_new || self.peers.acks.replicas.is_resumed() {
                 self.count_lost(name, &missing);
             }

@@ -8,6 +8,7 @@
 //! | [`reader`] | delivers events and gaps to the application |
 //! | [`selection`] | which events a reader wants, and where it starts |
 //! | [`consumer_groups`] | consumer groups, and purges |
+//! | [`client`] | the log at a client of declared stores, and how a store serves it |
 //! | [`idempotency`] | deduplication of repeated appends |
 //! | [`stats`] | what a log holds, and how far its readers lag |
 //! | [`positions`] | which positions a copy has used, to count what a reader missed |
@@ -40,6 +41,7 @@ extern crate alloc;
 pub mod access;
 pub mod batch;
 pub mod causality;
+pub mod client;
 pub mod compaction;
 pub mod consumer_groups;
 mod dot_set;

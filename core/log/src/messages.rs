@@ -9,6 +9,8 @@
 //! | 11 | FOUND | answers SEEK | those of them that the sender has, up to a page |
 //! | 37 | GROUP | to one member | the progress and the jobs of a [consumer group](super::groups) |
 //! | 42 | COMMITTED | to each replica | the [sequencer](super::sequencer) has committed a proposal |
+//! | 52 | CALL | to one store | a [client's](super::client) request |
+//! | 53 | REPLY | answers CALL | |
 //!
 //! Records are length-prefixed. Fields that a later version appends to a part are skipped.
 
@@ -27,6 +29,8 @@ pub const SEEK: u8 = 10;
 const FOUND: u8 = 11;
 pub(super) const GROUP: u8 = 37;
 const COMMITTED: u8 = 42;
+pub const CALL: u8 = 52;
+pub(super) const REPLY: u8 = 53;
 
 /// Ends a FOUND whose sender has lost none of the requested events. It is encoded as an empty `Removed` record.
 pub(super) const VOUCHER: &[u8] = &[3, 0];
@@ -47,6 +51,8 @@ pub enum Message<'a> {
     Found(u64, &'a [u8]),
     Group(&'a [u8]),
     Committed(CommitNotice),
+    Call(&'a [u8]),
+    Reply(&'a [u8]),
     Common(Common<'a>),
 }
 
@@ -220,6 +226,8 @@ impl<'a> Message<'a> {
                 })
             }
             GROUP => Message::Group(rest),
+            CALL => Message::Call(rest),
+            REPLY => Message::Reply(rest),
             COMMITTED => Message::Committed(r.value()?),
             SEEK => Message::Seek(r.varint()?, list(r, read_dot)?),
             FOUND => Message::Found(r.varint()?, r.rest()),

@@ -3,6 +3,18 @@
 use bruit_base::mutation::mutants;
 
 mutants! {
+    /// A client's append returns before a majority of the stores has the event.
+    ConfirmsUnsent,
+    /// A client sends each event only once.
+    NeverResends,
+    /// A client's events name no predecessors.
+    ClientNamesNothing,
+    /// A store shows clients events that only a minority has.
+    ShowsUncommitted,
+    /// A store answers a client without asking the other stores.
+    ServesWithoutSync,
+    /// A client's reader continues at another store by its numeric place.
+    ResumesByPlace,
     /// Recovery keeps the part of a batch that reached the store before a crash.
     KeepsTornBatch,
     /// Recovery keeps a batch whose append returned an error.

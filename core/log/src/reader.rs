@@ -15,6 +15,9 @@
 //!
 //! A reader accesses the store without the log's lock, using a snapshot of the log's state ([`Extent`]).
 
+mod remote;
+
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -22,6 +25,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+pub use self::remote::{PlaceScan, VectorScan};
+use self::remote::{Relay, Remote};
 use super::mutants::{Mutant, Rules};
 use super::positions::Positions;
 use super::record::{Event, Record};
@@ -117,6 +122,8 @@ pub struct Extent {
     doubted_until: u64,
     /// See [`Log::obstacle`].
     obstacle: Option<String>,
+    /// The reader stops at this position.
+    limit: u64,
 }
 
 impl Extent {
@@ -141,6 +148,7 @@ impl Log {
             layout: self.scrub.layout.clone(),
             doubted_until: self.loss.as_ref().map_or(0, |loss| loss.position),
             obstacle: self.obstacle(),
+            limit: u64::MAX,
         }
     }
 }
@@ -180,6 +188,12 @@ pub struct Reader {
     /// The last event's topic and member, cached because consecutive events usually share them.
     topic: Blob,
     member: Option<NodeName>,
+    /// The offset at which it was asked to start.
+    origin: Option<u64>,
+    /// It was created on a replica, which may have become a client since.
+    is_local: bool,
+    remote: Option<Box<Remote>>,
+    relay: Option<Box<Relay>>,
     rules: Rules,
 }
 
@@ -216,7 +230,8 @@ impl Reader {
         let is_tail = selection.tail().is_some();
         let is_from_end = selection.last == Some(0);
         let (positions, keep) = (&log.positions, &log.settings.keep);
-        let from = from.map(|place| log.scrub.shuffles.position(place));
+        let origin = from;
+        let from = from.filter(|_| !log.is_client()).map(|place| log.scrub.shuffles.position(place));
         let number = from.filter(|&place| is_ordered && place < NUMBER_MAX);
         let position = from.filter(|&place| number.is_none() && positions.contains(place));
         let resumed = number.or(position);
@@ -243,8 +258,16 @@ impl Reader {
             unordered_place: position.filter(|_| is_ordered),
             topic: Blob::new(b""),
             member: None,
+            origin,
+            is_local: !log.is_client(),
+            remote: None,
+            relay: None,
             rules: log.rules,
         };
+        if log.is_client() {
+            reader.place = origin.unwrap_or(0);
+            return reader;
+        }
         if from != resumed || reader.has_lost {
             reader.missed = reader.has_lost.into();
             reader.queue.push_back((LogNews::Gap(None), reader.place));
@@ -288,7 +311,9 @@ impl Reader {
             let current = Vec::from_iter(log.last_ones.current(self.next.max(log.positions.start())).take(READ_EVENTS));
             (self.next..current.get(READ_EVENTS - 1).map_or(u64::MAX, |last| last + 1), current)
         });
-        Some(Extent { expected, ..log.extent() })
+        // A position in total order is visible only once a majority of the anchors has its event.
+        let limit = if self.relay.is_some() && self.order.is_none() { log.commit_position() } else { u64::MAX };
+        Some(Extent { expected, limit, ..log.extent() })
     }
 
     /// Whether [`Reader::fill`] needs a new extent: a repair has begun to move events, or the reader has passed the end
@@ -401,7 +426,7 @@ impl Reader {
     /// caller reports to [`Log::on_damage`]. If the record is lost, call [`Reader::pass_lost`]; otherwise the log wakes
     /// its readers after the repair.
     pub fn fill(&mut self, extent: &Extent, store: &dyn Store) -> Stored<Option<u64>> {
-        let end = extent.positions.end();
+        let end = extent.positions.end().min(extent.limit);
         let mut damaged = None;
         self.is_stalled = false;
         self.skip_expired(extent, store)?;
@@ -534,6 +559,12 @@ impl Reader {
 
     fn take(&mut self, position: u64, record: &[u8], extent: &Extent) {
         self.next = position + 1;
+        if let Some((relay, dot)) = self.relay.as_mut().and_then(|relay| Some((relay, Record::dot(record)?))) {
+            relay.passed.iter_mut().for_each(|passed| passed.raise(dot));
+            if relay.skipped.covers(dot) {
+                return;
+            }
+        }
         let is_current = self.backlog.as_ref().is_none_or(|backlog| !backlog.superseded.contains(&position));
         match Record::read(record) {
             Ok(Record::Event(event)) if event.topic == CUT_TOPIC => self.take_note(event, extent),
@@ -676,7 +707,9 @@ impl Reader {
     /// The offset once the queue is empty. If no selected event follows a compacted one, the offset stays before it, so
     /// that a reader that resumes there still gets the gap.
     fn idle_place(&self) -> u64 {
-        if self.superseded > 0 && (self.order.is_some() || self.selection == Selection::default()) {
+        if let Some(place) = self.remote_place() {
+            place
+        } else if self.superseded > 0 && (self.order.is_some() || self.selection == Selection::default()) {
             self.place
         } else {
             self.queued_place()

@@ -17,6 +17,7 @@ mod checkpoint;
 mod incoming;
 mod opening;
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
@@ -26,6 +27,8 @@ use core::ops::Range;
 
 use super::access::{Access, Recipient};
 use super::batch::{Arrival, Batch, Unfinished, WRITE_BYTES, What};
+use super::client::Client;
+use super::client::serving::Serving;
 use super::compaction::LastOnes;
 use super::consumer_groups::Groups;
 use super::fetch::Fetches;
@@ -162,6 +165,8 @@ pub struct Log {
     /// Unsent messages that carry own events.
     outgoing: VecDeque<Vec<u8>>,
     outgoing_bytes: usize,
+    /// The next event begins a message.
+    is_outgoing_closed: bool,
     /// Events that await a causal predecessor, keyed by that predecessor, with their sender.
     waiting: SortedMap<(Dot, u64), (NodeName, Vec<u8>)>,
     waiting_bytes: usize,
@@ -179,6 +184,9 @@ pub struct Log {
     pub(super) access: Option<Arc<Access>>,
     /// The last queued outgoing message contains access-restricted events.
     is_limited: bool,
+    /// Set if it holds no events, and relies on the declared stores.
+    pub(super) client: Option<Box<Client>>,
+    pub serving: Serving,
     pub rules: Rules,
 }
 
@@ -236,6 +244,9 @@ impl Log {
 
     /// The number of retained events. With `keep_bytes` or `keep_time`, it includes the rest of their first span.
     pub fn events(&self) -> u64 {
+        if let Some(client) = &self.client {
+            return client.events;
+        }
         self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
     }
 
@@ -340,6 +351,11 @@ impl Log {
     pub fn batch_stored(&mut self, now: Now, batch: Batch, out: &mut Outcome) {
         (self.next, self.wall, self.refused.leftover, self.refused.streak) = (batch.end(), now.wall, 0..0, None);
         self.queued_bytes -= batch.size();
+        if self.is_client() {
+            self.send_batch(now, &batch, out);
+            out.written = Some(batch).filter(|_| self.is_observed);
+            return self.follow_stores(now, out);
+        }
         if !self.is_caught_up {
             self.is_caught_up = self.is_complete();
             self.caught_up_at = if self.is_caught_up { self.caught_up_at } else { batch.end() };
@@ -359,6 +375,7 @@ impl Log {
                     }
                     for dot in gap.iter().map(|&(first, seq)| Dot { seq, ..first }) {
                         self.stored.raise(dot);
+                        self.serving.on_stored(dot);
                         if self.settings.is_ordered {
                             self.order.on_event(dot);
                         }
@@ -406,6 +423,7 @@ impl Log {
         out.jobs.extend(self.index.untold().map(Job::KeepIndex));
         self.repair.compare_by(now.mono + self.settings.compare_soon);
         self.after_batch(now, out);
+        self.follow_stores(now, out);
         match self.is_observed {
             true => out.written = Some(batch),
             false => self.spare = Some(batch.emptied()),
@@ -414,6 +432,7 @@ impl Log {
 
     fn is_stored(&mut self, dot: Dot, out: &mut Outcome) {
         self.stored.raise(dot);
+        self.serving.on_stored(dot);
         self.repair.note_recent(dot.writer);
         self.peers.acks.answer(dot, &mut out.outgoing);
         if dot.writer != self.settings.writer {
@@ -480,20 +499,47 @@ impl Log {
 
     // --- sending own events ---
 
-    fn send_later(&mut self, record: &[u8]) {
+    pub(super) fn send_later(&mut self, record: &[u8]) {
         let before = self.is_limited;
         if let Some(access) = &self.access {
             self.is_limited =
                 matches!(Record::read(record), Ok(Record::Event(event)) if access.is_limited(event.topic));
         }
         let is_full = |message: &Vec<u8>| message.len() + record.len() > self.settings.page;
-        if self.is_limited != before || self.outgoing.back().is_none_or(is_full) {
+        let is_closed = core::mem::take(&mut self.is_outgoing_closed);
+        if self.is_limited != before || is_closed || self.outgoing.back().is_none_or(is_full) {
             self.outgoing.push_back(messages::events(self.settings.id));
         }
         let message = self.outgoing.back_mut().expect("there is one now");
         let before = message.len();
         messages::add(message, record);
         self.outgoing_bytes += message.len() - before;
+    }
+
+    /// Ends the last outgoing message. Returns how many there are.
+    pub(super) fn close_outgoing(&mut self) -> usize {
+        self.is_outgoing_closed = true;
+        self.outgoing.len()
+    }
+
+    pub(super) fn outgoing_from(&self, first: usize) -> impl Iterator<Item = &Vec<u8>> {
+        self.outgoing.range(first..)
+    }
+
+    pub(super) fn replace_outgoing(&mut self, messages: Vec<Vec<u8>>) {
+        (self.outgoing_bytes, self.outgoing) = (messages.iter().map(Vec::len).sum(), messages.into());
+    }
+
+    /// Stops replicating, and forgets the events of other members. Some may have reached no store.
+    pub(super) fn drop_copy(&mut self) {
+        self.replace_outgoing(Vec::new());
+        (self.own.seen, self.waiting, self.waiting_bytes) = Default::default();
+        self.repair = AntiEntropy::new(self.settings.id, self.settings.patience, self.settings.compare_every);
+    }
+
+    pub(super) fn note_seen(&mut self, dot: Dot) {
+        let seq = self.own.seen.entry(dot.writer).or_default();
+        *seq = dot.seq.max(*seq);
     }
 
     /// Returns the next message to broadcast. Report the result with [`Log::sent`] or [`Log::not_sent`].
@@ -572,7 +618,14 @@ impl Log {
     // --- time and members ---
 
     /// Sets the other members that have the log open, sorted by name. The first call marks the peer set as known.
-    pub fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: &mut Outcome) {
+    pub fn set_peers(&mut self, now: Now, mut peers: Vec<ReplicaPeer>, out: &mut Outcome) {
+        if self.is_client() {
+            let stores = self.peers.acks.replicas.stores();
+            peers.retain(|peer| stores.is_some_and(|stores| stores.catalog.has_name(&peer.name)));
+            out.confirmed.extend(self.peers.set_peers(now, peers).confirmed);
+            self.groups.wake_all();
+            return self.follow_stores(now, out);
+        }
         let had_live = self.peers.live().next().is_some();
         self.retry_lost(&peers);
         let heard = self.peers.set_peers(now, peers);
@@ -588,21 +641,53 @@ impl Log {
         }
         out.outgoing.extend(self.repair.take_cancel(&self.peers));
         self.review_holders(now, out);
+        self.follow_members(out);
+        self.follow_stores(now, out);
+    }
+
+    /// Runs after each input. It does nothing without declared stores.
+    #[inline]
+    pub fn follow_stores(&mut self, now: Now, out: &mut Outcome) {
+        if self.is_client() {
+            self.step_client(now, out);
+        } else if self.peers.acks.replicas.stores().is_some() {
+            self.follow_survey(now, out);
+            while self.follow_commits(now, out) {
+                self.follow_survey(now, out);
+            }
+        }
+    }
+
+    /// Applies the limits on events, bytes and time. Returns false if `keep` also compacts differently, which takes a
+    /// new opening.
+    pub fn set_retention(&mut self, keep: Keep, is_ordered: bool) -> bool {
+        let Keep { of_topic, of_member, .. } = self.settings.keep;
+        self.settings.keep = Keep { of_topic, of_member, ..keep };
+        self.settings.keep == keep && self.settings.is_ordered == is_ordered
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        [self.repair.deadline(), self.peers.deadline(), self.scrub.deadline(), self.groups.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.repair.deadline(),
+            self.peers.deadline(),
+            self.scrub.deadline(),
+            self.groups.deadline(),
+            self.client_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub fn tick(&mut self, now: Now, out: &mut Outcome) {
-        self.repair_tick(now, out);
-        self.scrub_tick(now, out);
-        self.exchange_tick(now, out);
+        if !self.is_client() {
+            self.repair_tick(now, out);
+            self.scrub_tick(now, out);
+            self.exchange_tick(now, out);
+        }
         let heard = self.peers.acks.tick(now, &mut out.outgoing);
         self.follow_acks(now, None, heard, out);
+        self.follow_stores(now, out);
     }
 
     /// Restores the stored replica set. Call it after opening. Returns `false` if the record is unreadable.
@@ -624,6 +709,7 @@ impl Log {
         self.groups.leave(now.mono, until);
         self.peers.acks.replicas.needed =
             self.needed_retention(now).filter(|_| !self.rules.lack(Mutant::HandsOverToAny));
-        self.peers.acks.hand_over(now, until, self.stored.get(self.settings.writer), &self.stored);
+        let known = if self.is_client() { &VersionVector::default() } else { &self.stored };
+        self.peers.acks.hand_over(now, until, self.stored.get(self.settings.writer), known);
     }
 }

@@ -19,7 +19,7 @@ use bruit_base::id::NodeName;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
 /// What this member's replica of a log retains.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct LogStats {
     pub events: u64,
@@ -33,7 +33,7 @@ pub struct LogStats {
 }
 
 /// A named reader of this member, or a consumer group.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct ReaderStats {
     pub name: String,

@@ -1,4 +1,4 @@
-//! Runs many seeds of the cluster swarm and of the data swarm: `make swarm SEEDS=n FIRST=first`. docs/design/testing.md describes both.
+//! Runs many seeds of the cluster, data and stores swarms: `make swarm SEEDS=n FIRST=first`. docs/design/testing.md describes them.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,9 +9,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bruit_proto::rng::mix;
-use bruit_sim::swarm::{self, Coverage, data};
+use bruit_sim::swarm::{self, Coverage, data, stores};
 
-const USAGE: &str = "usage: swarm [--seeds n] [--first seed] [--only cluster|data] [--keep-going] [--coverage] \
+const USAGE: &str = "usage: swarm [--seeds n] [--first seed] [--only cluster|data|stores] [--keep-going] [--coverage] \
     [--transcript] [--hash]";
 
 /// A run of this many seeds or more must hit every coverage point.
@@ -47,8 +47,9 @@ fn options() -> Result<Options, String> {
             "--seeds" => options.seeds = number()?,
             "--first" => options.first = number()?,
             "--only" => {
-                let name = args.next().filter(|name| [Clusters::NAME, Data::NAME].contains(&name.as_str()));
-                options.only = Some(name.ok_or("--only: expected cluster or data after it")?);
+                let name =
+                    args.next().filter(|name| [Clusters::NAME, Data::NAME, Stores::NAME].contains(&name.as_str()));
+                options.only = Some(name.ok_or("--only: expected cluster, data or stores after it")?);
             }
             "--keep-going" => options.keep_going = true,
             "--coverage" => options.table = true,
@@ -70,11 +71,11 @@ fn main() -> ExitCode {
     };
     // A panic is caught, and reported with its seed like any other failure.
     std::panic::set_hook(Box::new(|_| {}));
-    let has_passed = sweep::<Clusters>(&options) & sweep::<Data>(&options);
+    let has_passed = sweep::<Clusters>(&options) & sweep::<Data>(&options) & sweep::<Stores>(&options);
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// One of the two swarms. A value holds the totals of its runs.
+/// One of the swarms. A value holds the totals of its runs.
 trait Swarm: Default {
     const NAME: &str;
     type Outcome: Send;
@@ -275,5 +276,35 @@ impl Swarm for Data {
 impl Data {
     fn run_plan(plan: &data::Plan) -> data::Outcome {
         if plan.seed.is_multiple_of(REPEAT_EVERY) { data::run_twice(plan) } else { data::run(plan) }
+    }
+}
+
+#[derive(Default)]
+struct Stores(Data);
+
+impl Swarm for Stores {
+    const NAME: &str = "stores";
+    type Outcome = data::Outcome;
+
+    fn run(seed: u64) -> data::Outcome {
+        let mut outcome = stores::run(seed, None);
+        if seed.is_multiple_of(REPEAT_EVERY) && outcome != stores::run(seed, None) {
+            outcome.failure.get_or_insert_with(|| "two runs of the seed differ".into());
+        }
+        outcome
+    }
+
+    fn add(&mut self, seed: u64, outcome: data::Outcome) -> (u64, Option<String>) {
+        self.0.add(seed, outcome)
+    }
+
+    fn report(&self, options: &Options) -> bool {
+        self.0.report(options)
+    }
+
+    fn explain(seed: u64, _: &str, with_transcript: bool) {
+        if with_transcript {
+            println!("{}", catch(|| stores::run(seed, None).story.join("\n")).unwrap_or_else(|panic| panic));
+        }
     }
 }

@@ -60,6 +60,9 @@ checks! {
     ReplicaSetUnknown = "replica_set_unknown",
     ReplicationLag = "replication_lag",
     HandlersBlocked = "handlers_blocked",
+    NoMajority = "no_majority",
+    StoreDown = "store_down",
+    StoreBehind = "store_behind",
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -130,6 +133,7 @@ impl Health {
             let (engine, overview) = (&live.engine, live.engine.overview(now));
             self.check_membership(engine, config, &overview, connected);
             self.check_voters(engine, config, &overview, &name);
+            self.check_stores(engine, &name);
             engine.deadline(now.mono).is_some_and(|at| at <= now.mono)
         })?;
         if node.services.vitals.timer_delay(now.mono, is_due) >= config.health_patience {
@@ -260,6 +264,54 @@ impl Health {
         }
     }
 
+    fn check_stores(&mut self, engine: &Engine, own: &str) {
+        let stores = engine.store_statuses();
+        let down =
+            Vec::from_iter(stores.iter().filter(|store| !store.is_up).map(|store| store.name.as_str())).join(", ");
+        if let Some(cause) = engine.store_failure() {
+            self.add(
+                Check::Disk,
+                Readiness::Started,
+                format!("this store does not follow the catalog: {cause}"),
+                REPAIR_DISK,
+            );
+        }
+        match (engine.has_store_majority(), engine.store_refusal()) {
+            (Some(true), _) if down.is_empty() => {}
+            (Some(true), _) => {
+                let remedy = "start them with their data_dir, or replace them with `bruit stores set`";
+                self.add(Check::StoreDown, None, format!("stores are down: {down}"), remedy);
+            }
+            (Some(false), _) => {
+                let lost = stores.iter().filter(|store| !store.is_up || !store.counts).map(|store| store.name.as_str());
+                let lost = Vec::from_iter(lost).join(", ");
+                let cause =
+                    format!("no majority of the stores is up, so no write is confirmed (down or emptied: {lost})");
+                let remedy = "start them with their data_dir; if a majority is lost for good, keep it off, and run `bruit stores reset`";
+                self.add(Check::NoMajority, Readiness::Quorum, cause, remedy);
+            }
+            (None, _) if stores.is_empty() && !engine.expects_stores() => {}
+            (None, refusal) => {
+                let cause = match refusal {
+                    Some(refusal) => refusal.into(),
+                    None if down.is_empty() => "they wait for the voters, or this node has not reached them".into(),
+                    None => format!("the first start needs each of them, with a data_dir (missing: {down})"),
+                };
+                let remedy = "start them, and check their options stores, quorum and data_dir";
+                self.add(
+                    Check::NoMajority,
+                    Readiness::Quorum,
+                    format!("the cluster has no stores yet: {cause}"),
+                    remedy,
+                );
+            }
+        }
+        if engine.catalog().is_some() && stores.iter().any(|it| *it.name == *own && !(it.is_synced && it.counts)) {
+            let cause = "this store has not synchronized with the others";
+            self.add(Check::StoreBehind, Readiness::Quorum, cause, "wait before you stop another store");
+        }
+    }
+
     fn check_files(&mut self, node: &Shared, config: &Config) {
         if !config.data_dir.is_empty() && !node.services.data_dir.is_locked() {
             let cause = format!("data_dir {} cannot be created or locked, so nothing is stored", config.data_dir);
@@ -347,6 +399,12 @@ impl Health {
             && let Some((cause, remedy)) = replicas.obstacle()
         {
             self.add(Check::ReplicaSetUnknown, None, format!("{} confirms no majority: {cause}", name()), remedy);
+        }
+        if let Some(missing) = replicas.blocking_absentees().filter(|_| replicas.stores().is_none()) {
+            let missing = Vec::from_iter(missing.iter().take(8).map(|name| name.as_str())).join(", ");
+            let cause = format!("{} cannot reach a majority of its replica set (missing: {missing})", name());
+            let remedy = "start them, or `bruit forget` those that are gone for good; with the option stores, only the stores count";
+            self.add(Check::NoMajority, None, cause, remedy);
         }
     }
 

@@ -27,11 +27,11 @@ use bruit_os::clock;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::error::{Code, Error, Result};
-use bruit_proto::executor::Host;
 use bruit_proto::executor::logs::{self, LogLock};
+use bruit_proto::executor::{Host, serving};
 use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
-use bruit_proto::log::causality::compare;
+use bruit_proto::log::client::messages::{Reply, Request};
 use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::replica::Log;
 use bruit_proto::log::selection::Selection;
@@ -106,13 +106,28 @@ impl Handle {
     fn catch_up(&self) -> Result<()> {
         self.check()?;
         block_on(async { Ok(self.log.barrier(&self.node, None).await) })?;
-        let is_over = || self.check().is_err() || self.log.read(Log::has_history);
+        let is_over = || self.check().is_err() || self.may_change();
         let wait = |until: Option<Clock>| Member(&self.node).wait(clock::until(until?), is_over).then_some(());
         if is_over() || cancel_check::sleep(Some(clock::instant() + CATCH_UP), wait)?.is_some() {
             self.check()
         } else {
             self.not_caught_up()
         }
+    }
+
+    /// A client's changes wait in its queue instead.
+    fn may_change(&self) -> bool {
+        self.log.read(|log| log.has_history() || log.is_client())
+    }
+
+    fn is_client(&self) -> bool {
+        self.log.read(Log::is_client)
+    }
+
+    /// Asks a store. `None` unless this member is a client.
+    fn call_store(&self, request: Request) -> Result<Option<(Reply, Vec<u8>)>> {
+        let reply = logs::call_store(&Member(&self.node), &*self.log, request).transpose();
+        reply.map_err(|error| if self.check().is_err() { self.interrupted() } else { error })
     }
 
     fn not_caught_up(&self) -> Result<()> {
@@ -255,7 +270,13 @@ impl EventLog {
     fn explain_timeout(&self, f: StoredFn) -> StoredFn {
         let handle = self.0.clone();
         Box::new(move |result| {
-            f(result.map_err(|e| if e.code == Code::Timeout { handle.not_caught_up().err().unwrap_or(e) } else { e }))
+            f(result.map_err(|e| {
+                if e.code == Code::Timeout && !handle.is_client() {
+                    handle.not_caught_up().err().unwrap_or(e)
+                } else {
+                    e
+                }
+            }))
         })
     }
 
@@ -277,7 +298,9 @@ impl EventLog {
     pub fn append_once(&self, key: &[u8], events: &[(&str, &[u8])]) -> Result<(u64, bool)> {
         let key = Key::new(key)?;
         self.0.catch_up()?;
-        logs::read_keys(&*self.0.log).map_err(|e| io(&e))?;
+        if !self.0.is_client() {
+            logs::read_keys(&*self.0.log).map_err(|e| io(&e))?;
+        }
         self.0.log.append(&self.0.node, events, Some(key))
     }
 
@@ -285,6 +308,9 @@ impl EventLog {
     /// [`EventLog::append_once`].
     pub fn purge(&self) -> Result<()> {
         self.0.catch_up()?;
+        if self.0.is_client() {
+            return self.0.log.run(&self.0.node, Change::Purge).map(drop);
+        }
         logs::purge(&Member(&self.0.node), &*self.0.log)
     }
 
@@ -292,7 +318,7 @@ impl EventLog {
     #[doc(hidden)]
     pub async fn catch_up_task(&self) -> Result<()> {
         let began = clock::instant();
-        while self.0.check().is_ok() && !self.0.log.read(Log::has_history) {
+        while self.0.check().is_ok() && !self.0.may_change() {
             if (clock::instant() - began) >= CATCH_UP {
                 return self.0.not_caught_up();
             }
@@ -374,11 +400,14 @@ impl EventLog {
     /// `None` if they are concurrent. Returns `E_NOT_FOUND` if this replica lacks either event.
     pub fn compare(&self, a: Dot, b: Dot) -> Result<Option<Ordering>> {
         self.0.node.check()?;
-        let log = &self.0.log;
-        let place = |dot| log.read(|log| log.place_of(dot));
-        compare(&*log.storage.store, &place, (a, b), log.read(Log::has_many_writers)).map_err(|e| io(&e))?.map_err(
-            |missing| Error::new(Code::NotFound, format!("the log has no event {missing:?}, or no longer retains it")),
-        )
+        let order = match self.0.call_store(Request::Compare(a, b))? {
+            None => serving::compare(&*self.0.log, a, b)?,
+            Some((Reply::Order(order), _)) => order.map(|order| order.map(|sign| sign.cmp(&0))),
+            Some((reply, _)) => return Err(reply.into_error()),
+        };
+        order.map_err(|missing| {
+            Error::new(Code::NotFound, format!("the log has no event {missing:?}, or no longer retains it"))
+        })
     }
 
     /// Returns whether the initial sync is complete: this member has every event that the others retained when it
@@ -428,7 +457,15 @@ impl EventLog {
     pub fn place(&self, reader: &str) -> Result<Option<Place>> {
         self.0.check()?;
         check_reader(reader)?;
-        Ok(logs::place(&*self.0.log, reader).map_err(|e| io(&e))?.map(Place::from))
+        let own = logs::place(&*self.0.log, reader).map_err(|e| io(&e))?;
+        // Another client may have continued the reader since this one's last commit.
+        let is_pending = self.0.log.lock(|log| log.unstored_places().iter().any(|(name, _)| name == reader));
+        let place = match if is_pending { None } else { self.0.call_store(Request::Place(reader.into()))? } {
+            None => own,
+            Some((Reply::Place(cursor), _)) => cursor.map(|cursor| cursor.place).filter(|&place| place > 0),
+            Some((reply, _)) => return Err(reply.into_error()),
+        };
+        Ok(place.map(Place::from))
     }
 
     /// Commits a named reader's offset: the place after the last event that it has processed.

@@ -11,6 +11,8 @@ use super::staging::{LOST_AND_FOUND, Staging, cannot, copy_access, sync};
 use bruit_os::{clock, durable};
 use bruit_proto::consensus::durability::record::FILE as RAFT;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::executor::stores;
+use bruit_store::directory::Directory;
 use bruit_store::segments::listing::names;
 
 /// An agent's rotated keys.
@@ -88,6 +90,7 @@ pub fn restore(backup: &Path, data_dir: &str, raft: RaftStore) -> Result<Vec<Ent
     let lock = if backup.join(LOCK).exists() { backup } else { to }.join(LOCK);
     copy_access(&lock, &to.join(LOCK))?;
     merge_revocations(&to.join(REVOCATIONS), &staging.0.join(REVOCATIONS))?;
+    stores::renounce(&Directory::of_owner(staging.0.clone())).map_err(io_error)?;
     let stays = |name: &str| name == LOCK || name == KEYRING && to.join(name).exists();
     for name in names(&staging.0).map_err(io_error)?.iter().filter(|name| !stays(name)) {
         fs::rename(staging.0.join(name), to.join(name)).map_err(cannot("write", to))?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant as Clock};
 
-use super::replicas::{Member, last_writes};
+use super::replicas::{Keeper, Member, last_writes};
 use super::services::{DataService, Flush, Work};
 use super::{Live, Services, Shared};
 use crate::files::set_aside;
@@ -33,6 +33,10 @@ impl DataService for Data {
         node.services.voter.open(&*node.services.data_dir.share()?, data_dir, name, engine)
     }
 
+    fn load_store(&self, node: &Shared, has_directory: bool, engine: &mut Engine) -> Option<String> {
+        Keeper::resume(node, has_directory, engine)
+    }
+
     fn on_started(&self, node: &Arc<Shared>) -> Result<()> {
         node.services.replicas.open_configured(node)
     }
@@ -44,7 +48,10 @@ impl DataService for Data {
     fn run(&self, node: &Arc<Shared>, work: Work) {
         let Services { replicas, voter, data_dir, .. } = &node.services;
         match work {
-            Work::Input => replicas.collections.work(node),
+            Work::Input => {
+                replicas.keeper.wake(node);
+                replicas.collections.work(node);
+            }
             Work::Deferred => replicas.collections.resume(node),
             Work::VoterStore => match node.process() {
                 Some(process) => process.flush_voter(),

@@ -77,8 +77,10 @@ impl Shared {
             let keys = self.keys.lock().clone();
             let mut opened = open::open(self, &config, keys, self.adopt, &name)?;
             warnings = std::mem::take(&mut opened.warnings);
-            if let Some(data) = self.optional.data.filter(|_| !config.data_dir.is_empty() && storage_warning.is_none())
-            {
+            let has_directory = !config.data_dir.is_empty() && storage_warning.is_none();
+            warnings
+                .extend(self.optional.data.and_then(|data| data.load_store(self, has_directory, &mut opened.engine)));
+            if let Some(data) = self.optional.data.filter(|_| has_directory) {
                 storage_warning = data.load_voter(self, &config.data_dir, &name, &mut opened.engine)?;
             } else if storage_warning.is_some() {
                 opened.engine.lack_voter_store();

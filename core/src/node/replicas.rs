@@ -7,6 +7,7 @@
 //! | `agenda`, `gate` | which collections the worker must visit, and which it must not |
 //! | `changes`, `edits` | the history from which watches resume |
 //! | `flusher`, `exit_mark` | the threads that write their journals; the trace of a last flush that has not ended |
+//! | `keeper` | a store's catalog, and its handles of everything in it |
 //! | `last_writes` | the flush of a node that ends without a leave |
 //! | `logs`, `open_log` | the list of logs and their thread; one log's lock, readers and blocked appends |
 //! | `waiters` | the callers that wait for acknowledgements and exchanges |
@@ -20,6 +21,7 @@ mod edits;
 mod exit_mark;
 mod flusher;
 mod gate;
+mod keeper;
 pub(crate) mod last_writes;
 mod log_worker;
 mod logs;
@@ -61,6 +63,7 @@ use bruit_proto::view::{Event, EventKind};
 const DISK_THREADS_MAX: usize = 8;
 
 pub(crate) use self::edits::{Reading, Step};
+pub(crate) use self::keeper::Keeper;
 pub use self::open_collection::Position;
 pub(crate) use self::open_collection::{BEGINNING, OpenCollection};
 pub(crate) use self::open_log::OpenLog;
@@ -75,6 +78,7 @@ pub(crate) struct Replicas {
     pub collections: Collections,
     pub logs: Logs,
     pub hand_overs: HandOvers,
+    pub keeper: Keeper,
     /// The first loss that makes `leave` fail.
     loss: Mutex<Option<String>>,
     /// Advances when sessions have worked, when one is removed, and when the node's state changes.
@@ -94,7 +98,7 @@ impl Replicas {
     #[inline]
     pub fn note_turn(&self, node: &Shared, live: &Live, out: &mut Outbox) -> bool {
         self.logs.note_turn(node, &live.engine, out);
-        self.collections.note_turn(&live.engine, out)
+        self.collections.note_turn(&live.engine, out) | self.keeper.note_turn(&live.engine)
     }
 
     /// Returns whether this node has written to a collection or log that it keeps only in memory, or has parked one.
@@ -207,7 +211,7 @@ impl Replicas {
         self.logs.join_shared(deadline);
     }
 
-    /// The thread that parks collections and removes lingering sessions. It ends when nothing is left, or when the node
+    /// The thread that parks collections, removes lingering sessions and runs the keeper. It ends when nothing is left, or when the node
     /// leaves or stops.
     fn run_reaper(&self, node: &Arc<Shared>) {
         let host = Member(node);
@@ -216,11 +220,19 @@ impl Replicas {
                 return true;
             }
             self.collections.park_requested(node);
+            self.keeper.work(node);
             let Some(finished) = closing::finished(&host) else {
+                let has_chores = || self.keeper.has_chores.load(SeqCst);
+                if has_chores() {
+                    return false;
+                }
                 self.has_reaper.store(false, SeqCst);
                 // A close may have counted on this thread just now.
-                return closing::finished(&host).is_none() && !self.collections.has_requests()
-                    || self.has_reaper.swap(true, SeqCst);
+                if closing::finished(&host).is_none() && !self.collections.has_requests() && !has_chores() {
+                    return true;
+                }
+                self.progress.advance();
+                return self.has_reaper.swap(true, SeqCst);
             };
             for closed in &finished {
                 let _opening = match closed {

@@ -42,6 +42,9 @@ pub(crate) trait DataService: Sync {
     fn load_voter(&self, node: &Shared, data_dir: &str, name: &NodeName, engine: &mut Engine)
     -> Result<Option<String>>;
 
+    /// Loads what a store keeps in `data_dir`. Returns the text of a WARNING.
+    fn load_store(&self, node: &Shared, has_directory: bool, engine: &mut Engine) -> Option<String>;
+
     /// Opens what the option `open` names.
     fn on_started(&self, node: &Arc<Shared>) -> Result<()>;
 

@@ -378,6 +378,10 @@ group "Messages" {
 group "Shared collections" {
     /// The directory that persists collections, logs and a voter's Raft state, created if missing. Each node needs its own, and locks it while running. Empty keeps them in memory only.
     data_dir: String as Path = "", from "most shared state is ephemeral";
+    /// The members that keep all collections and logs in their `data_dir`: a list of names, or `voters`. All other members are clients. It needs `quorum`, and applies only until the cluster has stores; change them with `bruit stores`. Empty: whoever opens something is its replica, unless other members have stores. See docs/guides/stores.md.
+    stores: String as Names = "", from "equal peers need no stores";
+    /// How long a client's append, purge or lookup waits for a majority of the stores.
+    store_timeout: Duration as Time = "10s" / "30s" / "10s", in "10ms" to "1h", from "outlasts the restart of a store";
     /// The memory quota of one map, set or counter. Beyond it, local writes of new keys or larger values fail with E_LIMIT; remote writes are still applied.
     collection_bytes: usize as Size = "1GiB", in "1MiB" to "1024GiB", from "heuristic: about 4 million 100-byte values";
     /// The quota for values that this node has written since opening the collection, so that one member cannot fill it. Beyond it, writes fail with E_LIMIT. 0 means no separate quota.

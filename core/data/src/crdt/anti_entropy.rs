@@ -192,6 +192,15 @@ impl Replica {
         }
     }
 
+    pub(super) fn follow_survey(&mut self, now: Now, out: &mut Outcome) {
+        if let Some(from) = self.repair.follow_survey(now, &mut self.peers, self.known.common(), &mut out.outgoing) {
+            self.start_pull(now, from, None, out);
+        }
+        if self.peers.survey.synced() > 0 {
+            (self.pulls.has_fetched, self.pulls.has_synced) = (true, true);
+        }
+    }
+
     /// Records that no reachable replica is ahead of this one.
     fn note_synced(&mut self) {
         self.pulls.has_synced |= self.is_complete() && self.peers.acks.replicas.is_all_in_reach();

@@ -27,6 +27,7 @@ pub mod early;
 pub mod entries;
 pub mod entry_view;
 pub mod ephemeral;
+pub mod items;
 pub mod journal;
 pub mod knowledge;
 pub mod messages;

@@ -42,6 +42,7 @@ use crate::replication::acks::Acks;
 use crate::replication::anti_entropy::AntiEntropy;
 use crate::replication::peers::{Copies, Peers};
 pub use crate::replication::peers::{Outgoing, ReplicaPeer};
+use crate::replication::survey;
 use crate::replication::version_vector::{Dot, VersionVector, Writer};
 use bruit_base::blob::Blob;
 use bruit_base::id::{NodeName, RunId};
@@ -318,6 +319,10 @@ impl Replica {
         self.write_text();
         self.peers.acks.replicas.on_message();
         match Message::read(bytes) {
+            _ if survey::is_message(bytes) => {
+                self.counts.malformed +=
+                    u64::from(self.peers.survey.receive(from, bytes, self.known.common()).is_err());
+            }
             Err(_) => self.counts.malformed += 1,
             Ok(None) => self.counts.unknown += 1,
             Ok(Some(Message::Delta(delta))) if !self.accepts_delta(from, &delta) => {}
@@ -343,6 +348,9 @@ impl Replica {
 
     /// Runs the follow-up work after any input. `author` is the sender, if the input was a delta.
     pub(super) fn end_step(&mut self, now: Now, author: Option<&NodeName>, out: &mut Outcome) {
+        if self.acks().replicas.stores().is_some() {
+            self.follow_survey(now, out);
+        }
         self.admit_ephemerals(now.mono, author);
         self.replay_tail(now, out);
         self.restore_ephemerals(now, out);
@@ -464,6 +472,10 @@ impl Replica {
 }
 
 impl Kind {
+    pub fn of_number(number: u32) -> Option<Kind> {
+        [Kind::Map, Kind::Set, Kind::Counter, Kind::Text].into_iter().find(|&kind| kind as u32 == number)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Kind::Map => "map",

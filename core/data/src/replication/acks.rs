@@ -7,6 +7,8 @@
 //! A copy counts while the opening that confirmed it is live and not leaving. "Majority" and "all" refer to the replica
 //! set ([`Enrollment`]), and are never reached before this replica has learned it. A write that only an [`Audience`]
 //! may read needs its copies within that audience too, because the other replicas store a placeholder.
+//!
+//! With declared [`Stores`] only their answers of the current epoch count, and a majority is always fsynced.
 
 mod answering;
 mod leaving;
@@ -23,12 +25,14 @@ use self::reopening::Openings;
 use self::retention::Settled;
 use super::ack_messages::{self, Answer, Frontier, Inquiry, Question, Testimony};
 use super::audience::Audience;
-use super::enrollment::{Enrollment, Errand};
+use super::catalog::Seat;
+use super::enrollment::{Enrollment, Errand, Mutant};
 use super::hand_over::{HandOver, Verdict};
 use super::holes::{Holes, Missing};
 use super::messages::{self, AckMessage, CollectionId};
 use super::parking::Parking;
 use super::peers::{Copies, Demand};
+use super::stores::Stores;
 use super::version_vector::{Dot, VersionVector, Writer};
 use crate::replication::peers::{Outgoing, ReplicaPeer};
 use bruit_base::id::{NodeName, RunId};
@@ -130,6 +134,8 @@ impl Goal {
 #[derive(Clone, Copy, Debug)]
 struct Holder {
     writer: Writer,
+    /// With declared stores, the [seal](Stores::seal) of its answers.
+    seal: u64,
     in_memory: Held,
     on_disk: Held,
     is_leaving: bool,
@@ -238,7 +244,7 @@ impl Acks {
 
     /// Like `wait`, for any goal.
     pub fn wait_for(&mut self, now: Now, goal: Goal, outgoing: &mut Vec<Outgoing>) -> Option<u64> {
-        let goal = Goal { is_total: goal.is_total && !self.inherited.is_empty(), ..goal };
+        let goal = self.strengthened(Goal { is_total: goal.is_total && !self.inherited.is_empty(), ..goal });
         if goal.seq == 0 && !goal.is_total {
             return None;
         }
@@ -259,6 +265,12 @@ impl Acks {
             self.ask(now, Goal { seq: 0, ..goal }, outgoing);
         }
         Some(self.last)
+    }
+
+    /// A log's replicas answer only for fsynced events anyway.
+    fn strengthened(&self, goal: Goal) -> Goal {
+        let is_quorum = self.replicas.stores().is_some() && !matches!(goal.copies, Copies::Others(_));
+        Goal { is_durable: goal.is_durable || is_quorum && !self.replicas.is_log(), ..goal }
     }
 
     pub fn stop_waiting(&mut self, id: u64) {
@@ -310,11 +322,16 @@ impl Acks {
             };
             return format!("retention has removed it or earlier events at the replicas that answer{hope}");
         }
+        let goal = self.strengthened(goal);
+        if let Some(stores) = self.replicas.stores().filter(|_| !self.is_unsynced(goal)) {
+            let (cause, remedy) = stores.obstacle(|seat| stores.is_own(seat) || self.store_meets(stores, seat, goal));
+            return format!("{cause}; {remedy}");
+        }
         let mut causes = Vec::new();
         if !matches!(goal.copies, Copies::Others(_)) && self.replicas.others().is_none() {
             causes.push(match self.replicas.obstacle() {
                 Some((cause, remedy)) => format!("{cause}: {remedy}"),
-                None => "this node has not learned the replica set yet".into(),
+                None => "this node has not learned the replica set or the stores yet".into(),
             });
         }
         if self.replicas.unstored_growth().is_some() {
@@ -363,10 +380,20 @@ impl Acks {
     }
 
     fn meets(&self, peer: &ReplicaPeer, goal: Goal) -> bool {
-        let holder = self.holder(peer).filter(|holder| !holder.is_leaving && self.has_event(peer, goal));
+        let counts = |holder: &Holder| {
+            let is_seated =
+                |stores: &Stores| stores.catalog.seats().any(|it| stores.is_from(it, &peer.name, holder.seal));
+            !holder.is_leaving && self.replicas.stores().is_none_or(is_seated)
+        };
+        let holder = self.holder(peer).filter(|holder| counts(holder) && self.has_event(peer, goal));
         holder
             .filter(|_| self.has_passed_openings(peer, goal))
             .is_some_and(|holder| self.suffices(if goal.is_durable { holder.on_disk } else { holder.in_memory }, goal))
+    }
+
+    fn store_meets(&self, stores: &Stores, seat: &Seat, goal: Goal) -> bool {
+        let is_it = |peer| self.holder(peer).is_some_and(|holder| stores.is_from(seat, &peer.name, holder.seal));
+        self.replicas.peer(&seat.name).is_some_and(|peer| peer.is_live && is_it(peer) && self.meets(peer, goal))
     }
 
     fn suffices(&self, held: Held, goal: Goal) -> bool {
@@ -408,6 +435,15 @@ impl Acks {
 
     /// Whether enough replicas meet the goal, counting only the audience if one is given.
     fn has_copies(&self, goal: Goal, audience: Option<&Audience>) -> bool {
+        if let Some(stores) = self.replicas.stores() {
+            let counts = |seat: &Seat| stores.is_own(seat) || self.store_meets(stores, seat, goal);
+            let is_first = |seat: &Seat| stores.rules.lack(Mutant::CountsClients) && stores.catalog.stores[0] == *seat;
+            return match goal.copies {
+                Copies::Others(wanted) => self.replicas.sources().filter(|it| self.meets(it, goal)).count() >= wanted,
+                Copies::Majority => stores.catalog.has_majority(|seat| counts(seat) || is_first(seat)),
+                Copies::All => stores.catalog.seats().all(counts),
+            };
+        }
         let counts = |name: &NodeName| audience.is_none_or(|audience| audience.has(name));
         let count = self.replicas.live().filter(|peer| self.meets(peer, goal) && counts(&peer.name)).count();
         let size = || self.replicas.names().filter(|name| counts(name)).count();
@@ -436,7 +472,7 @@ impl Acks {
         let (vector, is_urgent) = (goal.is_total.then(|| self.inherited.clone()), goal.is_total);
         let bytes =
             self.question(seq, Question { vector, is_urgent, is_durable: goal.is_durable, ..Question::default() });
-        for peer in self.replicas.live().filter(|peer| !self.meets(peer, goal)) {
+        for peer in self.replicas.sources().filter(|peer| !self.meets(peer, goal)) {
             outgoing.push(Outgoing { to: peer.run, bytes: bytes.clone(), may_be_lost: !goal.is_total });
             self.ask_about_openings(peer.run, goal, outgoing);
         }
@@ -481,6 +517,11 @@ impl Acks {
         }
         let before = self.replicas.live().count();
         self.replicas.set_peers(now.mono, peers);
+        if self.replicas.stores().is_some() {
+            let goals = Vec::from_iter(self.waits.iter().map(|(&id, &goal)| (id, self.strengthened(goal))));
+            self.disk.iter_mut().filter(|_| goals.iter().any(|(_, goal)| goal.is_durable)).for_each(Disk::request_sync);
+            self.waits.extend(goals);
+        }
         if self.replicas.live().count() > before {
             if !self.waits.is_empty() {
                 self.ask_at = Some(now.mono);
@@ -612,8 +653,13 @@ impl Acks {
         self.replicas.on_answer(now.mono, from, is_settled, &mut errands);
         self.run(errands, outgoing);
         let handed = self.hand_over.as_ref().and_then(|hand_over| self.extended(hand_over.own));
+        let seal = answer.as_ref().filter(|_| self.replicas.stores().is_some()).map_or(0, |answer| answer.digest);
+        if self.holders.get(&from).is_some_and(|holder| holder.seal != seal) {
+            self.holders.remove(&from);
+        }
         let holder = self.holders.entry(from).or_insert(Holder {
             writer,
+            seal,
             in_memory: Held::default(),
             on_disk: Held::default(),
             is_leaving: false,

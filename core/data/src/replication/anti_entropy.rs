@@ -23,6 +23,7 @@ use super::exchange::{Broken, Ended};
 use super::messages::{self, CANCEL, CollectionId, Compare, Outline, RECENT_MAX, Wants};
 use super::newcomers::{Newcomers, Next};
 use super::peers::{Outgoing, Peers};
+use super::survey::Local;
 use super::version_vector::{VersionVector, Writer};
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::rng::Rng;
@@ -282,7 +283,7 @@ impl AntiEntropy {
         let Peers { acks, catch_up, follow_ups, partners, .. } = peers;
         catch_up.review_unreached(&acks.replicas);
         let draw =
-            |others: &[RunId]| partners.choose(rng, acks.replicas.live().filter(|peer| !others.contains(&peer.run)));
+            |others: &[RunId]| partners.choose(rng, acks.replicas.sources().filter(|peer| !others.contains(&peer.run)));
         let Some(partner) = follow_ups.next(is_blocked, acks.replicas.live(), draw) else { return Round::default() };
         // Jitter keeps the replicas from comparing in lockstep.
         let pause = self.compare_every * 3 / 4 + Duration::from_nanos(rng.below(nanos(self.compare_every) / 2));
@@ -319,6 +320,26 @@ impl AntiEntropy {
                 return Some(with);
             }
         }
+    }
+
+    /// Runs the [survey](super::survey) of a replica with declared stores, whose first sync completes it. Returns the
+    /// source to fetch from.
+    pub fn follow_survey(
+        &mut self,
+        now: Now,
+        peers: &mut Peers,
+        known: &VersionVector,
+        outgoing: &mut Vec<Outgoing>,
+    ) -> Option<RunId> {
+        let (replicas, outline) = (&peers.acks.replicas, || self.outline(known));
+        let (has_lost, is_fetching) = (peers.catch_up.seeks_lost(known), self.is_fetching());
+        let local = Local { replicas, known, outline: &outline, has_lost, is_fetching };
+        let source = peers.survey.step(now.mono, &local, outgoing);
+        if !self.is_complete && peers.survey.synced() > 0 {
+            (self.is_complete, self.alone_until) = (true, None);
+            peers.catch_up.on_synced(known);
+        }
+        source
     }
 
     // --- comparing ---
@@ -490,6 +511,9 @@ impl AntiEntropy {
         rng: &mut Rng,
         known: &VersionVector,
     ) -> Next {
+        if peers.acks.replicas.stores().is_some() {
+            return if self.is_complete { Next::Complete } else { Next::Pause };
+        }
         let mut next = partial_source.map_or(Next::Complete, |from| self.newcomers.after(from, peers, me, rng));
         if next == Next::Complete && !self.is_complete {
             next = match peers.unasked_source() {

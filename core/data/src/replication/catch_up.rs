@@ -249,6 +249,7 @@ impl CatchUp {
     pub fn awaited<'a>(&'a self, replicas: &'a Enrollment) -> impl Iterator<Item = &'a NodeName> {
         let is_open = (self.has_lost || !self.has_met_complete)
             && !self.has_given_up
+            && replicas.stores().is_none()
             && !replicas.rules.lack(Mutant::AwaitsNoSource);
         replicas.absent().filter(move |&name| is_open && self.sources().any(|source| source == name))
     }
@@ -297,6 +298,13 @@ impl CatchUp {
         self.shortfall.take_if(|_| replicas.rules.lack(Mutant::HidesShortfall));
         self.has_reported |= self.shortfall.is_some();
         self.shortfall.is_none()
+    }
+
+    /// A majority of the declared stores has nothing more, which settles every doubt but a loss.
+    pub(super) fn on_synced(&mut self, known: &VersionVector) {
+        self.shortfall = self.seeks_lost(known).then_some(Shortfall::Lost);
+        (self.has_met_complete, self.unreached) = (true, Unreached::default());
+        self.unheard_seed.on_origin();
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {

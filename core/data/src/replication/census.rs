@@ -8,9 +8,11 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::ack_messages::StoreKey;
+use super::catalog::Catalog;
 use super::holdings::{CopyState, Holdings};
 use super::peers::ReplicaPeer;
 use bruit_base::id::{Epoch, NodeName, RunId, Version};
+use bruit_base::sorted::SortedSet;
 use bruit_base::time::{Duration, Instant};
 use bruit_base::view::MemberState;
 
@@ -32,6 +34,8 @@ pub struct Census {
     pub witnesses: Vec<Witness>,
     pub forget_dead: Duration,
     pub join_timeout: Duration,
+    /// The catalog of the declared stores, and this member's identity as one, or 0.
+    pub stores: Option<(Arc<Catalog>, u64)>,
 }
 
 /// The kernel has reported the exit of a replica's process.
@@ -107,6 +111,10 @@ pub enum Standing {
 impl Census {
     pub fn get(&self, name: &NodeName) -> Option<&Listed> {
         self.members.binary_search_by(|listed| listed.name.cmp(name)).ok().map(|at| &self.members[at])
+    }
+
+    pub fn live_runs(&self) -> SortedSet<RunId> {
+        self.members.iter().filter(|listed| listed.is_live()).map(|listed| listed.run).collect()
     }
 
     /// The members that have an idle copy, or have departed with the only one.

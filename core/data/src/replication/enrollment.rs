@@ -7,6 +7,8 @@
 //! Sets travel with ASK and HAVE whenever their digests differ. Besides the questions of writers, a replica asks one
 //! peer after a change and while seats are absent, and polls all peers before it lets a seat expire: the failure
 //! detector alone would report a majority for a while on the small side of a partition.
+//!
+//! Once the cluster has declared [`Stores`], they are the set, and none of this applies.
 
 mod holders;
 mod obstacle;
@@ -20,7 +22,9 @@ use super::ack_messages::{self, Remembered, StoreKey, Testimony};
 use super::census::{Census, Listed, Standing};
 use super::founding::Founding;
 use super::holdings::{CopyState, Retention};
+use super::messages::CollectionId;
 use super::replica_set::{Record, ReplicaSet};
+use super::stores::Stores;
 use super::version_vector::Writer;
 use crate::replication::peers::ReplicaPeer;
 use bruit_base::id::{NodeName, RunId};
@@ -123,6 +127,20 @@ mutants! {
     SendsUnwantedPages,
     /// A closed session ends while its data is still on the way to a replica.
     ClosesDuringTransfer,
+    /// A store's answer counts in any epoch.
+    IgnoresEpochs,
+    /// A store that has lost its directory counts as before.
+    CountsEmptiedStore,
+    /// An opening synchronizes with one store.
+    SyncsWithOneStore,
+    /// A store that opens asks only a majority.
+    SyncsWithFewest,
+    /// A client counts as a copy.
+    CountsClients,
+    /// A change of the stores does not wait for the copies.
+    ChangesStoresAtOnce,
+    /// Members that have missed a deletion still share that item.
+    HearsStaleMembers,
 }
 
 #[derive(Debug)]
@@ -182,6 +200,11 @@ pub struct Enrollment {
     has_learned_before: bool,
     /// Its store may have writes of other members, so even an empty set is worth storing.
     was_shared: bool,
+    /// Set if declared stores may keep this collection or log: its ID, and whether this replica is in `data_dir`.
+    pub storable: Option<(CollectionId, bool)>,
+    stores: Option<Box<Stores>>,
+    /// It was a replica before the cluster had stores, so it may have writes of other members that they lack.
+    is_former: bool,
     pub rules: Rules,
 }
 
@@ -248,6 +271,9 @@ impl Enrollment {
             published: CopyState::Plain,
             has_learned_before: false,
             was_shared: false,
+            storable: None,
+            stores: None,
+            is_former: false,
             rules: Rules::default(),
         }
     }
@@ -258,8 +284,31 @@ impl Enrollment {
         self.peers.as_deref().unwrap_or_default()
     }
 
+    pub fn peer(&self, name: &NodeName) -> Option<&ReplicaPeer> {
+        self.peers().binary_search_by(|peer| peer.name.cmp(name)).ok().map(|at| &self.peers()[at])
+    }
+
     pub fn live(&self) -> impl Iterator<Item = &ReplicaPeer> + Clone {
         self.peers().iter().filter(|peer| peer.is_live)
+    }
+
+    #[inline]
+    pub fn stores(&self) -> Option<&Stores> {
+        self.stores.as_deref()
+    }
+
+    /// The live peers to fetch from and to hand over to: the declared stores, or else all.
+    pub fn sources(&self) -> impl Iterator<Item = &ReplicaPeer> + Clone {
+        self.live().filter(|peer| self.stores().is_none_or(|stores| stores.catalog.has_name(&peer.name)))
+    }
+
+    /// Whether others may rely on this copy of their writes, although it is no store's.
+    pub fn keeps_others_writes(&self) -> bool {
+        self.stores().is_none_or(|stores| self.is_former && !stores.is_store())
+    }
+
+    pub fn is_log(&self) -> bool {
+        self.retention.is_some()
     }
 
     pub fn has_peers(&self) -> bool {
@@ -301,9 +350,9 @@ impl Enrollment {
         self.listed(peer).is_some_and(|listed| listed.lists_replicas)
     }
 
-    /// The live peers, oldest first. Those are the most likely to stay.
+    /// The [sources](Enrollment::sources), oldest first. Those are the most likely to stay.
     pub fn by_seniority(&self) -> Vec<&ReplicaPeer> {
-        let mut live: Vec<_> = self.live().collect();
+        let mut live: Vec<_> = self.sources().collect();
         sort_by_key(&mut live, |peer| (self.listed(peer).map(|listed| listed.epoch), peer.run));
         live
     }
@@ -381,7 +430,7 @@ impl Enrollment {
     }
 
     pub fn digest(&self) -> u64 {
-        self.set.digest(self.writer)
+        self.stores().map_or_else(|| self.set.digest(self.writer), Stores::seal)
     }
 
     /// The set as it is sent, with this replica's own seat.
@@ -461,7 +510,7 @@ impl Enrollment {
     /// The record to store with the data, if it has changed since the last call.
     pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
         let (version, is_settled) = (self.version(), !matches!(self.stage, Stage::Newcomer(_)));
-        let is_trivial = version == 0 && !self.was_shared;
+        let is_trivial = version == 0 && !self.was_shared || self.stores.is_some();
         match &mut self.storage {
             Storage::Final { record, is_unsaved } => core::mem::take(is_unsaved).then(|| record.clone()),
             // A replica that has never met another one has nothing to remember.
@@ -507,13 +556,13 @@ impl Enrollment {
     /// `Some` if the set has members that the disk lacks. The driver stores the record, and passes the value to
     /// [`Acks::on_set_stored`](super::acks::Acks::on_set_stored).
     pub fn unstored_growth(&self) -> Option<u64> {
-        Some(self.set.growth()).filter(|&growth| growth > self.stored_growth)
+        Some(self.set.growth()).filter(|&growth| growth > self.stored_growth && self.stores.is_none())
     }
 
     /// Whether this replica would remember that run after a crash, if it remembers anything.
     pub(super) fn may_confirm_to(&self, run: RunId) -> bool {
         let is_listed = || self.peers().iter().any(|peer| peer.run == run);
-        self.unstored_growth().is_none() && (!self.is_durable || is_listed())
+        self.unstored_growth().is_none() && (!self.is_durable || self.stores.is_some() || is_listed())
     }
 
     pub(super) fn on_stored(&mut self, growth: u64) {
@@ -543,6 +592,16 @@ impl Enrollment {
     /// Call it before [`Enrollment::set_peers`], with the census that the peers belong to.
     pub fn set_census(&mut self, census: Arc<Census>) {
         self.is_view_new = self.census().is_none_or(|before| !before.has_same_view(&census));
+        if let (Some((catalog, identity)), Some((id, is_stored))) = (census.stores.clone(), self.storable) {
+            if self.stores.is_none() {
+                self.is_former = self.is_resumed || self.has_peers();
+                (self.set, self.stage, self.ask_at, self.poll_at) = (ReplicaSet::default(), Stage::Settled, None, None);
+                (self.holders, self.unheard, self.is_partial) = (Vec::new(), Vec::new(), false);
+            }
+            let (identity, is_created) = (if is_stored { identity } else { 0 }, catalog.item(id).is_some());
+            let (me, rules) = (census.me.name.clone(), self.rules);
+            self.stores = Some(Box::new(Stores { catalog, me, identity, is_created, rules }));
+        }
         self.census = Some(census);
     }
 
@@ -581,7 +640,7 @@ impl Enrollment {
     /// Merges a peer's set.
     pub fn merge(&mut self, now: Instant, records: Vec<Record>) {
         // Without a census this replica could not recognize its own seat. The peer sends the set again.
-        let Some(census) = self.census.clone() else { return };
+        let Some(census) = self.census.clone().filter(|_| self.stores.is_none()) else { return };
         self.merge_notes(&records);
         self.set.merge(now, records, &census.me.name);
         self.refresh(now);
@@ -626,7 +685,7 @@ impl Enrollment {
     /// Whether to send this set to a peer whose own set lacks something. Rate-limited, because two member tables may
     /// disagree for a while, and so may the sets.
     pub fn may_reply(&mut self, now: Instant) -> bool {
-        let may = self.census.is_some() && self.reply_at <= now;
+        let may = self.census.is_some() && self.stores.is_none() && self.reply_at <= now;
         if may {
             self.reply_at = now + self.patience;
         }
@@ -737,7 +796,7 @@ impl Enrollment {
     }
 
     fn ask_by(&mut self, at: Instant) {
-        if self.census.is_some() {
+        if self.census.is_some() && self.stores.is_none() {
             self.ask_at = earliest([self.ask_at, Some(at)]);
         }
     }
@@ -747,6 +806,9 @@ impl Enrollment {
     /// Recomputes all state derived from the set, the peers and the census.
     fn refresh(&mut self, now: Instant) {
         let peers = self.peers.as_deref().unwrap_or_default();
+        if let Some(stores) = &self.stores {
+            return self.missing = stores.missing(peers);
+        }
         if let Some(census) = &self.census {
             self.set.observe(now, peers, census, self.retention.is_some());
         }
@@ -800,6 +862,15 @@ impl Enrollment {
         // Replicas take turns, so that usually only one polls.
         let rank = self.live().take_while(|peer| peer.name < census.me.name).take(ASKED_BEFORE_FOUNDING).count();
         Some(due + self.patience * rank as u32)
+    }
+
+    /// The missing members, if so many are missing that no write can be confirmed for a majority.
+    pub fn blocking_absentees(&self) -> Option<&[NodeName]> {
+        let has_majority = match self.stores() {
+            Some(stores) => stores.catalog.has_majority(|seat| !self.missing.contains(&seat.name)),
+            None => self.is_majority(self.live().count()),
+        };
+        (!has_majority && !self.missing.is_empty()).then_some(&self.missing)
     }
 
     /// Whether this replica and `others` more form a majority of the set.

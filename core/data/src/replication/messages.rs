@@ -17,6 +17,7 @@ pub(crate) const HAVE: u8 = 6;
 pub const LIST: u8 = 32;
 pub const LISTED: u8 = 33;
 pub const CANCEL: u8 = 43;
+pub const CATALOG: u8 = 54;
 
 /// A message for [`Acks`](super::acks::Acks). The bytes are its part of [`ack_messages`](super::ack_messages).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,6 +17,8 @@
 //! | [`enrollment`], [`founding`], [`census`] | how a replica learns that set, when it may found one, and what the member table says |
 //! | [`awaited`] | the stored copies that keep a newcomer from founding |
 //! | [`hand_over`], [`parking`] | waiting for another copy before a replica leaves, and finding a member to hold it |
+//! | [`catalog`], [`stores`] | declared stores, which replace the discovered set, and what they keep |
+//! | [`survey`] | synchronizing with a majority of them |
 //! | [`store_names`] | the names of collections and logs in a `data_dir` |
 
 pub mod ack_messages;
@@ -25,6 +27,7 @@ pub mod anti_entropy;
 pub mod audience;
 pub mod awaited;
 pub mod baseline;
+pub mod catalog;
 pub mod catch_up;
 pub mod census;
 pub mod enrollment;
@@ -42,6 +45,8 @@ pub mod partners;
 pub mod peers;
 pub mod replica_set;
 pub mod store_names;
+pub mod stores;
+pub mod survey;
 mod unheard_seed;
 mod unreached;
 pub mod version_vector;

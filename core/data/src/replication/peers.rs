@@ -11,6 +11,7 @@ use super::follow_ups::FollowUps;
 use super::messages::CollectionId;
 use super::notary::Notary;
 use super::partners::{Choice, Partners};
+use super::survey::Survey;
 use super::version_vector::{VersionVector, Writer};
 use crate::replication::exchange::{Ended, Exchanges};
 use bruit_base::id::{NodeName, RunId};
@@ -20,6 +21,9 @@ use bruit_base::time::{Duration, Instant, Now};
 
 /// With more peers, a broadcast tree relieves the writer's link. Not derived.
 const DIRECT_MAX: usize = 8;
+
+/// The same with declared stores, where most members have not opened a given collection. Not derived.
+const MIRRORS_MAX: usize = 32;
 
 /// Messages of this size go directly even while the peers change. Not derived.
 const BULK_MIN: usize = 2 << 10;
@@ -74,6 +78,7 @@ pub struct Peers {
     wrote_directly: Option<Instant>,
     pub catch_up: CatchUp,
     pub follow_ups: FollowUps,
+    pub survey: Survey,
 }
 
 impl Peers {
@@ -89,6 +94,7 @@ impl Peers {
             wrote_directly: None,
             catch_up: CatchUp::default(),
             follow_ups: FollowUps::default(),
+            survey: Survey::new(id, writer, patience),
         }
     }
 
@@ -98,7 +104,8 @@ impl Peers {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        bruit_base::time::earliest([self.acks.deadline(), self.exchanges.deadline(), self.catch_up.deadline()])
+        let (catch_up, survey) = (self.catch_up.deadline(), self.survey.deadline());
+        bruit_base::time::earliest([self.acks.deadline(), self.exchanges.deadline(), catch_up, survey])
     }
 
     pub fn live(&self) -> impl Iterator<Item = &ReplicaPeer> {
@@ -117,8 +124,10 @@ impl Peers {
     /// data together, so shortly after a change of the peers others may be missing from the member table. Those
     /// are left to anti-entropy only if the message is large, because a new tree carries every broadcast several times.
     pub fn recipients(&mut self, now: Instant, size: usize) -> Option<Vec<RunId>> {
-        let wait = if size < BULK_MIN { self.patience * STEADY } else { Duration::ZERO };
-        if !self.acks.replicas.has_steady_peers(now, wait) || self.live().nth(DIRECT_MAX).is_some() {
+        let has_stores = self.acks.replicas.stores().is_some();
+        let wait = if size < BULK_MIN && !has_stores { self.patience * STEADY } else { Duration::ZERO };
+        let most = if has_stores { MIRRORS_MAX } else { DIRECT_MAX };
+        if !self.acks.replicas.has_steady_peers(now, wait) || self.live().nth(most).is_some() {
             return None;
         }
         self.wrote_directly = Some(now);
@@ -134,6 +143,9 @@ impl Peers {
     /// Whether no other replica is live, and none may be hiding behind a seed that does not answer.
     pub fn is_surely_alone(&self) -> bool {
         let replicas = &self.acks.replicas;
+        if replicas.stores().is_some() {
+            return false;
+        }
         // A node that leaves passes on its member table before its seeds have had time to answer.
         let is_early = self.acks.is_leaving() && replicas.census().is_some_and(|census| census.seeds.is_calling);
         self.live().next().is_none() && (replicas.is_resumed() || !replicas.is_cut_off() && !is_early)
@@ -145,7 +157,7 @@ impl Peers {
 
     /// A live replica to fetch from, because this copy has not reached the earlier replicas.
     pub fn unasked_source(&self) -> Option<RunId> {
-        self.catch_up.unasked_source(&self.acks.replicas)
+        self.catch_up.unasked_source(&self.acks.replicas).filter(|_| self.acks.replicas.stores().is_none())
     }
 
     /// See [`CatchUp::to_send`].
@@ -171,7 +183,7 @@ impl Peers {
 
     /// Chooses a live replica that is not among `others`.
     pub fn draw(&mut self, rng: &mut Rng, others: &[RunId]) -> Option<RunId> {
-        let free = self.acks.replicas.live().filter(|peer| !others.contains(&peer.run));
+        let free = self.acks.replicas.sources().filter(|peer| !others.contains(&peer.run));
         let first = self.first_source.take_if(|run| free.clone().any(|peer| peer.run == *run));
         first.or_else(|| self.partners.choose(rng, free))
     }
@@ -185,6 +197,9 @@ impl Peers {
         self.partners.retain(&peers);
         let confirmed = self.acks.set_peers(now, peers);
         self.catch_up.review_unreached(&self.acks.replicas);
+        if let Some(census) = self.acks.replicas.census().filter(|_| self.acks.replicas.stores().is_some()) {
+            self.survey.retain_askers(|run| census.members.iter().any(|listed| listed.run == run && listed.is_live()));
+        }
         Heard { confirmed, to_compare, should_fetch: false }
     }
 

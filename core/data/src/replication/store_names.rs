@@ -4,9 +4,15 @@ use alloc::format;
 use alloc::string::String;
 
 use super::ack_messages::StoreKey;
+use bruit_base::time::{Duration, nanos};
 
 pub const LOG_PREFIX: &str = "log-";
 pub const JOURNAL_SUFFIX: &str = ".bruit";
+
+/// Counters with different windows are distinct, even under one name. No name has a line break.
+pub fn full_name(name: &str, window: Duration) -> String {
+    if window.is_zero() { name.into() } else { format!("{name}\n{} ns", nanos(window)) }
+}
 
 /// The name of a collection's journal, without its suffix.
 pub fn journal_stem(kind: &str, name: &str) -> String {

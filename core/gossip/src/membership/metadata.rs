@@ -41,7 +41,10 @@ pub const VOTERS_KEY: &str = "bruit/voters";
 /// towards no limit.
 const SIGNATURE_KEY: &str = "bruit/signature";
 
-const HIDDEN: [&str; 3] = [COLLECTIONS_KEY, VOTERS_KEY, SIGNATURE_KEY];
+/// The hidden key under which a member says what it knows of the declared stores.
+const STORES_KEY: &str = "bruit/stores";
+
+const HIDDEN: [&str; 4] = [COLLECTIONS_KEY, VOTERS_KEY, STORES_KEY, SIGNATURE_KEY];
 
 /// The maximum number of collections that a member can have open.
 pub const COLLECTIONS_MAX: usize = 1024;
@@ -212,7 +215,7 @@ impl Metadata {
         let after =
             |key: &'static str| changes.get(key).copied().unwrap_or_else(|| self.get(key).map(|value| &**value));
         let hidden = |key: &'static str| after(key).map_or(0, |value| key.len() + value.len());
-        let size = size - hidden(COLLECTIONS_KEY) - hidden(VOTERS_KEY);
+        let size = size - hidden(COLLECTIONS_KEY) - hidden(VOTERS_KEY) - hidden(STORES_KEY);
         if size > max || keys > META_KEYS_MAX {
             let text = alloc::format!(
                 "metadata would take {size} bytes in {keys} keys, but the limits are {max} and {META_KEYS_MAX}; nothing changed"
@@ -295,6 +298,15 @@ impl Metadata {
     /// The roster of voters that this member publishes.
     pub fn voters(&self) -> Option<&[u8]> {
         if self.slots.is_empty() { None } else { self.get(VOTERS_KEY).map(|roster| &**roster) }
+    }
+
+    /// Like [`Metadata::set_voters`], for the owner's marker of the declared stores.
+    pub fn set_stores(&mut self, now: Instant, marker: &[u8]) -> bool {
+        self.set(now, &[(STORES_KEY, Some(marker))], METADATA_MAX).unwrap_or(false)
+    }
+
+    pub fn stores(&self) -> Option<&[u8]> {
+        if self.slots.is_empty() { None } else { self.get(STORES_KEY).map(|marker| &**marker) }
     }
 
     /// Jumps past a version that a peer reported but the owner never had. Every replica then receives the full map.

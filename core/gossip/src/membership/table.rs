@@ -117,6 +117,7 @@ pub struct Members {
     declined: u64,
     replicas_version: u64,
     rosters_version: u64,
+    stores_version: u64,
     /// Some listed member, now or earlier, does not accept datagrams.
     has_stream_only: bool,
     fingerprint: u64,
@@ -142,6 +143,7 @@ impl Members {
             declined: 0,
             replicas_version: 0,
             rosters_version: 0,
+            stores_version: 0,
             has_stream_only: false,
             fingerprint: 0,
             sums: [0; 1 << BUCKET_BITS_MAX],
@@ -180,6 +182,7 @@ impl Members {
             let is_news = (was, was_live) != (is, is_live) || entry.has_left();
             self.replicas_version += u64::from(is_news || was_replica || entry.metadata.is_replica());
             self.rosters_version += u64::from(entry.metadata.voters().is_some());
+            self.stores_version += u64::from(self.stores_version > 0 && is_news || entry.metadata.stores().is_some());
         }
         if (was, before) != (is, after) {
             self.count(was, before.wrapping_neg());
@@ -401,6 +404,11 @@ impl Members {
         self.replicas_version
     }
 
+    /// Changes when the markers of the declared stores may have changed. 0 if no member has published one.
+    pub fn stores_version(&self) -> u64 {
+        self.stores_version
+    }
+
     /// Changes when a member's published roster of voters may have changed. 0 if no member has published one.
     pub fn rosters_version(&self) -> u64 {
         self.rosters_version
@@ -451,6 +459,7 @@ impl Members {
         self.has_stream_only |= !entry.takes_datagrams();
         self.replicas_version += 1;
         self.rosters_version += u64::from(entry.metadata.voters().is_some());
+        self.stores_version += u64::from(entry.metadata.stores().is_some());
         (self.meta, self.declined) = charge_metadata(&mut entry, self.max, self.meta, self.declined);
         self.count(entry.run, summand(&entry));
         self.slots[peer.slot as usize] = Some(entry);

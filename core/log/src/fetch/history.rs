@@ -62,6 +62,9 @@ impl Log {
 
     /// The record of what this replica lacks, if it has changed.
     pub fn take_unsaved_holes(&mut self) -> Option<Vec<u8>> {
+        if self.is_client() {
+            return None;
+        }
         if self.taken.get(self.writer()) > 0 {
             self.peers.acks.note_opening();
         }
@@ -78,7 +81,12 @@ impl Log {
     pub(super) fn lacks_history(&self) -> bool {
         let replicas = &self.peers.acks.replicas;
         match &self.fetches.history {
-            _ if replicas.has_own_copy() || self.rules.lack(Mutant::AssumesNoHistory) => false,
+            _ if replicas.has_own_copy()
+                || replicas.stores().is_some()
+                || self.rules.lack(Mutant::AssumesNoHistory) =>
+            {
+                false
+            }
             History::Unknown => self.uncopied_stores().next().is_some(),
             History::Missing(_) => {
                 // Until the witnesses have answered, they may still name a holder.

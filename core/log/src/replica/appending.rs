@@ -11,7 +11,7 @@ use crate::total_order::CUT_TOPIC;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::message::{TOPIC_MAX, is_topic};
 use bruit_base::time::Wall;
-use bruit_data::replication::version_vector::Dot;
+use bruit_data::replication::version_vector::{Dot, Writer};
 
 /// An event becomes a base event if it would otherwise list more than `SEEN_MAX` writers, or if the last base event is
 /// `BACK_MAX` events back.
@@ -99,8 +99,15 @@ impl Log {
         let says_all = own.whole == 0 || own.seen.len() > SEEN_MAX || dot.seq - own.whole >= BACK_MAX;
         let mut seen: Vec<Dot> = if says_all {
             own.whole = dot.seq;
-            own.seen.clear();
-            self.predecessors()
+            let seen = core::mem::take(&mut own.seen);
+            if self.client.is_some() {
+                // A client's earlier events imply the rest.
+                let named = Vec::from_iter(seen.iter().map(|(&writer, &seq)| Dot { writer, seq }));
+                own.seen = if seen.len() <= SEEN_MAX / 8 { seen } else { Default::default() };
+                named
+            } else {
+                self.predecessors()
+            }
         } else {
             own.seen.iter().map(|(&writer, &seq)| Dot { writer, seq }).collect()
         };
@@ -124,6 +131,15 @@ impl Log {
     /// The last retained event of each other writer. With many writers, implied ones are omitted, because listing all
     /// would make restarts cost quadratic space.
     fn predecessors(&self) -> Vec<Dot> {
+        self.frontier(Some(self.writer()))
+    }
+
+    /// What the first event of a client follows.
+    pub fn client_predecessors(&self) -> Vec<Dot> {
+        self.frontier(None)
+    }
+
+    fn frontier(&self, except: Option<Writer>) -> Vec<Dot> {
         // Compaction can remove the event that implies another, unless it is pinned.
         let is_named = |dot: Dot| {
             self.last_ones.pins.imply(dot) || self.index.implied.covers(dot) && !self.last_ones.has_writer(dot.writer)
@@ -131,7 +147,7 @@ impl Log {
         let is_implied = |dot| self.has_many_writers() && is_named(dot);
         self.stored
             .iter()
-            .filter(|&dot| dot.writer != self.writer() && !self.floor().covers(dot) && !is_implied(dot))
+            .filter(|&dot| Some(dot.writer) != except && !self.floor().covers(dot) && !is_implied(dot))
             .collect()
     }
 }

@@ -26,6 +26,10 @@ impl Log {
     /// Takes a checkpoint, and applies retention and compaction.
     pub fn tidy(&mut self, now: Now, out: &mut Outcome) {
         self.spare = None;
+        self.serving.expire(now.mono);
+        if self.is_client() {
+            return;
+        }
         if !self.repair.is_fetching() {
             // Either the writer is gone, or anti-entropy will fetch the whole batch.
             let limit = self.settings.compare_every * 2;

@@ -12,6 +12,7 @@ use bruit_base::id::{NodeName, RunId};
 use bruit_base::time::Now;
 use bruit_base::wire::cursor::Writer as Bytes;
 use bruit_data::crdt::messages::Message as Common;
+use bruit_data::replication::survey;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
 /// The queue size in bytes beyond which remote events are dropped, to be fetched later.
@@ -27,8 +28,18 @@ impl Log {
     /// Handles a broadcast or direct message from another member.
     pub fn receive(&mut self, now: Now, (from, name): (RunId, &NodeName), bytes: &[u8], out: &mut Outcome) {
         self.peers.acks.replicas.on_message();
+        let is_for_client = |message: &Message<'_>| {
+            matches!(message, Message::Group(_) | Message::Reply(_) | Message::Common(Common::Have(..)))
+        };
         match Message::read(bytes) {
+            _ if survey::is_message(bytes) && !self.is_client() => {
+                self.counts.malformed +=
+                    u64::from(self.peers.survey.receive((from, name), bytes, &self.stored).is_err());
+            }
             Err(_) => self.counts.malformed += 1,
+            Ok(Some(message)) if self.is_client() && !is_for_client(&message) => {}
+            Ok(Some(Message::Call(body))) => self.on_call(now, from, body, out),
+            Ok(Some(Message::Reply(body))) => self.on_reply(now, from, body, out),
             Ok(Some(message)) if !self.accepts(from, &message) => self.abandon_fetch(now, from, out),
             Ok(Some(Message::Events(records))) => self.on_events(now, name, records),
             Ok(Some(Message::Fetch(fetch))) => self.on_fetch((from, name), fetch, out),
@@ -51,6 +62,7 @@ impl Log {
             Ok(Some(Message::Common(_)) | None) => {}
         }
         out.has_news |= self.is_stuck;
+        self.follow_stores(now, out);
     }
 
     fn on_events(&mut self, now: Now, from: &NodeName, records: &[u8]) {

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::{Counts, Log, Own, Refused, Settings};
 use crate::REPLICA_SET;
 use crate::batch::Unfinished;
+use crate::client::serving::Serving;
 use crate::compaction::LastOnes;
 use crate::consumer_groups::Groups;
 use crate::fetch::Fetches;
@@ -144,6 +145,7 @@ impl Log {
             own,
             outgoing: VecDeque::new(),
             outgoing_bytes: 0,
+            is_outgoing_closed: false,
             waiting: SortedMap::new(),
             waiting_bytes: 0,
             repair: AntiEntropy::new(settings.id, settings.patience, settings.compare_every),
@@ -155,6 +157,8 @@ impl Log {
             is_observed: false,
             access: None,
             is_limited: false,
+            client: None,
+            serving: Serving::load(store)?,
             rules,
             settings,
         };

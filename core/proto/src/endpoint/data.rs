@@ -196,7 +196,8 @@ impl State {
     fn take_input(&mut self, engine: &Engine, out: &mut Outbox) -> bool {
         self.arrived.append(&mut out.data);
         let version = engine.replicas_version();
-        let has_new_members = core::mem::replace(&mut self.members_version, version) != version;
+        let has_new_members =
+            core::mem::replace(&mut self.members_version, version) != version || engine.has_store_wake();
         core::mem::take(&mut self.is_due) | core::mem::take(&mut out.wake) | has_new_members | !self.arrived.is_empty()
     }
 
@@ -223,6 +224,8 @@ fn work(Data { replicas, state, .. }: &mut Data, engine: &mut Engine, now: Now, 
         }
     }
     out.data.splice(..0, state.arrived.drain(..));
+    // An endpoint is never a store, so there is nothing to open.
+    replicas.keep_stores(engine, now, out, None);
     replicas.serve(engine, now, out);
     if engine.has_left() {
         state.stage = Stage::Stopped;

@@ -29,6 +29,7 @@ mod messaging;
 mod replication;
 mod services;
 mod stats;
+mod stores;
 mod tick;
 
 use alloc::sync::Arc;
@@ -56,6 +57,7 @@ pub use messaging::stream::FIRST_ROOM;
 pub use services::{CONSENSUS, unsupported};
 pub use stats::counters::Counters;
 pub use stats::loads::Load;
+pub use stores::{Chores, Saved, StoreStatus};
 
 use bruit_base::config::{Config, Detector};
 use bruit_base::cx::Cx;
@@ -138,6 +140,7 @@ pub struct Engine {
     agreement: consensus::Agreement,
     open: replication::Open,
     caches: caches::Caches,
+    stores: stores::Stores,
     /// When collections next need to be woken.
     wake_at: Option<Instant>,
 
@@ -225,6 +228,7 @@ impl Engine {
             agreement: consensus::Agreement::new(&config, &me, now),
             open: replication::Open::default(),
             caches: Default::default(),
+            stores: Default::default(),
             wake_at: None,
             rules: Default::default(),
             #[cfg(feature = "testing")]
@@ -342,6 +346,7 @@ impl Engine {
             .or(self.leave.deadline())
             .or(self.departed.next_sweep)
             .or(self.wake_at)
+            .or(self.stores.deadline)
             .or(self.open.backlog.deadline())
             .or(self.open.laggards.deadline())
             .or(self.caches.deadline)

@@ -11,6 +11,7 @@ use super::Engine;
 use super::caches::CacheService;
 use super::consensus::ConsensusService;
 use super::frames::Sender;
+use super::stores::StoresService;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{CollectionId, RunId};
 use bruit_base::outbox::Outbox;
@@ -24,8 +25,24 @@ pub const CONSENSUS: &str = "locks, elections, agreed keys or voters";
 
 /// A network message for a service.
 pub(super) enum Incoming<'a> {
-    Consensus { by: &'a Sender, frame: Frame<'a> },
-    Cache { from: RunId, id: CollectionId, packet: Packet, rest: &'a [u8] },
+    Consensus {
+        by: &'a Sender,
+        frame: Frame<'a>,
+    },
+    Cache {
+        from: RunId,
+        id: CollectionId,
+        packet: Packet,
+        rest: &'a [u8],
+    },
+    Catalog {
+        from: RunId,
+        body: &'a [u8],
+    },
+    /// That member is about to get an answer to its LIST.
+    Newcomer {
+        run: RunId,
+    },
 }
 
 /// The calls from the engine to a service. The service's state is a field of the engine, which is empty until it is
@@ -52,7 +69,7 @@ pub(super) trait Service: Sync {
 impl Engine {
     /// Turns the result of [`Engine::minimal`] into a full member. Call it before any other method.
     pub fn attach_services(&mut self, now: Now) {
-        self.services = &[&ConsensusService, &CacheService];
+        self.services = &[&ConsensusService, &CacheService, &StoresService];
         self.change_flags(|flags| flags & !MINIMAL);
         self.take_seat(now);
     }
@@ -65,7 +82,10 @@ impl Engine {
     /// Most nodes use no service, and their turns skip the indirect calls.
     #[inline]
     pub(super) fn are_services_idle(&self) -> bool {
-        self.agreement.is_unused() && self.members.rosters_version() == 0 && self.caches.deadline.is_none()
+        self.agreement.is_unused()
+            && self.members.rosters_version() | self.members.stores_version() == 0
+            && self.caches.deadline.is_none()
+            && !self.stores.is_active
     }
 
     pub(super) fn is_minimal(&self) -> bool {

@@ -119,7 +119,10 @@ impl HandOvers {
 /// Broadcasts the unsent writes of all sessions before a leave. Returns whether they were drained within the timeout.
 pub fn drain_all(host: &impl Host, timeout: Duration) -> bool {
     let until = host.now().mono + timeout;
-    host.logs().iter().for_each(|log| logs::store_dead_letters(host, &**log));
+    for log in host.logs() {
+        logs::store_dead_letters(host, &*log);
+        logs::await_places(host, &*log);
+    }
     all(host).iter().filter(|&open| !drain(host, open, until)).count() == 0
 }
 
@@ -137,9 +140,13 @@ fn drain(host: &impl Host, open: &impl SessionLock, until: Instant) -> bool {
 
 /// Closes a session for the application. An error comes from its last flush, and the session is closed regardless.
 pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
+    if open.session(|session| session.is_deleted()) {
+        return Ok(());
+    }
     if let Open::Log(log) = open {
         logs::store_dead_letters(host, &**log);
         logs::write_queued(host, &**log);
+        logs::await_places(host, &**log);
     }
     drain(host, open, host.now().mono + OWN_WRITES);
     // A leave may have begun the hand-over, with a deadline of its own.
@@ -163,6 +170,18 @@ pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
     };
     linger(host, open);
     flushed
+}
+
+/// Ends the session of an item that an operator has deleted.
+pub(super) fn end_deleted<H: Host>(host: &H, id: CollectionId) {
+    let Some(open) = all(host).into_iter().find(|open| open.id() == id) else { return };
+    open.session(|session| session.delete());
+    // Both stop all further writes to the files.
+    let _ = match &open {
+        Open::Collection(collection) => collections::flush(host, &**collection, true),
+        Open::Log(log) => logs::finalize(host, &**log),
+    };
+    remove(host, &open);
 }
 
 fn linger<H: Host>(host: &H, closed: &OpenAt<H>) {

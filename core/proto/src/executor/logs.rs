@@ -22,6 +22,8 @@ use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages;
 use bruit_log::REPLICA_SET;
 use bruit_log::batch::Batch;
+use bruit_log::client::messages::{Reply, Request};
+use bruit_log::client::serving::BOOKMARKS;
 use bruit_log::consumer_groups::{GROUPS, GroupKey};
 use bruit_log::idempotency;
 use bruit_log::pages::Job;
@@ -117,7 +119,8 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
     }
     write_queued(host, log);
     let now = host.now().mono;
-    let (is_tick_due, is_ordered) = log.lock(|log| (log.session.is_tick_due(now), log.is_ordered()));
+    let (is_tick_due, is_ordered) =
+        log.lock(|log| (log.session.is_tick_due(now), log.is_ordered() && !log.log().is_client()));
     if is_tick_due {
         handle(host, log, Input::Tick);
     }
@@ -127,6 +130,7 @@ fn work_on(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Option<Instant> {
     }
     let is_sequencer_busy = is_ordered && (0..SEQUENCER_STEPS).all(|_| step_sequencer(host, log));
     step_groups(host, log);
+    super::serving::serve(host, log);
     if log.lock(|log| log.take_tidy_turn(now)) {
         tidy(host, log);
         if let Some(text) = log.lock(LogSession::take_warning) {
@@ -144,7 +148,7 @@ fn handle(host: &impl Host, log: &(impl LogLock + ?Sized), input: Input<'_>) -> 
     })
 }
 
-fn step<T>(
+pub(super) fn step<T>(
     host: &impl Host,
     log: &(impl LogLock + ?Sized),
     step: impl FnOnce(&mut LogSession, &mut Actions) -> T,
@@ -268,6 +272,9 @@ fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 
 /// Admits the [changes](crate::session::appends) that have queued.
 fn admit(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    if log.lock(|log| log.log().is_client()) {
+        return step(host, log, |log, actions| log.admit_as_client(host.precise_now(), actions));
+    }
     let mut keys = None;
     while let Some(errand) =
         log.lock(|log| log.next_admission().and_then(|_| log.admit(host.precise_now(), keys.as_ref())))
@@ -301,6 +308,7 @@ pub fn write(host: &impl Host, log: &(impl LogLock + ?Sized), batch: Batch) -> S
     let removed = files.as_ref().filter(|files| !files.exists());
     let result = match removed {
         Some(files) => Err(StoreError(format!("the directory {} was removed", files.location()))),
+        None if log.lock(|log| log.log().is_client()) => Ok(()),
         None => store_holes(log).and_then(|()| batch.write(&**store)),
     };
     let intact_end = (result.is_err() && removed.is_none() && store.is_intact()).then(|| store.range().end);
@@ -357,10 +365,61 @@ pub fn dispatch(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     }
 }
 
+// --- clients ---
+
+/// Turns a log in memory into a client of the stores, if it can be one. Returns whether it did.
+pub(super) fn become_client(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
+    let (store, mut opening) = (&*log.storage().store, None);
+    // No batch may be on its way into the store.
+    host.wait(Duration::from_secs(1), || {
+        step(host, log, |log, actions| {
+            if log.log().may_become_client() && !log.is_writing() {
+                let result = log.apply(host.now(), actions, |log, out| {
+                    out.has_news = true;
+                    log.become_client(host.now(), store, out)
+                });
+                opening = result.ok().map(|()| log.log().writer());
+            }
+            !log.log().may_become_client()
+        })
+    });
+    opening.inspect(|&opening| _ = host.peek(|engine| engine.hide_log(opening)));
+    host.wake(Wake::Logs);
+    opening.is_some()
+}
+
+/// Calls a store, and waits for its reply until `store_timeout`. `None` unless this is a client.
+pub fn call_store(
+    host: &impl Host,
+    log: &(impl LogLock + ?Sized),
+    request: Request,
+) -> Option<Result<(Reply, Vec<u8>)>> {
+    let call = step(host, log, |log, actions| log.call(host.now(), request, actions))?;
+    log.wake_own_worker(host);
+    let is_over = || !is_open(log) || !host.is_in_cluster() || log.lock(|log| log.log().is_answered(&call));
+    host.wait(log.lock(|log| log.store_timeout()), is_over);
+    Some(log.lock(|log| log.session.replica.take_reply(&call).ok_or_else(|| log.lacks_stores("nothing changed"))))
+}
+
+/// Waits briefly until a store has the positions of a client's named readers.
+pub(super) fn await_places(host: &impl Host, log: &(impl LogLock + ?Sized)) {
+    let is_pending = || step(host, log, |log, actions| log.log().is_client() && log.commit_places(host.now(), actions));
+    if !host.wait(Duration::from_secs(2), || !host.is_in_cluster() || !is_pending()) {
+        host.warn(log.lock(|log| log.lacks_stores("its named readers will get some events again").text));
+    }
+}
+
 // --- reading ---
 
 /// Fills a reader from the store, and starts the repair of damaged records. The session's news says when to try again.
 pub fn fill(host: &impl Host, log: &(impl LogLock + ?Sized), reader: &mut Reader) -> Stored<()> {
+    if log.lock(|log| log.log().is_client()) {
+        let (store, now) = (&*log.storage().store, host.now());
+        let filled = step(host, log, |log, actions| {
+            log.apply(now, actions, |log, out| reader.fill_from_stores(now, log, store, out))
+        });
+        return filled;
+    }
     while let Some(extent) = log.lock(|log| reader.extent(log.log())) {
         while let Some(position) = reader.fill(&extent, &*log.storage().store)? {
             let Some(end) = step(host, log, |log, actions| log.on_damage(host.now(), position, actions)) else { break };
@@ -421,7 +480,11 @@ pub(super) fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
         if log.lock(|log| log.is_final()) {
             return;
         }
-        let error = store_places(log).err();
+        if log.lock(|log| log.log().is_client()) {
+            step(host, log, |log, actions| log.commit_places(host.now(), actions));
+            return;
+        }
+        let error = store_places(log).and(store_bookmarks(log)).err();
         if !log.lock(|log| core::mem::replace(&mut log.are_places_failing, error.is_some())) {
             error.into_iter().for_each(|error| host.warn(error.text));
         }
@@ -434,7 +497,11 @@ pub(super) fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
 pub fn finalize(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
     log.serialize(Section::Checkpoint, || {
         store_backlog(host, log);
-        if step(host, log, |log, actions| log.finalize(host.now(), actions)) { store_places(log) } else { Ok(()) }
+        if step(host, log, |log, actions| log.finalize(host.now(), actions)) {
+            store_places(log).and(store_bookmarks(log))
+        } else {
+            Ok(())
+        }
     })
 }
 
@@ -464,6 +531,15 @@ fn store_places(log: &(impl LogLock + ?Sized)) -> Result<()> {
     }
     log.lock(|log| places.iter().for_each(|(reader, position)| log.on_place_stored(reader, *position)));
     of_groups
+}
+
+fn store_bookmarks(log: &(impl LogLock + ?Sized)) -> Result<()> {
+    let Some(value) = log.lock(|log| log.session.replica.serving.take_unsaved()) else { return Ok(()) };
+    let Storage { name, store, .. } = log.storage();
+    store.set(BOOKMARKS, &value).map_err(|error| {
+        log.lock(|log| log.session.replica.serving.on_save_failed());
+        Error::new(Code::Io, format!("log {name:?}: the positions of its clients' readers are not saved ({error})"))
+    })
 }
 
 fn store_groups(log: &(impl LogLock + ?Sized)) -> Result<()> {

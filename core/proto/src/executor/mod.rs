@@ -14,6 +14,7 @@
 //! | [`closing`] | hand-overs at `close` and `leave` |
 //! | [`exiting`] | the flush when the process exits |
 //! | [`parking`] | keeps a collection whose last replica leaves |
+//! | [`stores`], [`serving`] | follows the catalog of the declared stores; answers their clients |
 //! | [`stepped`] | the host of the endpoint and the simulator |
 
 pub mod closing;
@@ -22,7 +23,9 @@ pub mod exiting;
 pub mod logs;
 pub mod opening;
 pub mod parking;
+pub mod serving;
 pub mod stepped;
+pub mod stores;
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -284,16 +287,26 @@ fn send(host: &impl Host, outgoing: &[Outgoing]) {
 /// replica could not tell whether it is alone. Until then only one that holds writes back gets the table, and only with
 /// a live peer in it.
 fn member_updates<'a, S: Deref<Target: SessionLock>>(host: &impl Host, open: &'a [S]) -> Vec<(&'a S, Input<'static>)> {
-    let view = host.peek(|engine| Some((engine.replicas_version()?, engine.has_first_view())));
-    let Some((version, is_complete)) = view.flatten() else { return Vec::new() };
-    let is_stale = |session: &mut Session<dyn Replicated>| {
-        session.members_version().map_or(is_complete || session.replica.is_holding(), |seen| seen != version)
+    let view = host.peek(|engine| {
+        // With declared stores, no conclusion depends on a complete member table.
+        Some((
+            engine.replicas_version()?,
+            engine.has_first_view() || engine.catalog().is_some(),
+            engine.awaits_catalog(),
+        ))
+    });
+    let Some((version, is_complete, (false, lacks_catalog))) = view.flatten() else { return Vec::new() };
+    let is_stale = |session: &mut Session<dyn Replicated>| match session.members_version() {
+        None if lacks_catalog && session.acks().replicas.storable.is_some() => false,
+        None => is_complete || session.replica.is_holding(),
+        Some(seen) => seen != version,
     };
     let stale: Vec<&S> = open.iter().filter(|one| one.session(is_stale)).collect();
     if stale.is_empty() {
         return Vec::new();
     }
     let updates = host.peek(|engine| {
+        (engine.awaits_catalog() == (false, lacks_catalog)).then_some(())?;
         let (version, census) = (engine.replicas_version()?, engine.census(host.now()));
         let peers = engine.replicas_of_each(&Vec::from_iter(stale.iter().map(|one| one.id())));
         let useful =

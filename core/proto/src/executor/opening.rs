@@ -27,8 +27,10 @@ use bruit_base::time::{Duration, nanos};
 use bruit_data::crdt::journal::{self, JournalFile};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::crdt::replica::{self, Kind, Replica};
+use bruit_data::replication::catalog::{Item, LOG};
 use bruit_data::replication::enrollment::{self, Enrollment};
 use bruit_data::replication::store_names;
+pub use bruit_data::replication::store_names::full_name;
 use bruit_data::replication::version_vector::Writer;
 use bruit_log::REPLICA_SET;
 use bruit_log::access::Access;
@@ -102,6 +104,10 @@ impl Opening<'_> {
         Writer::new(self.random[0].max(1)).expect("it is not zero")
     }
 
+    fn item(&self, id: CollectionId, kind: u8) -> Item {
+        Item { id: id.0, kind, name: self.name.into(), window: 0, options: Vec::new(), created: 0 }
+    }
+
     fn note_store(&self, host: &impl Host, replicas: &mut Enrollment) {
         if host.peek(|engine| engine.alone_since()).flatten().is_none() {
             replicas.mark_if_new(&self.member);
@@ -152,11 +158,6 @@ fn id(kind: u64, name: &str) -> CollectionId {
 /// Identifies a collection in messages.
 pub fn collection_id(kind: Kind, name: &str, window: Duration) -> CollectionId {
     id(kind as u64, &full_name(name, window))
-}
-
-/// Counters with different windows are distinct, even under one name. No name has a line break.
-pub fn full_name(name: &str, window: Duration) -> String {
-    if window.is_zero() { name.into() } else { format!("{name}\n{} ns", nanos(window)) }
 }
 
 /// The sliding window that a collection's own options ask for. `E_INVALID` unless it is zero or the collection is a
@@ -250,6 +251,9 @@ pub(super) fn load_collection(
         host.warn(damage);
     }
     replica.acks_mut().replicas.store_key = store_names::key(&store_names::journal_stem(kind.name(), &name));
+    replica.acks_mut().replicas.storable = Some((id, journal.is_some()));
+    let item = Item { window: nanos(window), ..opening.item(id, kind as u8) };
+    host.peek(|engine| engine.note_item(item)).transpose()?;
     let parked = host.collections().into_iter().find(|listed| listed.id() == id);
     if let Some(parked) = parked.as_ref().filter(|_| replica.attachment().is_empty()) {
         replica.set_attachment(parked.lock(|session| session.replica.attachment().to_vec()));
@@ -309,7 +313,7 @@ pub enum LogHome {
 
 /// Call it before the store is created. `E_STATE` if the options ask for total order and no members vote.
 pub fn check_order(host: &impl Host, options: &Config) -> Result<()> {
-    if !options.one_order || host.peek(|engine| !engine.roster().seats.is_empty()) == Some(true) {
+    if !options.one_order || host.peek(|engine| !engine.roster().seats.is_empty() || engine.is_client()) == Some(true) {
         return Ok(());
     }
     Err(Error::new(Code::State, "one_order needs voters: set the option quorum; nothing was opened"))
@@ -383,6 +387,19 @@ pub fn open_log(
     }
     log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
     log.peers.notary = host.peek(|engine| engine.notary()).flatten();
+    if access.is_empty() {
+        log.peers.acks.replicas.storable = Some((log.id(), home == Home::Directory));
+        let item = Item { options: options.log_options(), ..opening.item(log.id(), LOG) };
+        host.peek(|engine| engine.note_item(item)).transpose()?;
+    } else if host.peek(|engine| engine.expects_stores()) == Some(true) {
+        host.warn(format!(
+            "{label} has access rules, so the stores do not keep it: each member that opens it is a replica"
+        ));
+    }
+    if access.is_empty() && home == Home::Memory && host.peek(|engine| engine.has_thin_logs()) == Some(true) {
+        log.become_client(host.now(), &*storage.store, &mut Default::default()).map_err(unreadable)?;
+        host.peek(|engine| engine.hide_log(log.writer()));
+    }
     log.limit_access(access);
     log.peers.acks.replicas.retention = Some(retention);
     log.resume_holes(&storage.store.get(HOLES).map_err(unreadable)?.unwrap_or_default());
@@ -390,7 +407,10 @@ pub fn open_log(
     announce_logs(host, Some((log.id(), log.writer()))).inspect_err(|_| {
         host.peek(|engine| engine.set_stored(log.peers.acks.replicas.store_key, home != Home::Memory));
     })?;
-    Ok((LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order), storage))
+    Ok((
+        LogSession::new(Session::new(label, home, Policy::Events, log), options.one_order, config.store_timeout),
+        storage,
+    ))
 }
 
 /// Announces the listed logs, and optionally a `new` one, to the other members.
@@ -400,7 +420,7 @@ pub fn announce_logs(host: &impl Host, new: Option<(CollectionId, Writer)>) -> R
     host.call(|engine, now, out| engine.open_logs(now, &open, out))?
 }
 
-fn keep(options: &Config, home: Home) -> Keep {
+pub(super) fn keep(options: &Config, home: Home) -> Keep {
     let limit = |option: usize| if option == 0 { u64::MAX } else { option as u64 };
     Keep {
         events: limit(options.keep_events),

@@ -45,7 +45,7 @@ pub fn is_request(delivery: &Delivery) -> bool {
 pub fn accept<H: Host>(host: &H, delivery: &Delivery, opening: Opening<'_>) -> Option<Session<Replica>> {
     let (Request { collection: Descriptor { kind, window, name }, size, left }, backlog) =
         ack_messages::split(delivery.body.data().get(9..)?).ok()??;
-    let kind = [Kind::Map, Kind::Set, Kind::Counter, Kind::Text].into_iter().find(|&known| known as u32 == kind)?;
+    let kind = Kind::of_number(kind)?;
     opening::check_name("collection", &name).ok().filter(|()| window.is_zero() || kind == Kind::Counter)?;
     let (id, space) = (opening::collection_id(kind, &name, window), host.peek(|engine| engine.parking_space())?);
     messages::collection(delivery.body.data()).filter(|&named| named == id)?;
@@ -98,7 +98,9 @@ pub(super) fn allow<H: Host>(host: &H, open: &OpenAt<H>, is_leaving: bool) {
     let Open::Collection(collection) = open else { return };
     collection.lock(|session| {
         session.replica.acks_mut().parking.iter_mut().for_each(|parking| parking.is_member_staying &= !is_leaving);
-        let is_wanted = (is_leaving || session.home() == Home::Memory) && !session.acks().is_leaving();
+        let is_wanted = (is_leaving || session.home() == Home::Memory)
+            && !session.acks().is_leaving()
+            && session.acks().replicas.stores().is_none();
         if let Some(collection) = session.descriptor.clone().filter(|_| is_wanted && is_worth_keeping(&session.replica))
         {
             let left = session.parked.as_ref().map(|parked| parked.until.since(host.now().mono));

@@ -13,7 +13,7 @@ use super::closing::{self, HandOvers};
 use super::collections::{self, CollectionLock};
 use super::logs::{self, LogLock, Section, Storage};
 use super::opening::Opening;
-use super::{Counter, Host, Open, OpenAt, SessionLock, Wake, parking};
+use super::{Counter, Host, Open, OpenAt, SessionLock, Wake, parking, stores};
 use crate::engine::Engine;
 use crate::session::batching::Dispatch;
 use crate::session::log::{LogSession, Ticket};
@@ -26,6 +26,7 @@ use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_data::crdt::journal::JournalFile;
 use bruit_data::crdt::messages::{self, CollectionId};
 use bruit_data::crdt::replica::Replica;
+use bruit_data::replication::catalog::Item;
 
 /// Receives what the sessions have to tell their application. The optional items are for the simulator's faults.
 pub trait Observer {
@@ -60,6 +61,7 @@ pub struct Replicas<O> {
     is_leaving: bool,
     deadline: Option<Instant>,
     awaits_credit: bool,
+    has_chores: bool,
 }
 
 struct Collection {
@@ -132,6 +134,35 @@ impl<O: Observer> Replicas<O> {
             self.add_collection(session, None);
             self.run(engine, now, out, |host| parking::announce(host));
         }
+    }
+
+    /// Runs the [chores](stores) of declared stores, if any are due. The caller opens the returned items, reports that
+    /// with `Engine::set_held`, and calls it again.
+    pub fn keep_stores(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        out: &mut Outbox,
+        directory: Option<&dyn stores::Directory>,
+    ) -> Vec<Item> {
+        while engine.take_store_wake() || core::mem::take(&mut self.has_chores) {
+            let work = self.run(engine, now, out, |host| stores::work(host, directory));
+            for &id in &work.release {
+                let closed = self.run(engine, now, out, |host| host.open(id).map(|open| closing::close(host, &open)));
+                closed.into_iter().filter_map(Result::err).for_each(|error| self.observer.on_warning(error.text));
+                engine.set_held(id, false);
+            }
+            self.has_chores = work.is_waiting || !work.open.is_empty() || !work.release.is_empty();
+            if work.release.is_empty() {
+                return work.open;
+            }
+        }
+        Vec::new()
+    }
+
+    /// Whether [`Replicas::keep_stores`] must run after the workers.
+    pub fn has_chores(&self) -> bool {
+        self.has_chores
     }
 
     /// Takes the messages in `out.data`, and runs the workers, the flusher and the reaper.

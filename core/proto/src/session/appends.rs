@@ -32,20 +32,28 @@ pub enum Change {
     Barrier,
 }
 
+impl Change {
+    pub fn append(events: &[(&str, &[u8])], key: Option<Key>) -> Change {
+        Change::Append(events.iter().map(|&(topic, data)| (topic.into(), data.into())).collect(), key)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Appends {
     /// Each change, with its deadline for the catch-up.
-    queued: VecDeque<(Change, Instant)>,
-    admitted: VecDeque<Admitted>,
+    pub queued: VecDeque<(Change, Instant)>,
+    pub admitted: VecDeque<Admitted>,
     /// The log is about to close, so the queue does not wait for slow peers.
     ignores_credit: bool,
     /// The node has stopped, so it will not catch up.
-    has_stopped: bool,
+    pub has_stopped: bool,
 }
 
 #[derive(Debug)]
-enum Admitted {
+pub(super) enum Admitted {
     Writing(Ticket),
+    /// A client's append waits for a majority of the stores until this time.
+    Confirming(Ticket, Instant),
     Purging,
     Done(Result<Appended>),
 }
@@ -61,7 +69,8 @@ impl LogSession {
     /// Queues a change, which gets exactly one result from [`LogSession::take_results`]. `E_TIMEOUT` means that the
     /// replica has not caught up.
     pub fn queue(&mut self, now: Instant, change: Change) {
-        self.appends.queued.push_back((change, now + CATCH_UP));
+        let timeout = if self.log().is_client() { self.store_timeout() } else { CATCH_UP };
+        self.appends.queued.push_back((change, now + timeout));
     }
 
     /// Exempts the queued changes from backpressure, and limits their wait for the catch-up to `until`.
@@ -77,6 +86,9 @@ impl LogSession {
 
     /// When the worker can admit the next change, unless that depends on the disk or on other members.
     pub(crate) fn next_admission(&self) -> Option<Instant> {
+        if self.log().is_client() {
+            return self.client_admission();
+        }
         let (Appends { queued, admitted, ignores_credit, has_stopped }, log) = (&self.appends, self.log());
         let is_ready = match queued.front()? {
             (_, until) if self.lacks_history() => return Some(if *has_stopped { Instant::ZERO } else { *until }),
@@ -143,6 +155,9 @@ impl LogSession {
     fn result_of(&self, admitted: &Admitted) -> Option<Result<Appended>> {
         match admitted {
             Admitted::Writing(ticket) => self.appended(ticket).map(|last| Ok((last?, ticket.is_duplicate))),
+            Admitted::Confirming(ticket, _) => {
+                (Some(ticket.last) <= self.log().confirmed()).then_some(Ok((ticket.last, ticket.is_duplicate)))
+            }
             Admitted::Purging => None,
             Admitted::Done(result) => Some(result.clone()),
         }

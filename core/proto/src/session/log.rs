@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::session::appends::Appends;
+use crate::session::client::ClientCalls;
 use crate::session::{Actions, Broadcast, Output, Phase, Replicated, Session, append};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::NodeName;
@@ -58,12 +59,13 @@ pub struct LogSession {
     keyed: BTreeMap<Key, Ticket>,
     /// A reader has committed its first position of this opening.
     pub(crate) has_new_reader: bool,
+    pub(super) client: ClientCalls,
 }
 
 /// A queued append.
 #[derive(Clone, Debug)]
 pub struct Ticket {
-    last: u64,
+    pub(super) last: u64,
     /// An earlier append had its idempotency key.
     pub is_duplicate: bool,
     /// The sequence number of the first event that the store has refused, or 0. Later appends reuse the numbers from
@@ -79,8 +81,9 @@ struct Place {
 }
 
 impl LogSession {
-    pub fn new(session: Session<Log>, is_ordered: bool) -> LogSession {
+    pub fn new(session: Session<Log>, is_ordered: bool, store_timeout: Duration) -> LogSession {
         LogSession {
+            client: ClientCalls::new(store_timeout),
             session,
             is_writing: false,
             appends: Appends::default(),
@@ -109,7 +112,7 @@ impl LogSession {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let sequencer = self.sequencer.as_ref().and_then(Sequencer::deadline);
+        let sequencer = self.sequencer.as_ref().filter(|_| !self.log().is_client()).and_then(Sequencer::deadline);
         earliest([self.session.deadline(), Some(self.tidy_at), sequencer, self.next_admission()])
     }
 
@@ -126,7 +129,16 @@ impl LogSession {
 
     /// Backpressure: false while too many local events wait to be sent.
     pub fn has_credit(&self) -> bool {
-        self.log().outgoing_bytes() <= OUTGOING_MAX
+        self.log().outgoing_bytes() <= OUTGOING_MAX && !self.log().has_too_many_unconfirmed()
+    }
+
+    pub(crate) fn is_writing(&self) -> bool {
+        self.is_writing
+    }
+
+    /// Whether an append with this key awaits its confirmation.
+    pub(super) fn is_queued(&self, key: Key) -> bool {
+        self.keyed.contains_key(&key)
     }
 
     /// Queues an atomic batch. The errors are those of [`Log::check`], and `E_STATE`.
@@ -198,6 +210,7 @@ impl LogSession {
         (self.is_writing, self.is_last_batch_refused) = (false, result.is_err());
         self.session.apply(now, actions, |log, out| {
             (out.news.is_readable, out.news.has_progressed) = (true, true);
+            log.serving.wake_readers();
             match (result, intact_end) {
                 (Ok(()), _) => collect(out, |out| log.batch_stored(now, batch, out)),
                 (Err(error), None) => log.fail(error),
@@ -247,7 +260,9 @@ impl LogSession {
 
     /// Whether the worker must run after a local append.
     pub fn awaits_events(&self) -> bool {
-        self.log().groups.is_coordinating() || self.sequencer.as_ref().is_some_and(Sequencer::awaits_events)
+        self.log().groups.is_coordinating()
+            || self.log().serving.is_busy()
+            || self.sequencer.as_ref().is_some_and(Sequencer::awaits_events)
     }
 
     // --- named readers, checkpoints and retention ---
@@ -292,6 +307,8 @@ impl LogSession {
     }
 
     pub fn tidy(&mut self, now: Now, actions: &mut Actions) {
+        // This also finds the records that a repair has restored.
+        self.session.replica.serving.wake_readers();
         self.apply(now, actions, |log, out| log.tidy(now, out));
     }
 
@@ -358,7 +375,12 @@ impl Replicated for Log {
     }
 
     fn receive(&mut self, now: Now, delivery: &Delivery, out: Output<'_>) {
-        collect(out, |out| Log::receive(self, now, (delivery.run, &delivery.from), delivery.body.data(), out));
+        collect(out, |out| {
+            Log::receive(self, now, (delivery.run, &delivery.from), delivery.body.data(), out);
+            if out.has_news {
+                self.serving.wake_readers();
+            }
+        });
     }
 
     fn set_peers(&mut self, now: Now, peers: Vec<ReplicaPeer>, out: Output<'_>) {

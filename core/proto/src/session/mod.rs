@@ -12,6 +12,7 @@
 
 pub mod appends;
 pub mod batching;
+mod client;
 mod collection;
 pub mod log;
 pub mod parked;
@@ -61,6 +62,7 @@ pub struct Session<R: ?Sized> {
     is_flush_late: bool,
     /// The last flush has failed, so the collection lives in memory.
     is_unsaved: bool,
+    is_deleted: bool,
     news: News,
     /// Set for a collection that may be parked.
     pub(crate) descriptor: Option<Descriptor>,
@@ -258,6 +260,7 @@ impl<R> Session<R> {
             flush_at: None,
             is_flush_late: false,
             is_unsaved: false,
+            is_deleted: false,
             news: News::default(),
             descriptor: None,
             parked: None,
@@ -303,6 +306,9 @@ impl<R: Replicated + ?Sized> Session<R> {
         }
         if self.acks().is_read_only {
             return Role::ReadOnly.require(Role::Member, "this node", &format!("change the {}", self.label));
+        }
+        if self.is_deleted {
+            return Err(Error::new(Code::State, format!("an operator has deleted the {}: open it again", self.label)));
         }
         let what = if self.is_log() { "log" } else { "collection" };
         Err(Error::new(Code::State, format!("the {what} is closed; nothing changed")))
@@ -558,6 +564,24 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// The application has closed its last handle.
     pub fn close(&mut self) {
         (self.phase, self.news.is_closed) = (Phase::Lingering, true);
+    }
+
+    pub(crate) fn delete(&mut self) {
+        self.end();
+        (self.is_deleted, self.news.is_closed) = (true, true);
+    }
+
+    pub fn is_deleted(&self) -> bool {
+        self.is_deleted
+    }
+
+    /// Whether a store's replica has synchronized in this epoch, and has fsynced that much. If not, it requests a flush.
+    pub(crate) fn has_synced_in(&mut self, now: Instant, epoch: u64) -> bool {
+        let Peers { acks, survey, .. } = self.replica.peers_mut();
+        let is_store = acks.replicas.stores().is_some_and(|stores| stores.is_store());
+        let has_synced = epoch == 0 || is_store && survey.has_synced_in(epoch) && acks.secure(&survey.goal);
+        self.request_flush(now);
+        has_synced
     }
 
     pub(crate) fn park(&mut self, parked: Parked) {

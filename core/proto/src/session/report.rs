@@ -7,9 +7,11 @@ use alloc::vec::Vec;
 use super::{Home, Phase, Replicated, Session};
 use bruit_base::id::NodeName;
 use bruit_base::view::MemberState;
+use bruit_data::replication::catalog::Seat;
 use bruit_data::replication::catch_up::Shortfall;
 use bruit_data::replication::hand_over::Verdict;
 use bruit_data::replication::parking::Parking;
+use bruit_data::replication::peers::Peers;
 
 /// A hand-over that did not replicate this node's data, or a catch-up that did not fetch all data.
 #[derive(Clone, Debug)]
@@ -77,6 +79,10 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// The cause and the remedy, if the first catch-up or a repair waits for another member.
     pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {
         let replicas = &self.acks().replicas;
+        if !self.replica.is_complete() && replicas.stores().is_some() && replicas.blocking_absentees().is_some() {
+            let (cause, remedy) = self.store_obstacle();
+            return Some((format!("{} cannot synchronize: {cause}", self.label), remedy));
+        }
         let for_repair = list(
             replicas
                 .absent()
@@ -92,6 +98,19 @@ impl<R: Replicated + ?Sized> Session<R> {
             cause,
             "open it on that member again, or, if the member is gone for good, forget it to go on without the rest",
         ))
+    }
+
+    /// Why a call to the declared stores does not succeed, and the remedy.
+    pub fn store_obstacle(&self) -> (String, &'static str) {
+        let Peers { acks, survey, .. } = self.replica.peers();
+        let Some(stores) = acks.replicas.stores() else {
+            return ("this node has not heard from any store".into(), "check its seeds, and start all stores");
+        };
+        let is_live = |seat: &Seat| !acks.replicas.missing().contains(&seat.name);
+        if stores.is_created && stores.catalog.has_majority(is_live) && !self.replica.is_complete() {
+            return ("the stores have not synchronized it".into(), "run `bruit stores` and `bruit doctor`");
+        }
+        stores.obstacle(|seat| survey.has_answered(stores, seat).unwrap_or_else(|| is_live(seat)))
     }
 
     /// Takes the hand-over's verdict, and returns a report if the application must be told.

@@ -25,6 +25,7 @@ mod peace;
 mod plan;
 mod queries;
 mod shrink;
+pub mod stores;
 mod streams;
 
 use alloc::format;

@@ -294,6 +294,7 @@ impl World {
         });
         let sessions = envelope.as_ref().map(|envelope| Box::new(envelope.sessions()));
         let mut engine = if self.starts_minimal { Engine::minimal } else { Engine::new }(config.clone(), me, now, seed);
+        engine.resume_store(now, None);
         #[cfg(feature = "swarm")]
         engine.mutate(self.mutant);
         let verifier =

@@ -2,6 +2,7 @@
 
 mod application;
 mod hosting;
+mod keeper;
 mod lockers;
 mod slow_disk;
 
@@ -21,7 +22,7 @@ use bruit_proto::crdt::replica::{Kind, Replica};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::executor::opening::{self, LogHome, Opening, Tuning};
-use bruit_proto::executor::{self, Host, SessionLock, closing, parking, stepped};
+use bruit_proto::executor::{self, Host, SessionLock, closing, parking, stepped, stores};
 use bruit_proto::id::NodeName;
 use bruit_proto::log::access::Access;
 use bruit_proto::log::reader::Reader;
@@ -61,6 +62,8 @@ impl World {
         let keys = names.iter().filter_map(|name| store_names::key_of_entry(name)).collect();
         node.engine.resume_stores(node.clock.now(self.now), Some(keys));
         node.replicas.observer.disk = Some((disk.clone(), disk.life()));
+        let saved = stores::load(&*disk.directory()).ok().map(|(saved, _)| saved);
+        node.engine.resume_store(node.clock.now(self.now), saved);
         self.attach_voter_store(i, disk);
     }
 

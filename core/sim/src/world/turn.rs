@@ -117,8 +117,12 @@ impl World {
             self.nodes[i].engine.handle(now, Input::Interfaces { addrs: &here }, out);
         }
         self.park_requested(i, now, out);
+        self.keep_stores(i, now, out);
         if self.nodes[i].replicas.is_any_open() {
             self.nodes[i].serve_replicas(now, out);
+            if self.keep_stores(i, now, out) {
+                self.nodes[i].serve_replicas(now, out);
+            }
         } else {
             out.data.clear();
         }

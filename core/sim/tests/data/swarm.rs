@@ -349,13 +349,19 @@ fn events_that_return_with_a_lost_tail_are_no_gap() {
 #[test]
 #[ignore = "slow"]
 fn the_invariants_catch_the_mutants_of_replica_sets_and_journals() {
-    assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)));
+    assert_caught(|mutant| !matches!(mutant, Mutant::Log(_)) && !mutant.is_of_stores());
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_invariants_catch_the_mutants_of_logs() {
-    assert_caught(|mutant| matches!(mutant, Mutant::Log(_)));
+    assert_caught(|mutant| matches!(mutant, Mutant::Log(_)) && !mutant.is_of_stores());
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_invariants_catch_the_mutants_of_stores() {
+    assert_caught(|mutant| mutant.is_of_stores());
 }
 
 fn assert_caught(is_chosen: fn(&Mutant) -> bool) {

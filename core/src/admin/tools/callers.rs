@@ -203,8 +203,8 @@ impl Caller {
             is_sealed != Some(true)
         };
         // Without an authority, a member relays what it could do itself.
-        let is_relayed =
-            self.relay.is_some() && (request.is_about_data() || matches!(request, Request::Consensus { .. }));
+        let is_relayed = self.relay.is_some()
+            && (request.is_about_data() || matches!(request, Request::Consensus { .. } | Request::Stores { .. }));
         let cause = match config.tools {
             Tools::None => "the program does not answer tools (tools = none)",
             Tools::Read if request.changes() => "tools have read-only access (tools = read)",
@@ -236,6 +236,7 @@ impl Caller {
             | Consensus { call: ConsensusCall::SetVoters { .. } | ConsensusCall::ResetVoters { .. }, .. } => {
                 (Role::MANAGER, "manage the cluster")
             }
+            Stores { .. } if request.changes() => (Role::MANAGER, "manage the cluster"),
             // The node's own role limits the rest.
             _ if is_owner => return Ok(()),
             Events { topics, .. } if !topics.is_empty() => (Role::Admin, "read another member's messages"),

@@ -16,6 +16,7 @@ mod job;
 mod logs;
 mod relay;
 mod request;
+mod stores;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -41,7 +42,7 @@ use bruit_proto::sorted::SortedMap;
 use bruit_proto::wire::cursor::cut;
 use bruit_proto::wire::tools::Tool;
 
-pub use self::request::{ConsensusCall, KeyChange, LogCall, Request};
+pub use self::request::{ConsensusCall, KeyChange, LogCall, Request, StoresCall};
 pub use super::catalog::{DataName, DataSummary, base64, with_bytes};
 pub use super::health::{Check, Finding, Health};
 pub use crate::files::identity::{IdentityFile, replace_private};
@@ -219,6 +220,7 @@ impl CommandServer {
             Request::Consensus { call, timeout_ms } => {
                 consensus::answer(&node, job, call, Duration::from_millis(timeout_ms), data)
             }
+            Request::Stores { call, timeout_ms } => stores::answer(&node, job, call, Duration::from_millis(timeout_ms)),
             Request::Baseline {} => baseline::answer(shared, job),
             Request::Identity { member } => callers::describe_identity(&node, job, &member),
             request if request.is_about_data() => data::answer(&node, &self.relays, job, request, data),

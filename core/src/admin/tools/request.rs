@@ -167,6 +167,12 @@ pub enum Request {
         timeout_ms: u64,
     },
 
+    /// `timeout_ms` limits the wait until an edit of the catalog is committed.
+    Stores {
+        call: StoresCall,
+        timeout_ms: u64,
+    },
+
     /// The data are a revocation, as text.
     Revoke {},
     /// One item: the public key of a member's identity.
@@ -182,6 +188,28 @@ pub enum Request {
     Relay {
         member: String,
         request: Box<Request>,
+    },
+}
+
+/// A request about the declared stores.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StoresCall {
+    /// One item: the `stores`, whether they are `changing`, and their `items`.
+    List {},
+    /// Starts a change to these stores.
+    Set {
+        stores: Vec<String>,
+        reset: bool,
+    },
+    Retain {
+        log: String,
+        options: Vec<(String, String)>,
+    },
+    /// `item`: as `List` names it.
+    Delete {
+        item: String,
     },
 }
 
@@ -280,6 +308,7 @@ impl Request {
             Identity { .. } | Baseline {} | Authenticate {} => false,
             Log { call, .. } => matches!(call, LogCall::AppendOnce { .. } | LogCall::Purge {}),
             Consensus { call, .. } => call.changes(),
+            Stores { call, .. } => *call != StoresCall::List {},
             Relay { request, .. } => request.changes(),
         }
     }

@@ -60,6 +60,14 @@ impl Cursor {
         logs::fill(&Member(&node), &*self.log, &mut self.reader).map_err(|e| io(&e))
     }
 
+    /// `E_TIMEOUT` if this is a client's reader that no store serves.
+    fn check_stores(&self) -> Result<()> {
+        self.log.lock(|log| match self.reader.is_unserved(clock::mono(), log.log()) {
+            true => Err(log.lacks_stores("the reader continues once they answer")),
+            false => Ok(()),
+        })
+    }
+
     fn report_gap(&mut self, is_counted: bool) {
         let (missed, now) = (self.reader.take_missed(), clock::mono());
         let Some(node) = self.node.upgrade().filter(|_| missed > 0) else { return };
@@ -135,7 +143,8 @@ impl LogReader {
     /// # Errors
     ///
     /// - `E_CANCELED`: the log was closed.
-    /// - `E_TIMEOUT`: `wait` expired while the reader [is stalled](LogReader::is_stalled); you can retry. [`Wait::Now`]
+    /// - `E_TIMEOUT`: `wait` expired while the reader [is stalled](LogReader::is_stalled), or while no
+    ///   store answers a client; you can retry. [`Wait::Now`]
     ///   returns `None` instead.
     pub fn next(&self, wait: Wait) -> Result<Option<LogNews>> {
         let next = self.0.next(wait)?;
@@ -144,6 +153,9 @@ impl LogReader {
             let text =
                 format!("log {name:?}: the next record is damaged, and its repair has not finished; wait longer");
             return Err(Error::new(Code::Timeout, text));
+        }
+        if next.is_none() && !matches!(wait, Wait::Now) {
+            self.0.source.cursor.lock().check_stores()?;
         }
         Ok(next)
     }

@@ -26,10 +26,12 @@ use bruit_proto::engine::Engine;
 use bruit_proto::error::Result;
 use bruit_proto::executor::collections::{self, CollectionLock};
 use bruit_proto::executor::opening::{check_kind, collection_id, open_collection, window};
+use bruit_proto::executor::stores::stays_in_memory;
 use bruit_proto::executor::{Host, Open, SessionLock, closing, parking};
 use bruit_proto::membership::metadata::COLLECTIONS_MAX;
 use bruit_proto::message::Delivery;
 use bruit_proto::outbox::Outbox;
+use bruit_proto::replication::store_names::{full_name, journal_stem};
 use bruit_proto::session::Phase;
 use bruit_proto::sorted::{SortedMap, SortedSet};
 use bruit_proto::time::Instant;
@@ -84,6 +86,18 @@ impl Collections {
         name: &str,
         options: Option<&Config>,
     ) -> Result<Arc<OpenCollection>> {
+        self.open_as(node, kind, name, options, false)
+    }
+
+    /// `is_for_catalog`: a store opens it, so one name may have several kinds.
+    pub(super) fn open_as(
+        &self,
+        node: &Arc<Shared>,
+        kind: Kind,
+        name: &str,
+        options: Option<&Config>,
+        is_for_catalog: bool,
+    ) -> Result<Arc<OpenCollection>> {
         check_opening(node, "collection", name)?;
         let window = window(kind, options)?;
         let (host, id) = (Member(node), collection_id(kind, name, window));
@@ -94,11 +108,14 @@ impl Collections {
             collection.handles.fetch_add(1, AcqRel);
             return Ok(collection.clone());
         }
-        check_kind(&host, (kind, window), name)?;
+        if !is_for_catalog {
+            check_kind(&host, (kind, window), name)?;
+        }
         let config = node.config.lock().clone();
         let opening = opening(node, name, &config, options)?;
         warn_if_ignored(node, name, options);
-        let flusher = self.flusher(node, &config.data_dir)?;
+        let is_client = stays_in_memory(&host, &journal_stem(kind.name(), &full_name(name, window)));
+        let flusher = if is_client { None } else { self.flusher(node, &config.data_dir)? };
         let ownership =
             flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.state_error())).transpose()?;
         let (mut session, journal) =

@@ -21,7 +21,7 @@ use bruit_proto::engine::Engine;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::executor::opening::{LogHome, check_order, log_id, open_log};
-use bruit_proto::executor::{Open, SessionLock, closing};
+use bruit_proto::executor::{Open, SessionLock, closing, stores};
 use bruit_proto::log::access::Access;
 use bruit_proto::log::replica::Log;
 use bruit_proto::log::store::Store;
@@ -84,6 +84,8 @@ impl Logs {
         }
         let config = node.config.lock().clone();
         let merged = config.for_log(options)?;
+        let merged = if access.is_empty() { stores::log_options(&host, name, options, merged)? } else { merged };
+        let is_client = access.is_empty() && stores::stays_in_memory(&host, &log_directory(name));
         let opening = opening(node, name, &config, Some(&merged))?;
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;
@@ -92,7 +94,9 @@ impl Logs {
         let home = match store {
             Some(_) if node.process().is_some() => return Err(not_simulated("a log with a custom store")),
             Some(store) => LogHome::Application(store),
-            None if config.data_dir.is_empty() && simulated.is_none() => LogHome::Memory(Arc::new(Memory::default())),
+            None if is_client || config.data_dir.is_empty() && simulated.is_none() => {
+                LogHome::Memory(Arc::new(Memory::default()))
+            }
             None => {
                 let segments = ownership.open_log(&config.data_dir, name, merged.keep_bytes as u64, simulated)?;
                 LogHome::Directory(segments.clone(), segments.files())

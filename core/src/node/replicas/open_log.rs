@@ -103,6 +103,11 @@ impl OpenLog {
     pub fn append(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>) -> Result<Appended> {
         let (host, now) = (Member(node), clock::precise());
         let mut inner = self.inner.lock();
+        if inner.log.log().is_client() {
+            inner.log.log().check(events)?;
+            drop(inner);
+            return self.run(node, Change::append(events, key));
+        }
         if inner.unreported > 0 {
             drop(inner);
             block_on(async { Ok(self.barrier(node, None).await) })?;
@@ -143,16 +148,20 @@ impl OpenLog {
     /// Like [`OpenLog::append`], but waits neither for the disk nor for credit. `f` runs in this call or on the worker.
     pub fn append_start(&self, node: &Arc<Shared>, events: &[(&str, &[u8])], key: Option<Key>, f: StoredFn) {
         let inner = self.inner.lock();
-        let is_instant = inner.log.session.home() == Home::Memory && inner.log.has_credit() && inner.unreported == 0;
+        let is_local = inner.log.session.home() == Home::Memory && !inner.log.log().is_client();
+        let is_instant = is_local && inner.log.has_credit() && inner.unreported == 0;
         drop(inner);
         if is_instant && key.is_none() {
             return f(self.append(node, events, None));
         }
-        self.queue(
-            node,
-            Change::Append(events.iter().map(|&(topic, data)| (topic.into(), data.into())).collect(), key),
-            f,
-        );
+        self.queue(node, Change::append(events, key), f);
+    }
+
+    /// Queues a change, and waits for its result.
+    pub fn run(&self, node: &Shared, change: Change) -> Result<Appended> {
+        let (tx, rx) = oneshot::channel();
+        self.queue(node, change, Box::new(move |result| tx.send(result)));
+        block_on(async { rx.receive(None).await.unwrap_or_else(|_| Err(node.interrupted())) })
     }
 
     /// `f` runs in this call or on the worker.

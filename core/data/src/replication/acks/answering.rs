@@ -48,6 +48,12 @@ impl Acks {
         self.disk.is_some()
     }
 
+    /// Whether these writes are fsynced here. If not, it requests a flush.
+    pub fn secure(&mut self, writes: &VersionVector) -> bool {
+        let lagging = self.disk.as_mut().filter(|disk| !disk.is_watched || !disk.synced.covers_all(writes));
+        lagging.map(Disk::request_sync).is_none()
+    }
+
     /// Whether the driver must call [`Acks::on_synced`].
     pub fn awaits_sync(&self) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.is_watched)
@@ -167,8 +173,10 @@ impl Acks {
             // An earlier release would count any answer as a copy.
             return (!is_leaving).then_some(Outgoing { to, bytes, may_be_lost: true });
         };
-        let (digest, is_settled) = (self.replicas.digest(), self.replicas.others().is_some());
-        let sends_set = digest != theirs || self.replicas.has_notes();
+        // With declared stores there is no set that a newcomer could learn.
+        let (digest, has_set) = (self.replicas.digest(), self.replicas.stores().is_none());
+        let is_settled = has_set && self.replicas.others().is_some();
+        let sends_set = has_set && (digest != theirs || self.replicas.has_notes());
         let set = sends_set.then(|| self.replicas.records()).filter(|set| !set.is_empty());
         let may_be_lost = set.is_none();
         let (writer, is_resumed) = (self.writer.get(), self.replicas.is_resumed());

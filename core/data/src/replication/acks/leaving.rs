@@ -39,7 +39,8 @@ impl Acks {
     pub fn hand_over(&mut self, now: Now, until: Instant, own: u64, known: &VersionVector) {
         self.replicas.stop_saving();
         self.parking.take_if(|_| self.replicas.rules.lack(Mutant::NeverParks));
-        let mut known = if self.is_read_only { VersionVector::default() } else { known.clone() };
+        let is_needed = !self.is_read_only && self.replicas.keeps_others_writes();
+        let mut known = if is_needed { known.clone() } else { VersionVector::default() };
         self.parking.iter().for_each(|parking| known.join(&parking.lacking));
         let hand_over = self.hand_over.get_or_insert_with(|| HandOver::new(now.mono, until, own, &known));
         hand_over.until = until;
@@ -58,7 +59,7 @@ impl Acks {
 
     /// Whether a hand-over has no live replica to offer its data to.
     pub fn is_stranded(&self) -> bool {
-        self.is_handing_over() && self.replicas.live().next().is_none()
+        self.is_handing_over() && self.replicas.sources().next().is_none()
     }
 
     /// The midpoint of a running hand-over. Anything that delays local writes must end by then.
@@ -177,6 +178,9 @@ impl Acks {
     /// leaves. A member whose replica is closing counts too, because it can park the collection.
     fn bystanders(&self, now: Instant) -> Vec<RunId> {
         let (Some(hand_over), Some(census)) = (&self.hand_over, self.replicas.census()) else { return Vec::new() };
+        if self.replicas.stores().is_some() {
+            return Vec::new();
+        }
         let (peers, asks_closing) =
             (self.replicas.peers(), self.parking.is_some() && !self.replicas.rules.lack(Mutant::SkipsClosingPeers));
         let is_peer = |listed: &Listed| {

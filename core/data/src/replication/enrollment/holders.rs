@@ -27,7 +27,8 @@ impl Enrollment {
         let live = self.live().filter_map(|peer| self.set.retention(&peer.name)).filter(|it| it.is_durable());
         let is_replaced =
             move |name| self.set.retention(name).is_some_and(|it| live.clone().any(|other| !it.exceeds(other)));
-        let departed = self.census().into_iter().flat_map(|census| census.holders_of(self.store_key));
+        let census = self.census().filter(|_| self.stores.is_none());
+        let departed = census.into_iter().flat_map(|census| census.holders_of(self.store_key));
         let seated = departed.map(|(name, _)| name).filter(|name| self.missing.contains(name)).chain(&self.unheard);
         self.holders.iter().filter(move |&name| !is_replaced(name)).chain(seated).filter(move |&name| !is_live(name))
     }
@@ -37,7 +38,7 @@ impl Enrollment {
     pub(in crate::replication) fn note_unheard(&mut self) {
         let is_stored =
             |name| self.census().and_then(|census| census.get(name)?.holdings.state_of(self.store_key)).is_some();
-        self.unheard = self.missing.iter().filter(|&name| is_stored(name)).cloned().collect();
+        self.unheard = self.missing.iter().filter(|&name| is_stored(name) && self.stores.is_none()).cloned().collect();
     }
 
     /// The missing members of the set, and the holders.
@@ -192,7 +193,10 @@ impl Enrollment {
 
     /// Whether this replica may retain events that the named member has removed.
     pub fn outlasts(&self, name: &NodeName) -> bool {
-        exceeds(self.retention, self.set.retention(name))
+        match self.stores() {
+            Some(stores) => stores.is_store() && !stores.catalog.has_name(name),
+            None => exceeds(self.retention, self.set.retention(name)),
+        }
     }
 
     /// Like `outlasts`, for compaction only.
@@ -217,7 +221,7 @@ impl Enrollment {
             |name| self.census().is_some_and(|all| all.get(name).is_some_and(|one| all.may_be_running(one)));
         self.absent().filter(move |&name| {
             let kept = self.set.retention(name).filter(|retention| retention.is_durable() || may_be_running(name));
-            exceeds(kept, self.set.retention(source))
+            exceeds(kept, self.set.retention(source)) || self.stores.is_some() && self.outlasts(source)
         })
     }
 

@@ -396,7 +396,7 @@ impl Engine {
         self.agreement.group.iter_mut().for_each(|group| group.set_rules(self.agreement.rules));
     }
 
-    fn must_agree(&self, keys: &[&[u8]]) -> Result<()> {
+    pub(super) fn must_agree(&self, keys: &[&[u8]]) -> Result<()> {
         self.must_be_able_to_agree()?;
         if self.roster().seats.is_empty() {
             let text =
@@ -559,6 +559,7 @@ impl Engine {
         }
         self.count_agreed(now, &events);
         events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));
+        self.stores.observe(&events);
         to_others.into_iter().for_each(|(to, say)| self.tell_voter(now.mono, to, say, out));
         self.repeat_parts(now.mono, out);
         out.completions.extend(events.into_iter().map(Completion::Agreed));

@@ -95,7 +95,7 @@ impl Engine {
         self.published_status(self.live_run(seat)?)?.edited_option
     }
 
-    fn live_run(&self, seat: &NodeName) -> Option<RunId> {
+    pub(in crate::engine) fn live_run(&self, seat: &NodeName) -> Option<RunId> {
         self.members.get(self.members.find_name(seat)?).filter(|entry| entry.is_live()).map(|entry| entry.run)
     }
 }

@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use crate::engine::services::is_minimal;
+use crate::engine::services::{Incoming, is_minimal};
 use crate::engine::{Engine, cx};
 use bruit_base::cx::Cx;
 use bruit_base::id::RunId;
@@ -25,6 +25,7 @@ use bruit_data::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
 use bruit_data::replication::census::{Census, Listed, Seeds, Standing, Witness};
 use bruit_data::replication::holdings::CopyState;
 use bruit_data::replication::holdings::Holdings;
+use bruit_data::replication::messages::CATALOG;
 use bruit_data::replication::replica_set::{Record, SEATS_MAX};
 use bruit_gossip::membership::table::Entry;
 use bruit_gossip::messaging::lanes::LaneItem;
@@ -102,11 +103,18 @@ impl Engine {
                 + self.counters.forgets
                 + self.open.census.refusals_seen
                 + self.open.exits.count
+                + self.stores.version
                 + u64::from(self.has_first_view());
             let forget_dead = self.config.forget_dead.as_secs();
             let redial = self.redialed_at().map_or(0, |at| mix(nanos(at.since(Instant::ZERO))));
             mix(changes ^ mix(self.joining.contacts.seeds_fingerprint() ^ forget_dead ^ redial)) >> 1
         })
+    }
+
+    /// Whether the sessions must wait for the catalog before they see the member table: all, and those that have not
+    /// seen it yet.
+    pub fn awaits_catalog(&self) -> (bool, bool) {
+        (self.stores.is_behind(), self.catalog().is_none() && self.expects_stores())
     }
 
     /// Whether a replica can tell from the member table that it is alone. A leaving node cannot wait for its view to
@@ -142,6 +150,7 @@ impl Engine {
             witnesses: oldest.iter().chain(seeds).map(witness).collect(),
             forget_dead: self.config.forget_dead,
             join_timeout: self.config.join_timeout,
+            stores: self.catalog().map(|catalog| (catalog.clone(), self.stores.identity())),
         })
     }
 
@@ -199,10 +208,18 @@ impl Engine {
         if let Some([messages::HOLDER, notice @ ..]) = delivery.body.data().get(8..) {
             return self.on_holder_notice(now, delivery.run, notice);
         }
-        if self.pace_pages(now, &delivery, out) {
+        if let Some([CATALOG, body @ ..]) = delivery.body.data().get(8..) {
+            let mut message = Some(Incoming::Catalog { from: delivery.run, body });
+            return self.each_service(|service, engine| service.on_message(engine, now, &mut message, out));
+        }
+        let is_stale =
+            messages::collection(delivery.body.data()).is_some_and(|id| self.stores.is_stale(delivery.run, id));
+        if is_stale || self.pace_pages(now, &delivery, out) {
             return;
         }
         let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };
+        let mut message = Some(Incoming::Newcomer { run: delivery.run });
+        self.each_service(|service, engine| service.on_message(engine, now, &mut message, out));
         let Some(to) = self.route_to(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else {
             return;
         };

@@ -96,6 +96,16 @@ impl Engine {
         self.open.holders.own_stores.insert(key, state);
     }
 
+    pub fn has_stored(&self, key: StoreKey) -> bool {
+        self.open.holders.own_stores.contains_key(&key)
+    }
+
+    /// The files of a collection or a log were removed. The next announcement publishes that.
+    pub fn forget_store(&mut self, key: StoreKey) {
+        self.set_stored(key, false);
+        self.open.holders.own_stores.remove(&key);
+    }
+
     /// Like [`Engine::note_store`] for an open replica, and publishes the change.
     pub fn publish_store(&mut self, now: Now, key: StoreKey, state: CopyState, out: &mut Outbox) {
         self.note_store(key, state);

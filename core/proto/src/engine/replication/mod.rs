@@ -31,7 +31,7 @@ use bruit_base::wire::certificate::Role;
 use bruit_base::wire::frame::{Frame, ItemKind};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::crdt::replica::{Outgoing, ReplicaPeer};
-use bruit_data::replication::holdings::Holdings;
+use bruit_data::replication::holdings::{Holdings, Retention};
 use bruit_data::replication::version_vector::Writer;
 use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 use bruit_gossip::membership::rumor::Aspect;
@@ -45,6 +45,8 @@ const MESSAGE_LEAST: usize = 1 << 20;
 pub(super) struct Open {
     collections: Vec<(CollectionId, Writer)>,
     logs: Vec<(CollectionId, Writer)>,
+    /// The openings of logs that hold no events.
+    clients: Vec<Writer>,
     pub(in crate::engine) backlog: backlog::Backlog,
     pub(in crate::engine) laggards: writes::Laggards,
     continuations: pages::Continuations,
@@ -65,6 +67,7 @@ impl Engine {
         let all = [open, &self.open.logs].concat();
         self.say_open(now, &all, out)?;
         self.open.collections = open.into();
+        self.create_items(now, out);
         Ok(())
     }
 
@@ -74,6 +77,7 @@ impl Engine {
         self.say_open(now, &all, out)?;
         self.open.logs = open.into();
         self.resign_closed_logs(now, out);
+        self.create_items(now, out);
         Ok(())
     }
 
@@ -111,6 +115,31 @@ impl Engine {
         self.open.parked_bytes <= self.config.park_bytes
     }
 
+    pub(super) fn has_open(&self, id: CollectionId) -> bool {
+        self.open.collections.iter().chain(&self.open.logs).any(|&(open, _)| open == id)
+    }
+
+    /// Keeps a client's log out of the metadata. Call it before the announcement.
+    pub fn hide_log(&mut self, opening: Writer) {
+        self.open.clients.retain(|writer| self.open.logs.iter().any(|(_, open)| open == writer));
+        self.open.clients.push(opening);
+    }
+
+    pub(super) fn own_retention(&self, id: CollectionId) -> Option<Retention> {
+        let &(_, opening) = self.open.logs.iter().find(|&&(open, _)| open == id)?;
+        self.open.holders.own_logs.get(&opening).copied()
+    }
+
+    pub(super) fn publish_stores(&mut self, now: Now, marker: &[u8]) {
+        let me = self.members.me();
+        if self.members.local().metadata.stores() != Some(marker)
+            && !matches!(self.life, Life::Leaving { .. } | Life::Silent)
+            && self.change(me, |entry| entry.metadata.set_stores(now.mono, marker)) == Some(true)
+        {
+            self.spread(now, me, Aspect::Metadata);
+        }
+    }
+
     pub(super) fn is_log_open(&self, opening: Writer) -> bool {
         self.open.logs.iter().any(|&(_, writer)| writer == opening)
     }
@@ -142,7 +171,8 @@ impl Engine {
             return Err(Error::new(Code::State, "the node has left; nothing changed"));
         }
         // A read-only member publishes nothing, because no replica may rely on its copies.
-        let open = &Vec::from_iter(open.iter().copied().chain(self.caches.openings()).filter(|_| !self.is_read_only()));
+        let open = open.iter().copied().filter(|(_, writer)| !self.open.clients.contains(writer));
+        let open = &Vec::from_iter(open.chain(self.caches.openings()).filter(|_| !self.is_read_only()));
         let me = self.members.me();
         let holders::Holders { own_stores: stores, own_logs: logs, .. } = &self.open.holders;
         let logs = open.iter().filter_map(|&(_, writer)| Some((writer, *logs.get(&writer)?)));
@@ -174,6 +204,7 @@ impl Engine {
             for (id, writer) in entry.metadata.collections() {
                 if let Ok(at) = ids.binary_search(&id)
                     && all[at].last().is_none_or(|last| last.run != entry.run)
+                    && !self.stores.is_stale(entry.run, id)
                 {
                     all[at].push(ReplicaPeer { name: entry.name.clone(), run: entry.run, writer, is_live });
                 }

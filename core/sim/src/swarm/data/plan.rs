@@ -157,6 +157,12 @@ impl Mutant {
     /// The first of these seeds that fails with this mutant and passes without it, and its failure.
     pub fn find(self, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
         use {enrollment::Mutant as Set, log::mutants::Mutant as Log};
+        if self.is_of_stores() {
+            let failure = |seed, mutant| crate::swarm::stores::run(seed, mutant).failure;
+            return seeds
+                .into_iter()
+                .find_map(|seed| Some((seed, failure(seed, Some(self)).filter(|_| failure(seed, None).is_none())?)));
+        }
         let is_signed =
             matches!(self, Mutant::Replica(replica::Mutant::TrustsPages) | Mutant::Log(Log::TrustsFetchedEvents));
         // Few outages expose these, so every seed gets one.
@@ -179,6 +185,30 @@ impl Mutant {
             let failure = run(&Plan { mutant: Some(self), ..plan.clone() }).failure?;
             run(&plan).failure.is_none().then_some((plan.seed, failure))
         })
+    }
+
+    /// Whether the [stores swarm](crate::swarm::stores) catches it instead.
+    pub fn is_of_stores(self) -> bool {
+        use {enrollment::Mutant as Set, log::mutants::Mutant as Log};
+        matches!(
+            self,
+            Mutant::Enrollment(
+                Set::IgnoresEpochs
+                    | Set::CountsEmptiedStore
+                    | Set::SyncsWithOneStore
+                    | Set::SyncsWithFewest
+                    | Set::CountsClients
+                    | Set::ChangesStoresAtOnce
+                    | Set::HearsStaleMembers,
+            ) | Mutant::Log(
+                Log::ConfirmsUnsent
+                    | Log::NeverResends
+                    | Log::ClientNamesNothing
+                    | Log::ShowsUncommitted
+                    | Log::ServesWithoutSync
+                    | Log::ResumesByPlace,
+            )
+        )
     }
 
     /// Whether a plan has what it takes to expose this mutant. A search skips the others.
@@ -292,6 +322,7 @@ impl Mutant {
                 | Log::ForgetsGroups,
             ) => plan.has_group,
             Mutant::Log(Log::ShowsExpired) => plan.retention == Retention::ByCount,
+            _ => self.is_of_stores(),
         }
     }
 }
@@ -344,7 +375,7 @@ impl Plan {
         if self.has_ttls && kind == Kind::Counter { Duration::from_secs(2) } else { Duration::ZERO }
     }
 
-    pub(super) fn tuning(&self) -> Tuning {
+    pub(in crate::swarm) fn tuning(&self) -> Tuning {
         let mut tuning = small_sizes();
         if self.has_large_writes {
             tuning.log_page = Tuning::default().log_page;

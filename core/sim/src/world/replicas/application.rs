@@ -29,6 +29,8 @@ pub(in crate::world) struct Application {
     pub(super) disk: Option<(Disk, u64)>,
     pub(super) slow_disk: Option<Box<super::slow_disk::SlowDisk>>,
     pub(super) lockers: Option<super::Lockers>,
+    /// For what the node opens as a store.
+    pub(super) tuning: Option<bruit_proto::executor::opening::Tuning>,
     pub(super) told: Told,
     pub(super) flush_hook: Option<FlushHook>,
     /// `None` unless the node [hosts](crate::World::host) an application.

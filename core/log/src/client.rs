@@ -1,0 +1,264 @@
+//! A log at a client of declared stores. The client holds only its own unconfirmed events.
+//!
+//! It numbers and signs them like any writer, sends them to all stores, and resends the same bytes until a majority
+//! has fsynced them. So each appears once, and in call order. Everything else is a call to one store, which
+//! [synchronizes](bruit_data::replication::survey) with a majority before it answers.
+//!
+//! | module | |
+//! |---|---|
+//! | [`messages`] | requests and replies |
+//! | `calls` | retries, and the failover between stores |
+//! | [`serving`] | the store's side |
+//!
+//! A client's readers are in [`reader`](crate::reader), and its consumers in [`consumer_groups`](crate::consumer_groups).
+
+mod calls;
+pub mod messages;
+pub mod serving;
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+pub use self::calls::CallId;
+use self::calls::Calls;
+use self::messages::{Cursor, Reply, Request};
+use crate::batch::{Batch, What};
+use crate::mutants::Mutant;
+use crate::record::Record;
+use crate::replica::{Log, Outcome};
+use crate::store::{Found, Store, Stored};
+use bruit_base::id::RunId;
+use bruit_base::sorted::SortedMap;
+use bruit_base::time::{Instant, Now, earliest};
+use bruit_data::replication::ack_messages;
+use bruit_data::replication::peers::Copies;
+use bruit_data::replication::version_vector::Dot;
+
+/// Appends wait while more than this many bytes are unconfirmed. It fits the queues of a store.
+const UNCONFIRMED_MAX: usize = 2 << 20;
+
+/// Unconfirmed events are sent again after this time without progress, in units of `patience`, and then ever less often.
+/// Not derived.
+const RESEND: u32 = 5;
+
+/// How many cursors of named readers are remembered for the readers that start there.
+const CURSORS_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub struct Client {
+    calls: Calls,
+    /// `None` once a store has sent the predecessors of the first event.
+    opening: Option<CallId>,
+    unconfirmed: VecDeque<Unconfirmed>,
+    unconfirmed_bytes: usize,
+    confirmed: u64,
+    /// When the last batch was confirmed or the first one was sent, and when to resend.
+    progressed_at: Instant,
+    resend_at: Option<Instant>,
+    /// The live stores as of the last step.
+    stores: Vec<RunId>,
+    /// The size of the log, as a store has last reported it.
+    pub(crate) events: u64,
+    pub(crate) cursors: SortedMap<u64, Cursor>,
+}
+
+#[derive(Debug)]
+struct Unconfirmed {
+    last: u64,
+    wait: u64,
+    messages: Vec<Vec<u8>>,
+}
+
+impl Log {
+    #[inline]
+    pub fn is_client(&self) -> bool {
+        self.client.is_some()
+    }
+
+    /// Whether it can drop its copy: no other member relies on that.
+    pub fn may_become_client(&self) -> bool {
+        let has_only_own = self.taken.iter().all(|dot| dot.writer == self.writer());
+        !self.is_client() && (has_only_own || !self.peers.acks.replicas.has_peers()) && self.floor().is_empty()
+    }
+
+    /// Turns an in-memory replica into a client. `store` has the events that it has appended so far, and is not written
+    /// again.
+    pub fn become_client(&mut self, now: Now, store: &dyn Store, out: &mut Outcome) -> Stored<()> {
+        let mut calls = Calls::new(self.writer().request_base());
+        self.client = Some(Box::new(Client {
+            opening: Some(calls.begin(now.mono, Request::Open)),
+            calls,
+            unconfirmed: VecDeque::new(),
+            unconfirmed_bytes: 0,
+            confirmed: 0,
+            progressed_at: now.mono,
+            resend_at: None,
+            stores: Vec::new(),
+            events: 0,
+            cursors: SortedMap::new(),
+        }));
+        self.drop_copy();
+        let me = self.writer();
+        store.read(0, &mut |_, found| {
+            if let Found::Record(record) = found
+                && Record::dot(record).is_some_and(|dot| dot.writer == me)
+            {
+                self.send_later(record);
+            }
+            true
+        })?;
+        self.await_majority(now, 0, out);
+        Ok(())
+    }
+
+    /// Whether a client knows what its first event follows.
+    pub(crate) fn has_opened(&self) -> Option<bool> {
+        self.client.as_ref().map(|client| client.opening.is_none())
+    }
+
+    /// The last of a client's events that a majority of the stores has.
+    pub fn confirmed(&self) -> Option<u64> {
+        let is_hasty = self.rules.lack(Mutant::ConfirmsUnsent);
+        self.client.as_ref().map(|client| if is_hasty { self.stored.get(self.writer()) } else { client.confirmed })
+    }
+
+    pub fn has_too_many_unconfirmed(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.unconfirmed_bytes + self.queued_bytes > UNCONFIRMED_MAX)
+    }
+
+    /// Takes the place of [`Log::batch_stored`].
+    pub(crate) fn send_batch(&mut self, now: Now, batch: &Batch, out: &mut Outcome) {
+        let (me, before) = (self.writer(), self.close_outgoing());
+        for (record, what) in batch.iter() {
+            if let &What::Event(dot, ..) = what
+                && dot.writer == me
+            {
+                self.stored.raise(dot);
+                self.send_later(record);
+            }
+        }
+        self.await_majority(now, before, out);
+    }
+
+    /// Keeps the outgoing messages from the index `first` on until they are confirmed.
+    fn await_majority(&mut self, now: Now, first: usize, out: &mut Outcome) {
+        let (last, messages) = (self.stored.get(self.writer()), Vec::from_iter(self.outgoing_from(first).cloned()));
+        if messages.is_empty() {
+            return;
+        }
+        let wait = self.peers.acks.wait(now, last, Copies::Majority, &mut out.outgoing);
+        let (Some(client), patience) = (&mut self.client, self.settings.patience) else { return };
+        if client.unconfirmed.is_empty() {
+            (client.progressed_at, client.resend_at) = (now.mono, Some(now.mono + patience * RESEND));
+        }
+        client.unconfirmed_bytes += messages.iter().map(Vec::len).sum::<usize>();
+        client.unconfirmed.push_back(Unconfirmed { last, wait: wait.unwrap_or(0), messages });
+    }
+
+    /// Starts a call to a store. Run the log's worker next.
+    pub fn call(&mut self, now: Now, request: Request, out: &mut Outcome) -> Option<CallId> {
+        let id = self.client.as_mut()?.calls.begin(now.mono, request);
+        self.step_client(now, out);
+        Some(id)
+    }
+
+    /// The reply, and the bytes that follow it.
+    pub fn take_reply(&mut self, id: &CallId) -> Option<(Reply, Vec<u8>)> {
+        let client = self.client.as_mut()?;
+        let reply = client.calls.take(id)?;
+        match &reply.0 {
+            Reply::Place(Some(cursor)) => {
+                if client.cursors.len() == CURSORS_MAX {
+                    client.cursors.clear();
+                }
+                client.cursors.insert(cursor.place, cursor.clone());
+            }
+            &Reply::Page { events, .. } | &Reply::Opened { events, .. } => client.events = events,
+            _ => {}
+        }
+        Some(reply)
+    }
+
+    pub fn is_answered(&self, id: &CallId) -> bool {
+        self.client.as_ref().is_some_and(|client| client.calls.is_answered(id))
+    }
+
+    /// Since when no store has worked on a call.
+    pub(crate) fn unserved_since(&self, id: &CallId) -> Option<Instant> {
+        self.client.as_ref()?.calls.unserved_since(id)
+    }
+
+    /// Sends the next calls to another store. Returns how many are live.
+    pub fn try_next_store(&mut self) -> usize {
+        self.client.as_mut().map_or(0, |client| {
+            client.calls.turn += 1;
+            client.stores.len()
+        })
+    }
+
+    pub(crate) fn on_reply(&mut self, now: Now, from: RunId, body: &[u8], out: &mut Outcome) {
+        match (ack_messages::split(body), &mut self.client) {
+            (Ok(Some(((number, reply), rest))), Some(client)) => {
+                out.has_news |= client.calls.on_reply(now.mono, from, number, reply, rest);
+            }
+            (Err(_), _) => self.counts.malformed += 1,
+            _ => {}
+        }
+    }
+
+    pub(crate) fn client_deadline(&self) -> Option<Instant> {
+        self.client.as_ref().and_then(|client| earliest([client.calls.deadline(), client.resend_at]))
+    }
+
+    /// Runs after each input.
+    pub(crate) fn step_client(&mut self, now: Now, out: &mut Outcome) {
+        let (id, patience) = (self.id(), self.settings.patience);
+        let Some(client) = &mut self.client else { return };
+        let stores = Vec::from_iter(self.peers.live().map(|peer| peer.run));
+        let has_new_store = stores.iter().any(|run| !client.stores.contains(run));
+        client.calls.step(now.mono, (id, patience), &stores, &mut out.outgoing);
+        client.stores = stores;
+        // A store acknowledges a writer's events in order, so a later wait covers the earlier ones.
+        let done = client.unconfirmed.iter().rposition(|batch| batch.wait == 0 || out.confirmed.contains(&batch.wait));
+        for batch in client.unconfirmed.drain(..done.map_or(0, |at| at + 1)) {
+            client.unconfirmed_bytes -= batch.messages.iter().map(Vec::len).sum::<usize>();
+            self.peers.acks.stop_waiting(batch.wait);
+            (client.confirmed, client.progressed_at) = (batch.last, now.mono);
+            client.resend_at = Some(now.mono + patience * RESEND);
+        }
+        client.resend_at.take_if(|_| client.unconfirmed.is_empty());
+        if client.resend_at.is_some_and(|at| at <= now.mono || has_new_store) {
+            let pause = (now.mono.since(client.progressed_at) / 2).clamp(patience * RESEND, patience * RESEND * 8);
+            client.resend_at = Some(now.mono + pause);
+            let messages = Vec::from_iter(client.unconfirmed.iter().flat_map(|batch| batch.messages.iter().cloned()));
+            if !self.rules.lack(Mutant::NeverResends) {
+                self.replace_outgoing(messages);
+            }
+        }
+        self.finish_opening(now, out);
+    }
+
+    fn finish_opening(&mut self, now: Now, out: &mut Outcome) {
+        let Some(call) = self.client.as_mut().and_then(|client| client.opening.take()) else { return };
+        let opening = match self.take_reply(&call) {
+            Some((Reply::Opened { predecessors, .. }, _)) => {
+                predecessors.into_iter().for_each(|dot| self.follow(dot));
+                None
+            }
+            Some(_) => self.client.as_mut().map(|client| client.calls.begin(now.mono, Request::Open)),
+            None => Some(call),
+        };
+        out.has_news |= opening.is_none();
+        if let Some(client) = &mut self.client {
+            client.opening = opening;
+        }
+    }
+
+    /// A client's next event follows this one, which a majority of the stores has.
+    pub(crate) fn follow(&mut self, dot: Dot) {
+        if dot.writer != self.writer() && !self.rules.lack(Mutant::ClientNamesNothing) {
+            self.note_seen(dot);
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! The faults of the stores swarm, and the operator's commands.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Checked, MACHINES, MAP, NAME, Trial};
+use crate::NodeIndex;
+use crate::disk::Disk;
+use bruit_proto::executor::opening::{collection_id, log_id};
+use bruit_proto::replication::catalog::Edit;
+use bruit_proto::replication::peers::Copies;
+use bruit_proto::time::Duration;
+
+impl Trial {
+    pub(super) fn inject(&mut self) -> Checked {
+        let i = self.rng.index(MACHINES);
+        match self.rng.index(20) {
+            0..3 => self.crash(i),
+            3 => (0..MACHINES).for_each(|i| self.crash(i)),
+            4..9 => (0..MACHINES).for_each(|i| self.restart(i)),
+            9..12 => self.partition(),
+            12..14 => {
+                self.note("heal", ());
+                self.world.heal();
+            }
+            14 => self.empty_store(i),
+            15 => return self.roll_back(),
+            16 => self.delete_map(i),
+            17 => return self.change_behind_a_client(),
+            _ => self.change_stores(i),
+        }
+        Ok(())
+    }
+
+    fn crash(&mut self, i: NodeIndex) {
+        if !self.world.is_up(i) {
+            return;
+        }
+        if self.rng.chance(1, 2) {
+            self.note("kill", i);
+            self.world.kill(i);
+            self.disks[i].kill_program();
+        } else {
+            self.note("power cut", i);
+            self.world.power_off(i);
+            self.disks[i].lose_power();
+        }
+    }
+
+    pub(super) fn restart(&mut self, i: NodeIndex) {
+        if !self.world.is_up(i) {
+            self.note("restart", i);
+            self.disks[i].kill_program();
+            self.world.restart(i, None);
+            self.attach(i);
+        }
+    }
+
+    fn partition(&mut self) {
+        let all = (0..MACHINES).chain(self.clients.iter().map(|client| client.node));
+        let (few, rest): (Vec<_>, Vec<_>) = Vec::from_iter(all).into_iter().partition(|_| self.rng.chance(1, 3));
+        self.note("partition", &few);
+        self.world.heal();
+        self.world.part(&few, &rest);
+    }
+
+    /// The directory of one store is lost. The others are a majority.
+    fn empty_store(&mut self, i: NodeIndex) {
+        let is_redundant = self.catalog().is_some_and(|catalog| catalog.stores.len() > 2);
+        if self.is_steady() && is_redundant && !core::mem::replace(&mut self.has_lost_disk, true) {
+            self.note("emptied store", i);
+            self.world.kill(i);
+            self.disks[i] = Disk::new(self.rng.next_u64());
+            if self.rng.chance(1, 2) {
+                self.restart(i);
+            }
+        }
+    }
+
+    /// A store confirms writes that another misses, and returns with an earlier copy of its directory.
+    fn roll_back(&mut self) -> Checked {
+        self.recover()?;
+        let stores = self.stores();
+        let [restored, .., absent] = stores[..] else { return Ok(()) };
+        if stores.len() < 3 {
+            return Ok(());
+        }
+        self.note("restored store", (restored, absent));
+        let backup = self.disks[restored].synced();
+        self.crash(absent);
+        for _ in 0..10 {
+            self.work()?;
+            self.world.run_for(Duration::from_millis(50));
+            self.observe()?;
+        }
+        self.crash(restored);
+        self.disks[restored] = backup;
+        // The guarantee needs a running store that has those writes.
+        self.restart(restored);
+        self.await_condition("a restored store does not rejoin", |trial| trial.world.live(restored) >= MACHINES - 1)?;
+        self.restart(absent);
+        self.recover()
+    }
+
+    fn change_stores(&mut self, operator: NodeIndex) {
+        if self.has_lost_disk || !self.world.is_up(operator) {
+            return;
+        }
+        let mut names = Vec::from_iter((0..MACHINES).map(|i| format!("n{i}")));
+        for _ in 0..[0, 1, 2, 2, 2, 2, 3, 4][self.rng.index(8)] {
+            names.swap_remove(self.rng.index(names.len()));
+        }
+        // The anchors of a total order are the voters that have the log open.
+        if !self.is_ordered {
+            self.set_stores(operator, &Vec::from_iter(names.iter().map(|name| &**name)));
+        }
+    }
+
+    fn set_stores(&mut self, operator: NodeIndex, names: &[&str]) {
+        let result = self.world.call(operator, |engine, now, out| {
+            let edit = engine.change_of_stores(names, false)?;
+            engine.edit_catalog(now, &edit, out)
+        });
+        self.note(if result.is_ok() { "change of the stores" } else { "refused change" }, (operator, names));
+    }
+
+    /// A client misses a whole change, and writes as soon as it returns.
+    fn change_behind_a_client(&mut self) -> Checked {
+        self.recover()?;
+        let Some(client) = self.clients.first().map(|client| client.node) else { return Ok(()) };
+        self.note("stale client", client);
+        self.world.pause(client);
+        self.change_stores(0);
+        self.world.run_for(Duration::from_millis(500 + self.rng.below(1500)));
+        self.world.resume(client);
+        self.put(0)
+    }
+
+    fn delete_map(&mut self, operator: NodeIndex) {
+        let id = collection_id(MAP.0, MAP.2, MAP.1);
+        let item = self.catalog().and_then(|catalog| catalog.item(id).cloned()).filter(|_| self.world.is_up(operator));
+        if let Some(edit) = item.map(|item| Edit::Delete(item.id, item.created)) {
+            let result = self.world.call(operator, |engine, now, out| engine.edit_catalog(now, &edit, out));
+            self.note("deletion", result.is_ok());
+        }
+    }
+
+    /// The operator discards the directories of the members that are no longer stores.
+    pub(super) fn retire_removed_stores(&mut self) {
+        let stores = self.stores();
+        for i in (3..MACHINES).filter(|i| !stores.contains(i)) {
+            self.world.kill(i);
+            self.disks[i] = Disk::new(self.rng.next_u64());
+            self.restart(i);
+        }
+    }
+
+    /// Two members that are not among the stores-to-be share data, and then the cluster adopts stores.
+    pub(super) fn adopt(&mut self) -> Checked {
+        self.is_ordered = false;
+        let (map, log, options) = (collection_id(MAP.0, MAP.2, MAP.1), log_id(NAME), self.log_options());
+        for i in [3, 4] {
+            self.world.open_named_collection(i, MAP, self.tuning, |_| {}).map_err(|error| error.text)?;
+            self.world
+                .open_log(i, (NAME, &options, Default::default()), self.tuning, |_, _| {})
+                .map_err(|it| it.text)?;
+        }
+        self.world.run_for(Duration::from_secs(5));
+        for i in [3, 4, 3] {
+            let number = self.ledger.add_earlier().to_le_bytes();
+            self.world
+                .use_replica(i, map, |map, now| map.put(now, &number, b"", None))
+                .transpose()
+                .map_err(|it| it.text)?;
+            self.world.append(i, log, &[&[("", &number)]]);
+            self.world.begin_wait(i, log, 0, Copies::Majority).map_err(|error| error.text)?;
+            self.world.run_for(Duration::from_millis(500));
+        }
+        self.set_stores(4, &["n0", "n1", "n2"]);
+        let has_adopted =
+            |trial: &mut Trial| trial.is_steady() && trial.catalog().is_some_and(|it| it.items.len() == 2);
+        self.await_condition("the cluster does not adopt stores", has_adopted)?;
+        let created = self.catalog().and_then(|catalog| Some(catalog.item(map)?.created));
+        self.ledger.on_adopted(created.ok_or("the stores have not adopted the map")?);
+        self.note("adoption", ());
+        Ok(())
+    }
+}

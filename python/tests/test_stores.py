@@ -1,0 +1,241 @@
+"""Declared stores and their clients. The stores are agents in processes of their own."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import bruit
+import bruit.aio
+import pytest
+from agents import KEY, LIMIT, Agent, Fleet
+from conftest import until
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="agents bind addresses of their own in 127.0.0.0/8")
+
+# Appends, and dies at once.
+PRODUCER = """
+    import json, os, sys
+    import bruit
+
+    node = bruit.Node(**json.loads(sys.argv[1]))
+    node.start()
+    node.log("jobs").append(sys.argv[2].encode())
+    node.map("state").put(sys.argv[2], "done").wait("majority")
+    os._exit(0)
+"""
+
+
+class Shop:
+    """Three voters, which are the stores unless the options say otherwise."""
+
+    def __init__(self, fleet: Fleet, **options: object) -> None:
+        self.fleet, self.options = fleet, {"quorum": "a,b,c", "stores": "voters", "quorum_lease": "2s", **options}
+        self.seeds = [fleet.host(name) for name in "abc"]
+        self.stores = [self.prepare(name) for name in "abc"]
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Agent.start, self.stores))
+        if self.options["stores"]:
+            self.settle()
+
+    def prepare(self, name: str, **options: object) -> Agent:
+        lines = [f"seed = {seed}" for seed in self.seeds]
+        return Agent(self.fleet, name, *lines, **{"data_dir": self.fleet.path / name / "data", **self.options, **options})
+
+    def client_options(self, **options: object) -> dict[str, object]:
+        return {"bind": "127.0.0.1:0", "seeds": self.seeds, "keys": [KEY], "log_level": 50, "stores": "voters", **options}
+
+    def client(self, **options: object) -> bruit.Node:
+        node = bruit.Node(**self.client_options(**options))
+        self.fleet.callback(node.stop)
+        node.start()
+        return node
+
+    def settle(self, via: int = 0) -> None:
+        def is_steady() -> bool:
+            code, out, _ = self.stores[via].attempt("--format=json", "stores")
+            status = json.loads(out) if code == 0 else {"changing": True}
+            return not status["changing"] and all(one["is_synced"] and one["counts"] for one in status["stores"])
+
+        until(is_steady, LIMIT)
+
+
+@pytest.fixture
+def shop(fleet):
+    return Shop(fleet)
+
+
+def data(log, **how):
+    return [event.data for event in log.read(timeout=LIMIT, **how)]
+
+
+def synchronized(node, name):
+    collection = node.map(name)
+    until(lambda: collection.is_complete, LIMIT)
+    return collection
+
+
+def test_what_killed_clients_have_confirmed_survives_the_kill_of_all_stores(shop, script):
+    for number in range(3):
+        script(PRODUCER, json.dumps(shop.client_options()), str(number)).succeed(LIMIT)
+    for store in shop.stores:
+        store.kill()
+    for store in shop.stores[1:]:
+        store.start()
+    client = shop.client()
+    assert data(client.log("jobs")) == [b"0", b"1", b"2"]
+    assert sorted(synchronized(client, "state")) == ["0", "1", "2"]
+    client.log("jobs").append(b"3").wait("majority", 0)
+    assert "stores are down: a" in shop.stores[1].findings("store_down")
+
+
+def test_a_client_learns_the_stores_from_the_cluster_and_writes_no_files(shop, tmp_path):
+    client = shop.client(stores="", data_dir=str(tmp_path / "client"))
+    until(lambda: (tmp_path / "client" / "stores").exists(), LIMIT)
+    log = client.log("jobs")
+    first = log.append(b"first", "orders", idempotency_key="17")
+    client.map("state").put("tea", "4").wait("all", LIMIT)
+    assert not [path.name for path in (tmp_path / "client").iterdir() if path.name.startswith(("log-", "map-"))]
+
+    other = shop.client().log("jobs")
+    assert (first.is_duplicate, other.append(b"again", idempotency_key="17").is_duplicate) == (False, True)
+    other.append(b"second")
+    one, two = log.read(timeout=LIMIT)
+    assert (one.is_own, two.is_own, log.compare(one, two), log.get(two.id).data) == (True, False, "before", b"second")
+    assert (log.stats().events, len(log), data(log, last=1), data(log, topic="orders")) == (2, 2, [b"second"], [b"first"])
+    assert data(other, position=one.position) == [b"second"]
+    log.purge()
+    assert data(other) == []
+    assert {item["name"] for item in shop.stores[0].json("stores")["items"]} == {"log:jobs", "map:state"}
+
+
+def test_without_a_majority_calls_name_the_missing_stores_and_succeed_later(shop):
+    client = shop.client(store_timeout="2s")
+    log, state = client.log("jobs"), synchronized(client, "state")
+    until(lambda: log.is_complete, LIMIT)
+    for store in shop.stores[1:]:
+        store.kill()
+    for call in lambda: log.append(b"late"), lambda: state.put("tea", "4").wait("majority", 1), log.stats:
+        with pytest.raises(bruit.TimeoutError, match="2 of 3 stores are missing: b, c"):
+            call()
+    until(lambda: "down or emptied: b, c" in shop.stores[0].findings("no_majority"), LIMIT)
+    shop.stores[1].start()
+    state.put("milk", "1").wait("majority", LIMIT)
+    until(lambda: data(log) == [b"late"], LIMIT)
+
+
+@pytest.mark.slow
+def test_readers_continue_at_another_store_and_at_another_client(shop):
+    writers = [shop.client().log("jobs") for _ in range(2)]
+    reader, got = iter(shop.client().log("jobs").follow(timeout=LIMIT)), []
+    for turn, store in enumerate(shop.stores):
+        store.kill()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda at, turn=turn: [writers[at].append(b"%d %d %d" % (turn, at, n)) for n in range(20)], (0, 1)))
+        got += [next(reader).data for _ in range(40)]
+        store.start()
+        shop.settle(turn)
+    assert sorted(got) == sorted(data(writers[0])) and len(set(got)) == 120
+
+    seen = []
+    for count in 50, 120:
+        with shop.client().log("jobs") as log:
+            for event in log.follow("audit", timeout=LIMIT):
+                seen.append(event.data)
+                event.done()
+                if len(seen) == count:
+                    break
+    assert sorted(seen) == sorted(got)
+
+
+@pytest.mark.slow
+def test_an_emptied_store_copies_everything_and_the_stores_can_be_replaced(shop):
+    client = shop.client()
+    log, state = client.log("jobs"), client.map("state")
+    log.append_all([("", bytes(1000))] * 3000)
+    state.put("tea", "4").wait("majority", LIMIT)
+    a, b, c = shop.stores
+    c.kill()
+    shutil.rmtree(c.path / "data")
+    c.start()
+    shop.settle(2)
+
+    shop.stores += [shop.prepare(name, stores="").start() for name in "de"]
+    a.sees(6)
+    a.run("stores", "add", "d")
+    log.append(b"between")
+    a.run("stores", "set", "c,d,e")
+    log.append(b"after")
+    a.kill()
+    b.kill()
+    assert [store["name"] for store in c.json("stores")["stores"]] == ["c", "d", "e"]
+    late = shop.client()
+    assert data(late.log("jobs"), last=2) == [b"between", b"after"]
+    assert (late.log("jobs").stats().events, synchronized(late, "state")["tea"]) == (3002, b"4")
+
+
+def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_it(shop):
+    client, (a, _, c) = shop.client(), shop.stores
+    log = client.log("jobs", keep_events=5)
+    log.append_all([("", b"%d" % number) for number in range(9)])
+    other = shop.client()
+    with other.log("jobs") as same:
+        assert len(data(same)) == 5
+    with pytest.raises(bruit.StateError, match="keep_events = 5"):
+        other.log("jobs", keep_events=7)
+    a.run("stores", "retain", "jobs", "keep_events=2")
+    until(lambda: data(log) == [b"7", b"8"], LIMIT)
+
+    c.stop()
+    a.run("stores", "delete", "log:jobs")
+    until(lambda: not list((a.path / "data").glob("log-*")), LIMIT)
+    with pytest.raises(bruit.StateError, match="deleted"):
+        until(lambda: not log.append(b"too late"), LIMIT)
+    client.log("jobs").append(b"new")
+    c.start()
+    shop.settle(2)
+    assert c.run("log", "read", "jobs").split() == a.run("log", "read", "jobs").split()
+    assert data(shop.client().log("jobs")) == [b"new"]
+
+
+@pytest.mark.slow
+def test_a_running_cluster_adopts_stores(fleet, tmp_path):
+    shop = Shop(fleet, stores="")
+    former = shop.client(name="former", stores="", data_dir=str(tmp_path / "former"))
+    former.wait_for(4, timeout=LIMIT)
+    former.log("jobs").append(b"before").wait("majority", LIMIT)
+    former.map("state").put("tea", "4").wait("majority", LIMIT)
+    shop.stores[0].run("stores", "set", "a,b,c")
+    former.log("jobs").append(b"after").wait("majority", LIMIT)
+    former.map("state").put("milk", "1").wait("majority", LIMIT)
+    former.stop()
+    client = shop.client()
+    assert data(client.log("jobs")) == [b"before", b"after"]
+    assert sorted(synchronized(client, "state")) == ["milk", "tea"]
+
+
+@pytest.mark.slow
+def test_a_reset_continues_with_the_only_store_that_is_left(fleet):
+    shop = Shop(fleet, quorum="a", stores="a,b,c")
+    log, a = shop.client().log("jobs"), shop.stores[0]
+    log.append(b"kept").wait("all", LIMIT)
+    assert "without a reset" in a.attempt("stores", "reset", "a")[2]
+    for store in shop.stores[1:]:
+        store.kill()
+    until(lambda: a.findings("no_majority"), LIMIT)
+    a.run("stores", "reset", "a")
+    log.append(b"new")
+    assert data(log) == [b"kept", b"new"]
+
+
+def test_asyncio_appends_wait_for_the_stores(shop):
+    async def main():
+        async with bruit.aio.Node(**shop.client_options()) as node:
+            log = node.log("jobs")
+            await asyncio.gather(*(log.append(b"%d" % number) for number in range(500)))
+            return [event.data async for event in log.read(timeout=LIMIT)]
+
+    assert asyncio.run(main()) == [b"%d" % number for number in range(500)]
