@@ -8,9 +8,11 @@
 //! |---|---|
 //! | `options` | the types that applications see |
 //! | `progress` | the replicated state |
+//! | `storage` | how it is stored |
 //! | `group` | one group at one replica |
 //! | `link`, `messages` | the protocol between replicas |
 //! | `consumers`, `dead_letters` | a member's jobs |
+//! | `confirmation` | stores an attempt on other replicas before its job is delivered |
 //! | `election` | coordinator election |
 //! | `coordinator`, `window` | which member gets which event |
 //! | `backlog`, `scan`, `search` | finds the unfinished events |
@@ -18,6 +20,7 @@
 //! Purged events are recorded as the progress of an unnamed group, so they are replicated and stored in the same way.
 
 mod backlog;
+mod confirmation;
 mod consumers;
 mod coordinator;
 mod dead_letters;
@@ -29,6 +32,7 @@ mod options;
 mod progress;
 mod scan;
 mod search;
+mod storage;
 mod window;
 
 use alloc::boxed::Box;
@@ -41,25 +45,21 @@ use alloc::vec::Vec;
 use self::group::Group;
 use self::messages::{Notice, Subject};
 pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
-use self::progress::Progress;
 use self::scan::Purpose;
 pub use self::scan::{Scan, Scanned};
+use self::storage::Storage;
 pub use super::dot_set::DotSet;
+use super::pages;
 use super::reader::LogEvent;
 use super::record::Record;
 use super::replica::{Log, Outcome};
 use super::sequencer::{Lock, Request};
 use super::store::{Store, Stored};
-use super::{pages, recovery};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::time::{Duration, Instant, Now};
 use bruit_data::replication::peers::Outgoing;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
-
-/// The name of the stored value with all groups' progress. A stale copy is harmless, so the name has the prefix of the
-/// values that survive a salvage.
-pub const GROUPS: &str = "reader/\u{1}groups";
 
 const GROUPS_MAX: usize = 1024;
 
@@ -71,6 +71,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Groups {
     all: BTreeMap<GroupKey, Group>,
+    storage: Storage,
     pub purged: Arc<VersionVector>,
     /// The groups that have had a consumer, keyed by the high half of its ID. That half is random, so IDs from other
     /// openings of the log do not match.
@@ -136,25 +137,35 @@ fn event_of(record: &[u8], me: Writer) -> Option<LogEvent> {
 
 impl Groups {
     pub(super) fn load(store: &dyn Store) -> Stored<Groups> {
-        let mut groups = Groups::default();
-        let saved: Option<Vec<(GroupKey, Progress)>> = store.get(GROUPS)?.and_then(|bytes| recovery::decode(&bytes));
-        for (key, progress) in saved.into_iter().flatten() {
-            groups.all.entry(key).or_default().ledger.all = progress;
-        }
+        let (storage, ledgers) = Storage::load(|name| store.get(name))?;
+        let mut groups = Groups { storage, ..Groups::default() };
+        ledgers.into_iter().for_each(|(key, ledger)| groups.all.entry(key).or_default().ledger = ledger);
         groups.follow_purges();
         Ok(groups)
     }
 
-    /// The encoded [`GROUPS`] value, if it has changed. Call [`Groups::on_save_failed`] if writing it fails.
-    pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
-        let is_unsaved =
-            self.all.values_mut().fold(false, |is, group| is | core::mem::take(&mut group.ledger.is_unsaved));
-        is_unsaved
-            .then(|| recovery::encode(&Vec::from_iter(self.all.iter().map(|(key, group)| (key, &group.ledger.all)))))
+    /// The name and the value to store, if the progress has changed. [`Groups::end_save`] must follow in any case.
+    pub fn begin_save(&mut self) -> Option<(&'static str, Vec<u8>)> {
+        self.all.values_mut().for_each(Group::begin_save);
+        self.storage.take_unsaved(&mut Vec::from_iter(self.all.iter_mut().map(|(key, group)| (key, &mut group.ledger))))
     }
 
-    pub fn on_save_failed(&mut self) {
-        self.all.values_mut().for_each(|group| group.ledger.is_unsaved = true);
+    pub fn end_save(&mut self, is_stored: bool) {
+        if !is_stored {
+            self.storage.on_save_failed();
+        }
+        self.all.values_mut().for_each(|group| _ = group.end_save(is_stored) && wake(group));
+    }
+
+    /// Whether another member holds jobs back until this replica has saved its progress.
+    pub fn owes_save(&self) -> bool {
+        self.all.values().any(Group::owes_save)
+    }
+
+    /// Closes all consumers before the last save, which leaves the whole progress in one value.
+    pub fn finalize(&mut self) {
+        self.close_all();
+        self.storage.compact();
     }
 
     /// Each group with its finished events, the number of unacknowledged ones, and the number of members with
@@ -203,7 +214,8 @@ impl Groups {
     }
 
     pub fn has_coordinator(&self, consumer: ConsumerId) -> bool {
-        self.joined.get(&(consumer.0 >> 32)).is_some_and(|key| self.all[key].election.vacant_since.is_none())
+        let group = self.joined.get(&(consumer.0 >> 32)).and_then(|key| self.all.get(key));
+        group.is_some_and(|group| group.election.vacant_since.is_none() && group.consumers.awaited_round().is_none())
     }
 
     /// Releases the consumer's jobs.
@@ -214,7 +226,7 @@ impl Groups {
         }
     }
 
-    pub fn close_all(&mut self) {
+    fn close_all(&mut self) {
         self.all.values_mut().for_each(|group| group.consumers.remove(|_| true, &mut group.ledger));
         self.wake_all();
     }
@@ -389,7 +401,8 @@ impl Log {
         };
         match (subject, self.groups.touch(&key)) {
             (Subject::Purged(events), Some(group)) if key.name.is_empty() => {
-                self.counts.malformed += u64::from(!group.ledger.merge(events.into(), now.wall, now.wall));
+                self.counts.malformed +=
+                    u64::from(group.ledger.merge(&mut events.into(), now.wall, now.wall).is_none());
                 self.follow_purges();
             }
             _ if to != me || from == me => {}

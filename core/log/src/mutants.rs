@@ -81,6 +81,8 @@ mutants! {
     IgnoresTopicOrder,
     /// A failed job is finished without a dead letter.
     DropsDeadLetters,
+    /// A job is delivered before another replica has stored its attempt.
+    DeliversUnstoredAttempts,
     /// An opening does not load the progress of its groups.
     ForgetsGroups,
     /// A replica accepts a gap while a member that keeps more is down.

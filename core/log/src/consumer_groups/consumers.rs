@@ -1,7 +1,7 @@
 //! A member's consumers of one group, and the jobs that it holds for them.
 //!
 //! ```text
-//! granted ──its attempt is counted──▶ staged ──that is sent or stored──▶ visible ──take──▶ running ──▶ finished, released or dead
+//! granted ──its attempt is counted──▶ staged ──that is sent or confirmed──▶ visible ──take──▶ running ──▶ finished, released or dead
 //! ```
 //!
 //! A member requests one job per waiting consumer, or as many as its consumers have recently taken. Fast consumers
@@ -48,6 +48,9 @@ pub struct Consumers {
     /// How many jobs at the front of the buffer have reached these stages.
     staged: usize,
     visible: usize,
+    /// The rounds before this serial are [confirmed](super::confirmation).
+    pub confirmed: u64,
+    ticked_at: Instant,
     running: BTreeMap<Dot, Running>,
     /// No running job times out before `expiry`, and none has a timeout longer than `horizon`.
     expiry: Option<Instant>,
@@ -80,6 +83,8 @@ struct Buffered {
     since: Instant,
     /// 0 until it is staged.
     attempt: u32,
+    /// 0 unless its attempt must be confirmed.
+    round: u64,
 }
 
 #[derive(Debug)]
@@ -130,7 +135,7 @@ impl Consumers {
     }
 
     fn is_starved(&self, now: Instant) -> bool {
-        self.buffer.is_empty() && self.waiting() == self.open.len() && now < self.taken_at + STARVED_MAX
+        self.visible == 0 && self.waiting() == self.open.len() && now < self.taken_at + STARVED_MAX
     }
 
     pub fn credit(&self) -> usize {
@@ -144,12 +149,12 @@ impl Consumers {
                 self.period_end = now + PERIOD;
             }
             self.held.insert(event.dot);
-            self.buffer.push_back(Buffered { event, since: now, attempt: 0 });
+            self.buffer.push_back(Buffered { event, since: now, attempt: 0, round: 0 });
         }
     }
 
     /// Counts an attempt for the next jobs. Returns whether there were any.
-    pub fn stage(&mut self, ledger: &mut Ledger) -> bool {
+    pub fn stage(&mut self, ledger: &mut Ledger, next_serial: impl FnOnce() -> u64) -> bool {
         // A crash costs every staged job an attempt. With `max_attempts`, a prefetched job may risk only its first
         // attempt, and never its last.
         let is_at_risk = |attempt| self.options.max_attempts == 1 || self.options.max_attempts > 0 && attempt > 1;
@@ -165,12 +170,31 @@ impl Consumers {
                 ledger.set_attempts(dot, job.attempt, 0);
             }
         }
+        if self.staged > before && self.options.max_attempts > 0 {
+            let round = next_serial();
+            self.buffer.range_mut(before..self.staged).for_each(|job| job.round = round);
+        }
         self.staged > before
+    }
+
+    /// The last round of the staged jobs, if they wait for a confirmation.
+    pub fn awaited_round(&self) -> Option<u64> {
+        self.buffer.range(self.visible..self.staged).rev().map(|job| job.round).find(|&round| round > 0)
     }
 
     /// Returns whether jobs have become visible.
     pub fn publish(&mut self) -> bool {
-        core::mem::replace(&mut self.visible, self.staged) < self.staged
+        let (before, was_starved) = (self.visible, self.is_starved(self.ticked_at));
+        let staged = self.buffer.range_mut(before..self.staged);
+        for job in staged.take_while(|job| job.round == 0 || job.round < self.confirmed) {
+            // The wait for a confirmation does not count against the offer.
+            job.since = if job.round > 0 { self.ticked_at } else { job.since };
+            self.visible += 1;
+        }
+        if was_starved && self.visible > before {
+            self.period_end = self.ticked_at + PERIOD;
+        }
+        self.visible > before
     }
 
     /// Takes the consumer's next job. Also returns whether the group needs a step.
@@ -269,12 +293,18 @@ impl Consumers {
         if self.running.is_empty() {
             (self.expiry, self.horizon) = (None, Duration::ZERO);
         }
-        let is_missed = self.buffer.front().is_some_and(|job| job.since + self.offer_life() <= now);
+        // A job that waits for its confirmation does not expire, unless this process was suspended.
+        let was_suspended = now.since(core::mem::replace(&mut self.ticked_at, now)) >= self.offer_life();
+        let is_expired = |at: usize, life: Duration| {
+            let is_exempt = (self.visible..self.staged).contains(&at) && !was_suspended;
+            !is_exempt && self.buffer.get(at).is_some_and(|job| job.since + life <= now)
+        };
+        let (is_missed, is_surplus) = (is_expired(0, self.offer_life()), is_expired(self.waiting(), PREFETCH_LIFE));
         if is_missed {
             self.open.values_mut().for_each(|consumer| consumer.is_waiting = false);
             self.missed_offers = (self.missed_offers + 1).min(8);
         }
-        if is_missed || self.buffer.get(self.waiting()).is_some_and(|job| job.since + PREFETCH_LIFE <= now) {
+        if is_missed || is_surplus {
             self.return_buffered(self.waiting(), ledger);
         }
         core::mem::take(&mut self.has_ended) && core::mem::take(&mut self.is_saturated) || is_missed

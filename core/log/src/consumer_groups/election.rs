@@ -60,10 +60,13 @@ impl Election {
         (link.is_live() && (link.theirs.is_coordinator || link.theirs.term != self.term)).then_some(link)
     }
 
-    pub fn on_term(&mut self, now: Instant, term: Term, links: &mut Links) {
+    /// `is_informed`: the term's coordinator is known to have this replica's progress.
+    pub fn on_term(&mut self, now: Instant, term: Term, is_informed: bool, links: &mut Links) {
         if term > self.term {
             (self.term, self.role, self.since) = (term, Role::Following, now);
-            self.coordinator(links).into_iter().for_each(|link| link.push_all(now));
+            self.coordinator(links)
+                .into_iter()
+                .for_each(|link| if is_informed { link.tell_by(now) } else { link.push_all(now) });
         }
     }
 

@@ -3,18 +3,19 @@
 use alloc::vec::Vec;
 
 use super::Cx;
+use super::confirmation;
 use super::consumers::Consumers;
 use super::coordinator::Coordinator;
 use super::dead_letters::DeadLetters;
 use super::election::{Election, REPEAT, Role, SILENCE};
 use super::link::{HEARTBEAT, Link, Links, Standing};
-use super::messages::{Sequence, Stance, Subject};
+use super::messages::{Sequence, Stance, Subject, Supplement};
 use super::progress::{Ledger, Progress};
 use crate::dot_set::DotSet;
 use crate::messages::records;
 use crate::mutants::Mutant;
 use bruit_base::id::RunId;
-use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_base::time::{Duration, Instant, Now, Wall, earliest};
 use bruit_data::replication::version_vector::Writer;
 
 /// Progress goes to one other replica immediately, and to the rest after this delay, or sooner if there are few. Not
@@ -61,30 +62,48 @@ impl Group {
         !self.dead_letters.is_pending() && self.links.values().all(|link| !link.is_live() || link.is_confirmed())
     }
 
+    /// Whether another member waits for this replica to store its progress.
+    pub fn owes_save(&self) -> bool {
+        self.links.values().any(Link::owes_save)
+    }
+
+    pub fn begin_save(&mut self) {
+        self.links.values_mut().for_each(Link::begin_save);
+    }
+
+    /// Returns whether the group needs a step.
+    pub fn end_save(&mut self, is_stored: bool) -> bool {
+        self.links.values_mut().fold(false, |is_due, link| is_due | link.end_save(is_stored))
+    }
+
     /// Returns false if the status is rejected because of a limit.
     pub fn on_status(
         &mut self,
         now: Now,
         (run, from, me): (RunId, Writer, Writer),
-        (sequence, stance, progress): (Sequence, Stance, Progress),
-        grants: &[u8],
+        (sequence, stance, mut progress): (Sequence, Stance, Progress),
+        attached: &[u8],
     ) -> bool {
         let unlisted = || self.links.values().filter(|link| link.standing != Standing::Live).count();
-        let (term, is_delta) =
-            (stance.term, !progress.is_empty() && (sequence.previous > 0 || stance.demand.is_some()));
-        if !self.links.contains_key(&from) && unlisted() >= UNLISTED_MAX
-            || !self.ledger.merge(progress, bruit_base::time::Wall(sequence.wall), now.wall)
-        {
+        if !self.links.contains_key(&from) && unlisted() >= UNLISTED_MAX {
             return false;
         }
+        let (term, (more, grants)) = (stance.term, Supplement::split(attached));
+        let Some(news) = self.ledger.merge(&mut progress, Wall(sequence.wall), now.wall) else { return false };
         let link = self.links.entry(from).or_insert_with(|| Link::new(now.mono, run, Standing::Unlisted));
-        link.has_contributed |= is_delta;
-        if link.receive(now.mono, sequence, stance) {
+        if sequence.previous > 0 {
+            link.note_contribution(&progress);
+        } else if stance.demand.is_some() {
+            link.note_contribution(&news);
+        }
+        if link.receive(now.mono, sequence, stance, more.as_ref()) {
             if !grants.is_empty() || term < self.election.term {
                 link.tell_by(now.mono);
             }
             let is_valid = link.is_synced && term >= self.election.term && term.is_some_and(|(_, of)| of == from);
-            self.election.on_term(now.mono, term, &mut self.links);
+            let digest = more.and_then(|more| more.digest).filter(|_| term > self.election.term);
+            let is_informed = digest.is_some_and(|digest| digest == self.ledger.all.digest());
+            self.election.on_term(now.mono, term, is_informed, &mut self.links);
             let events =
                 records(grants).flatten().filter(|_| is_valid).filter_map(|record| super::event_of(record, me));
             events.for_each(|event| self.consumers.accept(now.mono, event));
@@ -114,8 +133,13 @@ impl Group {
         } else {
             self.coordinator = None;
         }
-        let must_store =
-            consumers.stage(ledger) && consumers.options.max_attempts > 0 && !links.values().any(Link::is_live);
+        let must_store = consumers.stage(ledger, || cx.next_serial()) && consumers.options.max_attempts > 0;
+        consumers.confirmed = match consumers.awaited_round() {
+            Some(last) if !cx.log.rules.lack(Mutant::DeliversUnstoredAttempts) => {
+                confirmation::confirm(now, cx.log, last, links)
+            }
+            _ => u64::MAX,
+        };
         self.report(cx);
 
         let retry = self.coordinator.as_ref().and_then(|coordinator| coordinator.window.next_retry());
@@ -142,19 +166,24 @@ impl Group {
         if live.len() == self.links.len() {
             return;
         }
-        let mut has_legacy = false;
+        let mut orphans = Vec::new();
         self.links.retain(|opening, link| {
             let is_recent = now.since(link.heard_at) < SILENCE;
             let is_early = link.standing == Standing::Unlisted && now.since(link.heard_at) < HEARTBEAT * 4;
             if !live.contains(opening) && !is_early {
                 link.standing = Standing::Gone;
                 link.push_all(now);
-                has_legacy |= core::mem::take(&mut link.has_contributed);
+                orphans.push(link.take_contributions());
             }
             link.is_live() || is_recent || cx.log.rules.lack(Mutant::KeepsLeasesOfDead)
         });
-        if has_legacy {
-            self.links.values_mut().for_each(|link| link.push_all(now + SPREAD));
+        for delta in orphans.iter().filter(|delta| !delta.as_ref().is_some_and(Progress::is_empty)) {
+            for link in self.links.values_mut() {
+                match delta {
+                    Some(delta) => link.push(delta, now + SPREAD),
+                    None => link.push_all(now + SPREAD),
+                }
+            }
         }
     }
 
@@ -182,6 +211,7 @@ impl Group {
             let count = if stance.is_coordinator { 1 } else { usize::MAX };
             self.links.values_mut().filter(|link| link.is_live()).take(count).for_each(|link| link.tell_by(now));
         }
+        let digest = (self.election.role == Role::Surveying).then(|| self.ledger.all.digest());
         for (&opening, link) in self.links.iter_mut().filter(|(_, link)| link.is_live()) {
             if !delta.is_empty() {
                 link.push(&delta, now + spread);
@@ -194,7 +224,9 @@ impl Group {
             }
             if link.deadline().is_some_and(|at| at <= now) {
                 let (sequence, progress, grants) = link.send(cx.now, cx.next_serial(), &self.ledger.all);
-                cx.send((opening, link.run), Subject::Status(sequence, stance.clone(), progress), &grants);
+                let more = Supplement { awaited: link.confirmation.awaited, stored: link.confirmation.stored, digest };
+                let records = if link.is_legacy { grants } else { more.before(&grants) };
+                cx.send((opening, link.run), Subject::Status(sequence, stance.clone(), progress), &records);
             }
         }
         self.stance = stance;

@@ -3,7 +3,8 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::messages::{Demand, Sequence, Stance};
+use super::confirmation::Confirmation;
+use super::messages::{Demand, Sequence, Stance, Supplement};
 use super::progress::Progress;
 use crate::dot_set::DotSet;
 use bruit_base::id::RunId;
@@ -14,6 +15,9 @@ use bruit_data::replication::version_vector::{Dot, Writer};
 /// their coordinator. Not derived.
 pub const HEARTBEAT: Duration = Duration::from_millis(300);
 
+/// A link remembers this many entries of the peer's deltas. Beyond that, the full progress stands in for them.
+const CONTRIBUTED_MAX: usize = 1024;
+
 pub type Links = BTreeMap<Writer, Link>;
 
 #[derive(Debug)]
@@ -22,8 +26,11 @@ pub struct Link {
     pub standing: Standing,
     pub theirs: Stance,
     pub heard_at: Instant,
-    /// The peer has sent deltas, which may have reached no other replica.
-    pub has_contributed: bool,
+    /// The peer runs release 0.1.2.
+    pub is_legacy: bool,
+    pub confirmation: Confirmation,
+    /// The peer's deltas, which may have reached no other replica. `None` if there are too many.
+    contributed: Option<Progress>,
     received: u64,
     pub is_synced: bool,
     sent: u64,
@@ -58,7 +65,9 @@ impl Link {
             standing,
             theirs: Stance::default(),
             heard_at: now,
-            has_contributed: false,
+            is_legacy: false,
+            confirmation: Confirmation::default(),
+            contributed: Some(Progress::default()),
             received: 0,
             is_synced: false,
             sent: 0,
@@ -112,6 +121,35 @@ impl Link {
         self.tell_by(by);
     }
 
+    pub fn note_contribution(&mut self, delta: &Progress) {
+        self.contributed.take_if(|known| known.entries() + delta.entries() > CONTRIBUTED_MAX);
+        self.contributed.iter_mut().for_each(|known| known.join(delta));
+    }
+
+    /// `None` stands for the full progress.
+    pub fn take_contributions(&mut self) -> Option<Progress> {
+        self.contributed.replace(Progress::default())
+    }
+
+    pub fn owes_save(&self) -> bool {
+        self.is_synced && self.confirmation.is_owed()
+    }
+
+    pub fn begin_save(&mut self) {
+        if self.is_synced {
+            self.confirmation.begin_save(self.received);
+        }
+    }
+
+    /// Returns whether a status is due.
+    pub fn end_save(&mut self, is_stored: bool) -> bool {
+        let is_due = self.confirmation.end_save(is_stored) && self.is_synced;
+        if is_due {
+            self.send_at = Some(Instant::ZERO);
+        }
+        is_due
+    }
+
     pub fn tell_by(&mut self, at: Instant) {
         (self.has_news, self.send_at) = (true, earliest([self.send_at, Some(at)]));
     }
@@ -152,13 +190,19 @@ impl Link {
     }
 
     /// Returns false for a duplicate or out-of-order status.
-    pub fn receive(&mut self, now: Instant, sequence: Sequence, stance: Stance) -> bool {
+    pub fn receive(&mut self, now: Instant, sequence: Sequence, stance: Stance, more: Option<&Supplement>) -> bool {
         let Sequence { serial, previous, echo, .. } = sequence;
         if serial <= self.received {
             return false;
         }
         self.is_synced = previous == 0 || self.is_synced && previous == self.received;
         (self.received, self.heard_at) = (serial, now);
+        self.is_legacy = more.is_none();
+        match more {
+            Some(more) => self.confirmation.on_status(now, more.awaited, more.stored),
+            // Release 0.1.2 confirms only what it has received.
+            None => self.confirmation.on_status(now, 0, if sequence.is_synced { echo } else { 0 }),
+        }
         // Only when in sync: a job that the peer no longer holds may have been acknowledged in a lost status.
         if self.is_synced {
             self.theirs = stance;

@@ -1,8 +1,9 @@
-//! The body of GROUP: a [`Notice`] in postcard, and then records.
+//! The body of GROUP: a [`Notice`] in postcard, and then records. The first record of a status may be a
+//! [`Supplement`].
 
 use alloc::vec::Vec;
 
-use bruit_base::wire::cursor::with_value;
+use bruit_base::wire::cursor::{Reader, with_value};
 use serde::{Deserialize, Serialize};
 
 use super::options::GroupKey;
@@ -11,6 +12,9 @@ use crate::dot_set::DotSet;
 use crate::messages::GROUP;
 use bruit_data::crdt::messages::{CollectionId, start};
 use bruit_data::replication::version_vector::Writer;
+
+/// The first byte of a supplement. Release 0.1.2 ignores it as a record of an unknown type.
+const SUPPLEMENT: u8 = 0x80;
 
 /// Addressed between openings of the log, so that a late message cannot affect a later opening.
 #[derive(Debug, Serialize, Deserialize)]
@@ -50,6 +54,17 @@ pub struct Sequence {
     pub wall: u64,
 }
 
+/// The part of a status that release 0.1.2 lacks. Later releases may append fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Supplement {
+    /// The sender holds jobs back until the receiver has stored a status with a higher serial than this.
+    pub awaited: u64,
+    /// The sender has stored the receiver's progress up to the status with this serial.
+    pub stored: u64,
+    /// The digest of a candidate's progress. A replica with the same progress need not send it.
+    pub digest: Option<u64>,
+}
+
 /// A member's role in a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stance {
@@ -81,5 +96,23 @@ impl Notice {
 
     pub fn read(body: &[u8]) -> Option<(Notice, &[u8])> {
         postcard::take_from_bytes::<Notice>(body).ok().filter(|(notice, _)| notice.group.is_valid())
+    }
+}
+
+impl Supplement {
+    pub fn before(&self, grants: &[u8]) -> Vec<u8> {
+        let mut records = Vec::new();
+        crate::messages::add(&mut records, &with_value(Vec::from([SUPPLEMENT]), self));
+        records.extend_from_slice(grants);
+        records
+    }
+
+    /// Splits the records of a status into its supplement and its grants.
+    pub fn split(records: &[u8]) -> (Option<Supplement>, &[u8]) {
+        let mut r = Reader::new(records);
+        match r.bytes() {
+            Ok([SUPPLEMENT, fields @ ..]) => (postcard::from_bytes(fields).ok(), r.rest()),
+            _ => (None, records),
+        }
     }
 }

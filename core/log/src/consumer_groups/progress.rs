@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::dot_set::{DotSet, Run};
+use bruit_base::rng::mix;
 use bruit_base::time::Wall;
 use bruit_data::replication::version_vector::Dot;
 
@@ -33,7 +34,7 @@ pub struct Attempts {
 pub struct Ledger {
     pub all: Progress,
     pub unsent: Progress,
-    pub is_unsaved: bool,
+    pub unsaved: Option<Progress>,
     /// Events that are no gap for the group: they were removed before it existed, or it has already counted them.
     pub unowed: DotSet,
 }
@@ -52,6 +53,24 @@ impl Progress {
         self.attempts.values().filter(|attempts| attempts.count > 0).count() as u64
     }
 
+    pub fn entries(&self) -> usize {
+        self.done.runs().len() + self.attempts.len()
+    }
+
+    /// Equal for replicas with the same progress, and almost never otherwise.
+    pub fn digest(&self) -> u64 {
+        let runs = self.done.runs().map(|(first, last)| mix(first.mark() ^ last));
+        let attempts = self.attempts.iter().map(|(dot, it)| mix(!dot.mark() ^ it.version << 32 ^ u64::from(it.count)));
+        runs.chain(attempts).fold(0, u64::wrapping_add)
+    }
+
+    /// The part that `known` lacks.
+    pub fn without(&self, known: &Progress) -> Progress {
+        let is_new = |dot, it: Attempts| it.replaces(known.attempts(dot)) && !known.done.contains(dot);
+        let attempts = self.attempts.iter().map(|(&dot, &it)| (dot, it)).filter(|&(dot, it)| is_new(dot, it)).collect();
+        Progress { done: self.done.without(&known.done), attempts }
+    }
+
     pub fn join(&mut self, other: &Progress) {
         other.done.runs().for_each(|run| self.finish(run));
         other.attempts.iter().for_each(|(&dot, &attempts)| self.note(dot, attempts));
@@ -60,7 +79,7 @@ impl Progress {
     pub fn note(&mut self, dot: Dot, attempts: Attempts) {
         if attempts.version > 0 && !self.done.contains(dot) {
             let known = self.attempts.entry(dot).or_default();
-            if (attempts.version, attempts.count) > (known.version, known.count) {
+            if attempts.replaces(*known) {
                 *known = attempts;
             }
         }
@@ -77,6 +96,12 @@ impl Progress {
     }
 }
 
+impl Attempts {
+    fn replaces(self, other: Attempts) -> bool {
+        (self.version, self.count) > (other.version, other.count)
+    }
+}
+
 impl From<DotSet> for Progress {
     fn from(done: DotSet) -> Progress {
         Progress { done, ..Progress::default() }
@@ -89,34 +114,36 @@ impl Ledger {
     }
 
     pub fn finish(&mut self, run: Run) {
-        self.all.finish(run);
-        self.unsent.finish(run);
-        self.is_unsaved = true;
+        self.change(|progress| progress.finish(run));
     }
 
     pub fn set_attempts(&mut self, dot: Dot, count: u32, due: u64) {
         let attempts = Attempts { version: self.all.attempts(dot).version.saturating_add(1), count, due };
-        self.all.note(dot, attempts);
-        self.unsent.note(dot, attempts);
-        self.is_unsaved = true;
+        self.change(|progress| progress.note(dot, attempts));
+    }
+
+    fn change(&mut self, change: impl Fn(&mut Progress)) {
+        [&mut self.all, &mut self.unsent, self.unsaved.get_or_insert_default()].into_iter().for_each(change);
     }
 
     /// Merges another member's progress, and converts its due times from that member's clock, which read `theirs`.
-    /// Returns false, without merging, if the local progress exceeds the entry limit.
-    pub fn merge(&mut self, mut progress: Progress, theirs: Wall, now: Wall) -> bool {
-        if self.all.done.runs().len() + self.all.attempts.len() > ENTRIES_MAX {
-            return false;
+    /// Returns what was new, or `None`, without merging, if the local progress exceeds the entry limit.
+    pub fn merge(&mut self, progress: &mut Progress, theirs: Wall, now: Wall) -> Option<Progress> {
+        if self.all.entries() > ENTRIES_MAX {
+            return None;
         }
         for Attempts { due, .. } in progress.attempts.values_mut() {
             *due = due.checked_sub(theirs.0).map_or(0, |left| left.saturating_add(now.0));
         }
-        // With earlier progress, the group is not new.
-        let was_empty = self.all.is_empty();
-        self.all.join(&progress);
-        if self.all.is_empty() != was_empty {
-            self.unowed = DotSet::default();
+        let news = progress.without(&self.all);
+        if !news.is_empty() {
+            // With earlier progress, the group is not new.
+            if self.all.is_empty() {
+                self.unowed = DotSet::default();
+            }
+            self.all.join(&news);
+            self.unsaved.get_or_insert_default().join(&news);
         }
-        self.is_unsaved |= !progress.is_empty();
-        true
+        Some(news)
     }
 }

@@ -22,7 +22,7 @@ use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages;
 use bruit_log::REPLICA_SET;
 use bruit_log::batch::Batch;
-use bruit_log::consumer_groups::{GROUPS, GroupKey};
+use bruit_log::consumer_groups::GroupKey;
 use bruit_log::idempotency;
 use bruit_log::pages::Job;
 use bruit_log::reader::Reader;
@@ -233,13 +233,18 @@ pub(super) fn store_dead_letters(host: &impl Host, log: &(impl LogLock + ?Sized)
 }
 
 fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
-    let (opening, active, is_idle) = log.lock(|open| {
+    let (opening, active, is_idle, owes_save) = log.lock(|open| {
         let groups = &open.log().groups;
         let is_idle = groups.deadline().is_none() || open.session.phase() == Phase::Ended;
-        (open.log().writer(), Vec::from_iter(groups.active().cloned()), is_idle)
+        (open.log().writer(), Vec::from_iter(groups.active().cloned()), is_idle, groups.owes_save())
     });
     if is_idle {
         return;
+    }
+    // The next checkpoint reports any error.
+    let save = || _ = log.serialize(Section::Checkpoint, || store_groups(log));
+    if owes_save {
+        save();
     }
     let name = &log.storage().name;
     let lock_name = |key: &GroupKey| format!("{name}\n{}\n{}", key.name, key.prefix);
@@ -252,8 +257,7 @@ fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
         log.apply(host.now(), actions, |log, out| log.step_groups(host.now(), &locks, out))
     });
     if errands.must_store {
-        // The next checkpoint reports any error.
-        let _ = log.serialize(Section::Checkpoint, || store_groups(log));
+        save();
     }
     step(host, log, |log, actions| log.apply(host.now(), actions, |log, out| out.has_news = log.groups.publish()));
     for (key, request) in errands.requests {
@@ -467,10 +471,11 @@ fn store_places(log: &(impl LogLock + ?Sized)) -> Result<()> {
 }
 
 fn store_groups(log: &(impl LogLock + ?Sized)) -> Result<()> {
-    let Some(value) = log.lock(|log| log.session.replica.groups.take_unsaved()) else { return Ok(()) };
     let Storage { name, store, .. } = log.storage();
-    store.set(GROUPS, &value).map_err(|error| {
-        log.lock(|log| log.session.replica.groups.on_save_failed());
+    let unsaved = log.lock(|log| log.session.replica.groups.begin_save());
+    let stored = unsaved.map_or(Ok(()), |(key, value)| store.set(key, &value));
+    log.lock(|log| log.session.replica.groups.end_save(stored.is_ok()));
+    stored.map_err(|error| {
         let text =
             format!("its acknowledgements and purges are not saved ({error}); after a restart those events can return");
         Error::new(Code::Io, format!("log {name:?}: {text}"))

@@ -305,7 +305,7 @@ impl LogSession {
     pub fn finalize(&mut self, now: Now, actions: &mut Actions) -> bool {
         let is_first = !core::mem::replace(&mut self.is_final, true);
         if is_first {
-            self.session.replica.groups.close_all();
+            self.session.replica.groups.finalize();
             self.apply(now, actions, |log, out| log.checkpoint(out));
         }
         is_first

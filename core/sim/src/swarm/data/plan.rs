@@ -289,6 +289,7 @@ impl Mutant {
                 | Log::SeeksNoPredecessors
                 | Log::IgnoresTopicOrder
                 | Log::DropsDeadLetters
+                | Log::DeliversUnstoredAttempts
                 | Log::ForgetsGroups,
             ) => plan.has_group,
             Mutant::Log(Log::ShowsExpired) => plan.retention == Retention::ByCount,

@@ -1,0 +1,92 @@
+//! Confirms that an attempt is stored before its job is delivered, so that a job that kills its worker still runs out
+//! of attempts.
+//!
+//! The jobs that one step stages form a *round*, which is named by a serial number. The member asks all live replicas to
+//! store their progress, and delivers the round once a majority of the replica set has. If fewer are reachable, all of
+//! those must have. Rounds overlap, so a fast consumer shares each fsync among many jobs.
+
+use alloc::vec::Vec;
+
+use super::election::SILENCE;
+use super::link::{HEARTBEAT, Links};
+use crate::replica::Log;
+use bruit_base::sorted::sort;
+use bruit_base::time::{Duration, Instant};
+
+/// Both directions of the exchange with one replica. All numbers are serials of statuses.
+#[derive(Debug, Default)]
+pub struct Confirmation {
+    /// The last round that the peer was asked to store, and how far it has confirmed.
+    pub awaited: u64,
+    confirmed: u64,
+    /// When the peer was first asked, or last made progress.
+    since: Instant,
+    /// The last round that the peer has asked for, and how far its statuses are being stored, or are stored.
+    owed: u64,
+    storing: u64,
+    pub stored: u64,
+}
+
+/// How many other replicas form a majority with this one.
+pub fn majority(log: &Log) -> usize {
+    log.peers.acks.replicas.names().count().div_ceil(2)
+}
+
+/// Asks the replicas to store the rounds up to `last`. Returns the serial before which all rounds are confirmed.
+pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
+    let mut serials = Vec::new();
+    for link in links.values_mut().filter(|link| link.is_live()) {
+        if link.confirmation.ask(now, last) {
+            link.tell_by(now);
+            if link.is_legacy {
+                link.poll(Duration::ZERO);
+            }
+        }
+        let Confirmation { confirmed, since, .. } = link.confirmation;
+        if confirmed <= last {
+            link.poll(HEARTBEAT);
+        }
+        serials.extend((confirmed > last || now.since(since) < SILENCE).then_some(confirmed));
+    }
+    sort(&mut serials);
+    serials.get(serials.len().saturating_sub(majority(log))).copied().unwrap_or(u64::MAX)
+}
+
+impl Confirmation {
+    /// Returns whether the round is new.
+    fn ask(&mut self, now: Instant, round: u64) -> bool {
+        let is_new = round > self.awaited;
+        if is_new && (self.confirmed > self.awaited || self.awaited == 0) {
+            self.since = now;
+        }
+        self.awaited = self.awaited.max(round);
+        is_new
+    }
+
+    pub fn on_status(&mut self, now: Instant, awaited: u64, stored: u64) {
+        self.owed = awaited;
+        if stored > self.confirmed {
+            (self.confirmed, self.since) = (stored, now);
+        }
+    }
+
+    /// Whether the peer waits for this replica's store.
+    pub fn is_owed(&self) -> bool {
+        self.owed > 0 && self.owed >= self.stored
+    }
+
+    pub fn begin_save(&mut self, received: u64) {
+        self.storing = received;
+    }
+
+    /// Returns whether the peer must be told. After a failure, its next status asks again.
+    pub fn end_save(&mut self, is_stored: bool) -> bool {
+        let was_owed = self.is_owed();
+        if is_stored {
+            self.stored = self.storing;
+        } else {
+            self.owed = 0;
+        }
+        was_owed && is_stored
+    }
+}
