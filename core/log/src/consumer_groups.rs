@@ -16,10 +16,12 @@
 //! | `election` | coordinator election |
 //! | `coordinator`, `window` | which member gets which event |
 //! | `backlog`, `scan`, `search` | finds the unfinished events |
+//! | `reorder`, `barrier` | the order of an ordered group |
 //!
 //! Purged events are recorded as the progress of an unnamed group, so they are replicated and stored in the same way.
 
 mod backlog;
+mod barrier;
 mod confirmation;
 mod consumers;
 mod coordinator;
@@ -30,6 +32,7 @@ mod link;
 mod messages;
 mod options;
 mod progress;
+mod reorder;
 mod scan;
 mod search;
 mod storage;
@@ -45,6 +48,7 @@ use alloc::vec::Vec;
 use self::group::Group;
 use self::messages::{Notice, Subject};
 pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
+use self::reorder::Arrivals;
 use self::scan::Purpose;
 pub use self::scan::{Scan, Scanned};
 use self::storage::Storage;
@@ -72,6 +76,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 pub struct Groups {
     all: BTreeMap<GroupKey, Group>,
     storage: Storage,
+    pub(super) arrivals: Arrivals,
     pub purged: Arc<VersionVector>,
     /// The groups that have had a consumer, keyed by the high half of its ID. That half is random, so IDs from other
     /// openings of the log do not match.
@@ -106,6 +111,7 @@ struct Cx<'a> {
     key: &'a GroupKey,
     log: &'a mut Log,
     purged: &'a VersionVector,
+    arrivals: Arrivals,
     /// `None` without voters.
     lock: Option<Lock>,
     is_leaving: bool,
@@ -138,7 +144,7 @@ fn event_of(record: &[u8], me: Writer) -> Option<LogEvent> {
 impl Groups {
     pub(super) fn load(store: &dyn Store) -> Stored<Groups> {
         let (storage, ledgers) = Storage::load(|name| store.get(name))?;
-        let mut groups = Groups { storage, ..Groups::default() };
+        let mut groups = Groups { storage, arrivals: Arrivals::after(store.range().end), ..Groups::default() };
         ledgers.into_iter().for_each(|(key, ledger)| groups.all.entry(key).or_default().ledger = ledger);
         groups.follow_purges();
         Ok(groups)
@@ -344,7 +350,7 @@ impl Log {
     /// `locks` holds the lock state of each [active](Groups::active) group, or `None` without voters.
     pub fn step_groups(&mut self, now: Now, locks: &BTreeMap<GroupKey, Option<Lock>>, out: &mut Outcome) -> Errands {
         let (mut groups, mut errands) = (core::mem::take(&mut self.groups), Errands::default());
-        let Groups { all, purged, serial, is_leaving, .. } = &mut groups;
+        let Groups { all, purged, arrivals, serial, is_leaving, .. } = &mut groups;
         for (key, group) in all {
             let lock = match locks.get(key) {
                 Some(&lock) => lock,
@@ -357,6 +363,7 @@ impl Log {
                 key,
                 log: self,
                 purged,
+                arrivals: *arrivals,
                 lock,
                 is_leaving,
                 serial,
@@ -417,6 +424,16 @@ impl Log {
             (Subject::Found(number), Some(group)) => {
                 if let Some(coordinator) = &mut group.coordinator {
                     coordinator.backlog.on_found(number, super::messages::records(records).flatten());
+                }
+            }
+            (Subject::Compare { number, active, rest }, _) => {
+                let subject = Subject::Holds(number, barrier::answer(self, &active, rest));
+                let bytes = Notice { group: key, from: me, to: from, subject }.bytes(self.id());
+                out.outgoing.push(Outgoing { to: run, bytes, may_be_lost: false });
+            }
+            (Subject::Holds(number, events), Some(group)) => {
+                if let Some(reorder) = group.coordinator.as_mut().and_then(|coordinator| coordinator.reorder.as_mut()) {
+                    reorder.barrier.on_answer(from, number, &events);
                 }
             }
             (Subject::Seek(number, wanted), _) => {

@@ -566,6 +566,12 @@ impl Index {
         self.spans.iter().take_while(|span| span.times.newest < time).last().map_or(0, |span| span.end)
     }
 
+    /// The earliest time from which the age of an event at or after this position may count.
+    pub fn oldest_from(&self, position: u64) -> u64 {
+        let spans = self.spans.iter().chain([&self.open]).filter(|span| span.end > position);
+        spans.map(|span| span.times.oldest).min().unwrap_or(u64::MAX)
+    }
+
     /// A position that at least this many events follow, or 0 if the log has fewer.
     pub fn seek_last(&self, count: u64) -> u64 {
         let mut found = 0;

@@ -81,6 +81,12 @@ mutants! {
     IgnoresTopicOrder,
     /// A failed job is finished without a dead letter.
     DropsDeadLetters,
+    /// An ordered group runs a new writer's jobs without asking what the other replicas have.
+    SkipsBarrier,
+    /// An ordered group follows the order of its coordinator's replica.
+    OrdersByArrival,
+    /// Jobs that wait for a retry count towards `max_unacked`.
+    HaltsForRetries,
     /// A job is delivered before another replica has stored its attempt.
     DeliversUnstoredAttempts,
     /// An opening does not load the progress of its groups.

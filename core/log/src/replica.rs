@@ -380,6 +380,10 @@ impl Log {
                     if created.is_none() && !is_note {
                         self.first_live = self.first_live.min(position);
                     }
+                    if let Some(created) = created {
+                        let own = (!self.is_caught_up).then_some((self.own.last, self.own.stamp));
+                        self.groups.arrivals.on_fetched(now.wall, position, created, own);
+                    }
                     self.positions.event(position);
                     self.last_ones.note(position, record);
                     if let Some(access) = &self.access

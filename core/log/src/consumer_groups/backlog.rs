@@ -27,7 +27,10 @@ use bruit_data::replication::version_vector::{Dot, VersionVector};
 
 #[derive(Debug, Default)]
 pub struct Backlog {
-    position: u64,
+    /// The end of the last page that was read.
+    pub position: u64,
+    /// Every unfinished event before this position has been returned.
+    pub consumed: u64,
     reading_until: Option<Instant>,
     read: VecDeque<Vec<u8>>,
     found: VecDeque<Vec<u8>>,
@@ -55,6 +58,7 @@ impl Backlog {
         backlog.give_up(&DotSet::up_to(purged), ledger);
         backlog.passed = ledger.all.done.prefixes();
         backlog.position = log.index.first_unknown(&backlog.passed, 0).unwrap_or(log.range().end);
+        backlog.consumed = backlog.position;
         let traces = is_ordered && !log.rules.lack(Mutant::SeeksNoPredecessors);
         backlog.tracer = traces.then(|| Tracer::new(log, backlog.position));
         // No jump reveals a lost tail. Its events stay unfinished, because a member may still return with them. A tail
@@ -95,7 +99,10 @@ impl Backlog {
             }
             let Some(dot) = self.read.front().and_then(|record| Record::dot(record)) else {
                 self.refill(cx, ledger);
-                self.search.as_ref()?;
+                if self.search.is_none() {
+                    self.consumed = self.position;
+                    return None;
+                }
                 continue;
             };
             if let Some(tracer) = &mut self.tracer {
@@ -133,7 +140,10 @@ impl Backlog {
             self.reading_until = Some(now + PATIENCE);
             // A restoration can insert events at positions that this scan has already passed.
             self.has_damage |= log.loss.is_some() || log.is_restoring();
-            let scan = Scan { range: self.position..log.range().end, purpose: Purpose::Backlog(cx.key.clone()) };
+            // A page has either events that may be late, or none.
+            let live_from = Some(cx.arrivals.live_from).filter(|&at| self.position < at && self.tracer.is_some());
+            let end = log.range().end.min(live_from.unwrap_or(u64::MAX));
+            let scan = Scan { range: self.position..end, purpose: Purpose::Backlog(cx.key.clone()) };
             cx.out.jobs.push(Job::Scan(Box::new(scan)));
         } else if !self.passed.covers_all(log.known()) {
             self.pass(log, log.known().iter(), ledger);

@@ -1,6 +1,7 @@
 //! Leases a group's events to the members that have consumers. A successor can rebuild all of the coordinator's state
 //! from those members.
 
+use alloc::format;
 use alloc::vec::Vec;
 
 use super::Cx;
@@ -9,11 +10,13 @@ use super::consumers::Consumers;
 use super::link::Links;
 use super::messages::Term;
 use super::progress::Ledger;
-use super::window::Window;
+use super::reorder::Reorder;
+use super::window::{WAITING_MAX, Window};
 use crate::dot_set::DotSet;
 use crate::mutants::Mutant;
 use crate::record::Record;
 use bruit_base::blob::Blob;
+use bruit_base::time::{Duration, Instant};
 use bruit_data::replication::version_vector::Writer;
 
 /// Target size of the grants in one status message, in bytes.
@@ -22,10 +25,16 @@ const GRANT_BYTES: usize = 128 << 10;
 /// Full status messages are sent back to back until this many are unacknowledged. They fit in the default `send_queue`.
 const GRANTS_IN_FLIGHT: usize = 8;
 
+/// The shortest pause between two scans for parked events. Not derived.
+const RESCAN_PAUSE: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub struct Coordinator {
     pub backlog: Backlog,
+    /// Present only in an ordered group.
+    pub reorder: Option<Reorder>,
     pub window: Window,
+    rescan: Rescan,
     /// The fingerprint of the purged events when the coordinator started.
     purged: u64,
     /// The member that got the last grant, or `None` for the local member.
@@ -34,10 +43,18 @@ pub struct Coordinator {
     pub has_more: bool,
 }
 
+/// Parked events are read again by starting over. At least half of the time is left for later events.
+#[derive(Clone, Copy, Debug)]
+enum Rescan {
+    Running { since: Instant, until: u64 },
+    AllowedAt(Instant),
+}
+
 impl Coordinator {
     pub fn new(cx: &Cx<'_>, is_ordered: bool, ledger: &mut Ledger) -> Coordinator {
         let (backlog, window) = (Backlog::new(cx.log, cx.purged, is_ordered, ledger), Window::new(is_ordered));
-        Coordinator { backlog, window, purged: cx.purged.fingerprint(), last: None, has_more: false }
+        let (reorder, rescan) = (is_ordered.then(Reorder::default), Rescan::AllowedAt(cx.now.mono));
+        Coordinator { backlog, reorder, window, rescan, purged: cx.purged.fingerprint(), last: None, has_more: false }
     }
 
     pub fn step(&mut self, cx: &mut Cx<'_>, term: Term, links: &mut Links, own: &mut Consumers, ledger: &mut Ledger) {
@@ -59,10 +76,12 @@ impl Coordinator {
             }
         }
         is_ordered &= !cx.log.rules.lack(Mutant::IgnoresTopicOrder);
-        if (is_ordered, cx.purged.fingerprint()) != (self.window.is_ordered, self.purged) {
+        if self.is_rescan_due(cx) || (is_ordered, cx.purged.fingerprint()) != (self.window.is_ordered, self.purged) {
             own.missing += self.backlog.missing;
-            *self = Coordinator::new(cx, is_ordered, ledger);
+            let rescan = Rescan::Running { since: cx.now.mono, until: self.backlog.position };
+            *self = Coordinator { rescan, ..Coordinator::new(cx, is_ordered, ledger) };
         }
+        self.reorder.iter_mut().for_each(|reorder| reorder.step(cx, links));
         self.window.reclaim(cx.now.wall, &held, &ledger.all);
         // Jobs of an earlier term, whose topics are unknown until they are read.
         let unread = |window: &Window, ledger: &Ledger| held.without(window.leased()).without(&ledger.all.done).count();
@@ -70,7 +89,8 @@ impl Coordinator {
         self.read(cx, links, &held, is_eager, ledger);
         let unread = unread(&self.window, ledger);
         if !is_ordered || unread == 0 {
-            let limit = u64::from(limit).saturating_sub(unread) as usize;
+            let delayed = if cx.log.rules.lack(Mutant::HaltsForRetries) { self.window.waiting() } else { 0 };
+            let limit = u64::from(limit).saturating_sub(unread + delayed as u64) as usize;
             credits.retain(|&(_, credit)| credit > 0);
             let next = credits.partition_point(|&(member, _)| member <= self.last);
             credits.rotate_left(next);
@@ -81,12 +101,30 @@ impl Coordinator {
             own.missing = own.missing.saturating_add(missing);
             cx.missed = missing;
         }
+        if self.window.is_clogged() {
+            let remedy = "fix what makes them fail, or set max_attempts";
+            cx.warning = Some(format!("it pauses while {WAITING_MAX} jobs run or wait for a retry; {remedy}"));
+        }
         cx.skipped = core::mem::take(&mut self.backlog.skipped);
     }
 
+    fn is_rescan_due(&mut self, cx: &Cx<'_>) -> bool {
+        let now = cx.now.mono;
+        if let Rescan::Running { since, until } = self.rescan
+            && (self.backlog.position >= until || self.window.is_clogged())
+        {
+            self.rescan = Rescan::AllowedAt(now + now.since(since).max(RESCAN_PAUSE));
+        }
+        self.window.has_due_parked(cx.now.wall) && matches!(self.rescan, Rescan::AllowedAt(at) if at <= now)
+    }
+
     fn read(&mut self, cx: &mut Cx<'_>, links: &Links, held: &DotSet, is_eager: bool, ledger: &mut Ledger) {
+        self.window.make_room();
         while (self.window.wants_more() || is_eager && self.window.has_room())
-            && let Some(record) = self.backlog.next(cx, links, ledger)
+            && let Some(record) = match &mut self.reorder {
+                Some(reorder) => reorder.next(cx, links, &mut self.backlog, ledger),
+                None => self.backlog.next(cx, links, ledger),
+            }
         {
             match Record::read(&record) {
                 Ok(Record::Event(event)) if cx.key.wants(&event) => {

@@ -35,6 +35,11 @@ pub enum Subject {
     Found(u64),
     /// Precedes the pages of a fetch, so that a replica that has caught up knows of all purges. Any opening accepts it.
     Purged(DotSet),
+    /// Asks which events a replica has, for a [barrier](super::barrier). `rest` is the fingerprint of the sender's
+    /// version vector without the active writers. Only for members that send a [`Supplement`].
+    Compare { number: u64, active: Vec<Writer>, rest: u64 },
+    /// Answers the `Compare` with that number.
+    Holds(u64, DotSet),
 }
 
 /// A term number and the coordinator's opening. `None` precedes all terms.

@@ -30,8 +30,7 @@ pub struct ConsumerOptions {
     pub max_attempts: u32,
     /// The dead-letter topic. If empty, it is `dead-letter/GROUP/TOPIC`, truncated to 64 bytes.
     pub dead_letter: String,
-    /// The maximum number of the group's jobs that are in flight or waiting for a retry: 1 to 65,536. The default is
-    /// 4,096.
+    /// The maximum number of the group's jobs that are running or prefetched: 1 to 65,536. The default is 4,096.
     pub max_unacked: u32,
     /// How many unsettled jobs this consumer may have. The default, 0, sets no limit.
     pub concurrency: u32,

@@ -3,8 +3,11 @@
 //! ```text
 //! behind an earlier event of its topic ──▶ ready ◀──▶ leased
 //!                                            ▲▼
-//!                                          delayed
+//!                                          delayed ──the window is full──▶ parked
 //! ```
+//!
+//! Parked events are dropped from memory, in an ordered group with their whole topics, so that the others can go on.
+//! The coordinator reads them again when the first is due.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -21,6 +24,9 @@ const AHEAD: usize = 2048;
 const EVENTS_MAX: usize = 2 * UNACKED_MAX as usize;
 const BYTES_MAX: usize = 64 << 20;
 
+/// The limit on leased, delayed and parked events. Each has an entry in the progress, which must fit in a message.
+pub const WAITING_MAX: usize = UNACKED_MAX as usize;
+
 #[derive(Debug, Default)]
 pub struct Window {
     pub is_ordered: bool,
@@ -33,6 +39,14 @@ pub struct Window {
     leases: usize,
     /// In an ordered group, the events of each topic. Only the first may be ready.
     topics: BTreeMap<Blob, VecDeque<Dot>>,
+    parked: Parked,
+}
+
+#[derive(Debug, Default)]
+struct Parked {
+    count: usize,
+    due: Option<u64>,
+    topics: BTreeSet<Blob>,
 }
 
 #[derive(Debug)]
@@ -67,9 +81,45 @@ impl Window {
         self.delayed.first().map(|&(due, _)| Wall(due))
     }
 
+    /// How many events wait for a retry.
+    pub fn waiting(&self) -> usize {
+        self.delayed.len() + self.parked.count
+    }
+
+    pub fn is_clogged(&self) -> bool {
+        self.waiting() > 0 && self.leases + self.waiting() >= WAITING_MAX
+    }
+
+    pub fn has_due_parked(&self, now: Wall) -> bool {
+        self.parked.due.is_some_and(|due| due <= now.0)
+    }
+
+    /// Parks the delayed events if they keep the window from offering others.
+    pub fn make_room(&mut self) {
+        if self.has_room() || !self.ready.is_empty() {
+            return;
+        }
+        for (due, dot) in core::mem::take(&mut self.delayed) {
+            let Some(topic) = self.events.get(&dot).map(|entry| entry.topic.clone()) else { continue };
+            let queue = topic.as_ref().and_then(|topic| self.topics.get(topic));
+            let dots = queue.map_or_else(|| Vec::from([dot]), |queue| queue.iter().copied().collect());
+            if dots.iter().any(|&dot| self.leased.contains(dot)) {
+                self.delayed.insert((due, dot));
+                continue;
+            }
+            self.bytes -=
+                dots.iter().filter_map(|dot| self.events.remove(dot)).map(|it| it.record.len()).sum::<usize>();
+            self.parked.topics.extend(topic.inspect(|topic| _ = self.topics.remove(topic)));
+            self.parked.count += 1;
+            self.parked.due = Some(self.parked.due.map_or(due, |first| first.min(due)));
+        }
+    }
+
     /// `is_held`: an earlier coordinator has leased it.
     pub fn admit(&mut self, dot: Dot, topic: Option<Blob>, record: Vec<u8>, is_held: bool) {
-        if self.events.contains_key(&dot) {
+        if self.events.contains_key(&dot)
+            || !is_held && topic.as_ref().is_some_and(|it| self.parked.topics.contains(it))
+        {
             return;
         }
         let mut is_first = true;
@@ -100,9 +150,9 @@ impl Window {
         }
     }
 
-    /// Leases the oldest ready event, unless `limit` events are unacknowledged.
+    /// Leases the oldest ready event, unless `limit` events are leased.
     pub fn next(&mut self, now: Wall, limit: usize, held: &DotSet, progress: &Progress) -> Option<(Dot, &[u8])> {
-        while self.leases + self.delayed.len() < limit {
+        while self.leases < limit && !self.is_clogged() {
             let (_, dot) = self.ready.pop_first()?;
             let Some(entry) = self.events.get(&dot).filter(|_| !self.leased.contains(dot)) else { continue };
             if progress.done.contains(dot) || progress.attempts(dot).due > now.0 {

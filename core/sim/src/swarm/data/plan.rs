@@ -289,6 +289,9 @@ impl Mutant {
                 | Log::SeeksNoPredecessors
                 | Log::IgnoresTopicOrder
                 | Log::DropsDeadLetters
+                | Log::SkipsBarrier
+                | Log::OrdersByArrival
+                | Log::HaltsForRetries
                 | Log::DeliversUnstoredAttempts
                 | Log::ForgetsGroups,
             ) => plan.has_group,
