@@ -137,6 +137,7 @@ pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry,
 /// - "window" turns a counter into a sliding window for rate limiting. Each increment counts for at least the window
 ///   and at most 10% longer. Counters with the same name but different windows are separate.
 /// - "keep_time", "keep_bytes", "keep_events", "keep_of_topic" and "keep_of_member" set a log's retention.
+/// - "keep_unacked" makes that wait for the consumer groups. A full queue then refuses appends with BRUIT_E_LIMIT.
 /// - "one_order" gives a log total order.
 /// - bruit_config_add_rule() sets a log's access rules.
 /// - "cache_bytes" limits this member's part of a cache, and "cache_copies" = 2 keeps a backup of each entry. Values

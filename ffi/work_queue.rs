@@ -42,10 +42,12 @@ pub struct bruit_consumer {
     pub ack_timeout_ms: u32,
     /// After this many deliveries an event becomes a dead letter. The default is no limit.
     pub max_attempts: u32,
-    /// How many jobs of the whole group may be with consumers or waiting for a retry. The default is 4,096.
+    /// How many jobs of the whole group may be running or prefetched. The default is 4,096.
     pub max_unacked: u32,
     /// How many unsettled jobs this consumer may have. The default is no limit.
     pub concurrency: u32,
+    /// A new group skips the events created before this time, in Unix milliseconds. An existing group ignores it.
+    pub since_ms: u64,
 }
 
 // SAFETY: integers and pointers, the size first.
@@ -69,7 +71,8 @@ unsafe impl Filled for bruit_consumer {
 /// member retains. Neither this call nor dispatching a job waits for the disk or the network. Unsubscribing releases
 /// the consumer's unsettled jobs.
 ///
-/// \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event.
+/// \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event, or at
+///        `since_ms`.
 /// \param options NULL selects the defaults.
 /// \param callback required.
 /// \param user, free_fn, subscription as for bruit_node_on_event().
@@ -142,6 +145,52 @@ pub unsafe extern "C" fn bruit_data_settle(
     })
 }
 
+/// Deletes a consumer group on all replicas. A later consumer starts a new group. It blocks until this member has caught
+/// up and the live replicas have answered.
+///
+/// \param topic the group's topic prefix. NULL means none.
+/// \return BRUIT_OK, or:
+///         - BRUIT_E_NOT_FOUND: there is no such group.
+///         - BRUIT_E_BUSY: the group has consumers.
+///         - BRUIT_E_REFUSED: this member may not read all of the group's topics.
+///         - BRUIT_E_TIMEOUT: this member has not caught up within 30 s.
+///         - BRUIT_E_UNSUPPORTED: the collection is not a log, or a live replica runs release 0.1.2.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_delete_group(
+    data: *mut bruit_data,
+    group: *const c_char,
+    topic: *const c_char,
+) -> c_int {
+    guard(|| {
+        // SAFETY: each is NULL or valid, as the caller promises.
+        let (group, topic) = unsafe { (text("group", group)?, optional_text("topic", topic)?) };
+        with_log(data, |log| log.delete_group(group, &topic.unwrap_or_default())).map(|()| 0)
+    })
+}
+
+/// Hands a group's dead letters back to it as new jobs. Other groups do not get them. It blocks until this member has
+/// caught up and stored them.
+///
+/// \param topic the group's topic prefix. NULL means none.
+/// \param count receives the number of dead letters. May be NULL.
+/// \return BRUIT_OK, BRUIT_E_NOT_FOUND if there is no such group, BRUIT_E_TIMEOUT if this member has not caught up
+///         within 30 s, or the errors of bruit_data_write().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_redrive(
+    data: *mut bruit_data,
+    group: *const c_char,
+    topic: *const c_char,
+    count: *mut u64,
+) -> c_int {
+    guard(|| {
+        // SAFETY: each is NULL or valid, as the caller promises.
+        let (group, topic, count) =
+            unsafe { (text("group", group)?, optional_text("topic", topic)?, Out::optional(count)) };
+        count.put(with_log(data, |log| log.redrive(group, &topic.unwrap_or_default()))?);
+        Ok(0)
+    })
+}
+
 /// Like bruit_data_write() on a log, but appends nothing if this member has a recent batch with the same idempotency
 /// key. Right after opening, it blocks until this member has caught up.
 ///
@@ -186,6 +235,7 @@ unsafe fn options_of(given: *const bruit_consumer) -> Result<ConsumerOptions> {
     let topics = unsafe { [optional_text("topic", *topic)?, optional_text("dead_letter", *dead_letter)?] };
     [options.topic, options.dead_letter] = topics.map(Option::unwrap_or_default);
     (options.ordered, options.max_attempts, options.concurrency) = (*flags != 0, given.max_attempts, given.concurrency);
+    options.since = given.since_ms;
     if given.ack_timeout_ms > 0 {
         options.ack_timeout = Duration::from_millis(given.ack_timeout_ms.into());
     }

@@ -2833,6 +2833,16 @@ public:
             return bruit_data_consume(raw_, group.c_str(), &options, &changed, user, &watcher_freed, subscription);
         });
     }
+    /// Deletes a group that has no consumers. See bruit_data_delete_group().
+    void delete_group(const std::string &group, const std::string &topic = {}) {
+        detail::check(bruit_data_delete_group(raw_, group.c_str(), topic.c_str()));
+    }
+    /// Hands a group's dead letters back to it, and returns their number. See bruit_data_redrive().
+    std::uint64_t redrive(const std::string &group, const std::string &topic = {}) {
+        std::uint64_t count = 0;
+        detail::check(bruit_data_redrive(raw_, group.c_str(), topic.c_str(), &count));
+        return count;
+    }
     /// Finishes a job. See bruit_data_settle() for this call and the next three. A negative time acts like zero.
     void ack(const entry &job) { settle(job, BRUIT_JOB_ACK, {}); }
     void retry(const entry &job, any_duration after = {}) { settle(job, BRUIT_JOB_RETRY, after); }

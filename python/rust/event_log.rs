@@ -69,8 +69,8 @@ type Events<'py> = Vec<(Bound<'py, PyString>, Bound<'py, PyAny>)>;
 /// (topic, since, until, member, writer, after, last)
 type RawSelection = (String, u64, Option<u64>, Option<String>, u64, u64, Option<u64>);
 
-/// (topic, ack_timeout, max_attempts, dead_letter, max_unacked, concurrency, ordered)
-type RawOptions = (String, Option<f64>, u32, String, u32, u32, bool);
+/// (topic, ack_timeout, max_attempts, dead_letter, max_unacked, concurrency, ordered, since)
+type RawOptions = (String, Option<f64>, u32, String, u32, u32, bool, u64);
 
 /// The fields of `bruit.LogStats` and `bruit.ReaderStats`.
 type RawStats = (u64, u64, u64, Option<f64>, Option<f64>);
@@ -318,10 +318,21 @@ impl EventLog {
 
     fn consume(&self, group: &str, raw: RawOptions) -> PyResult<Subscription> {
         let (mut all, timeout) = (ConsumerOptions::default(), seconds(raw.1)?);
-        (all.topic, _, all.max_attempts, all.dead_letter, all.max_unacked, all.concurrency, all.ordered) = raw;
+        (all.topic, _, all.max_attempts, all.dead_letter, all.max_unacked, all.concurrency, all.ordered, all.since) =
+            raw;
         all.ack_timeout = timeout.unwrap_or(std::time::Duration::MAX);
         let log = self.writable()?;
         Ok(Subscription::new(log.consume(group, all).or_raise()?, &self.log.owner))
+    }
+
+    fn delete_group(&self, py: Python<'_>, group: String, topic: String) -> PyResult<Pending> {
+        let log = self.writable()?.clone();
+        Ok(Pending::begin(py, &self.log.owner, async move { log.delete_group_task(&group, &topic).await }))
+    }
+
+    fn redrive(&self, py: Python<'_>, group: String, topic: String) -> PyResult<Pending> {
+        let log = self.writable()?.clone();
+        Ok(Pending::begin(py, &self.log.owner, async move { log.redrive_task(&group, &topic).await }))
     }
 
     fn settle(&self, job: (u64, (u64, u64), u32), verdict: &str, time: Option<f64>) -> PyResult<()> {

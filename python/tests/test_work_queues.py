@@ -172,6 +172,9 @@ def test_asyncio():
                 job.ack()
                 break
             assert [job async for job in jobs.consume("g", timeout=0)] == [] and lag(jobs) == 0
+            assert await jobs.redrive("g") == 0
+            with pytest.raises(bruit.NotFoundError):
+                await jobs.delete_group("g", "other")
 
     asyncio.run(main())
 
@@ -225,3 +228,129 @@ def test_events_that_expire_before_the_first_coordinator_are_a_gap():
         with alone("b", seeds=[a.address], **voters):
             job = consumer.next(60)
     assert job.missing == int(job.data) > 0
+
+
+def test_a_job_that_crashes_a_worker_without_a_disk_runs_out_of_attempts(bruit_cluster, worker):
+    nodes = bruit_cluster(1)
+    jobs = nodes[0].log("jobs")
+    fill(jobs, "crash", "exit")
+    runs = [worker(nodes, max_attempts=2, ordered=True).succeed(60) for _ in range(2)]
+    assert runs == ["got crash 1\n", "got crash 2\n"]
+    assert jobs.consume("workers", max_attempts=2, ordered=True).next(60).data == b"exit"
+
+
+@pytest.mark.slow
+def test_the_progress_over_many_writers_survives_a_crash(script, tmp_path):
+    with alone("a", data_dir=tmp_path) as node:
+        for number in range(60):
+            with node.log("jobs") as jobs:
+                fill(jobs, number)
+        fill(node.log("jobs"), "crash", "exit")
+    options = json.dumps({"name": "a", "bind": "127.0.0.1:0", "data_dir": str(tmp_path)})
+    runs = [script(WORKER, options, '{"max_attempts": 1}').succeed(60) for _ in range(2)]
+    assert runs[0].endswith("got 59 1\ngot crash 1\n") and runs[1] == "got exit 1\n"
+
+
+def test_an_ordered_group_runs_the_job_of_a_new_producer_last(node):
+    fill(node.log("jobs"), 1, 2)
+    time.sleep(0.002)  # Timestamps have a resolution of 1 ms.
+    with alone("b", seeds=[node.address]) as producer:
+        jobs = producer.log("jobs")
+        fill(jobs, 3)
+        consumer = jobs.consume("g", ordered=True)
+        assert drain(consumer.next(30) for _ in range(3)) == [1, 2, 3]
+
+
+def test_delayed_retries_do_not_count_towards_max_unacked(node):
+    jobs = node.log("jobs")
+    fill(jobs, *range(4))
+    consumer = jobs.consume("g", max_unacked=2)
+    for _ in range(3):
+        consumer.next(30).retry(after=3600)
+    assert consumer.next(30).data == b"3"
+
+
+@pytest.mark.slow
+def test_the_jobs_behind_a_delayed_one_do_not_crowd_out_other_topics(node):
+    jobs = node.log("jobs")
+    for number in range(270):
+        jobs.append(b"%250000d" % number, "stuck")
+    fill(jobs, 270, topic="other")
+    consumer = jobs.consume("g", ordered=True)
+    while (job := consumer.next(60)).topic == "stuck":
+        job.retry(after=0.2)
+    job.ack()
+    assert drain(consumer.next(60) for _ in range(270)) == list(range(270))
+
+
+def test_a_full_queue_refuses_appends_until_jobs_are_finished(node):
+    jobs = node.log("jobs", keep_events=3, keep_unacked=True)
+    fill(jobs, 0, 1)
+    jobs.append(b"2", idempotency_key="k")
+    with pytest.raises(bruit.LimitError, match="wait for a first group would exceed keep_events = 3"):
+        fill(jobs, 3)
+    assert jobs.append(b"2", idempotency_key="k").is_duplicate
+    consumer = jobs.consume("g")
+    consumer.next(30).ack()
+    fill(jobs, 3)
+    with pytest.raises(bruit.LimitError, match='group "g"'):
+        fill(jobs, 4)
+    consumer.next(30).reject()
+    assert drain(consumer.next(30) for _ in range(2)) == [2, 3]
+    with pytest.raises(bruit.InvalidError, match="compaction"):
+        node.log("compacted", keep_of_topic=1, keep_unacked=True)
+
+
+def test_retention_waits_for_unfinished_jobs(node):
+    jobs, clock = node.log("jobs", keep_time=0.01, keep_unacked=True), node.log("clock", keep_time=0.01)
+    fill(jobs, 1, 2)
+    fill(clock, 0)
+    until(lambda: len(clock) == 0)
+    assert len(list(jobs.read())) == 2
+    consumer = jobs.consume("g")
+    assert drain(consumer.next(30) for _ in range(2)) == [1, 2]
+    until(lambda: len(jobs) == 0)
+
+
+def test_only_a_new_group_starts_from_a_time_and_a_deleted_one_is_new(bruit_cluster):
+    jobs, other = (node.log("jobs") for node in bruit_cluster(2))
+    fill(jobs, 0)
+    time.sleep(0.002)  # Timestamps have a resolution of 1 ms.
+    since = time.time()
+    fill(jobs, 1, 2).wait(1, 30)
+    for number, start in enumerate([since, since + 3600], 1):
+        with jobs.consume("g", since=start) as consumer:
+            assert drain([consumer.next(30)]) == [number]
+            with pytest.raises(bruit.BusyError, match="has consumers"):
+                jobs.delete_group("g")
+    until(lambda: [group.members for group in other.readers()] == [0])
+    other.delete_group("g")
+    until(lambda: jobs.readers() == [])
+    with pytest.raises(bruit.NotFoundError, match="no such group"):
+        jobs.delete_group("g")
+    assert jobs.consume("g").next(30).data == b"0"
+
+
+def group_metrics(node):
+    samples = (line.split() for line in node.metrics().splitlines() if line.startswith("bruit_group_") and 'group="g"' in line)
+    return [float(value) for _, value in samples]
+
+
+def test_metrics_follow_a_job_through_its_dead_letter_and_a_redrive(tmp_path):
+    with alone("a", data_dir=tmp_path) as node:
+        jobs = node.log("jobs")
+        jobs.consume("g").close()
+        fill(jobs, 1, 2, topic="mail")
+        until(lambda: group_metrics(node)[1] > 0)
+        assert group_metrics(node)[::2] == [2, 0]
+        consumer = jobs.consume("g", dead_letter="dead")
+        consumer.next(30).reject()
+        consumer.next(30).ack()
+        until(lambda: group_metrics(node) == [0, 0, 1])
+    with alone("a", data_dir=tmp_path) as node:
+        jobs = node.log("jobs")
+        assert group_metrics(node) == [0, 0, 1]
+        assert [jobs.redrive("g"), jobs.redrive("g"), group_metrics(node)[::2]] == [1, 0, [1, 0]]
+        job = jobs.consume("g").next(30)
+        assert (job.topic, job.data, job.attempt) == ("mail", b"1", 1)
+        assert drain(jobs.consume("audit", timeout=0)) == [1, 2]

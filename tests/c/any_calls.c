@@ -660,6 +660,8 @@ static void call_about_data(bruit_node *node) {
         /* With valid arguments these would wait for seeds that do not exist. */
         R(bruit_data_write_once(*data, key, 0, NULL, 0, NULL));
         R(bruit_data_purge(NULL));
+        R(bruit_data_delete_group(NULL, text(), text()));
+        R(bruit_data_redrive(NULL, text(), text(), NULL));
         break;
     }
     case 15:

@@ -517,6 +517,19 @@ void test_work_queues(void) {
         REFUSED(bruit_data_settle(log, job, BRUIT_JOB_EXTEND, 1), BRUIT_E_LOST, "already settled");
         drop_job(&job);
     }
+    uint64_t count, subscription;
+    OK(bruit_data_redrive(log, "workers", NULL, &count));
+    EQ(count, 1);
+    EVENTUALLY(bruit_node_dispatch(node, 64) >= 0 && job != NULL);
+    STREQ(job->key, "t");
+    drop_job(&job);
+    REFUSED(bruit_data_delete_group(log, "audit", "dead"), BRUIT_E_BUSY, "has consumers");
+
+    const bruit_consumer late = {.size = sizeof late, .since_ms = UINT64_MAX};
+    OK(bruit_data_consume(other, "late", &late, keep_job, &job, NULL, &subscription));
+    OK(bruit_node_unsubscribe(node, subscription));
+    OK(bruit_data_delete_group(other, "late", NULL));
+    REFUSED(bruit_data_delete_group(other, "late", NULL), BRUIT_E_NOT_FOUND, "no such group");
     OK(bruit_data_close(log));
     OK(bruit_data_close(other));
     OK(bruit_node_free(node));

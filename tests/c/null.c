@@ -619,6 +619,10 @@ void test_null_pointers(void) {
     ROW(bruit_data_write_once_async(log, "k", 1, NULL, 0, 0, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_purge_async(log, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_purge(NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_delete_group(NULL, "g", NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_delete_group(log, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_redrive(NULL, "g", NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_data_redrive(log, NULL, NULL, &number), BRUIT_E_INVALID);
     ROW(bruit_data_done(NULL, "r", 1), BRUIT_E_HANDLE);
     ROW(bruit_data_done(log, NULL, 1), BRUIT_E_INVALID);
     ROW(bruit_data_compare(NULL, compared, compared), BRUIT_E_HANDLE);

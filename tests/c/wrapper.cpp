@@ -1669,6 +1669,8 @@ static void a_ttl_keeps_its_sign_and_size() {
     }, patient);
     jobs.append("mail", "ann");
     deliveries.reach(3);
+    CHECK(jobs.redrive("workers") == 0);
+    CHECK(code_of([&] { jobs.delete_group("workers"); }) == BRUIT_E_BUSY);
 }
 
 template <class Data> static void opens_and_closes_without_blocking(bruit::node &node, const char *name) {

@@ -685,7 +685,14 @@ impl Config {
     /// The options for one log: this node's, except for those that `own` sets.
     #[doc(hidden)]
     pub fn for_log(&self, own: Option<&Config>) -> Result<Config> {
-        self.merge(own, &["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "one_order"])
+        let names =
+            ["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "keep_unacked", "one_order"];
+        let merged = self.merge(own, &names)?;
+        if merged.keep_unacked && (merged.keep_of_topic > 0 || merged.keep_of_member > 0) {
+            let text = "keep_unacked is set, but compaction would remove unfinished jobs; set keep_of_topic and keep_of_member to 0";
+            return Err(Error::new(Code::Invalid, text));
+        }
+        Ok(merged)
     }
 
     /// The same for a cache.

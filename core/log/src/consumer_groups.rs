@@ -17,9 +17,12 @@
 //! | `coordinator`, `window` | which member gets which event |
 //! | `backlog`, `scan`, `search` | finds the unfinished events |
 //! | `reorder`, `barrier` | the order of an ordered group |
+//! | `lag` | metrics, and the retention of unfinished jobs |
+//! | `administration`, `redrive` | deletes a group, and repeats its dead letters |
 //!
 //! Purged events are recorded as the progress of an unnamed group, so they are replicated and stored in the same way.
 
+mod administration;
 mod backlog;
 mod barrier;
 mod confirmation;
@@ -28,10 +31,12 @@ mod coordinator;
 mod dead_letters;
 mod election;
 mod group;
+mod lag;
 mod link;
 mod messages;
 mod options;
 mod progress;
+mod redrive;
 mod reorder;
 mod scan;
 mod search;
@@ -45,9 +50,13 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub use self::administration::GroupCall;
 use self::group::Group;
+pub use self::lag::GroupMetrics;
+use self::lag::Room;
 use self::messages::{Notice, Subject};
 pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
+use self::progress::Life;
 use self::reorder::Arrivals;
 use self::scan::Purpose;
 pub use self::scan::{Scan, Scanned};
@@ -67,6 +76,9 @@ use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
 const GROUPS_MAX: usize = 1024;
 
+/// A deleted group leaves a tombstone, so that a replica that was down cannot revive it. This limit includes those.
+const NAMES_MAX: usize = 4 * GROUPS_MAX;
+
 /// How long a leaving member waits for the others to acknowledge its progress. Not derived.
 const FLUSH: Duration = Duration::from_secs(1);
 
@@ -77,6 +89,8 @@ pub struct Groups {
     all: BTreeMap<GroupKey, Group>,
     storage: Storage,
     pub(super) arrivals: Arrivals,
+    /// What [`Log::reserve`] may hand out without measuring again.
+    pub(super) room: Option<Room>,
     pub purged: Arc<VersionVector>,
     /// The groups that have had a consumer, keyed by the high half of its ID. That half is random, so IDs from other
     /// openings of the log do not match.
@@ -177,8 +191,7 @@ impl Groups {
     /// Each group with its finished events, the number of unacknowledged ones, and the number of members with
     /// consumers.
     pub fn list(&self) -> impl Iterator<Item = (&GroupKey, &DotSet, u64, usize)> {
-        let named = self.all.iter().filter(|(key, _)| !key.name.is_empty());
-        named.map(|(key, group)| (key, &group.ledger.all.done, group.ledger.all.unacked(), group.members()))
+        self.existing().map(|(key, group)| (key, &group.ledger.all.done, group.ledger.all.unacked(), group.members()))
     }
 
     /// The groups whose step needs the state of their lock.
@@ -221,7 +234,7 @@ impl Groups {
 
     pub fn has_coordinator(&self, consumer: ConsumerId) -> bool {
         let group = self.joined.get(&(consumer.0 >> 32)).and_then(|key| self.all.get(key));
-        group.is_some_and(|group| group.election.vacant_since.is_none() && group.consumers.awaited_round().is_none())
+        group.is_some_and(|group| !group.is_stalled())
     }
 
     /// Releases the consumer's jobs.
@@ -254,9 +267,15 @@ impl Groups {
     }
 
     pub(super) fn on_scanned(&mut self, key: &GroupKey, scanned: Scanned) {
-        if let Some(coordinator) = self.touch(key).and_then(|group| group.coordinator.as_mut()) {
-            coordinator.backlog.on_scanned(scanned);
+        if let Some(group) = self.all.get_mut(key)
+            && group.on_scanned(scanned)
+        {
+            wake(group);
         }
+    }
+
+    fn existing(&self) -> impl Iterator<Item = (&GroupKey, &Group)> {
+        self.all.iter().filter(|(key, group)| !key.name.is_empty() && group.ledger.life.exists)
     }
 
     fn group_of(&mut self, id: ConsumerId) -> Option<&mut Group> {
@@ -265,7 +284,8 @@ impl Groups {
 
     /// Finds or creates a group, and schedules its step. `None` if the group limit is reached.
     fn touch(&mut self, key: &GroupKey) -> Option<&mut Group> {
-        if !self.all.contains_key(key) && (self.all.len() < GROUPS_MAX || key.name.is_empty()) {
+        let has_room = || self.all.len() < NAMES_MAX && self.existing().count() < GROUPS_MAX;
+        if !self.all.contains_key(key) && (key.name.is_empty() || has_room()) {
             self.all.insert(key.clone(), Group::default());
         }
         let group = self.all.get_mut(key)?;
@@ -291,28 +311,38 @@ impl Log {
     pub fn consume(&mut self, now: Instant, name: &str, options: ConsumerOptions) -> Result<ConsumerId> {
         options.check(name)?;
         let key = GroupKey { name: name.into(), prefix: options.topic.clone() };
-        for (access, topic) in
-            self.access().into_iter().flat_map(|access| access.samples(&key.prefix).map(move |topic| (access, topic)))
-        {
-            let text = if !access.may_read(&self.settings.name, topic) {
-                format!("this member may not read {topic:?}; select other topics with a prefix")
-            } else if access.is_limited(topic) && options.dead_letter.is_empty() {
-                format!("{topic:?} is restricted; set dead_letter to a topic that has the same readers")
-            } else {
-                continue;
-            };
-            return Err(Error::new(Code::Refused, format!("group {name:?}: {text}")));
-        }
+        self.check_access(&key, !options.dead_letter.is_empty())?;
         let Groups { joined, consumers, .. } = &self.groups;
         let known = joined.iter().find(|(_, other)| **other == key).map(|(&number, _)| number);
         let id = known.unwrap_or((self.writer().get() >> 33) + joined.len() as u64) << 32 | u64::from(*consumers);
-        let text = || format!("group {name:?}: a log has at most {GROUPS_MAX} groups; reuse one");
+        let text = || {
+            format!(
+                "group {name:?}: a log has at most {GROUPS_MAX} groups, or {NAMES_MAX} with deleted ones; reuse a name"
+            )
+        };
         let group = self.groups.touch(&key).ok_or_else(|| Error::new(Code::Limit, text()))?;
         group.consumers.add(id, options);
+        group.merge_life(now, Life { exists: true, ..group.ledger.life });
         group.election.vacant_since.get_or_insert(now);
         self.groups.joined.insert(id >> 32, key);
         (self.groups.consumers, self.groups.has_contributed) = (self.groups.consumers.wrapping_add(1), true);
         Ok(ConsumerId(id))
+    }
+
+    /// A consumer without a dead-letter topic would copy restricted events to a public one.
+    fn check_access(&self, key: &GroupKey, has_dead_letter_topic: bool) -> Result<()> {
+        let Some(access) = self.access() else { return Ok(()) };
+        for topic in access.samples(&key.prefix) {
+            let text = if !access.may_read(&self.settings.name, topic) {
+                format!("this member may not read {topic:?}; select other topics with a prefix")
+            } else if access.is_limited(topic) && !has_dead_letter_topic {
+                format!("{topic:?} is restricted; set dead_letter to a topic that has the same readers")
+            } else {
+                continue;
+            };
+            return Err(Error::new(Code::Refused, format!("group {:?}: {text}", key.name)));
+        }
+        Ok(())
     }
 
     /// Purges, on all replicas, every event that this replica has stored.
@@ -391,7 +421,7 @@ impl Log {
             }
         }
         groups.flush_until.take_if(|until| *until <= now.mono || groups.all.values().all(Group::is_flushed));
-        self.groups = groups;
+        self.groups = Groups { room: None, ..groups };
         errands
     }
 
@@ -415,7 +445,7 @@ impl Log {
             _ if to != me || from == me => {}
             (_, None) | (Subject::Purged(_), _) => self.counts.malformed += 1,
             (Subject::Status(sequence, stance, progress), Some(group)) => {
-                let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records);
+                let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records, self.rules);
                 self.counts.malformed += u64::from(!is_taken);
                 if key.name.is_empty() {
                     self.follow_purges();

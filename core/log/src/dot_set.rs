@@ -44,6 +44,17 @@ impl DotSet {
         self.run_before(dot).is_some_and(|(_, last)| dot.seq <= last)
     }
 
+    /// How many events of the run the set lacks.
+    pub fn lacks(&self, (first, mut last): Run) -> u64 {
+        let mut count = 0;
+        while let Some((start, end)) = self.run_before(Dot { seq: last, ..first })
+            && end >= first.seq
+        {
+            (count, last) = (count + last.saturating_sub(end), start.seq - 1);
+        }
+        count + (last + 1).saturating_sub(first.seq)
+    }
+
     pub fn insert(&mut self, dot: Dot) {
         self.add((dot, dot.seq));
     }
@@ -144,6 +155,8 @@ mod tests {
             }
             let expected: DotSet = models[0].difference(&models[1]).map(|&dot| (dot, dot.seq)).collect();
             assert_eq!(decode(&encode(&sets[0].without(&sets[1]))), Some(expected));
+            let lacking = (dot.seq..=last).filter(|&seq| !models[which].contains(&Dot { seq, ..dot })).count();
+            assert_eq!(sets[which].lacks((dot, last)), lacking as u64);
             assert_eq!(sets[which].count(), models[which].len() as u64);
         }
     }

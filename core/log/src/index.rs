@@ -71,6 +71,19 @@ struct Span {
     dots: Vec<Dot>,
 }
 
+/// The spans from the first one with an unfinished event to the end of the log.
+#[derive(Debug, Default)]
+pub struct Suffix {
+    /// The positions of the first span, and its number of events and bytes.
+    pub first: (Range<u64>, u64, u64),
+    pub events: u64,
+    pub bytes: u64,
+    /// The earliest time from which the age of one of its events counts.
+    pub oldest: u64,
+    /// The last event of each writer in it.
+    pub last: VersionVector,
+}
+
 impl Span {
     fn write(&self, w: &mut Bytes<'_>) {
         w.prefixed(|w| {
@@ -477,6 +490,21 @@ impl Index {
         let first = spans.find(|span| span.dots.iter().any(|&dot| !known.covers(dot))).map(|span| span.first);
         let is_in_open = || self.writers.iter().any(|(&writer, &seq)| !known.covers(Dot { writer, seq }));
         first.or_else(|| is_in_open().then_some(self.open.first)).map(|first| first.max(from))
+    }
+
+    /// `is_finished` tells whether an event and all earlier ones of its writer are. `None` if that holds for all.
+    pub fn unfinished_suffix(&self, is_finished: impl Fn(Dot) -> bool) -> Option<Suffix> {
+        let open = Vec::from_iter(self.writers.iter().map(|(&writer, &seq)| Dot { writer, seq }));
+        let spans = self.spans.iter().map(|span| (span, &span.dots)).chain([(&self.open, &open)]);
+        let mut spans = spans.skip_while(|(_, dots)| dots.iter().all(|&dot| is_finished(dot))).peekable();
+        let first = spans.peek().map(|(span, _)| (span.first..span.end, span.events(), span.bytes))?;
+        let mut suffix = Suffix { first, oldest: u64::MAX, ..Suffix::default() };
+        for (span, dots) in spans.filter(|(span, _)| span.end > 0) {
+            (suffix.events, suffix.bytes) = (suffix.events + span.events(), suffix.bytes + span.bytes);
+            suffix.oldest = suffix.oldest.min(span.times.oldest);
+            dots.iter().for_each(|&dot| suffix.last.raise(dot));
+        }
+        Some(suffix)
     }
 
     /// Whether `known` covers the last event of some writer in the span at this position.

@@ -87,6 +87,16 @@ mutants! {
     OrdersByArrival,
     /// Jobs that wait for a retry count towards `max_unacked`.
     HaltsForRetries,
+    /// Retention does not wait for the groups, despite `keep_unacked`.
+    ExpiresUnacked,
+    /// A full queue accepts appends.
+    OverfillsQueue,
+    /// A replica that has missed a group's deletion keeps the group.
+    RevivesDeletedGroup,
+    /// A group's start time is not replicated, so each coordinator applies its own.
+    ForgetsStart,
+    /// A redrive does not record which dead letters it has repeated.
+    RedrivesTwice,
     /// A job is delivered before another replica has stored its attempt.
     DeliversUnstoredAttempts,
     /// An opening does not load the progress of its groups.

@@ -300,7 +300,7 @@ impl Reader {
 
     /// Determines where the reader starts. The records before `end` predate it.
     fn begin(&mut self, log: &Log, end: u64) {
-        let mut keep = log.settings.keep;
+        let mut keep = log.limits();
         keep.events = keep.events.min(self.selection.tail().unwrap_or(u64::MAX));
         // Total order decides which events are the last, unless some are newer than the reader.
         let is_by_order = self.unordered_place.is_none() && !(end..log.positions.end()).contains(&log.first_live);

@@ -20,6 +20,9 @@ const SKIPPED: u8 = 5;
 /// The version of the optional trailer after the payload. Members that do not know it store and forward it unparsed.
 const TRAILER: u8 = 1;
 
+/// Precedes a dead letter's topic after its tag, where a record of release 0.1.2 may have a proof instead.
+const TOPIC_MARK: [u8; 4] = *b"\0top";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record<'a> {
     Event(Event<'a>),
@@ -64,11 +67,22 @@ pub enum Tag<'a> {
     /// The hash of the batch's idempotency key. In the note that replaces a duplicate, it [names the
     /// original](Tag::original).
     Key(&'a [u8]),
-    /// The event is a dead letter of this group.
-    DeadLetter(&'a str),
+    /// The event is a dead letter of this group, with the job's topic. Release 0.1.2 wrote no topic.
+    DeadLetter(&'a str, #[serde(skip)] Option<&'a str>),
+    /// The event repeats a dead letter, for this group only.
+    Redriven(&'a str),
 }
 
-impl Tag<'_> {
+impl<'a> Tag<'a> {
+    fn read(bytes: &'a [u8]) -> Tag<'a> {
+        match postcard::take_from_bytes(bytes).unwrap_or_default() {
+            (Tag::DeadLetter(group, _), rest) => {
+                Tag::DeadLetter(group, rest.strip_prefix(&TOPIC_MARK).and_then(|rest| Reader::new(rest).text().ok()))
+            }
+            (tag, _) => tag,
+        }
+    }
+
     /// One byte longer than a hash, so that release 0.1.2 ignores it.
     pub fn name_original(dot: Dot) -> Vec<u8> {
         [&[0][..], &dot.writer.get().to_le_bytes(), &dot.seq.to_le_bytes()].concat()
@@ -123,6 +137,10 @@ impl<'a> Event<'a> {
         }
         if has_tag {
             w.value(&self.tag);
+            if let Tag::DeadLetter(_, Some(topic)) = self.tag {
+                w.0.extend_from_slice(&TOPIC_MARK);
+                w.text(topic);
+            }
         }
     }
 
@@ -144,8 +162,7 @@ impl<'a> Event<'a> {
         }
         let has_trailer = r.byte() == Ok(TRAILER);
         let (more, lead) = if has_trailer { (r.varint()?, r.varint().unwrap_or(0)) } else { (0, 0) };
-        let tag =
-            if has_trailer && !r.is_empty() { postcard::from_bytes(r.rest()).unwrap_or_default() } else { Tag::None };
+        let tag = if has_trailer && !r.is_empty() { Tag::read(r.rest()) } else { Tag::None };
         Ok(Event { dot, created, author, topic, back, seen, payload, more, lead, tag })
     }
 }
@@ -236,6 +253,19 @@ pub fn read_vector(r: &mut Reader<'_>) -> Read<VersionVector> {
 mod tests {
     use super::*;
     use bruit_data::replication::version_vector::Writer;
+
+    #[test]
+    fn a_dead_letter_has_its_topic_after_the_tag_that_release_0_1_2_reads() {
+        let [released, current] = [None, Some("paid")].map(|topic| {
+            let (dot, tag, mut bytes) = (Dot { writer: Writer::MIN, seq: 1 }, Tag::DeadLetter("g", topic), Vec::new());
+            let (author, topic, seen, payload) = ("a", "dead", Vec::new(), &[][..]);
+            let event = Event { dot, created: 1, author, topic, back: 0, seen, payload, more: 0, lead: 0, tag };
+            event.write(&mut Bytes(&mut bytes));
+            assert_eq!(Record::read(&bytes), Ok(Record::Event(event)));
+            bytes
+        });
+        assert!(released.ends_with(&[TRAILER, 0, 0, 2, 1, b'g']) && current.starts_with(&released));
+    }
 
     #[test]
     fn every_record_is_read_as_it_was_written() {

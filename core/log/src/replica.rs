@@ -236,12 +236,12 @@ impl Log {
 
     /// The number of retained events. With `keep_bytes` or `keep_time`, it includes the rest of their first span.
     pub fn events(&self) -> u64 {
-        self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
+        self.current_events().min(self.limits().events).min(self.groups.purged.lacks(&self.stored))
     }
 
     /// The smallest retention that keeps this whole replica, or `None` if it is empty.
     fn needed_retention(&self, now: Now) -> Option<Retention> {
-        let (keep, events) = (self.settings.keep, Some(self.events()).filter(|&events| events > 0)?);
+        let (keep, events) = (self.limits(), Some(self.events()).filter(|&events| events > 0)?);
         let age = now.wall.0.saturating_sub(self.cutoff(&keep, u64::MAX).times.oldest).min(keep.millis());
         let bytes = self.size().1.min(keep.bytes);
         Some(Retention::new(false, [events, bytes, age, events.min(keep.of_topic), events.min(keep.of_member)]))
@@ -380,9 +380,8 @@ impl Log {
                     if created.is_none() && !is_note {
                         self.first_live = self.first_live.min(position);
                     }
-                    if let Some(created) = created {
-                        let own = (!self.is_caught_up).then_some((self.own.last, self.own.stamp));
-                        self.groups.arrivals.on_fetched(now.wall, position, created, own);
+                    if !self.is_caught_up && created > Some(now.wall.0) {
+                        self.groups.arrivals.on_slow_clock(self.own.last, self.own.stamp);
                     }
                     self.positions.event(position);
                     self.last_ones.note(position, record);
@@ -407,6 +406,7 @@ impl Log {
         last.into_iter().for_each(|dot| self.is_stored(dot, out));
         self.order.on_stored(&self.stored);
         self.positions.recount(&self.stored);
+        self.review_arrivals(now.mono, self.is_caught_up);
         out.jobs.extend(self.index.untold().map(Job::KeepIndex));
         self.repair.compare_by(now.mono + self.settings.compare_soon);
         self.after_batch(now, out);
@@ -422,6 +422,7 @@ impl Log {
         self.peers.acks.answer(dot, &mut out.outgoing);
         if dot.writer != self.settings.writer {
             self.own.seen.insert(dot.writer, dot.seq);
+            self.groups.room = None;
         }
     }
 

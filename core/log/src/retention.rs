@@ -36,11 +36,19 @@ pub struct Keep {
     pub of_topic: u64,
     /// The maximum number of events per member name.
     pub of_member: u64,
+    /// Retention waits for the consumer groups, and a full log refuses appends.
+    pub unacked: bool,
 }
 
 impl Keep {
-    pub const ALL: Keep =
-        Keep { events: u64::MAX, bytes: u64::MAX, time: Duration::MAX, of_topic: u64::MAX, of_member: u64::MAX };
+    pub const ALL: Keep = Keep {
+        events: u64::MAX,
+        bytes: u64::MAX,
+        time: Duration::MAX,
+        of_topic: u64::MAX,
+        of_member: u64::MAX,
+        unacked: false,
+    };
 
     pub fn millis(&self) -> u64 {
         self.time.as_millis().try_into().unwrap_or(u64::MAX)
@@ -52,7 +60,7 @@ impl Keep {
 
     /// Whether a catch-up can bring noticeably more than the limits allow.
     pub fn is_tight(&self) -> bool {
-        self.bytes < MEMORY_BYTES || Keep { bytes: u64::MAX, ..*self } != Keep::ALL
+        self.bytes < MEMORY_BYTES || Keep { bytes: u64::MAX, unacked: false, ..*self } != Keep::ALL
     }
 
     /// Whether the log is compacted, rather than only truncated at its oldest end.

@@ -71,7 +71,7 @@ impl Log {
         Outline {
             stats,
             positions: self.positions.clone(),
-            cutoff: self.cutoff(&self.settings.keep, end),
+            cutoff: self.cutoff(&self.limits(), end),
             tail: self.index.seek_last(1)..end,
             purged,
         }

@@ -14,6 +14,7 @@ use bruit_os::clock;
 use bruit_proto::config::Readiness;
 use bruit_proto::error::Result;
 use bruit_proto::id::NodeName;
+use bruit_proto::log::consumer_groups::GroupMetrics;
 use bruit_proto::time::Duration;
 use bruit_proto::view::{MemberState, Overview};
 
@@ -35,6 +36,7 @@ impl Node {
             health: Health::of(self),
             readiness: config.readiness,
             overview,
+            groups: shared.services.replicas.logs.group_metrics(),
             stats,
         }))
     }
@@ -51,6 +53,8 @@ pub(crate) struct Snapshot {
     pub readiness: Readiness,
     /// `None` unless the node is running.
     pub overview: Option<Overview>,
+    /// Each consumer group, with its log's name.
+    pub groups: Vec<(String, GroupMetrics)>,
     pub stats: Stats,
 }
 
@@ -251,6 +255,24 @@ impl Text {
         write!(self.0, "{what}").expect("writing to a String cannot fail");
     }
 
+    fn groups(&mut self, groups: &[(String, GroupMetrics)]) {
+        let mut gauge = |name, help, value: fn(&GroupMetrics) -> String| {
+            self.family(name, "gauge", help);
+            for (log, group) in groups {
+                self.sample(
+                    name,
+                    &[("log", log), ("group", &group.key.name), ("topic", &group.key.prefix)],
+                    value(group),
+                );
+            }
+        };
+        gauge("bruit_group_lag", "Events that a consumer group has not finished.", |group| group.lag.to_string());
+        let help = "Age of a consumer group's oldest unfinished event, or 0.";
+        gauge("bruit_group_oldest_job_age_seconds", help, |group| seconds(group.oldest_age));
+        let help = "A consumer group's retained dead letters that are not redriven.";
+        gauge("bruit_group_dead_letters", help, |group| group.dead_letters.to_string());
+    }
+
     fn cluster(&mut self, of: &Overview) {
         self.family("bruit_members", "gauge", "Known members, by state.");
         for (state, count) in MemberState::ALL.into_iter().zip(of.members) {
@@ -293,6 +315,9 @@ pub(crate) fn text(of: &Snapshot) -> String {
         text.sample("bruit_problem", &[("check", name)], u8::from(of.health.has(check)));
     }
     of.overview.iter().for_each(|overview| text.cluster(overview));
+    if !of.groups.is_empty() {
+        text.groups(&of.groups);
+    }
     for line in lines() {
         text.0 += &line.head;
         text.put(line.counter.get(&of.stats));

@@ -166,9 +166,9 @@ impl Node {
         self.log_with(name, None, Some(store))
     }
 
-    /// Like [`Node::log`], with per-log options: retention (`keep_time`, `keep_bytes`, `keep_events`), compaction
-    /// (`keep_of_topic`, `keep_of_member`) and total order (`one_order`). Those that `options` does not set are the
-    /// node's. All are ignored if the log is already open.
+    /// Like [`Node::log`], with per-log options: retention (`keep_time`, `keep_bytes`, `keep_events`, `keep_unacked`),
+    /// compaction (`keep_of_topic`, `keep_of_member`) and total order (`one_order`). Those that `options` does not set
+    /// are the node's. All are ignored if the log is already open.
     pub fn log_with(&self, name: &str, options: Option<&Config>, store: Option<Arc<dyn Store>>) -> Result<EventLog> {
         self.log_for(name, Access::default(), options, store)
     }
@@ -216,6 +216,7 @@ impl EventLog {
     /// - `E_INVALID`: the topic exceeds 64 bytes or contains control characters.
     /// - `E_TOO_BIG`: the data exceeds 256 KiB.
     /// - `E_REFUSED`: this member may not write the topic (see [`Node::log_for`]).
+    /// - `E_LIMIT`: the log has `keep_unacked`, and unfinished jobs fill it.
     /// - `E_STATE`: the log is closed.
     /// - `E_IO`: the store failed. The message says what happened to the event. After a failed write or
     ///   fsync, appends fail until you reopen the log.

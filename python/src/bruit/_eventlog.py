@@ -9,7 +9,7 @@ from bruit import _native
 from bruit._callbacks import OwnThread, Subscription, check_is_function
 from bruit._collections import Others, others_number
 from bruit._convert import Duration, seconds
-from bruit._logquery import IdempotencyKey, LogStats, ReaderStats, Time, event_id, key_bytes, selection, whole
+from bruit._logquery import IdempotencyKey, LogStats, ReaderStats, Time, event_id, key_bytes, milliseconds, selection, whole
 from bruit._logreader import EventHandler, LogEvent, LogReader
 from bruit._message import Payload, check_handler
 from bruit._workqueue import Consumer
@@ -167,6 +167,7 @@ class EventLogBase:
         concurrency: Optional[int] = None,
         ordered: bool = False,
         timeout: Optional[Duration] = None,
+        since: Optional[Time] = None,
     ) -> Consumer:
         """Join a consumer group. Each event goes to one consumer of the group, at least once.
 
@@ -179,16 +180,18 @@ class EventLogBase:
         ack_timeout: a job that is not settled in this time is delivered again.
         max_attempts: after this many deliveries an event becomes a dead letter.
         dead_letter: the topic under which dead letters are appended to this log. The default is ``dead-letter/GROUP/TOPIC``.
-        max_unacked: how many jobs of the whole group may be with consumers or waiting for a retry.
+        max_unacked: how many jobs of the whole group may be running or prefetched.
         concurrency: how many unsettled jobs this consumer may have.
         ordered: deliver an event only after the earlier ones of its topic are finished.
         timeout: stop iterating after this long without a job, but at least 0.1 s. None waits forever. See `Consumer` for stalls.
+        since: a new group skips the events created before this datetime or these Unix seconds. An existing group ignores it.
 
         Raises `RefusedError` if this member may not read all selected topics.
         """
         limits = {"max_attempts": max_attempts, "max_unacked": max_unacked, "concurrency": concurrency}
         attempts, unacked, at_once = (0 if limit is None else whole(name, limit, 1, 32) for name, limit in limits.items())
-        options = (topic, seconds(ack_timeout, "ack_timeout"), attempts, dead_letter or "", unacked, at_once, ordered)
+        start = 0 if since is None else milliseconds("since", since)
+        options = (topic, seconds(ack_timeout, "ack_timeout"), attempts, dead_letter or "", unacked, at_once, ordered, start)
         return Consumer(self._node, self._log, self._log.consume(group, options), timeout)
 
     def get(self, id: str) -> Optional[LogEvent]:  # noqa: A002
@@ -288,6 +291,7 @@ class EventLog(EventLogBase):
         - `TimeoutError`: with a key, this member has not caught up within 30 s.
         - `InvalidError`: the topic exceeds 64 bytes or contains control characters.
         - `TooBigError`: the event exceeds 256 KiB.
+        - `LimitError`: the log has `keep_unacked`, and unfinished jobs fill it.
         - `StateError`: the log or the node is closed.
 
         `IoError` means that the store has failed. Its message says what happened to the event, and further appends fail until you
@@ -311,6 +315,20 @@ class EventLog(EventLogBase):
         """
         self._log.catch_up().wait_result()
         self._log.purge()
+
+    def delete_group(self, group: str, topic: str = "") -> None:
+        """Delete the consumer group with this name and topic prefix on all replicas. A later consumer starts a new group.
+
+        It first waits like `purge`. Raises `NotFoundError` if there is no such group, and `BusyError` if it has consumers.
+        """
+        self._log.delete_group(group, topic).wait_result()
+
+    def redrive(self, group: str, topic: str = "") -> int:
+        """Hand a group's dead letters back to it as new jobs, and return their number. Other groups do not get them.
+
+        It first waits like `purge`. Raises `NotFoundError` if there is no group with this name and topic prefix.
+        """
+        return self._log.redrive(group, topic).wait_result()
 
     def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """Run an anti-entropy exchange with a member now, and return the result.

@@ -704,6 +704,7 @@ class Node(NodeBase):
         keep_events: Optional[int] = None,
         keep_of_topic: Optional[int] = None,
         keep_of_member: Optional[int] = None,
+        keep_unacked: Optional[bool] = None,
         one_order: Optional[bool] = None,
         rules: Optional[LogRules] = None,
         store: Optional[LogStore] = None,
@@ -720,6 +721,7 @@ class Node(NodeBase):
 
         keep_time, keep_bytes, keep_events: retention by age, size or number of events. Without retention, all events are kept.
         keep_of_topic, keep_of_member: compaction: keep only this many of the newest events per topic, or per member.
+        keep_unacked: retention waits until every consumer group has finished an event, and a full queue refuses appends.
         one_order: deliver events in a total order, which is the same on all members that set it. This requires a quorum.
         rules: access rules by topic prefix, which must be the same on all members. Each rule lists readers and then writers:
             ``rules={"salary": ("hr-*,boss", "hr-*")}``. A trailing ``*`` matches names by prefix, and topics without a rule are
@@ -739,6 +741,7 @@ class Node(NodeBase):
             "keep_events": keep_events,
             "keep_of_topic": keep_of_topic,
             "keep_of_member": keep_of_member,
+            "keep_unacked": keep_unacked,
         }
         return EventLog(self._event_log(name, {**keep, "one_order": one_order}, rules, store), self)
 

@@ -415,6 +415,8 @@ group "Event logs" {
     keep_of_topic: usize as Count = 0, in 0 to 1000000000, unit "events", from "opt-in";
     /// The events retained per member, across its restarts, so that a busy writer cannot evict the others' events. 0 means unlimited.
     keep_of_member: usize as Count = 0, in 0 to 1000000000, unit "events", from "opt-in";
+    /// Retention waits until every consumer group has finished an event, and a full queue refuses appends with E_LIMIT. See docs/guides/work-queues.md.
+    keep_unacked: bool as Bool = false, from "opt-in";
 }
 
 group "Consensus" {

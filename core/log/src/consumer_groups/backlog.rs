@@ -15,13 +15,14 @@ use alloc::vec::Vec;
 use super::Cx;
 use super::link::Links;
 use super::progress::Ledger;
-use super::scan::{Purpose, Scan, Scanned};
+use super::scan::{Purpose, Scan, Scanned, Use};
 use super::search::{PATIENCE, Search, Step, Tracer, dots_of};
 use crate::dot_set::DotSet;
 use crate::mutants::Mutant;
 use crate::pages::Job;
 use crate::record::Record;
 use crate::replica::Log;
+use crate::selection::Selection;
 use bruit_base::time::Instant;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
@@ -55,6 +56,11 @@ pub struct Backlog {
 impl Backlog {
     pub fn new(log: &Log, purged: &VersionVector, is_ordered: bool, ledger: &mut Ledger) -> Backlog {
         let mut backlog = Backlog::default();
+        let start = Selection { since: ledger.life.since, ..Selection::default() }.seek(log);
+        if ledger.life.since > 0 && start > 0 && ledger.all.is_empty() {
+            let older = log.index.around(start).map_or_else(|| log.known().clone(), |(_, before, _)| before);
+            DotSet::up_to(&older).runs().for_each(|run| ledger.finish(run));
+        }
         backlog.give_up(&DotSet::up_to(purged), ledger);
         backlog.passed = ledger.all.done.prefixes();
         backlog.position = log.index.first_unknown(&backlog.passed, 0).unwrap_or(log.range().end);
@@ -143,7 +149,7 @@ impl Backlog {
             // A page has either events that may be late, or none.
             let live_from = Some(cx.arrivals.live_from).filter(|&at| self.position < at && self.tracer.is_some());
             let end = log.range().end.min(live_from.unwrap_or(u64::MAX));
-            let scan = Scan { range: self.position..end, purpose: Purpose::Backlog(cx.key.clone()) };
+            let scan = Scan { range: self.position..end, purpose: Purpose::Local(cx.key.clone(), Use::Backlog) };
             cx.out.jobs.push(Job::Scan(Box::new(scan)));
         } else if !self.passed.covers_all(log.known()) {
             self.pass(log, log.known().iter(), ledger);

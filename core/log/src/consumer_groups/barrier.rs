@@ -36,6 +36,8 @@ struct Pending {
     /// The log's end when it began.
     end: u64,
     since: Instant,
+    /// The replicas that are not asked again before `ask_at`.
+    asked: Vec<Writer>,
     ask_at: Instant,
     /// For each replica that has answered, its events that this one still lacks.
     answers: BTreeMap<Writer, Vec<Dot>>,
@@ -46,7 +48,8 @@ impl Barrier {
         let (now, end, writers) = (cx.now.mono, cx.log.range().end, cx.log.known().len());
         if self.pending.is_none() && core::mem::replace(&mut self.writers, writers) != writers {
             let number = cx.next_serial();
-            self.pending = Some(Pending { number, end, since: now, ask_at: now, answers: BTreeMap::new() });
+            self.pending =
+                Some(Pending { number, end, since: now, asked: Vec::new(), ask_at: now, answers: BTreeMap::new() });
         }
         let Some(pending) = &mut self.pending else { return self.cleared = end };
         let is_asked = |link: &Link| link.is_live() && !link.is_legacy && now.since(link.heard_at) < SILENCE;
@@ -61,18 +64,29 @@ impl Barrier {
             (self.cleared, self.horizon, self.pending) = (pending.end, end, None);
             return self.step(cx, links);
         }
-        if pending.ask_at > now {
-            return;
+        if now.since(pending.since) > SILENCE * 2 {
+            let text = "its ordered jobs wait until this member has the other replicas' events; check the network";
+            cx.warning = Some(text.into());
         }
-        pending.ask_at = now + HEARTBEAT;
-        if let Some(&(_, run)) = source.filter(|_| cx.log.repair.is_idle()) {
-            cx.log.fetch_from(cx.now, run, cx.out);
+        if pending.ask_at <= now {
+            (pending.asked, pending.ask_at) = (Vec::new(), now + HEARTBEAT);
+            if let Some(&(_, run)) = source.filter(|_| cx.log.repair.is_idle()) {
+                cx.log.fetch_from(cx.now, run, cx.out);
+            }
         }
-        let active = Vec::from_iter(cx.log.repair.outline(cx.log.known()).dots.iter().map(|dot| dot.writer));
-        let rest = fingerprint_without(cx.log.known(), &active);
-        for &peer in asked.iter().filter(|(opening, _)| !pending.answers.contains_key(opening)) {
-            cx.send(peer, Subject::Compare { number: pending.number, active: active.clone(), rest }, &[]);
+        // Only a replica's first status shows that it knows the question.
+        for &(opening, run) in asked.iter().filter(|(opening, _)| links[opening].is_synced) {
+            if !pending.answers.contains_key(&opening) && !pending.asked.contains(&opening) {
+                let active = Vec::from_iter(cx.log.repair.outline(cx.log.known()).dots.iter().map(|dot| dot.writer));
+                let rest = fingerprint_without(cx.log.known(), &active);
+                cx.send((opening, run), Subject::Compare { number: pending.number, active, rest }, &[]);
+                pending.asked.push(opening);
+            }
         }
+    }
+
+    pub fn is_pending(&self) -> bool {
+        self.pending.is_some()
     }
 
     pub fn on_answer(&mut self, from: Writer, number: u64, events: &DotSet) {

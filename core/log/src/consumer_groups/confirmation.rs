@@ -1,9 +1,9 @@
 //! Confirms that an attempt is stored before its job is delivered, so that a job that kills its worker still runs out
 //! of attempts.
 //!
-//! The jobs that one step stages form a *round*, which is named by a serial number. The member asks all live replicas to
-//! store their progress, and delivers the round once a majority of the replica set has. If fewer are reachable, all of
-//! those must have. Rounds overlap, so a fast consumer shares each fsync among many jobs.
+//! The jobs that one step stages form a *round*, which is named by a serial number. The member asks all live replicas
+//! to store their progress, and delivers the round once a majority of the replica set has, including the coordinator.
+//! If fewer are reachable, all of those must have. Rounds overlap, so a fast consumer shares an fsync among many jobs.
 
 use alloc::vec::Vec;
 
@@ -34,7 +34,7 @@ pub fn majority(log: &Log) -> usize {
 
 /// Asks the replicas to store the rounds up to `last`. Returns the serial before which all rounds are confirmed.
 pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
-    let mut serials = Vec::new();
+    let (mut serials, mut of_coordinator) = (Vec::new(), u64::MAX);
     for link in links.values_mut().filter(|link| link.is_live()) {
         if link.confirmation.ask(now, last) {
             link.tell_by(now);
@@ -46,10 +46,13 @@ pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
         if confirmed <= last {
             link.poll(HEARTBEAT);
         }
-        serials.extend((confirmed > last || now.since(since) < SILENCE).then_some(confirmed));
+        if confirmed > last || now.since(since) < SILENCE {
+            serials.push(confirmed);
+            of_coordinator = of_coordinator.min(if link.theirs.is_coordinator { confirmed } else { u64::MAX });
+        }
     }
     sort(&mut serials);
-    serials.get(serials.len().saturating_sub(majority(log))).copied().unwrap_or(u64::MAX)
+    serials.get(serials.len().saturating_sub(majority(log))).map_or(u64::MAX, |&serial| serial.min(of_coordinator))
 }
 
 impl Confirmation {

@@ -127,7 +127,7 @@ impl Coordinator {
             }
         {
             match Record::read(&record) {
-                Ok(Record::Event(event)) if cx.key.wants(&event) => {
+                Ok(Record::Event(event)) if cx.key.wants(&event) && event.created >= ledger.life.since => {
                     let (dot, topic) = (event.dot, self.window.is_ordered.then(|| Blob::new(event.topic.as_bytes())));
                     self.window.admit(dot, topic, record, held.contains(dot));
                 }

@@ -15,10 +15,10 @@ use bruit_data::replication::version_vector::Dot;
 /// The redelivery delay of a job whose dead letter could not be stored. Not derived.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// For each job, the sequence number of its dead letter, and [`Log::refusals`](crate::replica::Log::refusals) before
-/// the append.
+/// For each job, the sequence number of its dead letter, [`Log::refusals`](crate::replica::Log::refusals) before the
+/// append, and whether the job was a dead letter itself.
 #[derive(Debug, Default)]
-pub struct DeadLetters(Vec<(Dot, u64, u64)>);
+pub struct DeadLetters(Vec<(Dot, u64, u64, bool)>);
 
 impl DeadLetters {
     pub fn is_pending(&self) -> bool {
@@ -26,11 +26,14 @@ impl DeadLetters {
     }
 
     pub fn step(&mut self, cx: &mut Cx<'_>, consumers: &mut Consumers, ledger: &mut Ledger) {
-        self.0.retain(|&(dot, seq, refusals)| {
+        self.0.retain(|&(dot, seq, refusals, is_copy)| {
             if cx.log.refusals() != refusals || cx.log.failure().is_some() {
                 consumers.release(cx.now, dot, RETRY_AFTER, ledger);
             } else if cx.log.known().get(cx.log.writer()) >= seq {
                 ledger.finish((dot, dot.seq));
+                if !is_copy {
+                    ledger.add_dead_letter(Dot { writer: cx.log.writer(), seq });
+                }
                 consumers.held.remove(dot);
             }
             consumers.held.contains(dot)
@@ -53,9 +56,9 @@ impl DeadLetters {
                 let seq = cx.log.append_tagged(
                     cx.now.wall,
                     &letter,
-                    Tag::DeadLetter(if is_copy { "" } else { &cx.key.name }),
+                    Tag::DeadLetter(if is_copy { "" } else { &cx.key.name }, str::from_utf8(&event.topic).ok()),
                 );
-                self.0.push((event.dot, seq, cx.log.refusals()));
+                self.0.push((event.dot, seq, cx.log.refusals(), is_copy));
             }
         }
     }

@@ -3,17 +3,20 @@
 use alloc::vec::Vec;
 
 use super::Cx;
-use super::confirmation;
+use super::confirmation::{self, Confirmation};
 use super::consumers::Consumers;
 use super::coordinator::Coordinator;
 use super::dead_letters::DeadLetters;
 use super::election::{Election, REPEAT, Role, SILENCE};
+use super::lag::Oldest;
 use super::link::{HEARTBEAT, Link, Links, Standing};
 use super::messages::{Sequence, Stance, Subject, Supplement};
-use super::progress::{Ledger, Progress};
+use super::progress::{Ledger, Life, Progress};
+use super::redrive::Redrive;
+use super::scan::{Scanned, Use};
 use crate::dot_set::DotSet;
 use crate::messages::records;
-use crate::mutants::Mutant;
+use crate::mutants::{Mutant, Rules};
 use bruit_base::id::RunId;
 use bruit_base::time::{Duration, Instant, Now, Wall, earliest};
 use bruit_data::replication::version_vector::Writer;
@@ -31,10 +34,13 @@ pub struct Group {
     pub consumers: Consumers,
     pub election: Election,
     pub coordinator: Option<Coordinator>,
+    pub redrive: Option<Redrive>,
+    pub oldest: Oldest,
     links: Links,
     dead_letters: DeadLetters,
     /// As of the last step.
     stance: Stance,
+    life: Life,
     /// The group has seen a non-empty log.
     has_begun: bool,
     pub due: Option<Instant>,
@@ -55,6 +61,53 @@ impl Group {
     /// How many members have consumers.
     pub fn members(&self) -> usize {
         self.stance.consumers.len() + usize::from(self.consumers.is_any())
+    }
+
+    /// Whether the group may have jobs that it cannot hand out at present.
+    pub fn is_stalled(&self) -> bool {
+        let reorder = self.coordinator.as_ref().and_then(|coordinator| coordinator.reorder.as_ref());
+        self.election.vacant_since.is_some()
+            || self.consumers.awaited_round().is_some()
+            || reorder.is_some_and(|reorder| reorder.barrier.is_pending())
+    }
+
+    /// Whether a live member has consumers or holds jobs.
+    pub fn is_in_use(&self) -> bool {
+        self.consumers.demand().is_some()
+            || self.links.values().any(|link| link.is_live() && link.theirs.demand.is_some())
+    }
+
+    pub fn has_heard(&self, opening: Writer) -> bool {
+        self.links.get(&opening).is_some_and(|link| link.is_synced)
+    }
+
+    pub fn has_legacy_peer(&self) -> bool {
+        self.links.values().any(|link| link.is_live() && link.is_legacy)
+    }
+
+    pub fn merge_life(&mut self, now: Instant, life: Life) {
+        if life.generation > self.ledger.life.generation {
+            (self.coordinator, self.redrive, self.oldest, self.has_begun) = Default::default();
+            for link in self.links.values_mut() {
+                link.take_contributions();
+                link.push_all(now);
+            }
+        }
+        self.ledger.merge_life(life);
+    }
+
+    /// Returns whether the group needs a step.
+    pub fn on_scanned(&mut self, scanned: Scanned) -> bool {
+        match (&scanned.purpose, &mut self.coordinator, &mut self.redrive) {
+            (Use::Backlog, Some(coordinator), _) => coordinator.backlog.on_scanned(scanned),
+            (Use::Redrive, _, Some(redrive)) => redrive.on_scanned(scanned),
+            (Use::Oldest(_), ..) => {
+                self.oldest = Oldest::found(&scanned);
+                return false;
+            }
+            _ => {}
+        }
+        true
     }
 
     /// Whether all live replicas have acknowledged this replica's progress.
@@ -83,12 +136,31 @@ impl Group {
         (run, from, me): (RunId, Writer, Writer),
         (sequence, stance, mut progress): (Sequence, Stance, Progress),
         attached: &[u8],
+        rules: Rules,
     ) -> bool {
         let unlisted = || self.links.values().filter(|link| link.standing != Standing::Live).count();
         if !self.links.contains_key(&from) && unlisted() >= UNLISTED_MAX {
             return false;
         }
-        let (term, (more, grants)) = (stance.term, Supplement::split(attached));
+        let (term, (mut more, grants)) = (stance.term, Supplement::split(attached));
+        let life = match &mut more {
+            Some(more) => {
+                progress.letters = core::mem::take(&mut more.letters);
+                more.life
+            }
+            // Release 0.1.2 knows no deletion. Its deltas are current, but its full progress may predate one.
+            None => Life {
+                generation: if sequence.previous > 0 { self.ledger.life.generation } else { 0 },
+                exists: stance.demand.is_some() || sequence.previous == 0 && !progress.is_empty(),
+                since: 0,
+            },
+        };
+        if life.generation <= self.ledger.life.generation || !rules.lack(Mutant::RevivesDeletedGroup) {
+            self.merge_life(now.mono, life);
+        }
+        if life.generation < self.ledger.life.generation {
+            progress = Progress::default();
+        }
         let Some(news) = self.ledger.merge(&mut progress, Wall(sequence.wall), now.wall) else { return false };
         let link = self.links.entry(from).or_insert_with(|| Link::new(now.mono, run, Standing::Unlisted));
         if sequence.previous > 0 {
@@ -115,6 +187,7 @@ impl Group {
     pub fn step(&mut self, cx: &mut Cx<'_>) -> bool {
         let now = cx.now.mono;
         self.follow_peers(cx);
+        self.ledger.merge_life(Life { exists: self.consumers.is_any(), ..self.ledger.life });
         if !cx.log.known().is_empty() && !core::mem::replace(&mut self.has_begun, true) && self.ledger.all.is_empty() {
             self.ledger.unowed = DotSet::up_to(cx.log.floor());
             self.ledger.unowed.join(&DotSet::up_to(cx.purged));
@@ -125,8 +198,15 @@ impl Group {
         let Group { ledger, consumers, election, links, .. } = self;
         cx.out.has_news |= consumers.tick(now, ledger);
         self.dead_letters.step(cx, consumers, ledger);
+        self.redrive.iter_mut().for_each(|redrive| redrive.step(cx, ledger));
         election.step(cx, consumers.is_any(), links);
         if election.role == Role::Leading {
+            // Only after its survey does a coordinator know that the group is new.
+            if cx.log.rules.lack(Mutant::ForgetsStart) {
+                ledger.life.since = consumers.options.since;
+            } else if ledger.all.is_empty() && ledger.life.since == 0 {
+                ledger.merge_life(Life { since: consumers.options.since, ..ledger.life });
+            }
             let coordinator =
                 self.coordinator.get_or_insert_with(|| Coordinator::new(cx, consumers.options.ordered, ledger));
             coordinator.step(cx, election.term, links, consumers, ledger);
@@ -148,6 +228,7 @@ impl Group {
         self.due = earliest([
             self.links.values().filter_map(Link::deadline).min(),
             self.consumers.deadline(),
+            self.redrive.as_ref().and_then(|redrive| redrive.deadline(now)),
             self.coordinator.as_ref().is_some_and(|coordinator| coordinator.has_more).then_some(now),
             self.is_active().then_some(now + pause),
             self.has_dead_letters().then_some(now + Duration::from_millis(1)),
@@ -201,7 +282,8 @@ impl Group {
         };
         let role = |stance: &Stance| (stance.term.filter(|_| stance.is_coordinator), stance.demand.is_some());
         let spread = SPREAD.min(Duration::from_millis(2 * self.links.len() as u64));
-        let has_new_role = role(&stance) != role(&self.stance);
+        let life = self.ledger.life;
+        let has_new_role = (role(&stance), life) != (role(&self.stance), core::mem::replace(&mut self.life, life));
         if let Some(link) = self.election.coordinator(&mut self.links) {
             if stance != self.stance || !delta.is_empty() {
                 link.tell_by(now);
@@ -223,8 +305,10 @@ impl Group {
                 link.poll(if has_new_role { Duration::ZERO } else { REPEAT / 5 });
             }
             if link.deadline().is_some_and(|at| at <= now) {
-                let (sequence, progress, grants) = link.send(cx.now, cx.next_serial(), &self.ledger.all);
-                let more = Supplement { awaited: link.confirmation.awaited, stored: link.confirmation.stored, digest };
+                let (sequence, mut progress, grants) = link.send(cx.now, cx.next_serial(), &self.ledger.all);
+                let (Confirmation { awaited, stored, .. }, letters) =
+                    (&link.confirmation, core::mem::take(&mut progress.letters));
+                let more = Supplement { awaited: *awaited, stored: *stored, digest, life, letters };
                 let records = if link.is_legacy { grants } else { more.before(&grants) };
                 cx.send((opening, link.run), Subject::Status(sequence, stance.clone(), progress), &records);
             }

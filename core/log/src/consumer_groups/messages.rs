@@ -7,7 +7,7 @@ use bruit_base::wire::cursor::{Reader, with_value};
 use serde::{Deserialize, Serialize};
 
 use super::options::GroupKey;
-use super::progress::Progress;
+use super::progress::{Letters, Life, Progress};
 use crate::dot_set::DotSet;
 use crate::messages::GROUP;
 use bruit_data::crdt::messages::{CollectionId, start};
@@ -68,6 +68,9 @@ pub struct Supplement {
     pub stored: u64,
     /// The digest of a candidate's progress. A replica with the same progress need not send it.
     pub digest: Option<u64>,
+    /// The progress belongs to this generation.
+    pub life: Life,
+    pub letters: Letters,
 }
 
 /// A member's role in a group.

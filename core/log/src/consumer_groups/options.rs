@@ -36,6 +36,9 @@ pub struct ConsumerOptions {
     pub concurrency: u32,
     /// An event is delivered only after the earlier ones of its topic are finished.
     pub ordered: bool,
+    /// A new group skips the events created before this time, in Unix milliseconds by their writers' clocks. An
+    /// existing group ignores it.
+    pub since: u64,
 }
 
 /// One delivery of an event to a consumer.
@@ -87,6 +90,7 @@ impl Default for ConsumerOptions {
             max_unacked: 4096,
             concurrency: 0,
             ordered: false,
+            since: 0,
         }
     }
 }
@@ -135,10 +139,22 @@ impl GroupKey {
         *self == GroupKey::default() || NodeName::is_valid(&self.name) && is_topic(&self.prefix)
     }
 
-    /// Dead letters go only to other groups that select them by topic.
+    /// The topic of the job that this event is the group's dead letter of. If release 0.1.2 wrote it under a custom
+    /// topic, that is unknown, and the group's prefix stands in.
+    pub(super) fn failed_topic<'a>(&'a self, event: &Event<'a>) -> Option<&'a str> {
+        let Tag::DeadLetter(of, topic) = event.tag else { return None };
+        let named = || event.topic.strip_prefix(DEAD_LETTERS)?.strip_prefix(of)?.strip_prefix('/');
+        Some(topic.or_else(named).unwrap_or(&self.prefix))
+            .filter(|topic| of == self.name && topic.starts_with(&self.prefix))
+    }
+
+    /// Dead letters go only to other groups that select them by topic, and redriven ones only to their own.
     pub fn wants(&self, event: &Event<'_>) -> bool {
-        let is_dead =
-            matches!(event.tag, Tag::DeadLetter(of) if self.prefix.is_empty() || of.is_empty() || of == self.name);
-        event.topic != CUT_TOPIC && !is_dead && (self.prefix.is_empty() || event.topic.starts_with(&self.prefix))
+        let is_for_others = match event.tag {
+            Tag::DeadLetter(of, _) => self.prefix.is_empty() || of.is_empty() || of == self.name,
+            Tag::Redriven(of) => of != self.name,
+            Tag::None | Tag::Key(_) => false,
+        };
+        event.topic != CUT_TOPIC && !is_for_others && (self.prefix.is_empty() || event.topic.starts_with(&self.prefix))
     }
 }

@@ -1,5 +1,5 @@
-//! The replicated state of a group, as a delta-state CRDT: the finished events, and the delivery attempts of the
-//! others.
+//! The replicated state of a group, as a delta-state CRDT: the finished events, the delivery attempts of the others,
+//! and the dead letters. Deleting a group begins a new generation of it, which replaces all earlier state.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,10 +14,35 @@ use bruit_data::replication::version_vector::Dot;
 /// Beyond this many entries, a replica rejects progress from the network. Those events may then be redelivered.
 const ENTRIES_MAX: usize = 1 << 20;
 
+/// Beyond this many runs of waiting dead letters, further ones are not counted.
+const LETTERS_MAX: usize = 16_384;
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
     pub done: DotSet,
     attempts: BTreeMap<Dot, Attempts>,
+    /// Encoded separately, because release 0.1.2 lacks it.
+    #[serde(skip)]
+    pub letters: Letters,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Letters {
+    /// The dead letters that are not redriven. They are only counted: a redrive reads the log.
+    pub waiting: DotSet,
+    /// No dead letter among these events is left to redrive.
+    pub redriven: DotSet,
+}
+
+/// Whether a group exists, and how it began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Life {
+    /// How often the group was deleted.
+    pub generation: u64,
+    /// This generation has had a consumer.
+    pub exists: bool,
+    /// See [`ConsumerOptions::since`](super::ConsumerOptions::since).
+    pub since: u64,
 }
 
 /// The higher version wins.
@@ -32,6 +57,8 @@ pub struct Attempts {
 /// A replica's progress, with the changes that it has yet to send and store.
 #[derive(Debug, Default)]
 pub struct Ledger {
+    pub life: Life,
+    pub is_life_unsaved: bool,
     pub all: Progress,
     pub unsent: Progress,
     pub unsaved: Option<Progress>,
@@ -41,7 +68,7 @@ pub struct Ledger {
 
 impl Progress {
     pub fn is_empty(&self) -> bool {
-        self.done.is_empty() && self.attempts.is_empty()
+        self.entries() == 0
     }
 
     pub fn attempts(&self, dot: Dot) -> Attempts {
@@ -54,12 +81,13 @@ impl Progress {
     }
 
     pub fn entries(&self) -> usize {
-        self.done.runs().len() + self.attempts.len()
+        self.sets().iter().map(|set| set.runs().len()).sum::<usize>() + self.attempts.len()
     }
 
     /// Equal for replicas with the same progress, and almost never otherwise.
     pub fn digest(&self) -> u64 {
-        let runs = self.done.runs().map(|(first, last)| mix(first.mark() ^ last));
+        let sets = self.sets().into_iter().zip(0..);
+        let runs = sets.flat_map(|(set, n)| set.runs().map(move |(first, last)| mix(mix(first.mark() ^ last) ^ n)));
         let attempts = self.attempts.iter().map(|(dot, it)| mix(!dot.mark() ^ it.version << 32 ^ u64::from(it.count)));
         runs.chain(attempts).fold(0, u64::wrapping_add)
     }
@@ -68,12 +96,17 @@ impl Progress {
     pub fn without(&self, known: &Progress) -> Progress {
         let is_new = |dot, it: Attempts| it.replaces(known.attempts(dot)) && !known.done.contains(dot);
         let attempts = self.attempts.iter().map(|(&dot, &it)| (dot, it)).filter(|&(dot, it)| is_new(dot, it)).collect();
-        Progress { done: self.done.without(&known.done), attempts }
+        let letters = Letters {
+            waiting: self.letters.waiting.without(&known.letters.waiting).without(&known.letters.redriven),
+            redriven: self.letters.redriven.without(&known.letters.redriven),
+        };
+        Progress { done: self.done.without(&known.done), attempts, letters }
     }
 
     pub fn join(&mut self, other: &Progress) {
         other.done.runs().for_each(|run| self.finish(run));
         other.attempts.iter().for_each(|(&dot, &attempts)| self.note(dot, attempts));
+        self.letters.join(&other.letters);
     }
 
     pub fn note(&mut self, dot: Dot, attempts: Attempts) {
@@ -85,6 +118,10 @@ impl Progress {
         }
     }
 
+    fn sets(&self) -> [&DotSet; 3] {
+        [&self.done, &self.letters.waiting, &self.letters.redriven]
+    }
+
     fn finish(&mut self, run @ (first, seq): Run) {
         self.done.add(run);
         if first.seq == seq {
@@ -93,6 +130,17 @@ impl Progress {
             let dots: Vec<Dot> = self.attempts.range(first..=Dot { seq, ..first }).map(|(&dot, _)| dot).collect();
             dots.iter().for_each(|dot| _ = self.attempts.remove(dot));
         }
+    }
+}
+
+impl Letters {
+    fn join(&mut self, other: &Letters) {
+        if !other.redriven.is_empty() {
+            self.redriven.join(&other.redriven);
+            self.waiting = self.waiting.without(&other.redriven);
+        }
+        let room = LETTERS_MAX.saturating_sub(self.waiting.runs().len());
+        other.waiting.without(&self.redriven).runs().take(room).for_each(|run| self.waiting.add(run));
     }
 }
 
@@ -120,6 +168,28 @@ impl Ledger {
     pub fn set_attempts(&mut self, dot: Dot, count: u32, due: u64) {
         let attempts = Attempts { version: self.all.attempts(dot).version.saturating_add(1), count, due };
         self.change(|progress| progress.note(dot, attempts));
+    }
+
+    pub fn add_dead_letter(&mut self, dot: Dot) {
+        let letters = Letters { waiting: DotSet::from_iter([(dot, dot.seq)]), ..Letters::default() };
+        self.change(|progress| progress.letters.join(&letters));
+    }
+
+    pub fn mark_redriven(&mut self, redriven: DotSet) {
+        let letters = Letters { redriven, ..Letters::default() };
+        self.change(|progress| progress.letters.join(&letters));
+    }
+
+    /// A later generation replaces everything. Within one, the earliest start wins.
+    pub fn merge_life(&mut self, other: Life) {
+        let before = self.life;
+        if other.generation > before.generation {
+            *self = Ledger { life: other, ..Ledger::default() };
+        } else if other.generation == before.generation {
+            let since = [before.since, other.since].into_iter().filter(|&since| since > 0).min().unwrap_or(0);
+            self.life = Life { exists: before.exists || other.exists, since, ..before };
+        }
+        self.is_life_unsaved |= self.life != before;
     }
 
     fn change(&mut self, change: impl Fn(&mut Progress)) {

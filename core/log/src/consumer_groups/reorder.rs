@@ -14,26 +14,32 @@ use alloc::vec::Vec;
 use super::Cx;
 use super::backlog::Backlog;
 use super::barrier::Barrier;
+use super::confirmation::majority;
+use super::election::SILENCE;
 use super::link::Links;
 use super::progress::Ledger;
 use crate::mutants::Mutant;
 use crate::record::{Event, Record, stamp_of};
-use bruit_base::time::Wall;
+use crate::replica::Log;
+use bruit_base::time::Instant;
 use bruit_data::replication::version_vector::Dot;
 
 /// When the buffer is full, its earliest event leaves.
 const EVENTS_MAX: usize = 65_536;
 const BYTES_MAX: usize = 32 << 20;
 
-/// A broadcast arrives within this many milliseconds; after that, anti-entropy has fetched its events. One that seems
-/// later comes from a wrong clock. Not derived: it spans two rounds with the default options.
-const LATE_MAX: u64 = 5000;
+/// A replica that is in touch with a majority gets a confirmed event within this many milliseconds. One that seems
+/// later comes from a wrong clock. Not derived: it exceeds the time to declare a member dead.
+const LATE_MAX: u64 = 30_000;
 
 /// What this opening has seen of how events arrived. It tells late events from wrong clocks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Arrivals {
-    /// The events from this position on have arrived by broadcast, or are own.
+    /// The events from this position on have arrived while the replica was in touch.
     pub live_from: u64,
+    seen_at: Instant,
+    /// The replica was out of touch, and may get late events until then.
+    lags_until: Instant,
     /// The catch-up has shown that this member's clock is behind. Its own events up to this sequence number follow this
     /// stamp.
     correction: (u64, u64),
@@ -65,10 +71,27 @@ impl Arrivals {
         Arrivals { live_from: end, ..Arrivals::default() }
     }
 
-    /// `own` is this member's last sequence number and its clock's stamp, unless it has caught up.
-    pub fn on_fetched(&mut self, now: Wall, position: u64, created: u64, own: Option<(u64, u64)>) {
-        self.live_from = position + 1;
-        self.correction = own.filter(|_| created > now.0).unwrap_or(self.correction);
+    /// The first catch-up has brought an event from the future. `stamp` is above its stamp.
+    pub fn on_slow_clock(&mut self, last_own: u64, stamp: u64) {
+        self.correction = (last_own, stamp);
+    }
+}
+
+impl Log {
+    /// Call it after each stored batch, and at each checkpoint.
+    pub(crate) fn review_arrivals(&mut self, now: Instant, is_in_touch: bool) {
+        let (end, arrivals) = (self.positions.end(), &mut self.groups.arrivals);
+        let was_suspended = now.since(core::mem::replace(&mut arrivals.seen_at, now)) > SILENCE;
+        if !is_in_touch || was_suspended || now < arrivals.lags_until && self.repair.is_fetching() {
+            arrivals.lags_until = now + SILENCE;
+        }
+        if now < arrivals.lags_until {
+            arrivals.live_from = end;
+        }
+    }
+
+    pub(crate) fn is_in_touch(&self) -> bool {
+        self.is_complete() && self.peers.live().count() >= majority(self)
     }
 }
 
@@ -115,7 +138,7 @@ impl Reorder {
 
     /// The event's place in the order. It is stored at `position` or later.
     fn stamp(&self, cx: &Cx<'_>, event: &Event<'_>, position: u64) -> u64 {
-        let (Arrivals { live_from, correction: (last, least) }, stamp) = (cx.arrivals, event.stamp());
+        let (Arrivals { live_from, correction: (last, least), .. }, stamp) = (cx.arrivals, event.stamp());
         let stamp = if event.dot.writer == cx.log.writer() && event.dot.seq <= last {
             stamp.max(least)
         } else if position >= live_from && stamp.saturating_add(stamp_of(LATE_MAX)) < self.latest {

@@ -4,13 +4,14 @@
 //! LSM tree. A save rewrites the first level, which is merged into the next when it is full. Loading joins all four
 //! values. Joining is idempotent, so a level that was merged need not be erased.
 //!
-//! Release 0.1.2 reads only the snapshot, which is therefore rewritten for a purge and when the log closes.
+//! The snapshot is also rewritten when a group is created or deleted. Release 0.1.2 reads only its first part, so it is
+//! rewritten for a purge and when the log closes, too.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::options::GroupKey;
-use super::progress::{Ledger, Progress};
+use super::progress::{Ledger, Letters, Life, Progress};
 use crate::recovery::{decode, encode};
 use crate::store::Stored;
 
@@ -21,7 +22,9 @@ const SNAPSHOT: &str = "reader/\u{1}groups";
 const LEVELS: [(&str, usize); 3] =
     [("reader/\u{1}groups+0", 512), ("reader/\u{1}groups+1", 8 << 10), ("reader/\u{1}groups+2", 128 << 10)];
 
+/// A value has these two parts. Only the second lists deleted groups.
 type Entries = Vec<(GroupKey, Progress)>;
+type Additions = Vec<(GroupKey, Life, Letters)>;
 
 #[derive(Debug, Default)]
 pub struct Storage {
@@ -37,12 +40,16 @@ pub struct Storage {
 impl Storage {
     /// `get` reads a stored value.
     pub fn load(get: impl Fn(&str) -> Stored<Option<Vec<u8>>>) -> Stored<(Storage, BTreeMap<GroupKey, Ledger>)> {
-        let (mut storage, mut ledgers) = (Storage::default(), BTreeMap::<GroupKey, Ledger>::new());
-        for name in [SNAPSHOT].into_iter().chain(LEVELS.map(|(name, _)| name)) {
-            for (key, progress) in get(name)?.and_then(|bytes| decode::<Entries>(&bytes)).unwrap_or_default() {
-                let all = &mut ledgers.entry(key).or_default().all;
-                storage.is_stale |= name != SNAPSHOT && !progress.without(all).is_empty();
-                all.join(&progress);
+        let groups = |name| Ok(get(name)?.map(|value| read(&value)).unwrap_or_default());
+        let ledger = |(key, (life, all))| (key, Ledger { life, all, ..Ledger::default() });
+        let mut ledgers = BTreeMap::from_iter(groups(SNAPSHOT)?.into_iter().map(ledger));
+        let mut storage = Storage::default();
+        for (name, _) in LEVELS {
+            for (key, (life, delta)) in groups(name)? {
+                if let Some(ledger) = ledgers.get_mut(&key).filter(|ledger| ledger.life.generation == life.generation) {
+                    storage.is_stale |= !delta.without(&ledger.all).is_empty();
+                    ledger.all.join(&delta);
+                }
             }
         }
         Ok((storage, ledgers))
@@ -51,6 +58,9 @@ impl Storage {
     /// Takes the unsaved changes, and returns the name and the value to store for them.
     pub fn take_unsaved(&mut self, ledgers: &mut [(&GroupKey, &mut Ledger)]) -> Option<(&'static str, Vec<u8>)> {
         for (key, ledger) in ledgers.iter_mut() {
+            if core::mem::take(&mut ledger.is_life_unsaved) {
+                (self.snapshot_bytes, self.is_due) = (0, true);
+            }
             let Some(delta) = ledger.unsaved.take() else { continue };
             self.levels[0].entry((*key).clone()).or_default().join(&delta);
             self.is_due = true;
@@ -61,10 +71,10 @@ impl Storage {
         if !core::mem::take(&mut self.is_due) {
             return None;
         }
-        let level = self.level();
+        let level = self.level(ledgers);
         self.is_stale = level.is_some();
         level.or_else(|| {
-            let snapshot = encode(&Vec::from_iter(ledgers.iter().map(|(key, ledger)| (key, &ledger.all))));
+            let snapshot = write(ledgers.iter().map(|(key, ledger)| (*key, ledger.life, &ledger.all)));
             (self.levels, self.snapshot_bytes) = (Default::default(), snapshot.len());
             Some((SNAPSHOT, snapshot))
         })
@@ -80,14 +90,14 @@ impl Storage {
     }
 
     /// The first level with room for the changes, unless a snapshot costs about as much.
-    fn level(&mut self) -> Option<(&'static str, Vec<u8>)> {
+    fn level(&mut self, ledgers: &[(&GroupKey, &mut Ledger)]) -> Option<(&'static str, Vec<u8>)> {
         if self.snapshot_bytes <= LEVELS[0].1 {
             return None;
         }
         let mut lower = BTreeMap::<GroupKey, Progress>::new();
         for (level, (name, capacity)) in self.levels.iter_mut().zip(LEVELS) {
             lower.into_iter().for_each(|(key, delta)| level.entry(key).or_default().join(&delta));
-            let value = encode(&Vec::from_iter(level.iter()));
+            let value = write(ledgers.iter().filter_map(|(key, ledger)| Some((*key, ledger.life, level.get(*key)?))));
             if value.len() <= capacity.min(self.snapshot_bytes / 2) {
                 return Some((name, value));
             }
@@ -95,6 +105,27 @@ impl Storage {
         }
         None
     }
+}
+
+fn write<'a>(groups: impl Iterator<Item = (&'a GroupKey, Life, &'a Progress)>) -> Vec<u8> {
+    let (mut entries, mut additions) = (Vec::new(), Vec::new());
+    for (key, life, progress) in groups.filter(|(_, life, progress)| *life != Life::default() || !progress.is_empty()) {
+        entries.extend((life.exists || !progress.is_empty()).then_some((key, progress)));
+        additions.push((key, life, &progress.letters));
+    }
+    encode(&(entries, additions))
+}
+
+fn read(value: &[u8]) -> BTreeMap<GroupKey, (Life, Progress)> {
+    let (entries, additions): (Entries, Additions) =
+        decode(value).unwrap_or_else(|| (decode(value).unwrap_or_default(), Vec::new()));
+    let released = Life { exists: true, ..Life::default() };
+    let mut groups = BTreeMap::from_iter(entries.into_iter().map(|(key, progress)| (key, (released, progress))));
+    for (key, life, letters) in additions {
+        let group = groups.entry(key).or_default();
+        (group.0, group.1.letters) = (life, letters);
+    }
+    groups
 }
 
 #[cfg(test)]
@@ -138,10 +169,14 @@ mod tests {
         for _ in 0..600 {
             for _ in 0..=rng.below(4).pow(3) {
                 let dot = Dot { seq: 1 + rng.below(4), ..first_of(rng.below(2000)) };
-                match rng.index(3) {
+                match rng.index(4) {
+                    1 => replica.ledger.add_dead_letter(dot),
                     0 => replica.ledger.set_attempts(dot, rng.below(3) as u32, 0),
                     _ => replica.ledger.finish((dot, dot.seq)),
                 }
+            }
+            if rng.chance(1, 200) {
+                replica.ledger.merge_life(Life { generation: replica.ledger.life.generation + 1, ..Life::default() });
             }
             if rng.chance(1, 100) {
                 replica.storage.take_unsaved(&mut [(&key(), &mut replica.ledger)]);
@@ -181,6 +216,7 @@ mod tests {
         replica.values.insert(SNAPSHOT, [&[1, 1, 5][..], b"group", &[0, 1, 7, 1, 3, 1, 7, 4, 1, 2, 0]].concat());
         replica.restart();
         let first = Dot { writer: Writer::new(7).unwrap(), seq: 1 };
+        assert!(replica.ledger.life.exists);
         assert_eq!(replica.ledger.all.done, DotSet::from_iter([(first, 3)]));
         assert_eq!(replica.ledger.all.attempts(Dot { seq: 4, ..first }).count, 2);
     }

@@ -42,7 +42,8 @@ impl Log {
         // The sequencer needs the events to order them causally.
         let is_ordering = self.order.has_unordered() && self.order_stall.is_none();
         let until = is_ordering.then(|| self.index.first_unknown(self.order.ordered(), 0)).flatten();
-        let before = self.expired_before(until.into_iter().chain(self.first_awaited()).min().unwrap_or(u64::MAX));
+        let until = [until, self.first_awaited(), self.first_unacked()].into_iter().flatten().min();
+        let before = self.expired_before(until.unwrap_or(u64::MAX));
         let cut = self.index.has_span_before(before).then(|| {
             self.positions.cut(before);
             self.last_ones.cut(before);
@@ -56,6 +57,8 @@ impl Log {
         self.checkpoint_and_remove(&recent, surplus.iter().map(|gone| gone.position).collect(), out);
         out.jobs.extend(cut.or_else(|| self.index.untold().map(Job::KeepIndex)));
         self.verify_next(out);
+        self.measure_groups(out);
+        self.review_arrivals(now.mono, self.is_in_touch());
     }
 
     /// The position from which a pending wait still needs own events. They are retained unless the log exceeds

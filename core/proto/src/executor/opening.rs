@@ -402,13 +402,15 @@ pub fn announce_logs(host: &impl Host, new: Option<(CollectionId, Writer)>) -> R
 
 fn keep(options: &Config, home: Home) -> Keep {
     let limit = |option: usize| if option == 0 { u64::MAX } else { option as u64 };
-    Keep {
+    let keep = Keep {
         events: limit(options.keep_events),
         bytes: if home == Home::Memory && options.keep_bytes == 0 { MEMORY_BYTES } else { limit(options.keep_bytes) },
         time: if options.keep_time.is_zero() { Duration::MAX } else { options.keep_time },
         of_topic: limit(options.keep_of_topic),
         of_member: limit(options.keep_of_member),
-    }
+        unacked: false,
+    };
+    Keep { unacked: options.keep_unacked && keep != Keep::ALL, ..keep }
 }
 
 fn warn_of_recovery(host: &impl Host, label: &str, log: &Log) {

@@ -129,7 +129,7 @@ impl LogSession {
         self.log().outgoing_bytes() <= OUTGOING_MAX
     }
 
-    /// Queues an atomic batch. The errors are those of [`Log::check`], and `E_STATE`.
+    /// Queues an atomic batch. The errors are those of [`Log::check`] and [`Log::reserve`], and `E_STATE`.
     pub fn append(&mut self, now: Now, events: &[(&str, &[u8])]) -> Result<Ticket> {
         self.append_keyed(now, events, None)
     }
@@ -150,7 +150,10 @@ impl LogSession {
             Some(dot) if dot.writer == log.writer() => dot.seq,
             // Append a marker for the caller to wait on: a replica acknowledges it only if it has the original.
             Some(dot) => log.append_tagged(now.wall, &[(CUT_TOPIC, &[])], Tag::Key(&Tag::name_original(dot))),
-            None => log.append_tagged(now.wall, events, key.as_ref().map_or(Tag::None, |key| Tag::Key(&key.0))),
+            None => {
+                log.reserve(now.mono, events)?;
+                log.append_tagged(now.wall, events, key.as_ref().map_or(Tag::None, |key| Tag::Key(&key.0)))
+            }
         };
         let ticket = Ticket { last, is_duplicate: original.is_some(), refused_from: self.refused_from.clone() };
         self.keyed.extend(key.filter(|_| original.is_none() && last > 0).map(|key| (key, ticket.clone())));

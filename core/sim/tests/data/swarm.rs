@@ -2,8 +2,8 @@
 
 use bruit_sim::swarm::data::{
     Fault, Mutant, Plan, Retention, check_broken_chain, check_call_order, check_damage_in_outage, check_job_order,
-    check_last_copy, check_only_store, check_restarted_writer, check_second_set, check_silent_seed, check_slow_link,
-    check_unreached_source, run,
+    check_last_copy, check_only_store, check_queue_rules, check_restarted_writer, check_second_set, check_silent_seed,
+    check_slow_link, check_unreached_source, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -37,6 +37,11 @@ fn the_last_replica_leaves_and_reports_what_it_drops() {
 #[test]
 fn non_blocking_appends_and_purges_take_effect_in_call_order() {
     assert_check_passes(check_call_order, crate::seeds(8));
+}
+
+#[test]
+fn queues_count_attempts_keep_order_and_retain_unfinished_jobs() {
+    assert_check_passes(check_queue_rules, crate::seeds(1));
 }
 
 #[test]

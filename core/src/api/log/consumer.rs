@@ -1,10 +1,11 @@
-//! Consumers of a group. Their calls take only the log's lock, so they never wait for the store or the network.
+//! Consumers of a group. Their own calls take only the log's lock, so they never wait for the store or the network.
 
 use std::sync::{Arc, Weak};
 
-use super::EventLog;
+use super::{CATCH_UP_POLL, EventLog};
 use crate::api::handlers::WatchHandler;
 use crate::delivery::subscription::{Source, Subscription};
+use crate::delivery::task::{block_on, sleep};
 use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::node::Shared;
 use crate::node::replicas::{OpenHandle, OpenLog, check_running};
@@ -12,7 +13,9 @@ use crate::types::Wait;
 use bruit_os::clock;
 use bruit_proto::error::Result;
 use bruit_proto::executor::logs::LogLock;
-use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, Job, JobId, JobVerdict};
+use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, GroupCall, Job, JobId, JobVerdict};
+use bruit_proto::log::replica::Log;
+use bruit_proto::time::Instant;
 
 /// One consumer of a group. Created by [`EventLog::consume`]. Closing or dropping it releases its unsettled jobs.
 pub struct Consumer(Subscription<Jobs>, EventLog);
@@ -110,6 +113,59 @@ impl EventLog {
         Ok(())
     }
 
+    /// Deletes the group with this name and topic prefix on all replicas. A later consumer starts a new group. It first
+    /// waits like [`EventLog::purge`].
+    ///
+    /// # Errors
+    ///
+    /// - `E_NOT_FOUND`: there is no such group.
+    /// - `E_BUSY`: the group has consumers.
+    /// - `E_REFUSED`: this member may not read all of the group's topics.
+    /// - `E_UNSUPPORTED`: a live replica runs release 0.1.2.
+    pub fn delete_group(&self, group: &str, topic: &str) -> Result<()> {
+        block_on(self.delete_group_task(group, topic))
+    }
+
+    #[doc(hidden)]
+    pub async fn delete_group_task(&self, group: &str, topic: &str) -> Result<()> {
+        self.call_group(group, topic, Log::delete_group).await
+    }
+
+    /// Hands the group's dead letters back to it as new jobs, and returns their number once they are stored. Other
+    /// groups do not get them. It first waits like [`EventLog::purge`].
+    ///
+    /// Fails with `E_NOT_FOUND` if there is no group with this name and topic prefix, and with `E_REFUSED` or `E_IO`
+    /// like [`EventLog::append`].
+    pub fn redrive(&self, group: &str, topic: &str) -> Result<u64> {
+        block_on(self.redrive_task(group, topic))
+    }
+
+    #[doc(hidden)]
+    pub async fn redrive_task(&self, group: &str, topic: &str) -> Result<u64> {
+        self.call_group(group, topic, Log::redrive).await
+    }
+
+    async fn call_group<T>(
+        &self,
+        group: &str,
+        topic: &str,
+        poll: fn(&mut Log, Instant, &mut GroupCall) -> Result<Option<T>>,
+    ) -> Result<T> {
+        self.catch_up_task().await?;
+        let mut call = self.0.log.read(|log| log.call_group(clock::mono(), group, topic))?;
+        loop {
+            self.0.check()?;
+            let result = self.0.log.lock(|log| {
+                log.session.check_open().and_then(|()| poll(&mut log.session.replica, clock::mono(), &mut call))
+            });
+            self.0.log.wake_worker();
+            if let Some(result) = result.transpose() {
+                return result;
+            }
+            sleep(CATCH_UP_POLL).await;
+        }
+    }
+
     fn join(&self, group: &str, options: ConsumerOptions) -> Result<ConsumerId> {
         self.0.check()?;
         self.0
@@ -156,7 +212,8 @@ impl Consumer {
         self.0.source.id
     }
 
-    /// Returns false while no member hands out the group's jobs. A timeout then does not mean that there are none.
+    /// Returns false while no member hands out the group's jobs, or while they wait for other replicas. A timeout then
+    /// does not mean that there are none.
     pub fn has_coordinator(&self) -> bool {
         self.0.source.log.read(|log| log.groups.has_coordinator(self.id()))
     }

@@ -23,6 +23,7 @@ use bruit_proto::executor::logs::{self, LogLock};
 use bruit_proto::executor::opening::{LogHome, check_order, log_id, open_log};
 use bruit_proto::executor::{Open, SessionLock, closing};
 use bruit_proto::log::access::Access;
+use bruit_proto::log::consumer_groups::GroupMetrics;
 use bruit_proto::log::replica::Log;
 use bruit_proto::log::store::Store;
 use bruit_proto::message::Delivery;
@@ -181,6 +182,16 @@ impl Logs {
         tally.event_log_gaps.fetch_add(counts.gaps, Relaxed);
         tally.event_log_mended.fetch_add(counts.mended, Relaxed);
         node.services.data_dir.close_log(log.name());
+    }
+
+    /// The consumer groups of the open logs, each with its log's name.
+    pub fn group_metrics(&self) -> Vec<(String, GroupMetrics)> {
+        let mut all = Vec::new();
+        for log in self.all().iter().filter(|log| log.lock(|open| open.session.phase() == Phase::Open)) {
+            let groups = log.read(|log| log.group_metrics(bruit_os::clock::wall()));
+            all.extend(groups.into_iter().map(|group| (log.name().into(), group)));
+        }
+        all
     }
 
     /// Adds the counters of the listed logs.

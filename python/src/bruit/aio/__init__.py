@@ -541,6 +541,7 @@ class Node(NodeBase):
         keep_events: Optional[int] = None,
         keep_of_topic: Optional[int] = None,
         keep_of_member: Optional[int] = None,
+        keep_unacked: Optional[bool] = None,
         one_order: Optional[bool] = None,
         rules: Optional[LogRules] = None,
         store: Optional[LogStore] = None,
@@ -552,6 +553,7 @@ class Node(NodeBase):
             "keep_events": keep_events,
             "keep_of_topic": keep_of_topic,
             "keep_of_member": keep_of_member,
+            "keep_unacked": keep_unacked,
         }
         return EventLog(self._event_log(name, {**keep, "one_order": one_order}, rules, store), self)
 

@@ -13,7 +13,7 @@ from bruit._eventlog import EventLogBase
 from bruit._exchange import Exchange
 from bruit._logquery import IdempotencyKey, key_bytes
 from bruit._logreader import EventHandler
-from bruit._loop_waker import expecting
+from bruit._loop_waker import expecting, finished
 from bruit._message import Payload, check_handler
 from bruit.aio._collections import confirmed, exchanged
 from bruit.aio._handlers import Subscription
@@ -83,6 +83,14 @@ class EventLog(EventLogBase):
     async def purge(self) -> None:
         """See `bruit.EventLog.purge`. A cancelled call may still purge."""
         await _stored(self._log.purge_start)
+
+    async def delete_group(self, group: str, topic: str = "") -> None:
+        """See `bruit.EventLog.delete_group`."""
+        await finished(self._log.delete_group(group, topic))
+
+    async def redrive(self, group: str, topic: str = "") -> int:
+        """See `bruit.EventLog.redrive`. A cancelled call may still redrive."""
+        return await finished(self._log.redrive(group, topic))
 
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """See `bruit.EventLog.exchange`."""

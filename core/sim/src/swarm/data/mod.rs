@@ -63,6 +63,7 @@ pub use self::last_copy::check_last_copy;
 use self::machines::{Machine, State};
 pub use self::only_store::check_only_store;
 pub use self::plan::{Fault, Mutant, Plan, Retention};
+pub use self::queue::check_rules as check_queue_rules;
 use super::claims::Claims;
 pub use super::shrink::shrink_data as shrink;
 use crate::{Network, NodeIndex, World};
@@ -169,6 +170,7 @@ impl Trial<'_> {
 
     fn run(&mut self) -> Checked {
         if self.plan.has_group {
+            queue::check_rules(self.plan)?;
             queue::check(self.plan)?;
             job_order::check(self.plan)?;
             self.count("work queue");

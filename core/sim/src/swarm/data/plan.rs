@@ -289,6 +289,11 @@ impl Mutant {
                 | Log::SeeksNoPredecessors
                 | Log::IgnoresTopicOrder
                 | Log::DropsDeadLetters
+                | Log::ExpiresUnacked
+                | Log::OverfillsQueue
+                | Log::RevivesDeletedGroup
+                | Log::ForgetsStart
+                | Log::RedrivesTwice
                 | Log::SkipsBarrier
                 | Log::OrdersByArrival
                 | Log::HaltsForRetries

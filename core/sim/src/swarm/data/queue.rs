@@ -1,7 +1,13 @@
 //! A work queue in a cluster of its own, under those faults that must not cause duplicates.
 //!
 //! Consumers come and go on a lossy network, and one member retains too little. Then a member dies, the coordinator is cut off from the
-//! voters, and all restart.
+//! voters, and all restart. The submodules check one rule each.
+
+mod administration;
+mod attempts;
+mod cluster;
+mod producers;
+mod retention;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -49,6 +55,17 @@ pub(super) fn check(plan: &Plan) -> Checked {
     let mut queue =
         Queue { plan, world, rng, id: log_id(NAME), options, disks, consumers, appended: 0, pending, running, failed };
     queue.run().map_err(|text| format!("in the work queue at {:?}: {text}", queue.world.now().mono))
+}
+
+pub fn check_rules(plan: &Plan) -> Checked {
+    let checks = [
+        attempts::check_poison,
+        attempts::check_retries,
+        producers::check_producers,
+        retention::check_retention,
+        administration::check_administration,
+    ];
+    checks.into_iter().try_for_each(|check| check(plan))
 }
 
 fn number_of(data: &[u8]) -> u32 {
