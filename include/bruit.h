@@ -2946,6 +2946,7 @@ void bruit_entries_free(bruit_entries *entries);
  * - "window" turns a counter into a sliding window for rate limiting. Each increment counts for at least the window
  *   and at most 10% longer. Counters with the same name but different windows are separate.
  * - "keep_time", "keep_bytes", "keep_events", "keep_of_topic" and "keep_of_member" set a log's retention.
+ * - "keep_unacked" makes that wait for the consumer groups. A full queue then refuses appends with BRUIT_E_LIMIT.
  * - "one_order" gives a log total order.
  * - bruit_config_add_rule() sets a log's access rules.
  * - "cache_bytes" limits this member's part of a cache, and "cache_copies" = 2 keeps a backup of each entry. Values
@@ -3744,10 +3745,12 @@ typedef struct bruit_consumer {
     uint32_t ack_timeout_ms;
     /** After this many deliveries an event becomes a dead letter. The default is no limit. */
     uint32_t max_attempts;
-    /** How many jobs of the whole group may be with consumers or waiting for a retry. The default is 4,096. */
+    /** How many jobs of the whole group may be running or prefetched. The default is 4,096. */
     uint32_t max_unacked;
     /** How many unsettled jobs this consumer may have. The default is no limit. */
     uint32_t concurrency;
+    /** A new group skips the events created before this time, in Unix milliseconds. An existing group ignores it. */
+    uint64_t since_ms;
 } bruit_consumer;
 
 /**
@@ -3766,7 +3769,8 @@ typedef struct bruit_consumer {
  * member retains. Neither this call nor dispatching a job waits for the disk or the network. Unsubscribing releases
  * the consumer's unsettled jobs.
  *
- * \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event.
+ * \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event, or at
+ *        `since_ms`.
  * \param options NULL selects the defaults.
  * \param callback required.
  * \param user, free_fn, subscription as for bruit_node_on_event().
@@ -3795,6 +3799,31 @@ int bruit_data_consume(bruit_data *data,
  *         - BRUIT_E_STATE: the job is not from this opening of the log, or the node is not running.
  */
 int bruit_data_settle(bruit_data *data, const bruit_entry *job, uint32_t verdict, uint64_t time_ms);
+
+/**
+ * Deletes a consumer group on all replicas. A later consumer starts a new group. It blocks until this member has caught
+ * up and the live replicas have answered.
+ *
+ * \param topic the group's topic prefix. NULL means none.
+ * \return BRUIT_OK, or:
+ *         - BRUIT_E_NOT_FOUND: there is no such group.
+ *         - BRUIT_E_BUSY: the group has consumers.
+ *         - BRUIT_E_REFUSED: this member may not read all of the group's topics.
+ *         - BRUIT_E_TIMEOUT: this member has not caught up within 30 s.
+ *         - BRUIT_E_UNSUPPORTED: the collection is not a log, or a live replica runs release 0.1.2.
+ */
+int bruit_data_delete_group(bruit_data *data, const char *group, const char *topic);
+
+/**
+ * Hands a group's dead letters back to it as new jobs. Other groups do not get them. It blocks until this member has
+ * caught up and stored them.
+ *
+ * \param topic the group's topic prefix. NULL means none.
+ * \param count receives the number of dead letters. May be NULL.
+ * \return BRUIT_OK, BRUIT_E_NOT_FOUND if there is no such group, BRUIT_E_TIMEOUT if this member has not caught up
+ *         within 30 s, or the errors of bruit_data_write().
+ */
+int bruit_data_redrive(bruit_data *data, const char *group, const char *topic, uint64_t *count);
 
 /**
  * Like bruit_data_write() on a log, but appends nothing if this member has a recent batch with the same idempotency

@@ -65,6 +65,7 @@ class Options(TypedDict, total=False):
     keep_of_member: Union[int, str]
     keep_of_topic: Union[int, str]
     keep_time: Duration
+    keep_unacked: Union[bool, str]
     keep_writer_ids: Union[bool, str]
     keyring_file: str
     lane_window: Union[int, str]
