@@ -333,7 +333,7 @@ pub const SEATS_MAX: usize = 9;
 
 /// The options that one log can set for itself.
 const LOG_OPTIONS: &[&str] =
-    &["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "one_order"];
+    &["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "keep_unacked", "one_order"];
 
 impl Config {
     /// How long a joiner can be expected to wait for its admission. A program that exits gives up then.
@@ -689,7 +689,12 @@ impl Config {
     /// The options for one log: this node's, except for those that `own` sets.
     #[doc(hidden)]
     pub fn for_log(&self, own: Option<&Config>) -> Result<Config> {
-        self.merge(own, LOG_OPTIONS)
+        let merged = self.merge(own, LOG_OPTIONS)?;
+        if merged.keep_unacked && (merged.keep_of_topic > 0 || merged.keep_of_member > 0) {
+            let text = "keep_unacked is set, but compaction would remove unfinished jobs; set keep_of_topic and keep_of_member to 0";
+            return Err(Error::new(Code::Invalid, text));
+        }
+        Ok(merged)
     }
 
     /// The options of a log that differ from the defaults.

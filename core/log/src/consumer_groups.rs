@@ -8,27 +8,39 @@
 //! |---|---|
 //! | `options` | the types that applications see |
 //! | `progress` | the replicated state |
+//! | `storage` | how it is stored |
 //! | `group` | one group at one replica |
 //! | `link`, `messages` | the protocol between replicas |
 //! | `consumers`, `dead_letters` | a member's jobs |
+//! | `confirmation` | stores an attempt on other replicas before its job is delivered |
 //! | `election` | coordinator election |
 //! | `coordinator`, `window` | which member gets which event |
 //! | `backlog`, `scan`, `search` | finds the unfinished events |
+//! | `reorder`, `barrier` | the order of an ordered group |
+//! | `lag` | metrics, and the retention of unfinished jobs |
+//! | `administration`, `redrive` | deletes a group, and repeats its dead letters |
 //!
 //! Purged events are recorded as the progress of an unnamed group, so they are replicated and stored in the same way.
 
+mod administration;
 mod backlog;
+mod barrier;
+mod confirmation;
 mod consumers;
 mod coordinator;
 mod dead_letters;
 mod election;
 mod group;
+mod lag;
 mod link;
 mod messages;
 mod options;
 mod progress;
+mod redrive;
+mod reorder;
 mod scan;
 mod search;
+mod storage;
 mod window;
 
 use alloc::boxed::Box;
@@ -38,30 +50,34 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub use self::administration::GroupCall;
 use self::group::Group;
+pub use self::lag::GroupMetrics;
+use self::lag::Room;
 use self::messages::{Notice, Subject};
 pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
-use self::progress::Progress;
+use self::progress::Life;
+use self::reorder::Arrivals;
 use self::scan::Purpose;
 pub use self::scan::{Scan, Scanned};
+use self::storage::Storage;
 pub use super::dot_set::DotSet;
+use super::pages;
 use super::reader::LogEvent;
 use super::record::Record;
 use super::replica::{Log, Outcome};
 use super::sequencer::{Lock, Request};
 use super::store::{Store, Stored};
-use super::{pages, recovery};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::time::{Duration, Instant, Now};
 use bruit_data::replication::peers::Outgoing;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
-/// The name of the stored value with all groups' progress. A stale copy is harmless, so the name has the prefix of the
-/// values that survive a salvage.
-pub const GROUPS: &str = "reader/\u{1}groups";
-
 const GROUPS_MAX: usize = 1024;
+
+/// A deleted group leaves a tombstone, so that a replica that was down cannot revive it. This limit includes those.
+const NAMES_MAX: usize = 4 * GROUPS_MAX;
 
 /// How long a leaving member waits for the others to acknowledge its progress. Not derived.
 const FLUSH: Duration = Duration::from_secs(1);
@@ -71,6 +87,10 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Groups {
     all: BTreeMap<GroupKey, Group>,
+    storage: Storage,
+    pub(super) arrivals: Arrivals,
+    /// What [`Log::reserve`] may hand out without measuring again.
+    pub(super) room: Option<Room>,
     pub purged: Arc<VersionVector>,
     /// The groups that have had a consumer, keyed by the high half of its ID. That half is random, so IDs from other
     /// openings of the log do not match.
@@ -105,6 +125,7 @@ struct Cx<'a> {
     key: &'a GroupKey,
     log: &'a mut Log,
     purged: &'a VersionVector,
+    arrivals: Arrivals,
     /// `None` without voters.
     lock: Option<Lock>,
     is_leaving: bool,
@@ -136,32 +157,41 @@ fn event_of(record: &[u8], me: Writer) -> Option<LogEvent> {
 
 impl Groups {
     pub(super) fn load(store: &dyn Store) -> Stored<Groups> {
-        let mut groups = Groups::default();
-        let saved: Option<Vec<(GroupKey, Progress)>> = store.get(GROUPS)?.and_then(|bytes| recovery::decode(&bytes));
-        for (key, progress) in saved.into_iter().flatten() {
-            groups.all.entry(key).or_default().ledger.all = progress;
-        }
+        let (storage, ledgers) = Storage::load(|name| store.get(name))?;
+        let mut groups = Groups { storage, arrivals: Arrivals::after(store.range().end), ..Groups::default() };
+        ledgers.into_iter().for_each(|(key, ledger)| groups.all.entry(key).or_default().ledger = ledger);
         groups.follow_purges();
         Ok(groups)
     }
 
-    /// The encoded [`GROUPS`] value, if it has changed. Call [`Groups::on_save_failed`] if writing it fails.
-    pub fn take_unsaved(&mut self) -> Option<Vec<u8>> {
-        let is_unsaved =
-            self.all.values_mut().fold(false, |is, group| is | core::mem::take(&mut group.ledger.is_unsaved));
-        is_unsaved
-            .then(|| recovery::encode(&Vec::from_iter(self.all.iter().map(|(key, group)| (key, &group.ledger.all)))))
+    /// The name and the value to store, if the progress has changed. [`Groups::end_save`] must follow in any case.
+    pub fn begin_save(&mut self) -> Option<(&'static str, Vec<u8>)> {
+        self.all.values_mut().for_each(Group::begin_save);
+        self.storage.take_unsaved(&mut Vec::from_iter(self.all.iter_mut().map(|(key, group)| (key, &mut group.ledger))))
     }
 
-    pub fn on_save_failed(&mut self) {
-        self.all.values_mut().for_each(|group| group.ledger.is_unsaved = true);
+    pub fn end_save(&mut self, is_stored: bool) {
+        if !is_stored {
+            self.storage.on_save_failed();
+        }
+        self.all.values_mut().for_each(|group| _ = group.end_save(is_stored) && wake(group));
+    }
+
+    /// Whether another member holds jobs back until this replica has saved its progress.
+    pub fn owes_save(&self) -> bool {
+        self.all.values().any(Group::owes_save)
+    }
+
+    /// Closes all consumers before the last save, which leaves the whole progress in one value.
+    pub fn finalize(&mut self) {
+        self.close_all();
+        self.storage.compact();
     }
 
     /// Each group with its finished events, the number of unacknowledged ones, and the number of members with
     /// consumers.
     pub fn list(&self) -> impl Iterator<Item = (&GroupKey, &DotSet, u64, usize)> {
-        let named = self.all.iter().filter(|(key, _)| !key.name.is_empty());
-        named.map(|(key, group)| (key, &group.ledger.all.done, group.ledger.all.unacked(), group.members()))
+        self.existing().map(|(key, group)| (key, &group.ledger.all.done, group.ledger.all.unacked(), group.members()))
     }
 
     /// The groups whose step needs the state of their lock.
@@ -203,7 +233,8 @@ impl Groups {
     }
 
     pub fn has_coordinator(&self, consumer: ConsumerId) -> bool {
-        self.joined.get(&(consumer.0 >> 32)).is_some_and(|key| self.all[key].election.vacant_since.is_none())
+        let group = self.joined.get(&(consumer.0 >> 32)).and_then(|key| self.all.get(key));
+        group.is_some_and(|group| !group.is_stalled())
     }
 
     /// Releases the consumer's jobs.
@@ -214,7 +245,7 @@ impl Groups {
         }
     }
 
-    pub fn close_all(&mut self) {
+    fn close_all(&mut self) {
         self.all.values_mut().for_each(|group| group.consumers.remove(|_| true, &mut group.ledger));
         self.wake_all();
     }
@@ -240,9 +271,15 @@ impl Groups {
     }
 
     pub(super) fn on_scanned(&mut self, key: &GroupKey, scanned: Scanned) {
-        if let Some(coordinator) = self.touch(key).and_then(|group| group.coordinator.as_mut()) {
-            coordinator.backlog.on_scanned(scanned);
+        if let Some(group) = self.all.get_mut(key)
+            && group.on_scanned(scanned)
+        {
+            wake(group);
         }
+    }
+
+    fn existing(&self) -> impl Iterator<Item = (&GroupKey, &Group)> {
+        self.all.iter().filter(|(key, group)| !key.name.is_empty() && group.ledger.life.exists)
     }
 
     fn group_of(&mut self, id: ConsumerId) -> Option<&mut Group> {
@@ -251,7 +288,8 @@ impl Groups {
 
     /// Finds or creates a group, and schedules its step. `None` if the group limit is reached.
     fn touch(&mut self, key: &GroupKey) -> Option<&mut Group> {
-        if !self.all.contains_key(key) && (self.all.len() < GROUPS_MAX || key.name.is_empty()) {
+        let has_room = || self.all.len() < NAMES_MAX && self.existing().count() < GROUPS_MAX;
+        if !self.all.contains_key(key) && (key.name.is_empty() || has_room()) {
             self.all.insert(key.clone(), Group::default());
         }
         let group = self.all.get_mut(key)?;
@@ -277,28 +315,38 @@ impl Log {
     pub fn consume(&mut self, now: Instant, name: &str, options: ConsumerOptions) -> Result<ConsumerId> {
         options.check(name)?;
         let key = GroupKey { name: name.into(), prefix: options.topic.clone() };
-        for (access, topic) in
-            self.access().into_iter().flat_map(|access| access.samples(&key.prefix).map(move |topic| (access, topic)))
-        {
-            let text = if !access.may_read(&self.settings.name, topic) {
-                format!("this member may not read {topic:?}; select other topics with a prefix")
-            } else if access.is_limited(topic) && options.dead_letter.is_empty() {
-                format!("{topic:?} is restricted; set dead_letter to a topic that has the same readers")
-            } else {
-                continue;
-            };
-            return Err(Error::new(Code::Refused, format!("group {name:?}: {text}")));
-        }
+        self.check_access(&key, !options.dead_letter.is_empty())?;
         let Groups { joined, consumers, .. } = &self.groups;
         let known = joined.iter().find(|(_, other)| **other == key).map(|(&number, _)| number);
         let id = known.unwrap_or((self.writer().get() >> 33) + joined.len() as u64) << 32 | u64::from(*consumers);
-        let text = || format!("group {name:?}: a log has at most {GROUPS_MAX} groups; reuse one");
+        let text = || {
+            format!(
+                "group {name:?}: a log has at most {GROUPS_MAX} groups, or {NAMES_MAX} with deleted ones; reuse a name"
+            )
+        };
         let group = self.groups.touch(&key).ok_or_else(|| Error::new(Code::Limit, text()))?;
         group.consumers.add(id, options);
+        group.merge_life(now, Life { exists: true, ..group.ledger.life });
         group.election.vacant_since.get_or_insert(now);
         self.groups.joined.insert(id >> 32, key);
         (self.groups.consumers, self.groups.has_contributed) = (self.groups.consumers.wrapping_add(1), true);
         Ok(ConsumerId(id))
+    }
+
+    /// A consumer without a dead-letter topic would copy restricted events to a public one.
+    fn check_access(&self, key: &GroupKey, has_dead_letter_topic: bool) -> Result<()> {
+        let Some(access) = self.access() else { return Ok(()) };
+        for topic in access.samples(&key.prefix) {
+            let text = if !access.may_read(&self.settings.name, topic) {
+                format!("this member may not read {topic:?}; select other topics with a prefix")
+            } else if access.is_limited(topic) && !has_dead_letter_topic {
+                format!("{topic:?} is restricted; set dead_letter to a topic that has the same readers")
+            } else {
+                continue;
+            };
+            return Err(Error::new(Code::Refused, format!("group {:?}: {text}", key.name)));
+        }
+        Ok(())
     }
 
     /// Purges, on all replicas, every event that this replica has stored.
@@ -336,7 +384,7 @@ impl Log {
     /// `locks` holds the lock state of each [active](Groups::active) group, or `None` without voters.
     pub fn step_groups(&mut self, now: Now, locks: &BTreeMap<GroupKey, Option<Lock>>, out: &mut Outcome) -> Errands {
         let (mut groups, mut errands) = (core::mem::take(&mut self.groups), Errands::default());
-        let Groups { all, purged, serial, is_leaving, .. } = &mut groups;
+        let Groups { all, purged, arrivals, serial, is_leaving, .. } = &mut groups;
         for (key, group) in all {
             let lock = match locks.get(key) {
                 Some(&lock) => lock,
@@ -349,6 +397,7 @@ impl Log {
                 key,
                 log: self,
                 purged,
+                arrivals: *arrivals,
                 lock,
                 is_leaving,
                 serial,
@@ -376,7 +425,7 @@ impl Log {
             }
         }
         groups.flush_until.take_if(|until| *until <= now.mono || groups.all.values().all(Group::is_flushed));
-        self.groups = groups;
+        self.groups = Groups { room: None, ..groups };
         errands
     }
 
@@ -393,13 +442,14 @@ impl Log {
         };
         match (subject, self.groups.touch(&key)) {
             (Subject::Purged(events), Some(group)) if key.name.is_empty() => {
-                self.counts.malformed += u64::from(!group.ledger.merge(events.into(), now.wall, now.wall));
+                self.counts.malformed +=
+                    u64::from(group.ledger.merge(&mut events.into(), now.wall, now.wall).is_none());
                 self.follow_purges();
             }
             _ if to != me || from == me => {}
             (_, None) | (Subject::Purged(_), _) => self.counts.malformed += 1,
             (Subject::Status(sequence, stance, progress), Some(group)) => {
-                let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records);
+                let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records, self.rules);
                 self.counts.malformed += u64::from(!is_taken);
                 if key.name.is_empty() {
                     self.follow_purges();
@@ -408,6 +458,16 @@ impl Log {
             (Subject::Found(number), Some(group)) => {
                 if let Some(coordinator) = &mut group.coordinator {
                     coordinator.backlog.on_found(number, super::messages::records(records).flatten());
+                }
+            }
+            (Subject::Compare { number, active, rest }, _) => {
+                let subject = Subject::Holds(number, barrier::answer(self, &active, rest));
+                let bytes = Notice { group: key, from: me, to: from, subject }.bytes(self.id());
+                out.outgoing.push(Outgoing { to: run, bytes, may_be_lost: false });
+            }
+            (Subject::Holds(number, events), Some(group)) => {
+                if let Some(reorder) = group.coordinator.as_mut().and_then(|coordinator| coordinator.reorder.as_mut()) {
+                    reorder.barrier.on_answer(from, number, &events);
                 }
             }
             (Subject::Seek(number, wanted), _) => {

@@ -247,12 +247,12 @@ impl Log {
         if let Some(client) = &self.client {
             return client.events;
         }
-        self.current_events().min(self.settings.keep.events).min(self.groups.purged.lacks(&self.stored))
+        self.current_events().min(self.limits().events).min(self.groups.purged.lacks(&self.stored))
     }
 
     /// The smallest retention that keeps this whole replica, or `None` if it is empty.
     fn needed_retention(&self, now: Now) -> Option<Retention> {
-        let (keep, events) = (self.settings.keep, Some(self.events()).filter(|&events| events > 0)?);
+        let (keep, events) = (self.limits(), Some(self.events()).filter(|&events| events > 0)?);
         let age = now.wall.0.saturating_sub(self.cutoff(&keep, u64::MAX).times.oldest).min(keep.millis());
         let bytes = self.size().1.min(keep.bytes);
         Some(Retention::new(false, [events, bytes, age, events.min(keep.of_topic), events.min(keep.of_member)]))
@@ -397,6 +397,9 @@ impl Log {
                     if created.is_none() && !is_note {
                         self.first_live = self.first_live.min(position);
                     }
+                    if !self.is_caught_up && created > Some(now.wall.0) {
+                        self.groups.arrivals.on_slow_clock(self.own.last, self.own.stamp);
+                    }
                     self.positions.event(position);
                     self.last_ones.note(position, record);
                     if let Some(access) = &self.access
@@ -420,6 +423,7 @@ impl Log {
         last.into_iter().for_each(|dot| self.is_stored(dot, out));
         self.order.on_stored(&self.stored);
         self.positions.recount(&self.stored);
+        self.review_arrivals(now.mono, self.is_caught_up);
         out.jobs.extend(self.index.untold().map(Job::KeepIndex));
         self.repair.compare_by(now.mono + self.settings.compare_soon);
         self.after_batch(now, out);
@@ -437,6 +441,7 @@ impl Log {
         self.peers.acks.answer(dot, &mut out.outgoing);
         if dot.writer != self.settings.writer {
             self.own.seen.insert(dot.writer, dot.seq);
+            self.groups.room = None;
         }
     }
 

@@ -15,19 +15,23 @@ use alloc::vec::Vec;
 use super::Cx;
 use super::link::Links;
 use super::progress::Ledger;
-use super::scan::{Purpose, Scan, Scanned};
+use super::scan::{Purpose, Scan, Scanned, Use};
 use super::search::{PATIENCE, Search, Step, Tracer, dots_of};
 use crate::dot_set::DotSet;
 use crate::mutants::Mutant;
 use crate::pages::Job;
 use crate::record::Record;
 use crate::replica::Log;
+use crate::selection::Selection;
 use bruit_base::time::Instant;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
 #[derive(Debug, Default)]
 pub struct Backlog {
-    position: u64,
+    /// The end of the last page that was read.
+    pub position: u64,
+    /// Every unfinished event before this position has been returned.
+    pub consumed: u64,
     reading_until: Option<Instant>,
     read: VecDeque<Vec<u8>>,
     found: VecDeque<Vec<u8>>,
@@ -52,9 +56,15 @@ pub struct Backlog {
 impl Backlog {
     pub fn new(log: &Log, purged: &VersionVector, is_ordered: bool, ledger: &mut Ledger) -> Backlog {
         let mut backlog = Backlog::default();
+        let start = Selection { since: ledger.life.since, ..Selection::default() }.seek(log);
+        if ledger.life.since > 0 && start > 0 && ledger.all.is_empty() {
+            let older = log.index.around(start).map_or_else(|| log.known().clone(), |(_, before, _)| before);
+            DotSet::up_to(&older).runs().for_each(|run| ledger.finish(run));
+        }
         backlog.give_up(&DotSet::up_to(purged), ledger);
         backlog.passed = ledger.all.done.prefixes();
         backlog.position = log.index.first_unknown(&backlog.passed, 0).unwrap_or(log.range().end);
+        backlog.consumed = backlog.position;
         let traces = is_ordered && !log.rules.lack(Mutant::SeeksNoPredecessors);
         backlog.tracer = traces.then(|| Tracer::new(log, backlog.position));
         // No jump reveals a lost tail. Its events stay unfinished, because a member may still return with them. A tail
@@ -95,7 +105,10 @@ impl Backlog {
             }
             let Some(dot) = self.read.front().and_then(|record| Record::dot(record)) else {
                 self.refill(cx, ledger);
-                self.search.as_ref()?;
+                if self.search.is_none() {
+                    self.consumed = self.position;
+                    return None;
+                }
                 continue;
             };
             if let Some(tracer) = &mut self.tracer {
@@ -133,7 +146,10 @@ impl Backlog {
             self.reading_until = Some(now + PATIENCE);
             // A restoration can insert events at positions that this scan has already passed.
             self.has_damage |= log.loss.is_some() || log.is_restoring();
-            let scan = Scan { range: self.position..log.range().end, purpose: Purpose::Backlog(cx.key.clone()) };
+            // A page has either events that may be late, or none.
+            let live_from = Some(cx.arrivals.live_from).filter(|&at| self.position < at && self.tracer.is_some());
+            let end = log.range().end.min(live_from.unwrap_or(u64::MAX));
+            let scan = Scan { range: self.position..end, purpose: Purpose::Local(cx.key.clone(), Use::Backlog) };
             cx.out.jobs.push(Job::Scan(Box::new(scan)));
         } else if !self.passed.covers_all(log.known()) {
             self.pass(log, log.known().iter(), ledger);

@@ -3,18 +3,22 @@
 use alloc::vec::Vec;
 
 use super::Cx;
+use super::confirmation::{self, Confirmation};
 use super::consumers::Consumers;
 use super::coordinator::Coordinator;
 use super::dead_letters::DeadLetters;
 use super::election::{Election, REPEAT, Role, SILENCE};
+use super::lag::Oldest;
 use super::link::{HEARTBEAT, Link, Links, Standing};
-use super::messages::{Sequence, Stance, Subject};
-use super::progress::{Ledger, Progress};
+use super::messages::{Sequence, Stance, Subject, Supplement};
+use super::progress::{Ledger, Life, Progress};
+use super::redrive::Redrive;
+use super::scan::{Scanned, Use};
 use crate::dot_set::DotSet;
 use crate::messages::records;
-use crate::mutants::Mutant;
+use crate::mutants::{Mutant, Rules};
 use bruit_base::id::RunId;
-use bruit_base::time::{Duration, Instant, Now, earliest};
+use bruit_base::time::{Duration, Instant, Now, Wall, earliest};
 use bruit_data::replication::version_vector::Writer;
 
 /// Progress goes to one other replica immediately, and to the rest after this delay, or sooner if there are few. Not
@@ -30,10 +34,13 @@ pub struct Group {
     pub consumers: Consumers,
     pub election: Election,
     pub coordinator: Option<Coordinator>,
+    pub redrive: Option<Redrive>,
+    pub oldest: Oldest,
     links: Links,
     dead_letters: DeadLetters,
     /// As of the last step.
     stance: Stance,
+    life: Life,
     /// The group has seen a non-empty log.
     has_begun: bool,
     pub due: Option<Instant>,
@@ -56,9 +63,70 @@ impl Group {
         self.stance.consumers.len() + usize::from(self.consumers.is_any())
     }
 
+    /// Whether the group may have jobs that it cannot hand out at present.
+    pub fn is_stalled(&self) -> bool {
+        let reorder = self.coordinator.as_ref().and_then(|coordinator| coordinator.reorder.as_ref());
+        self.election.vacant_since.is_some()
+            || self.consumers.awaited_round().is_some()
+            || reorder.is_some_and(|reorder| reorder.barrier.is_pending())
+    }
+
+    /// Whether a live member has consumers or holds jobs.
+    pub fn is_in_use(&self) -> bool {
+        self.consumers.demand().is_some()
+            || self.links.values().any(|link| link.is_live() && link.theirs.demand.is_some())
+    }
+
+    pub fn has_heard(&self, opening: Writer) -> bool {
+        self.links.get(&opening).is_some_and(|link| link.is_synced)
+    }
+
+    pub fn has_legacy_peer(&self) -> bool {
+        self.links.values().any(|link| link.is_live() && link.is_legacy)
+    }
+
+    pub fn merge_life(&mut self, now: Instant, life: Life) {
+        if life.generation > self.ledger.life.generation {
+            (self.coordinator, self.redrive, self.oldest, self.has_begun) = Default::default();
+            for link in self.links.values_mut() {
+                link.take_contributions();
+                link.push_all(now);
+            }
+        }
+        self.ledger.merge_life(life);
+    }
+
+    /// Returns whether the group needs a step.
+    pub fn on_scanned(&mut self, scanned: Scanned) -> bool {
+        match (&scanned.purpose, &mut self.coordinator, &mut self.redrive) {
+            (Use::Backlog, Some(coordinator), _) => coordinator.backlog.on_scanned(scanned),
+            (Use::Redrive, _, Some(redrive)) => redrive.on_scanned(scanned),
+            (Use::Oldest(_), ..) => {
+                self.oldest = Oldest::found(&scanned);
+                return false;
+            }
+            _ => {}
+        }
+        true
+    }
+
     /// Whether all live replicas have acknowledged this replica's progress.
     pub fn is_flushed(&self) -> bool {
         !self.dead_letters.is_pending() && self.links.values().all(|link| !link.is_live() || link.is_confirmed())
+    }
+
+    /// Whether another member waits for this replica to store its progress.
+    pub fn owes_save(&self) -> bool {
+        self.links.values().any(Link::owes_save)
+    }
+
+    pub fn begin_save(&mut self) {
+        self.links.values_mut().for_each(Link::begin_save);
+    }
+
+    /// Returns whether the group needs a step.
+    pub fn end_save(&mut self, is_stored: bool) -> bool {
+        self.links.values_mut().fold(false, |is_due, link| is_due | link.end_save(is_stored))
     }
 
     /// Returns false if the status is rejected because of a limit.
@@ -66,25 +134,48 @@ impl Group {
         &mut self,
         now: Now,
         (run, from, me): (RunId, Writer, Writer),
-        (sequence, stance, progress): (Sequence, Stance, Progress),
-        grants: &[u8],
+        (sequence, stance, mut progress): (Sequence, Stance, Progress),
+        attached: &[u8],
+        rules: Rules,
     ) -> bool {
         let unlisted = || self.links.values().filter(|link| link.standing != Standing::Live).count();
-        let (term, is_delta) =
-            (stance.term, !progress.is_empty() && (sequence.previous > 0 || stance.demand.is_some()));
-        if !self.links.contains_key(&from) && unlisted() >= UNLISTED_MAX
-            || !self.ledger.merge(progress, bruit_base::time::Wall(sequence.wall), now.wall)
-        {
+        if !self.links.contains_key(&from) && unlisted() >= UNLISTED_MAX {
             return false;
         }
+        let (term, (mut more, grants)) = (stance.term, Supplement::split(attached));
+        let life = match &mut more {
+            Some(more) => {
+                progress.letters = core::mem::take(&mut more.letters);
+                more.life
+            }
+            // Release 0.1.2 knows no deletion. Its deltas are current, but its full progress may predate one.
+            None => Life {
+                generation: if sequence.previous > 0 { self.ledger.life.generation } else { 0 },
+                exists: stance.demand.is_some() || sequence.previous == 0 && !progress.is_empty(),
+                since: 0,
+            },
+        };
+        if life.generation <= self.ledger.life.generation || !rules.lack(Mutant::RevivesDeletedGroup) {
+            self.merge_life(now.mono, life);
+        }
+        if life.generation < self.ledger.life.generation {
+            progress = Progress::default();
+        }
+        let Some(news) = self.ledger.merge(&mut progress, Wall(sequence.wall), now.wall) else { return false };
         let link = self.links.entry(from).or_insert_with(|| Link::new(now.mono, run, Standing::Unlisted));
-        link.has_contributed |= is_delta;
-        if link.receive(now.mono, sequence, stance) {
+        if sequence.previous > 0 {
+            link.note_contribution(&progress);
+        } else if stance.demand.is_some() {
+            link.note_contribution(&news);
+        }
+        if link.receive(now.mono, sequence, stance, more.as_ref()) {
             if !grants.is_empty() || term < self.election.term {
                 link.tell_by(now.mono);
             }
             let is_valid = link.is_synced && term >= self.election.term && term.is_some_and(|(_, of)| of == from);
-            self.election.on_term(now.mono, term, &mut self.links);
+            let digest = more.and_then(|more| more.digest).filter(|_| term > self.election.term);
+            let is_informed = digest.is_some_and(|digest| digest == self.ledger.all.digest());
+            self.election.on_term(now.mono, term, is_informed, &mut self.links);
             let events =
                 records(grants).flatten().filter(|_| is_valid).filter_map(|record| super::event_of(record, me));
             events.for_each(|event| self.consumers.accept(now.mono, event));
@@ -96,6 +187,7 @@ impl Group {
     pub fn step(&mut self, cx: &mut Cx<'_>) -> bool {
         let now = cx.now.mono;
         self.follow_peers(cx);
+        self.ledger.merge_life(Life { exists: self.consumers.is_any(), ..self.ledger.life });
         if !cx.log.known().is_empty() && !core::mem::replace(&mut self.has_begun, true) && self.ledger.all.is_empty() {
             self.ledger.unowed = DotSet::up_to(cx.log.floor());
             self.ledger.unowed.join(&DotSet::up_to(cx.purged));
@@ -106,16 +198,28 @@ impl Group {
         let Group { ledger, consumers, election, links, .. } = self;
         cx.out.has_news |= consumers.tick(now, ledger);
         self.dead_letters.step(cx, consumers, ledger);
+        self.redrive.iter_mut().for_each(|redrive| redrive.step(cx, ledger));
         election.step(cx, consumers.is_any(), links);
         if election.role == Role::Leading {
+            // Only after its survey does a coordinator know that the group is new.
+            if cx.log.rules.lack(Mutant::ForgetsStart) {
+                ledger.life.since = consumers.options.since;
+            } else if ledger.all.is_empty() && ledger.life.since == 0 {
+                ledger.merge_life(Life { since: consumers.options.since, ..ledger.life });
+            }
             let coordinator =
                 self.coordinator.get_or_insert_with(|| Coordinator::new(cx, consumers.options.ordered, ledger));
             coordinator.step(cx, election.term, links, consumers, ledger);
         } else {
             self.coordinator = None;
         }
-        let must_store =
-            consumers.stage(ledger) && consumers.options.max_attempts > 0 && !links.values().any(Link::is_live);
+        let must_store = consumers.stage(ledger, || cx.next_serial()) && consumers.options.max_attempts > 0;
+        consumers.confirmed = match consumers.awaited_round() {
+            Some(last) if !cx.log.rules.lack(Mutant::DeliversUnstoredAttempts) => {
+                confirmation::confirm(now, cx.log, last, links)
+            }
+            _ => u64::MAX,
+        };
         self.report(cx);
 
         let retry = self.coordinator.as_ref().and_then(|coordinator| coordinator.window.next_retry());
@@ -124,6 +228,7 @@ impl Group {
         self.due = earliest([
             self.links.values().filter_map(Link::deadline).min(),
             self.consumers.deadline(),
+            self.redrive.as_ref().and_then(|redrive| redrive.deadline(now)),
             self.coordinator.as_ref().is_some_and(|coordinator| coordinator.has_more).then_some(now),
             self.is_active().then_some(now + pause),
             self.has_dead_letters().then_some(now + Duration::from_millis(1)),
@@ -142,19 +247,24 @@ impl Group {
         if live.len() == self.links.len() {
             return;
         }
-        let mut has_legacy = false;
+        let mut orphans = Vec::new();
         self.links.retain(|opening, link| {
             let is_recent = now.since(link.heard_at) < SILENCE;
             let is_early = link.standing == Standing::Unlisted && now.since(link.heard_at) < HEARTBEAT * 4;
             if !live.contains(opening) && !is_early {
                 link.standing = Standing::Gone;
                 link.push_all(now);
-                has_legacy |= core::mem::take(&mut link.has_contributed);
+                orphans.push(link.take_contributions());
             }
             link.is_live() || is_recent || cx.log.rules.lack(Mutant::KeepsLeasesOfDead)
         });
-        if has_legacy {
-            self.links.values_mut().for_each(|link| link.push_all(now + SPREAD));
+        for delta in orphans.iter().filter(|delta| !delta.as_ref().is_some_and(Progress::is_empty)) {
+            for link in self.links.values_mut() {
+                match delta {
+                    Some(delta) => link.push(delta, now + SPREAD),
+                    None => link.push_all(now + SPREAD),
+                }
+            }
         }
     }
 
@@ -172,7 +282,8 @@ impl Group {
         };
         let role = |stance: &Stance| (stance.term.filter(|_| stance.is_coordinator), stance.demand.is_some());
         let spread = SPREAD.min(Duration::from_millis(2 * self.links.len() as u64));
-        let has_new_role = role(&stance) != role(&self.stance);
+        let life = self.ledger.life;
+        let has_new_role = (role(&stance), life) != (role(&self.stance), core::mem::replace(&mut self.life, life));
         if let Some(link) = self.election.coordinator(&mut self.links) {
             if stance != self.stance || !delta.is_empty() {
                 link.tell_by(now);
@@ -182,6 +293,7 @@ impl Group {
             let count = if stance.is_coordinator { 1 } else { usize::MAX };
             self.links.values_mut().filter(|link| link.is_live()).take(count).for_each(|link| link.tell_by(now));
         }
+        let digest = (self.election.role == Role::Surveying).then(|| self.ledger.all.digest());
         for (&opening, link) in self.links.iter_mut().filter(|(_, link)| link.is_live()) {
             if !delta.is_empty() {
                 link.push(&delta, now + spread);
@@ -193,8 +305,12 @@ impl Group {
                 link.poll(if has_new_role { Duration::ZERO } else { REPEAT / 5 });
             }
             if link.deadline().is_some_and(|at| at <= now) {
-                let (sequence, progress, grants) = link.send(cx.now, cx.next_serial(), &self.ledger.all);
-                cx.send((opening, link.run), Subject::Status(sequence, stance.clone(), progress), &grants);
+                let (sequence, mut progress, grants) = link.send(cx.now, cx.next_serial(), &self.ledger.all);
+                let (Confirmation { awaited, stored, .. }, letters) =
+                    (&link.confirmation, core::mem::take(&mut progress.letters));
+                let more = Supplement { awaited: *awaited, stored: *stored, digest, life, letters };
+                let records = if link.is_legacy { grants } else { more.before(&grants) };
+                cx.send((opening, link.run), Subject::Status(sequence, stance.clone(), progress), &records);
             }
         }
         self.stance = stance;

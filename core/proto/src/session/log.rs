@@ -141,7 +141,7 @@ impl LogSession {
         self.keyed.contains_key(&key)
     }
 
-    /// Queues an atomic batch. The errors are those of [`Log::check`], and `E_STATE`.
+    /// Queues an atomic batch. The errors are those of [`Log::check`] and [`Log::reserve`], and `E_STATE`.
     pub fn append(&mut self, now: Now, events: &[(&str, &[u8])]) -> Result<Ticket> {
         self.append_keyed(now, events, None)
     }
@@ -162,7 +162,10 @@ impl LogSession {
             Some(dot) if dot.writer == log.writer() => dot.seq,
             // Append a marker for the caller to wait on: a replica acknowledges it only if it has the original.
             Some(dot) => log.append_tagged(now.wall, &[(CUT_TOPIC, &[])], Tag::Key(&Tag::name_original(dot))),
-            None => log.append_tagged(now.wall, events, key.as_ref().map_or(Tag::None, |key| Tag::Key(&key.0))),
+            None => {
+                log.reserve(now.mono, events)?;
+                log.append_tagged(now.wall, events, key.as_ref().map_or(Tag::None, |key| Tag::Key(&key.0)))
+            }
         };
         let ticket = Ticket { last, is_duplicate: original.is_some(), refused_from: self.refused_from.clone() };
         self.keyed.extend(key.filter(|_| original.is_none() && last > 0).map(|key| (key, ticket.clone())));
@@ -322,7 +325,7 @@ impl LogSession {
     pub fn finalize(&mut self, now: Now, actions: &mut Actions) -> bool {
         let is_first = !core::mem::replace(&mut self.is_final, true);
         if is_first {
-            self.session.replica.groups.close_all();
+            self.session.replica.groups.finalize();
             self.apply(now, actions, |log, out| log.checkpoint(out));
         }
         is_first

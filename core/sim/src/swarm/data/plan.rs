@@ -319,6 +319,15 @@ impl Mutant {
                 | Log::SeeksNoPredecessors
                 | Log::IgnoresTopicOrder
                 | Log::DropsDeadLetters
+                | Log::ExpiresUnacked
+                | Log::OverfillsQueue
+                | Log::RevivesDeletedGroup
+                | Log::ForgetsStart
+                | Log::RedrivesTwice
+                | Log::SkipsBarrier
+                | Log::OrdersByArrival
+                | Log::HaltsForRetries
+                | Log::DeliversUnstoredAttempts
                 | Log::ForgetsGroups,
             ) => plan.has_group,
             Mutant::Log(Log::ShowsExpired) => plan.retention == Retention::ByCount,
