@@ -197,7 +197,7 @@ impl Collection {
 
     #[getter]
     fn _is_closed(&self) -> bool {
-        self.0.is_closed()
+        self.0.is_closed() || self.0.collection.get().is_ok_and(|collection| collection.is_deleted())
     }
 
     fn _close(&self, py: Python<'_>) -> PyResult<()> {

@@ -115,7 +115,7 @@ impl EventLog {
 
     #[getter]
     fn is_closed(&self) -> bool {
-        self.is_closed.load(Acquire)
+        self.is_closed.load(Acquire) || self.log.get().is_ok_and(|log| log.is_deleted())
     }
 
     #[getter]

@@ -24,13 +24,14 @@ pub use self::calls::CallId;
 use self::calls::Calls;
 use self::messages::{Cursor, Reply, Request};
 use crate::batch::{Batch, What};
+use crate::consumer_groups::Room;
 use crate::mutants::Mutant;
 use crate::record::Record;
 use crate::replica::{Log, Outcome};
 use crate::store::{Found, Store, Stored};
 use bruit_base::id::RunId;
 use bruit_base::sorted::SortedMap;
-use bruit_base::time::{Instant, Now, earliest};
+use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_data::replication::ack_messages;
 use bruit_data::replication::peers::Copies;
 use bruit_data::replication::version_vector::Dot;
@@ -41,6 +42,9 @@ const UNCONFIRMED_MAX: usize = 2 << 20;
 /// Unconfirmed events are sent again after this time without progress, in units of `patience`, and then ever less often.
 /// Not derived.
 const RESEND: u32 = 5;
+
+/// How long a client may use the room that a store has lent it. Not derived.
+const ROOM_LIFE: Duration = Duration::from_secs(2);
 
 /// How many cursors of named readers are remembered for the readers that start there.
 const CURSORS_MAX: usize = 1024;
@@ -58,6 +62,8 @@ pub struct Client {
     resend_at: Option<Instant>,
     /// The live stores as of the last step.
     stores: Vec<RunId>,
+    /// With `keep_unacked`: what it may append without asking, and until when.
+    room: Option<(Room, Instant)>,
     /// The size of the log, as a store has last reported it.
     pub(crate) events: u64,
     pub(crate) cursors: SortedMap<u64, Cursor>,
@@ -95,6 +101,7 @@ impl Log {
             progressed_at: now.mono,
             resend_at: None,
             stores: Vec::new(),
+            room: None,
             events: 0,
             cursors: SortedMap::new(),
         }));
@@ -125,6 +132,25 @@ impl Log {
 
     pub fn has_too_many_unconfirmed(&self) -> bool {
         self.client.as_ref().is_some_and(|client| client.unconfirmed_bytes + self.queued_bytes > UNCONFIRMED_MAX)
+    }
+
+    /// The room that a client must ask for before it appends these events.
+    pub fn lacking_room(&self, now: Instant, events: &[(&str, &[u8])]) -> Option<Room> {
+        let item = self.peers.acks.replicas.stores()?.catalog.item(self.id())?;
+        item.options.iter().find(|(option, _)| option == "keep_unacked")?;
+        let (need, lent) = (self.room_for(events), self.client.as_ref()?.room.filter(|&(_, until)| now < until));
+        lent.and_then(|(room, _)| room.minus(need)).is_none().then_some(need)
+    }
+
+    pub fn on_room(&mut self, now: Instant, room: Room) {
+        self.client.iter_mut().for_each(|client| client.room = Some((room, now + ROOM_LIFE)));
+    }
+
+    pub(crate) fn use_room(&mut self, events: &[(&str, &[u8])]) {
+        if let Some((room, until)) = self.client.as_ref().and_then(|client| client.room) {
+            let left = room.minus(self.room_for(events)).map(|left| (left, until));
+            self.client.iter_mut().for_each(|client| client.room = left);
+        }
     }
 
     /// Takes the place of [`Log::batch_stored`].
@@ -185,7 +211,7 @@ impl Log {
     }
 
     /// Since when no store has worked on a call.
-    pub(crate) fn unserved_since(&self, id: &CallId) -> Option<Instant> {
+    pub fn unserved_since(&self, id: &CallId) -> Option<Instant> {
         self.client.as_ref()?.calls.unserved_since(id)
     }
 

@@ -4,6 +4,9 @@
 //! reads unfinished events and leases them out with their payloads. Each member enforces the timeouts of its own jobs,
 //! and reports which ones it holds.
 //!
+//! With declared stores, only a store coordinates, and its clients have links to the stores alone. A client keeps no
+//! progress but its own recent changes.
+//!
 //! | module | |
 //! |---|---|
 //! | `options` | the types that applications see |
@@ -53,7 +56,7 @@ use alloc::vec::Vec;
 pub use self::administration::GroupCall;
 use self::group::Group;
 pub use self::lag::GroupMetrics;
-use self::lag::Room;
+pub use self::lag::Room;
 use self::messages::{Notice, Subject};
 pub use self::options::{ConsumerOptions, GroupKey, Job, JobId, JobVerdict};
 use self::progress::Life;
@@ -205,6 +208,11 @@ impl Groups {
 
     pub fn is_coordinating(&self) -> bool {
         self.all.values().any(|group| group.coordinator.is_some())
+    }
+
+    /// Whether a group waits for a majority of the stores to have the log's latest events.
+    pub fn awaits_commit(&self) -> bool {
+        self.is_coordinating() || self.has_dead_letters() || self.all.values().any(|group| group.redrive.is_some())
     }
 
     pub fn deadline(&self) -> Option<Instant> {
@@ -426,6 +434,9 @@ impl Log {
         }
         groups.flush_until.take_if(|until| *until <= now.mono || groups.all.values().all(Group::is_flushed));
         self.groups = Groups { room: None, ..groups };
+        if !self.is_client() && self.groups.awaits_commit() {
+            self.follow_stores(now, out);
+        }
         errands
     }
 

@@ -15,6 +15,8 @@ mutants! {
     ServesWithoutSync,
     /// A client's reader continues at another store by its numeric place.
     ResumesByPlace,
+    /// A client delivers a job once the stores that it reaches have the attempt, even if those are a minority.
+    ConfirmsAttemptsAlone,
     /// Recovery keeps the part of a batch that reached the store before a crash.
     KeepsTornBatch,
     /// Recovery keeps a batch whose append returned an error.

@@ -402,6 +402,11 @@ impl Collection {
         self.0.opened.read(Replica::is_ready)
     }
 
+    /// Whether an operator has deleted the collection from the stores. Opening it again creates a new one.
+    pub fn is_deleted(&self) -> bool {
+        bruit_proto::executor::SessionLock::session(&*self.0.opened, |session| session.is_deleted())
+    }
+
     /// The error for a wait on [`Collection::is_complete`] that has timed out or was interrupted.
     #[doc(hidden)]
     pub fn not_caught_up(&self, is_interrupted: bool) -> Error {

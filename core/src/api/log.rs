@@ -417,6 +417,11 @@ impl EventLog {
         self.0.log.read(Log::is_complete)
     }
 
+    /// Whether an operator has deleted the log from the stores. Opening it again creates a new one.
+    pub fn is_deleted(&self) -> bool {
+        self.0.log.lock(|log| log.session.is_deleted())
+    }
+
     /// The cause and the remedy, if the first catch-up waits for a member that is down.
     #[doc(hidden)]
     pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {

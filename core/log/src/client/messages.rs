@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::consumer_groups::{GroupKey, Room};
 use crate::selection::Selection;
 use crate::stats::{LogStats, ReaderStats};
 use bruit_base::error::{Code, Error};
@@ -34,6 +35,10 @@ pub enum Request {
     Compare(Dot, Dot),
     /// From one store to another, without a reply.
     Bookmarks(Vec<(String, Bookmark)>),
+    /// Asks for at least this much room in a log with `keep_unacked`.
+    Reserve(Room),
+    DeleteGroup(GroupKey),
+    Redrive(GroupKey),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,6 +67,8 @@ pub enum Reply {
     Event(Option<Event>),
     /// As an `Ordering`, or the event that is missing.
     Order(Result<Option<i8>, Dot>),
+    Room(Room),
+    Count(u64),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -98,7 +105,8 @@ pub struct Bookmark {
 
 impl Request {
     pub fn changes_log(&self) -> bool {
-        matches!(self, Request::Commit(_) | Request::Purge | Request::Bookmarks(_))
+        use Request::{Bookmarks, Commit, DeleteGroup, Purge, Redrive};
+        matches!(self, Commit(_) | Purge | Bookmarks(_) | DeleteGroup(_) | Redrive(_))
     }
 }
 
@@ -112,9 +120,11 @@ impl Reply {
     /// The error of a reply that is not the expected one.
     pub fn into_error(self) -> Error {
         match self {
-            Reply::Failed(code, text) if code == Code::Refused as i32 => Error::new(Code::Refused, text),
-            Reply::Failed(code, text) if code == Code::Limit as i32 => Error::new(Code::Limit, text),
-            Reply::Failed(_, text) => Error::new(Code::Io, text),
+            Reply::Failed(code, text) => {
+                use Code::{Busy, Canceled, Invalid, Io, Limit, NotFound, Refused, Unsupported};
+                let mut known = [Refused, Limit, NotFound, Busy, Canceled, Invalid, Unsupported].into_iter();
+                Error::new(known.find(|&known| known as i32 == code).unwrap_or(Io), text)
+            }
             _ => Error::new(Code::Io, "a store has sent an unexpected reply; check that all members run one release"),
         }
     }

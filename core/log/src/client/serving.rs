@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 use super::calls::encode;
 use super::messages::{Bookmark, Cursor, Reply, Request};
+use crate::consumer_groups::{GroupCall, GroupKey};
 use crate::messages::REPLY;
 use crate::mutants::Mutant;
 use crate::reader::Reader;
@@ -57,9 +58,13 @@ pub struct Serving {
     is_readable: bool,
     /// The other readers, by the call that got their last page.
     idle: BTreeMap<Caller, (Instant, Reader)>,
+    /// The calls that wait for a consumer group, and whether each is a redrive.
+    administering: Vec<(Caller, GroupCall, bool)>,
     committed: u64,
-    /// The commit position once the running commit ends.
-    committing: Option<u64>,
+    /// The last own event before the commit position.
+    committed_own: u64,
+    /// Those two once the running commit ends.
+    committing: Option<(u64, u64)>,
     /// The events after `committing`. `None` before the first commit, which covers all.
     uncommitted: Option<VersionVector>,
     bookmarks: BTreeMap<String, Bookmark>,
@@ -124,6 +129,7 @@ impl Serving {
         self.idle.retain(|(run, _), (at, _)| now < *at + IDLE && self.live.contains(run));
         self.syncing.retain(|(_, caller, _)| self.calls.contains_key(caller));
         self.replies.retain(|(_, caller, _)| self.calls.contains_key(caller));
+        self.administering.retain(|(caller, ..)| self.calls.contains_key(caller));
         self.waiting.retain(|(_, caller, _)| self.calls.contains_key(caller));
     }
 }
@@ -133,6 +139,40 @@ impl Log {
     pub fn commit_position(&self) -> u64 {
         let is_limited = self.peers.acks.replicas.stores().is_some() && !self.rules.lack(Mutant::ShowsUncommitted);
         if is_limited { self.serving.committed } else { self.range().end }
+    }
+
+    /// The last own event that is stored: by a majority of the declared stores, or else here.
+    pub(crate) fn last_safe(&self) -> u64 {
+        match self.peers.acks.replicas.stores() {
+            Some(_) => self.confirmed().unwrap_or(self.serving.committed_own),
+            None => self.known().get(self.writer()),
+        }
+    }
+
+    /// Polls the clients' calls that delete or redrive a group.
+    pub fn administer(&mut self, now: Instant, out: &mut Outcome) {
+        for (caller, mut call, is_redrive) in core::mem::take(&mut self.serving.administering) {
+            let result = match is_redrive {
+                true => self.redrive(now, &mut call),
+                false => self.delete_group(now, &mut call).map(|done| done.map(|()| 0)),
+            };
+            match result.transpose() {
+                Some(result) => self.reply(caller, &result.map_or_else(Reply::from, Reply::Count), &[], 0, out),
+                None => self.serving.administering.push((caller, call, is_redrive)),
+            }
+        }
+    }
+
+    pub fn begin_administering(
+        &mut self,
+        now: Instant,
+        caller: Caller,
+        key: &GroupKey,
+        is_redrive: bool,
+    ) -> Result<()> {
+        let call = self.call_group(now, &key.name, &key.prefix)?;
+        self.serving.administering.push((caller, call, is_redrive));
+        Ok(())
     }
 
     pub(crate) fn on_call(&mut self, now: Now, from: RunId, body: &[u8], out: &mut Outcome) {
@@ -166,7 +206,7 @@ impl Log {
                 Some((_, reader)) => self.await_page(0, caller, reader),
                 None => self.reply(caller, &Reply::Unknown, &[], 0, out),
             },
-            Request::Commit(_) => serving.syncing.push_front((0, caller, request)),
+            Request::Commit(_) | Request::Reserve(_) => serving.syncing.push_front((0, caller, request)),
             _ if self.rules.lack(Mutant::ServesWithoutSync) => serving.syncing.push_back((0, caller, request)),
             _ => serving.syncing.push_back((self.peers.survey.request_sync(), caller, request)),
         }
@@ -248,21 +288,21 @@ impl Log {
 
     /// Advances the commit position. Returns whether a commit has begun, so that the survey must run again.
     pub(crate) fn follow_commits(&mut self, now: Now, out: &mut Outcome) -> bool {
-        let (end, serving, survey) = (self.range().end, &mut self.serving, &mut self.peers.survey);
-        if let Some(position) = serving.committing.take_if(|_| !survey.is_committing()) {
-            (serving.committed, serving.is_readable) = (position, true);
+        let (me, end, serving, survey) = (self.writer(), self.range().end, &mut self.serving, &mut self.peers.survey);
+        if let Some((position, own)) = serving.committing.take_if(|_| !survey.is_committing()) {
+            (serving.committed, serving.committed_own, serving.is_readable) = (position, own, true);
             while let Some((_, caller, bytes)) = serving.replies.pop_front_if(|(needs, ..)| *needs <= position) {
                 serving.calls.remove(&caller);
                 out.outgoing.push(Outgoing { to: caller.0, bytes, may_be_lost: false });
             }
             self.groups.wake_coordinators();
         }
-        let is_needed = serving.is_busy() || self.groups.is_coordinating();
+        let is_needed = serving.is_busy() || self.groups.awaits_commit();
         let begins = is_needed && serving.committing.is_none() && serving.committed < end;
         if begins {
             let events = serving.uncommitted.replace(VersionVector::default());
             survey.begin_commit(now.mono, events.as_ref().unwrap_or(&self.stored));
-            serving.committing = Some(end);
+            serving.committing = Some((end, self.stored.get(me)));
         }
         begins
     }

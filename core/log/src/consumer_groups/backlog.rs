@@ -142,16 +142,16 @@ impl Backlog {
         if !self.deferred.is_empty() && self.retry_at <= now {
             let deferred = core::mem::take(&mut self.deferred);
             self.search = Search::new(deferred.without(&ledger.all.done));
-        } else if self.position < log.range().end {
+        } else if self.position < log.commit_position() {
             self.reading_until = Some(now + PATIENCE);
             // A restoration can insert events at positions that this scan has already passed.
             self.has_damage |= log.loss.is_some() || log.is_restoring();
             // A page has either events that may be late, or none.
             let live_from = Some(cx.arrivals.live_from).filter(|&at| self.position < at && self.tracer.is_some());
-            let end = log.range().end.min(live_from.unwrap_or(u64::MAX));
+            let end = log.commit_position().min(live_from.unwrap_or(u64::MAX));
             let scan = Scan { range: self.position..end, purpose: Purpose::Local(cx.key.clone(), Use::Backlog) };
             cx.out.jobs.push(Job::Scan(Box::new(scan)));
-        } else if !self.passed.covers_all(log.known()) {
+        } else if self.position >= log.range().end && !self.passed.covers_all(log.known()) {
             self.pass(log, log.known().iter(), ledger);
         }
     }

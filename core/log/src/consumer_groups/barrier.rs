@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::Cx;
-use super::confirmation::majority;
+use super::confirmation::{has_store_majority, majority};
 use super::election::SILENCE;
 use super::link::{HEARTBEAT, Link, Links};
 use super::messages::Subject;
@@ -52,7 +52,7 @@ impl Barrier {
                 Some(Pending { number, end, since: now, asked: Vec::new(), ask_at: now, answers: BTreeMap::new() });
         }
         let Some(pending) = &mut self.pending else { return self.cleared = end };
-        let is_asked = |link: &Link| link.is_live() && !link.is_legacy && now.since(link.heard_at) < SILENCE;
+        let is_asked = |link: &Link| link.is_live_replica() && !link.is_legacy && now.since(link.heard_at) < SILENCE;
         let asked = links.iter().filter(|(_, link)| is_asked(link) && !cx.log.rules.lack(Mutant::SkipsBarrier));
         let asked = Vec::from_iter(asked.map(|(&opening, link)| (opening, link.run)));
         pending.answers.retain(|opening, _| links.get(opening).is_some_and(is_asked));
@@ -60,7 +60,8 @@ impl Barrier {
         let source = asked.iter().find(|(opening, _)| pending.answers.get(opening).is_some_and(|it| !it.is_empty()));
         let is_late = now.since(pending.since) >= HEARTBEAT;
         let needed = if is_late { asked.len().min(majority(cx.log)) } else { asked.len() };
-        if source.is_none() && pending.answers.len() >= needed {
+        let has_majority = has_store_majority(cx.log, links, |opening, _| pending.answers.contains_key(&opening));
+        if source.is_none() && pending.answers.len() >= needed && has_majority != Some(false) {
             (self.cleared, self.horizon, self.pending) = (pending.end, end, None);
             return self.step(cx, links);
         }

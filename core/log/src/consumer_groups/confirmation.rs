@@ -3,15 +3,18 @@
 //!
 //! The jobs that one step stages form a *round*, which is named by a serial number. The member asks all live replicas
 //! to store their progress, and delivers the round once a majority of the replica set has, including the coordinator.
-//! If fewer are reachable, all of those must have. Rounds overlap, so a fast consumer shares an fsync among many jobs.
+//! If fewer are reachable, all of those must have; declared stores always need their majority. Rounds overlap, so a fast
+//! consumer shares an fsync among many jobs.
 
 use alloc::vec::Vec;
 
 use super::election::SILENCE;
-use super::link::{HEARTBEAT, Links};
+use super::link::{HEARTBEAT, Link, Links};
+use crate::mutants::Mutant;
 use crate::replica::Log;
 use bruit_base::sorted::sort;
 use bruit_base::time::{Duration, Instant};
+use bruit_data::replication::version_vector::Writer;
 
 /// Both directions of the exchange with one replica. All numbers are serials of statuses.
 #[derive(Debug, Default)]
@@ -32,10 +35,20 @@ pub fn majority(log: &Log) -> usize {
     log.peers.acks.replicas.names().count().div_ceil(2)
 }
 
+/// Whether the replicas that pass the test form a majority of the stores with this one. `None` without declared stores.
+pub fn has_store_majority(log: &Log, links: &Links, counts: impl Fn(Writer, &Link) -> bool) -> Option<bool> {
+    let (replicas, stores) = (&log.peers.acks.replicas, log.peers.acks.replicas.stores()?);
+    Some(stores.catalog.has_majority(|seat| {
+        let mut peers = replicas.live().filter_map(|peer| Some((peer, links.get(&peer.writer)?)));
+        stores.is_own(seat)
+            || peers.any(|(peer, link)| stores.is_from(seat, &peer.name, link.seal) && counts(peer.writer, link))
+    }))
+}
+
 /// Asks the replicas to store the rounds up to `last`. Returns the serial before which all rounds are confirmed.
 pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
     let (mut serials, mut of_coordinator) = (Vec::new(), u64::MAX);
-    for link in links.values_mut().filter(|link| link.is_live()) {
+    for link in links.values_mut().filter(|link| link.is_live_replica()) {
         if link.confirmation.ask(now, last) {
             link.tell_by(now);
             if link.is_legacy {
@@ -43,7 +56,8 @@ pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
             }
         }
         let Confirmation { confirmed, since, .. } = link.confirmation;
-        if confirmed <= last {
+        // A store's seal changes with the epoch.
+        if confirmed <= last || link.seal != 0 {
             link.poll(HEARTBEAT);
         }
         if confirmed > last || now.since(since) < SILENCE {
@@ -52,6 +66,12 @@ pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
         }
     }
     sort(&mut serials);
+    if log.peers.acks.replicas.stores().is_some() && !log.rules.lack(Mutant::ConfirmsAttemptsAlone) {
+        let is_stored = |&serial: &u64| {
+            has_store_majority(log, links, |_, link| link.confirmation.confirmed >= serial) == Some(true)
+        };
+        return serials.into_iter().chain([u64::MAX]).rfind(is_stored).map_or(0, |serial| serial.min(of_coordinator));
+    }
     serials.get(serials.len().saturating_sub(majority(log))).map_or(u64::MAX, |&serial| serial.min(of_coordinator))
 }
 

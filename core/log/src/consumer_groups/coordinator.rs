@@ -60,7 +60,12 @@ impl Coordinator {
     pub fn step(&mut self, cx: &mut Cx<'_>, term: Term, links: &mut Links, own: &mut Consumers, ledger: &mut Ledger) {
         self.has_more = false;
         let (mut held, mut credits) = (own.held.clone(), Vec::from([(None, own.credit())]));
-        let (mut limit, mut is_ordered) = (own.options.max_unacked, own.options.ordered);
+        let (mut limit, mut is_ordered) = match own.is_any() {
+            true => (own.options.max_unacked, own.options.ordered),
+            false => {
+                (u32::MAX, self.window.is_ordered && links.values().all(|link| link.demand(cx.now.mono).is_none()))
+            }
+        };
         for (&opening, link) in &*links {
             if link.is_live() && link.theirs.demand.is_none() {
                 // The member may have a new consumer by the time these grants arrive.
@@ -155,6 +160,9 @@ impl Coordinator {
                         .into_iter()
                         .for_each(|event| own.accept(cx.now.mono, event)),
                     Some(link) => {
+                        if !own.is_any() {
+                            link.missing = link.missing.saturating_add(core::mem::take(&mut own.missing));
+                        }
                         if link.grant(cx.now.mono, dot, record, &ledger.all) >= GRANT_BYTES {
                             self.has_more |= link.in_transit().count() < GRANTS_IN_FLIGHT;
                             break;

@@ -29,7 +29,7 @@ impl DeadLetters {
         self.0.retain(|&(dot, seq, refusals, is_copy)| {
             if cx.log.refusals() != refusals || cx.log.failure().is_some() {
                 consumers.release(cx.now, dot, RETRY_AFTER, ledger);
-            } else if cx.log.known().get(cx.log.writer()) >= seq {
+            } else if cx.log.last_safe() >= seq {
                 ledger.finish((dot, dot.seq));
                 if !is_copy {
                     ledger.add_dead_letter(Dot { writer: cx.log.writer(), seq });

@@ -5,6 +5,9 @@
 //! can reach each other. With voters, only the holder of the group's lock may be a candidate, which prevents a minority
 //! from coordinating.
 //!
+//! With declared stores, the candidates are the stores, for as long as any member has consumers. A survey then needs a
+//! majority of them, so it finds every attempt that was [confirmed](super::confirmation).
+//!
 //! ```text
 //! Following ──no coordinator, or the lock is granted──▶ Surveying ──all have answered──▶ Leading
 //!     ▲────────────────── a higher term, the lock is lost, or the last consumer closes ──────┘
@@ -13,6 +16,7 @@
 use alloc::format;
 
 use super::Cx;
+use super::confirmation::has_store_majority;
 use super::link::{HEARTBEAT, Link, Links};
 use super::messages::Term;
 use crate::mutants::Mutant;
@@ -40,6 +44,8 @@ pub struct Election {
     stepped_at: Instant,
     /// Since when its consumers have had no coordinator.
     pub vacant_since: Option<Instant>,
+    /// This is a store, and another member has consumers.
+    pub is_called: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -72,11 +78,17 @@ impl Election {
 
     pub fn step(&mut self, cx: &mut Cx<'_>, has_consumers: bool, links: &mut Links) {
         let now = cx.now.mono;
+        let stores = cx.log.peers.acks.replicas.stores();
+        let is_seated = stores.map(|stores| stores.is_seated());
+        // The step that finds the first consumer lacks the state of the lock.
+        let was_called = self.is_called;
+        self.is_called = is_seated == Some(true) && !cx.is_leaving && links.values().any(Link::has_demand);
+        let is_needed = has_consumers || self.is_called && was_called;
         // If this process was paused, the silence of other members is no evidence of failure.
-        if now.since(core::mem::replace(&mut self.stepped_at, now)) > HEARTBEAT * 3 || !has_consumers {
+        if now.since(core::mem::replace(&mut self.stepped_at, now)) > HEARTBEAT * 3 || !is_needed {
             (self.role, self.since) = (Role::Following, now);
         }
-        let is_fit = has_consumers && cx.log.is_current() && cx.log.obstacle().is_none();
+        let is_fit = is_needed && is_seated != Some(false) && cx.log.is_current() && cx.log.obstacle().is_none();
         self.follow_lock(cx, is_fit);
         let has_other = self.coordinator(links).is_some_and(|link| now.since(link.heard_at.max(self.since)) < SILENCE);
         // Two members that cannot reach each other must not keep deposing each other.
@@ -101,13 +113,16 @@ impl Election {
         }
         if self.role == Role::Surveying {
             links.values_mut().for_each(|link| link.poll(REPEAT));
-            if self.is_surveyed(links) || now.since(self.since) > SILENCE || cx.log.rules.lack(Mutant::SkipsSurvey) {
+            let has_answered = |_, link: &Link| link.theirs.term == self.term;
+            let has_majority = has_store_majority(cx.log, links, has_answered) != Some(false);
+            let is_over = self.is_surveyed(links) || now.since(self.since) > SILENCE;
+            if is_over && has_majority || cx.log.rules.lack(Mutant::SkipsSurvey) {
                 self.role = Role::Leading;
             }
         }
         let is_served = self.coordinator(links).is_some_and(|link| now.since(link.heard_at) < HEARTBEAT * 3);
         if self.role == Role::Leading {
-            links.values_mut().for_each(|link| link.poll(SILENCE / 2));
+            links.values_mut().filter(|link| !link.is_client).for_each(|link| link.poll(SILENCE / 2));
         } else if has_consumers && !is_served && lock.is_none() {
             links.values_mut().for_each(|link| link.poll(REPEAT));
         }
@@ -116,6 +131,11 @@ impl Election {
         } else if now.since(*self.vacant_since.get_or_insert(now)) > WARN_AFTER {
             let cause = match cx.log.obstacle() {
                 Some(obstacle) => obstacle,
+                None if let Some(stores) = cx.log.peers.acks.replicas.stores() => {
+                    let is_live = |name| cx.log.peers.live().any(|peer| peer.name == name);
+                    let (cause, remedy) = stores.obstacle(|seat| stores.is_own(seat) || is_live(seat.name.clone()));
+                    format!("it needs a majority of the voters and of the stores, but {cause}; {remedy}")
+                }
                 None if has_other => "other members reach one, but this one does not; check the network".into(),
                 None if is_fit => "its lock is not granted; check that a majority of the voters answers".into(),
                 None if cx.log.peers.catch_up.awaited(&cx.log.peers.acks.replicas).next().is_some() => {

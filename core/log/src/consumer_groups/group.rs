@@ -19,7 +19,8 @@ use crate::messages::records;
 use crate::mutants::{Mutant, Rules};
 use bruit_base::id::RunId;
 use bruit_base::time::{Duration, Instant, Now, Wall, earliest};
-use bruit_data::replication::version_vector::Writer;
+use bruit_data::replication::stores::Stores;
+use bruit_data::replication::version_vector::{Dot, Writer};
 
 /// Progress goes to one other replica immediately, and to the rest after this delay, or sooner if there are few. Not
 /// derived.
@@ -27,6 +28,9 @@ const SPREAD: Duration = Duration::from_millis(100);
 
 /// Limit on links to openings that the member table does not list. Messages from further ones are ignored.
 const UNLISTED_MAX: usize = 256;
+
+/// A client begins to forget its progress at this many entries. Not derived.
+const REMEMBERED_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub struct Group {
@@ -38,6 +42,8 @@ pub struct Group {
     pub oldest: Oldest,
     links: Links,
     dead_letters: DeadLetters,
+    /// A client forgets this progress once the stores have a status after that serial.
+    aging: Option<(u64, Progress)>,
     /// As of the last step.
     stance: Stance,
     life: Life,
@@ -51,7 +57,10 @@ pub struct Group {
 
 impl Group {
     pub fn is_active(&self) -> bool {
-        self.consumers.is_any() || self.election.has_claim() || self.dead_letters.is_pending()
+        self.consumers.is_any()
+            || self.election.is_called
+            || self.election.has_claim()
+            || self.dead_letters.is_pending()
     }
 
     pub fn has_dead_letters(&self) -> bool {
@@ -73,8 +82,7 @@ impl Group {
 
     /// Whether a live member has consumers or holds jobs.
     pub fn is_in_use(&self) -> bool {
-        self.consumers.demand().is_some()
-            || self.links.values().any(|link| link.is_live() && link.theirs.demand.is_some())
+        self.consumers.demand().is_some() || self.links.values().any(Link::has_demand)
     }
 
     pub fn has_heard(&self, opening: Writer) -> bool {
@@ -87,7 +95,7 @@ impl Group {
 
     pub fn merge_life(&mut self, now: Instant, life: Life) {
         if life.generation > self.ledger.life.generation {
-            (self.coordinator, self.redrive, self.oldest, self.has_begun) = Default::default();
+            (self.coordinator, self.redrive, self.oldest, self.has_begun, self.aging) = Default::default();
             for link in self.links.values_mut() {
                 link.take_contributions();
                 link.push_all(now);
@@ -112,7 +120,8 @@ impl Group {
 
     /// Whether all live replicas have acknowledged this replica's progress.
     pub fn is_flushed(&self) -> bool {
-        !self.dead_letters.is_pending() && self.links.values().all(|link| !link.is_live() || link.is_confirmed())
+        !self.dead_letters.is_pending()
+            && self.links.values().all(|link| !link.is_live_replica() || link.is_confirmed())
     }
 
     /// Whether another member waits for this replica to store its progress.
@@ -173,6 +182,7 @@ impl Group {
                 link.tell_by(now.mono);
             }
             let is_valid = link.is_synced && term >= self.election.term && term.is_some_and(|(_, of)| of == from);
+            self.consumers.missing = self.consumers.missing.saturating_add(more.as_ref().map_or(0, |it| it.missing));
             let digest = more.and_then(|more| more.digest).filter(|_| term > self.election.term);
             let is_informed = digest.is_some_and(|digest| digest == self.ledger.all.digest());
             self.election.on_term(now.mono, term, is_informed, &mut self.links);
@@ -199,16 +209,24 @@ impl Group {
         cx.out.has_news |= consumers.tick(now, ledger);
         self.dead_letters.step(cx, consumers, ledger);
         self.redrive.iter_mut().for_each(|redrive| redrive.step(cx, ledger));
+        let was_called = election.is_called;
         election.step(cx, consumers.is_any(), links);
         if election.role == Role::Leading {
+            let of_others = || links.values().filter(|link| link.has_demand());
+            let (since, is_ordered) = match consumers.is_any() {
+                true => (consumers.options.since, consumers.options.ordered),
+                false => (
+                    of_others().map(|link| link.since).min().unwrap_or(0),
+                    of_others().flat_map(|link| &link.theirs.demand).any(|demand| demand.ordered),
+                ),
+            };
             // Only after its survey does a coordinator know that the group is new.
             if cx.log.rules.lack(Mutant::ForgetsStart) {
-                ledger.life.since = consumers.options.since;
+                ledger.life.since = since;
             } else if ledger.all.is_empty() && ledger.life.since == 0 {
-                ledger.merge_life(Life { since: consumers.options.since, ..ledger.life });
+                ledger.merge_life(Life { since, ..ledger.life });
             }
-            let coordinator =
-                self.coordinator.get_or_insert_with(|| Coordinator::new(cx, consumers.options.ordered, ledger));
+            let coordinator = self.coordinator.get_or_insert_with(|| Coordinator::new(cx, is_ordered, ledger));
             coordinator.step(cx, election.term, links, consumers, ledger);
         } else {
             self.coordinator = None;
@@ -221,6 +239,9 @@ impl Group {
             _ => u64::MAX,
         };
         self.report(cx);
+        if cx.log.is_client() {
+            self.step_client(cx);
+        }
 
         let retry = self.coordinator.as_ref().and_then(|coordinator| coordinator.window.next_retry());
         let pause = if self.election.vacant_since.is_some() { REPEAT } else { HEARTBEAT };
@@ -231,9 +252,23 @@ impl Group {
             self.redrive.as_ref().and_then(|redrive| redrive.deadline(now)),
             self.coordinator.as_ref().is_some_and(|coordinator| coordinator.has_more).then_some(now),
             self.is_active().then_some(now + pause),
+            (self.election.is_called && !was_called).then_some(now),
             self.has_dead_letters().then_some(now + Duration::from_millis(1)),
         ]);
         must_store
+    }
+
+    fn step_client(&mut self, cx: &mut Cx<'_>) {
+        self.consumers.held.runs().for_each(|(first, seq)| cx.log.follow(Dot { seq, ..first }));
+        let is_passed_on = |(serial, _): &mut (u64, Progress)| {
+            confirmation::has_store_majority(cx.log, &self.links, |_, link| link.echoed > *serial) == Some(true)
+        };
+        if let Some((_, aged)) = self.aging.take_if(is_passed_on) {
+            self.ledger.all.forget(aged, &self.consumers.held);
+        }
+        if self.aging.is_none() && self.ledger.all.entries() > REMEMBERED_MAX {
+            self.aging = Some((cx.next_serial(), self.ledger.all.clone()));
+        }
     }
 
     fn follow_peers(&mut self, cx: &Cx<'_>) {
@@ -250,16 +285,24 @@ impl Group {
         let mut orphans = Vec::new();
         self.links.retain(|opening, link| {
             let is_recent = now.since(link.heard_at) < SILENCE;
+            // A client's metadata does not list its logs.
+            if link.is_client && cx.log.serving.live.contains(&link.run) {
+                let is_held = link.theirs.demand.as_ref().is_some_and(|it| !it.held.is_empty());
+                if is_recent || is_held && link.demand(now).is_some() {
+                    link.standing = Standing::Live;
+                    return true;
+                }
+            }
             let is_early = link.standing == Standing::Unlisted && now.since(link.heard_at) < HEARTBEAT * 4;
             if !live.contains(opening) && !is_early {
                 link.standing = Standing::Gone;
                 link.push_all(now);
                 orphans.push(link.take_contributions());
             }
-            link.is_live() || is_recent || cx.log.rules.lack(Mutant::KeepsLeasesOfDead)
+            link.is_live() || is_recent && !link.is_client || cx.log.rules.lack(Mutant::KeepsLeasesOfDead)
         });
         for delta in orphans.iter().filter(|delta| !delta.as_ref().is_some_and(Progress::is_empty)) {
-            for link in self.links.values_mut() {
+            for link in self.links.values_mut().filter(|link| !link.is_client) {
                 match delta {
                     Some(delta) => link.push(delta, now + SPREAD),
                     None => link.push_all(now + SPREAD),
@@ -272,7 +315,7 @@ impl Group {
         let (now, delta) = (cx.now.mono, core::mem::take(&mut self.ledger.unsent));
         let is_following =
             self.election.coordinator(&mut self.links).is_some_and(|link| now.since(link.heard_at) < SILENCE);
-        let others = self.links.iter().filter(|(_, link)| link.is_live() && link.theirs.demand.is_some());
+        let others = self.links.iter().filter(|(_, link)| link.has_demand());
         let stance = Stance {
             term: self.election.term,
             is_coordinator: self.election.role != Role::Following,
@@ -291,12 +334,18 @@ impl Group {
             stance.demand.iter().for_each(|_| link.poll(HEARTBEAT));
         } else if !delta.is_empty() {
             let count = if stance.is_coordinator { 1 } else { usize::MAX };
-            self.links.values_mut().filter(|link| link.is_live()).take(count).for_each(|link| link.tell_by(now));
+            let replicas = self.links.values_mut().filter(|link| link.is_live_replica());
+            replicas.take(count).for_each(|link| link.tell_by(now));
         }
         let digest = (self.election.role == Role::Surveying).then(|| self.ledger.all.digest());
+        let seal = cx.log.peers.acks.replicas.stores().map_or(0, Stores::seal);
+        let (is_client, since) = (cx.log.is_client(), self.consumers.options.since);
         for (&opening, link) in self.links.iter_mut().filter(|(_, link)| link.is_live()) {
-            if !delta.is_empty() {
+            if !delta.is_empty() && !link.is_client {
                 link.push(&delta, now + spread);
+            }
+            if is_client && stance.demand.is_some() {
+                link.poll(SILENCE / 3);
             }
             if has_new_role {
                 link.tell_by(now);
@@ -306,11 +355,13 @@ impl Group {
             }
             if link.deadline().is_some_and(|at| at <= now) {
                 let (sequence, mut progress, grants) = link.send(cx.now, cx.next_serial(), &self.ledger.all);
-                let (Confirmation { awaited, stored, .. }, letters) =
-                    (&link.confirmation, core::mem::take(&mut progress.letters));
-                let more = Supplement { awaited: *awaited, stored: *stored, digest, life, letters };
+                let Confirmation { awaited, stored, .. } = link.confirmation;
+                let (letters, missing) = (core::mem::take(&mut progress.letters), core::mem::take(&mut link.missing));
+                let more = Supplement { awaited, stored, digest, life, letters, seal, is_client, since, missing };
+                let consumers = if link.is_client { Vec::new() } else { stance.consumers.clone() };
+                let stance = Stance { consumers, demand: stance.demand.clone(), ..stance };
                 let records = if link.is_legacy { grants } else { more.before(&grants) };
-                cx.send((opening, link.run), Subject::Status(sequence, stance.clone(), progress), &records);
+                cx.send((opening, link.run), Subject::Status(sequence, stance, progress), &records);
             }
         }
         self.stance = stance;

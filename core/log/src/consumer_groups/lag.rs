@@ -7,6 +7,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
+
 use super::options::GroupKey;
 use super::scan::{Purpose, Scan, Scanned, Use};
 use crate::dot_set::{DotSet, Run};
@@ -22,6 +24,9 @@ use bruit_data::replication::version_vector::Dot;
 
 /// A replica that knows no group expects to hear of one for this long after its peers have changed. Not derived.
 const INTRODUCTION: Duration = Duration::from_secs(1);
+
+/// A store lends a client this fraction of the log's room, so that few appends have to ask. Not derived.
+const SHARES: u64 = 16;
 
 /// The typical size of a record without its author, topic and payload.
 const HEADER: usize = 24;
@@ -52,7 +57,7 @@ pub enum Oldest {
 }
 
 /// How many more events and bytes the log accepts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Room {
     events: u64,
     bytes: u64,
@@ -74,6 +79,12 @@ impl Oldest {
     }
 }
 
+impl Room {
+    pub fn minus(self, need: Room) -> Option<Room> {
+        Some(Room { events: self.events.checked_sub(need.events)?, bytes: self.bytes.checked_sub(need.bytes)? })
+    }
+}
+
 impl Lag {
     /// What the unfinished events keep from expiring. Only whole spans expire, so that includes later finished events.
     fn held(&self) -> Room {
@@ -88,7 +99,7 @@ impl Log {
     /// Reads nothing from the store.
     pub fn group_metrics(&self, now: Wall) -> Vec<GroupMetrics> {
         let mut all = Vec::new();
-        for (key, group) in self.groups.existing() {
+        for (key, group) in self.groups.existing().filter(|_| !self.is_client()) {
             let progress = &group.ledger.all;
             let lag = self.lag(&progress.done).map_or(0, |lag| lag.events);
             let oldest_age = match group.oldest {
@@ -140,8 +151,35 @@ impl Log {
 
     /// Reserves room for an append. With `keep_unacked`, it returns `E_LIMIT` if retention could not make that room.
     pub fn reserve(&mut self, now: Instant, events: &[(&str, &[u8])]) -> Result<()> {
+        if self.is_client() {
+            self.use_room(events);
+        } else if self.settings.keep.unacked && !events.is_empty() {
+            self.take_room(now, self.room_for(events))?;
+        }
+        Ok(())
+    }
+
+    pub fn room_for(&self, events: &[(&str, &[u8])]) -> Room {
+        let size = |(topic, data): &(&str, &[u8])| {
+            weight((HEADER + self.settings.name.len() + topic.len() + data.len()) as u64)
+        };
+        Room { events: events.len() as u64, bytes: events.iter().map(size).sum() }
+    }
+
+    /// The room that a client may use for a while. It is at least `need`.
+    pub fn lend_room(&mut self, now: Instant, need: Room) -> Result<Room> {
+        self.groups.room = None;
+        self.take_room(now, need)?;
+        let Room { events, bytes } = self.groups.room.unwrap_or(Room { events: 0, bytes: 0 });
+        Ok(Room {
+            events: need.events.saturating_add(events / SHARES),
+            bytes: need.bytes.saturating_add(bytes / SHARES),
+        })
+    }
+
+    fn take_room(&mut self, now: Instant, need: Room) -> Result<()> {
         let keep = self.settings.keep;
-        if !keep.unacked || events.is_empty() || self.rules.lack(Mutant::OverfillsQueue) {
+        if !keep.unacked || self.rules.lack(Mutant::OverfillsQueue) {
             return Ok(());
         }
         // The group that has finished the retained events may not have reported yet.
@@ -153,12 +191,7 @@ impl Log {
         {
             return Ok(());
         }
-        let size = |(topic, data): &(&str, &[u8])| {
-            weight((HEADER + self.settings.name.len() + topic.len() + data.len()) as u64)
-        };
-        let (count, bytes) = (events.len() as u64, events.iter().map(size).sum());
-        let take =
-            |room: Room| Some(Room { events: room.events.checked_sub(count)?, bytes: room.bytes.checked_sub(bytes)? });
+        let (count, take) = (need.events, |room: Room| room.minus(need));
         self.groups.room = self.groups.room.and_then(take);
         if self.groups.room.is_some() {
             return Ok(());

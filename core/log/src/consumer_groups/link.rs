@@ -28,6 +28,14 @@ pub struct Link {
     pub heard_at: Instant,
     /// The peer runs release 0.1.2.
     pub is_legacy: bool,
+    /// From the peer's last [`Supplement`].
+    pub is_client: bool,
+    pub seal: u64,
+    pub since: u64,
+    /// For the next `Supplement`.
+    pub missing: u64,
+    /// The peer has all statuses up to this serial.
+    pub echoed: u64,
     pub confirmation: Confirmation,
     /// The peer's deltas, which may have reached no other replica. `None` if there are too many.
     contributed: Option<Progress>,
@@ -66,6 +74,11 @@ impl Link {
             theirs: Stance::default(),
             heard_at: now,
             is_legacy: false,
+            is_client: false,
+            seal: 0,
+            since: 0,
+            missing: 0,
+            echoed: 0,
             confirmation: Confirmation::default(),
             contributed: Some(Progress::default()),
             received: 0,
@@ -86,6 +99,14 @@ impl Link {
 
     pub fn is_live(&self) -> bool {
         self.standing != Standing::Gone
+    }
+
+    pub fn is_live_replica(&self) -> bool {
+        self.is_live() && !self.is_client
+    }
+
+    pub fn has_demand(&self) -> bool {
+        self.is_live() && self.theirs.demand.is_some()
     }
 
     pub fn is_confirmed(&self) -> bool {
@@ -186,7 +207,8 @@ impl Link {
         let (previous, echo, is_synced) = (core::mem::replace(&mut self.sent, serial), self.received, self.is_synced);
         self.send_at = None;
         let sequence = Sequence { serial, previous, echo, is_synced, wants_reply, wall: now.wall.0 };
-        (sequence, delta.unwrap_or_else(|| all.clone()), core::mem::take(&mut self.records))
+        let whole = || if self.is_client { all.only_attempts() } else { all.clone() };
+        (sequence, delta.unwrap_or_else(whole), core::mem::take(&mut self.records))
     }
 
     /// Returns false for a duplicate or out-of-order status.
@@ -199,7 +221,10 @@ impl Link {
         (self.received, self.heard_at) = (serial, now);
         self.is_legacy = more.is_none();
         match more {
-            Some(more) => self.confirmation.on_status(now, more.awaited, more.stored),
+            Some(more) => {
+                (self.is_client, self.seal, self.since) = (more.is_client, more.seal, more.since);
+                self.confirmation.on_status(now, more.awaited, more.stored);
+            }
             // Release 0.1.2 confirms only what it has received.
             None => self.confirmation.on_status(now, 0, if sequence.is_synced { echo } else { 0 }),
         }
@@ -212,6 +237,7 @@ impl Link {
             self.send_at = Some(now);
         }
         if sequence.is_synced {
+            self.echoed = echo;
             self.unconfirmed.take_if(|&mut (serial, _)| serial <= echo);
         } else if echo >= self.based_on {
             self.push_all(now);

@@ -71,6 +71,13 @@ pub struct Supplement {
     /// The progress belongs to this generation.
     pub life: Life,
     pub letters: Letters,
+    /// The sender's [seal](bruit_data::replication::stores::Stores::seal), or 0 without declared stores.
+    pub seal: u64,
+    pub is_client: bool,
+    /// Where the sender's consumers want a new group to start.
+    pub since: u64,
+    /// For the receiver's next [`Job::missing`](super::Job::missing).
+    pub missing: u64,
 }
 
 /// A member's role in a group.

@@ -103,6 +103,16 @@ impl Progress {
         Progress { done: self.done.without(&known.done), attempts, letters }
     }
 
+    pub fn only_attempts(&self) -> Progress {
+        Progress { attempts: self.attempts.clone(), ..Progress::default() }
+    }
+
+    /// Drops what `known` has, except for the attempts of the `held` jobs.
+    pub fn forget(&mut self, mut known: Progress, held: &DotSet) {
+        known.attempts.retain(|&dot, _| !held.contains(dot));
+        *self = self.without(&known);
+    }
+
     pub fn join(&mut self, other: &Progress) {
         other.done.runs().for_each(|run| self.finish(run));
         other.attempts.iter().for_each(|(&dot, &attempts)| self.note(dot, attempts));

@@ -85,7 +85,7 @@ impl Redrive {
         if let Stage::Storing { seq, refusals, letters } = &self.stage {
             if cx.log.refusals() != *refusals || cx.log.failure().is_some() {
                 return Err(Error::new(Code::Io, "the store has failed; repair it, and redrive again"));
-            } else if cx.log.known().get(cx.log.writer()) < *seq {
+            } else if cx.log.last_safe() < *seq {
                 return Ok(());
             }
             // Another replica may have dead letters that this one lacks.

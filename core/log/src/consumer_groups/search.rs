@@ -84,7 +84,7 @@ impl Search {
         let is_due = |opening| !self.exhausted.contains(opening) && !self.postponed.contains(opening);
         let replicas = &cx.log.peers.acks.replicas;
         let retains_less = |run| replicas.live().any(|peer| peer.run == run && replicas.is_exceeded(&peer.name));
-        let mut due = links.iter().filter(|(opening, link)| link.is_live() && is_due(opening));
+        let mut due = links.iter().filter(|(opening, link)| link.is_live_replica() && is_due(opening));
         let next = due.clone().find(|(_, link)| !retains_less(link.run)).or_else(|| due.next());
         if let Some((&opening, link)) = next.filter(|_| !self.wanted.is_empty()) {
             let number = cx.next_serial();

@@ -22,6 +22,7 @@ use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages;
 use bruit_log::REPLICA_SET;
 use bruit_log::batch::Batch;
+use bruit_log::client::CallId;
 use bruit_log::client::messages::{Reply, Request};
 use bruit_log::client::serving::BOOKMARKS;
 use bruit_log::consumer_groups::GroupKey;
@@ -398,11 +399,15 @@ pub fn call_store(
     log: &(impl LogLock + ?Sized),
     request: Request,
 ) -> Option<Result<(Reply, Vec<u8>)>> {
-    let call = step(host, log, |log, actions| log.call(host.now(), request, actions))?;
-    log.wake_own_worker(host);
+    let call = begin_call(host, log, request)?;
     let is_over = || !is_open(log) || !host.is_in_cluster() || log.lock(|log| log.log().is_answered(&call));
     host.wait(log.lock(|log| log.store_timeout()), is_over);
     Some(log.lock(|log| log.session.replica.take_reply(&call).ok_or_else(|| log.lacks_stores("nothing changed"))))
+}
+
+/// Like [`call_store`], but does not wait.
+pub fn begin_call(host: &impl Host, log: &(impl LogLock + ?Sized), request: Request) -> Option<CallId> {
+    step(host, log, |log, actions| log.call(host.now(), request, actions)).inspect(|_| log.wake_own_worker(host))
 }
 
 /// Waits briefly until a store has the positions of a client's named readers.

@@ -32,7 +32,10 @@ pub(super) fn serve(host: &impl Host, log: &(impl LogLock + ?Sized)) {
         });
     }
     // This starts the commit that the new calls need.
-    update(host, log, |log, out| log.follow_stores(host.now(), out));
+    update(host, log, |log, out| {
+        log.administer(host.now().mono, out);
+        log.follow_stores(host.now(), out);
+    });
     for (caller, mut reader) in log.lock(|log| log.session.replica.take_readers()) {
         let page = next_page(host, log, &mut reader).unwrap_or_else(|error| Some((error.into(), Vec::new())));
         update(host, log, |log, out| {
@@ -78,6 +81,12 @@ fn run(host: &impl Host, log: &(impl LogLock + ?Sized), caller: Caller, request:
             )));
         }
         Request::Compare(a, b) => Reply::Order(compare(log, a, b)?.map(|order| order.map(|order| order as i8))),
+        Request::Reserve(need) => Reply::Room(log.lock(|log| log.session.replica.lend_room(host.now().mono, need))?),
+        Request::DeleteGroup(ref key) | Request::Redrive(ref key) => {
+            let is_redrive = matches!(request, Request::Redrive(_));
+            log.lock(|log| log.session.replica.begin_administering(host.now().mono, caller, key, is_redrive))?;
+            return Ok(None);
+        }
         Request::Continue(_) | Request::Bookmarks(_) => Reply::Unknown,
     };
     Ok(Some((reply, Vec::new())))

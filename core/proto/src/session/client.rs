@@ -78,28 +78,38 @@ impl LogSession {
             let Some((change, until)) = self.appends.queued.pop_front() else { break };
             let is_ready = self.log().is_complete() && self.has_credit();
             let reply = self.client.lookup.take().and_then(|call| self.session.replica.take_reply(&call));
+            let reply = reply.map(|(reply, _)| reply);
+            if let Some(Reply::Room(room)) = reply {
+                self.session.replica.on_room(now.mono, room);
+            }
+            let (events, key) = match &change {
+                Change::Append(events, key) => (events.iter().map(|(topic, data)| (&**topic, &**data)).collect(), *key),
+                _ => (Vec::new(), None),
+            };
+            let request = match key {
+                _ if matches!(change, Change::Purge) => Some(Request::Purge),
+                Some(key) if self.is_queued(key) => None,
+                Some(Key(key)) if !matches!(reply, Some(Reply::Key(None))) => Some(Request::Key(key)),
+                _ => self.log().lacking_room(now.mono, &events).map(Request::Reserve),
+            };
             let is_late = until <= now.mono || has_stopped;
-            let admitted = match (&change, reply.map(|(reply, _)| reply)) {
+            let admitted = match (&change, reply) {
                 (Change::Barrier, _) | (Change::Purge, Some(Reply::Done)) => Admitted::Done(Ok((0, false))),
-                (Change::Append(..), Some(Reply::Key(Some(_)))) => Admitted::Done(Ok((0, true))),
-                (Change::Append(events, key), reply)
-                    if is_ready
-                        && (matches!(reply, Some(Reply::Key(None))) || key.is_none_or(|key| self.is_queued(key))) =>
-                {
-                    let events = Vec::from_iter(events.iter().map(|(topic, data)| (&**topic, &**data)));
-                    let ticket = self.append_keyed(now, &events, *key);
-                    ticket.map_or_else(|error| Admitted::Done(Err(error)), |ticket| Admitted::Confirming(ticket, until))
+                (_, Some(Reply::Key(Some(_)))) => Admitted::Done(Ok((0, true))),
+                (_, Some(Reply::Failed(code, text))) => {
+                    let text = format!("{}: {text}", self.session.label());
+                    Admitted::Done(Err(Reply::Failed(code, text).into_error()))
                 }
-                (_, Some(reply @ Reply::Failed(..))) => Admitted::Done(Err(reply.into_error())),
+                _ if is_ready && request.is_none() => match self.append_keyed(now, &events, key) {
+                    Ok(ticket) => Admitted::Confirming(ticket, until),
+                    Err(error) => Admitted::Done(Err(error)),
+                },
                 (Change::Purge, _) if is_late => {
                     Admitted::Done(Err(self.lacks_stores("the purge may still take effect")))
                 }
                 _ if is_late => Admitted::Done(Err(self.lacks_stores("nothing was added"))),
                 _ => {
-                    let request =
-                        if let Change::Append(_, Some(Key(key))) = change { Request::Key(key) } else { Request::Purge };
-                    let needs_call = !matches!(change, Change::Append(_, None));
-                    self.client.lookup = needs_call.then(|| self.call(now, request, actions)).flatten();
+                    self.client.lookup = request.and_then(|request| self.call(now, request, actions));
                     self.appends.queued.push_front((change, until));
                     break;
                 }

@@ -38,7 +38,23 @@ pub(super) fn answer(node: &Node, job: &mut Job, call: StoresCall, timeout: Dura
     node.call(|live, out, now| live.engine.edit_catalog(now, &edit, out))??;
     let result = await_edit(node, job, &edit, until);
     node.peek(|live| live.engine.cancel_edit(&edit));
+    if result.is_ok() && catalog.is_none_or(|catalog| catalog.epoch == 0) {
+        return await_adoption(node, job, until);
+    }
     result
+}
+
+/// Waits until the first stores have what the live members have open.
+fn await_adoption(node: &Arc<Shared>, job: &Job, until: Clock) -> Result<()> {
+    while let [name, ..] = &peek(node, Engine::members_yet_to_adopt)?[..] {
+        if until <= Clock::now() {
+            let remedy = "keep all members running until `bruit stores` shows that the stores are synchronized";
+            let text = format!("the stores are set, but have not copied the data of {name} yet; {remedy}");
+            return Err(Error::new(Code::Timeout, text));
+        }
+        job.wait(Some(POLL))?;
+    }
+    Ok(())
 }
 
 fn peek<T>(node: &Arc<Shared>, look: impl FnOnce(&Engine) -> T) -> Result<T> {
@@ -69,12 +85,13 @@ fn retain(item: &Item, changes: &[(String, String)]) -> Result<Edit> {
     debug_assert_eq!(item.kind, LOG);
     let mut options: Config = items::options(item)?;
     for (key, value) in changes {
-        if !matches!(&**key, "keep_time" | "keep_bytes" | "keep_events") {
-            let text = format!("{key:?}: expected keep_time, keep_bytes or keep_events; nothing changed");
+        if !matches!(&**key, "keep_time" | "keep_bytes" | "keep_events" | "keep_unacked") {
+            let text = format!("{key:?}: expected keep_time, keep_bytes, keep_events or keep_unacked; nothing changed");
             return Err(Error::new(Code::Invalid, text));
         }
         options.set(key, value)?;
     }
+    let options = Config::new().for_log(Some(&options))?;
     Ok(Edit::Configure(item.id, item.created, options.log_options()))
 }
 

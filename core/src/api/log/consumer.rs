@@ -8,12 +8,13 @@ use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::task::{block_on, sleep};
 use crate::delivery::watch::{ReadyFn, WatchQueue};
 use crate::node::Shared;
-use crate::node::replicas::{OpenHandle, OpenLog, check_running};
+use crate::node::replicas::{Member, OpenHandle, OpenLog, check_running};
 use crate::types::Wait;
 use bruit_os::clock;
 use bruit_proto::error::Result;
-use bruit_proto::executor::logs::LogLock;
-use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, GroupCall, Job, JobId, JobVerdict};
+use bruit_proto::executor::logs::{self, LogLock};
+use bruit_proto::log::client::messages::{Reply, Request};
+use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, GroupCall, GroupKey, Job, JobId, JobVerdict};
 use bruit_proto::log::replica::Log;
 use bruit_proto::time::Instant;
 
@@ -128,6 +129,9 @@ impl EventLog {
 
     #[doc(hidden)]
     pub async fn delete_group_task(&self, group: &str, topic: &str) -> Result<()> {
+        if self.0.is_client() {
+            return self.call_stores(group, topic, Request::DeleteGroup).await.map(drop);
+        }
         self.call_group(group, topic, Log::delete_group).await
     }
 
@@ -142,7 +146,35 @@ impl EventLog {
 
     #[doc(hidden)]
     pub async fn redrive_task(&self, group: &str, topic: &str) -> Result<u64> {
+        if self.0.is_client() {
+            return self.call_stores(group, topic, Request::Redrive).await;
+        }
         self.call_group(group, topic, Log::redrive).await
+    }
+
+    /// A redrive may take long, so the timeout applies only while no store works on the call.
+    async fn call_stores(&self, group: &str, topic: &str, request: fn(GroupKey) -> Request) -> Result<u64> {
+        self.0.check()?;
+        self.0.log.read(|log| log.call_group(clock::mono(), group, topic))?;
+        let request = request(GroupKey { name: group.into(), prefix: topic.into() });
+        let call = logs::begin_call(&Member(&self.0.node), &*self.0.log, request).expect("it is a client");
+        loop {
+            sleep(CATCH_UP_POLL).await;
+            self.0.check()?;
+            let reply = self.0.log.lock(|log| {
+                log.session.check_open()?;
+                let since = log.log().unserved_since(&call);
+                if since.is_some_and(|since| clock::mono().since(since) > log.store_timeout()) {
+                    return Err(log.lacks_stores("the call may still take effect"));
+                }
+                Ok(log.session.replica.take_reply(&call))
+            })?;
+            match reply {
+                Some((Reply::Count(count), _)) => return Ok(count),
+                Some((reply, _)) => return Err(reply.into_error()),
+                None => {}
+            }
+        }
     }
 
     async fn call_group<T>(

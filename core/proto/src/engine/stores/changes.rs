@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use crate::engine::Engine;
 use bruit_base::id::{CollectionId, NodeName};
+use bruit_base::wire::certificate::Role;
 use bruit_data::crdt::items;
 use bruit_data::replication::catalog::{Catalog, Change, Edit, Item, Seat, is_majority};
 use bruit_data::replication::enrollment::Mutant;
@@ -21,12 +22,42 @@ impl Engine {
             return Vec::new();
         }
         let mut edits = Vec::from_iter(self.stores.requests.iter().cloned().chain(self.next_step(catalog)));
-        let is_wanted = |id| self.has_open(id) && catalog.epoch > 0 && catalog.item(id).is_none();
-        let wanted =
-            self.stores.opened.iter().filter(|&(&id, opened)| is_wanted(id) && !opened.is_deleted(id, catalog));
-        edits.extend(wanted.take(CREATIONS_MAX).map(|(&id, opened)| Edit::Create(self.adopted(id, &opened.item))));
+        edits.extend(self.uncreated().take(CREATIONS_MAX).map(|(id, item)| Edit::Create(self.adopted(id, item))));
         edits.retain(|edit| catalog.needs(edit));
         edits
+    }
+
+    /// What is open here, and missing from the catalog.
+    fn uncreated(&self) -> impl Iterator<Item = (CollectionId, &Item)> {
+        self.stores.opened.iter().filter_map(|(&id, opened)| {
+            let catalog = self.stores.declared()?;
+            (self.has_open(id) && catalog.item(id).is_none() && !opened.is_deleted(id, catalog))
+                .then_some((id, &opened.item))
+        })
+    }
+
+    pub(super) fn is_creating(&self) -> bool {
+        let (stores, Some(catalog)) = (&self.stores, self.stores.declared()) else { return false };
+        let open = stores.opened.keys().filter(|&&id| self.has_open(id));
+        let Some(created) = open.map(|&id| catalog.item(id).map_or(u64::MAX, |item| item.created)).max() else {
+            return false;
+        };
+        let lacks = |seat: &Seat| match seat.name == self.members.local().name {
+            true => stores.synced < created,
+            false => stores.markers.iter().any(|peer| peer.name == seat.name && peer.marker.synced < created),
+        };
+        !catalog.has_majority(|seat| !lacks(seat))
+    }
+
+    /// The live replicas that do not know of the stores yet, or have data that the stores lack.
+    pub fn members_yet_to_adopt(&self) -> Vec<NodeName> {
+        let landmark = self.stores.declared().map_or(u64::MAX, |catalog| catalog.landmark());
+        let has_adopted = |name| self.marker_of(name).is_some_and(|it| it.landmark >= landmark && !it.is_creating);
+        let is_replica = |entry: &&Entry| {
+            entry.is_live() && self.role_in(entry) > Role::ReadOnly && entry.metadata.collections().next().is_some()
+        };
+        let replicas = self.members.iter().map(|(_, entry)| entry).filter(is_replica).map(|entry| &entry.name);
+        replicas.filter(|name| !has_adopted(name)).cloned().collect()
     }
 
     /// The next step of the founding or of a change. Every store proposes it, and Raft lets one succeed.

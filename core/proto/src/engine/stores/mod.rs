@@ -102,6 +102,8 @@ struct Marker {
     rank: (u64, u64),
     identity: u64,
     synced: u64,
+    /// The member has something open that no majority of the stores has copied yet.
+    is_creating: bool,
 }
 
 /// A live member that publishes a marker.
@@ -293,6 +295,7 @@ impl Engine {
             rank: if is_named { stores.rank } else { (0, 0) },
             identity: stores.identity(),
             synced: if is_named { stores.synced } else { 0 },
+            is_creating: self.is_creating(),
         }
     }
 

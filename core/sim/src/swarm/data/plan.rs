@@ -206,7 +206,8 @@ impl Mutant {
                     | Log::ClientNamesNothing
                     | Log::ShowsUncommitted
                     | Log::ServesWithoutSync
-                    | Log::ResumesByPlace,
+                    | Log::ResumesByPlace
+                    | Log::ConfirmsAttemptsAlone,
             )
         )
     }
