@@ -11,7 +11,6 @@ use alloc::vec::Vec;
 
 use bruit_base::outbox::Via;
 use bruit_base::wire::cache::{Message, VALUE_MAX, Value};
-use bruit_base::wire::cursor::Writer;
 
 /// The maximum segment size. Not derived: copying one takes microseconds.
 const SEGMENT: u64 = 60 << 10;
@@ -49,7 +48,7 @@ impl Sender {
     pub fn push(&mut self, mut message: Message) -> u64 {
         let (value, mut head) = (message.value().map(core::mem::take).unwrap_or_default(), Vec::with_capacity(96));
         head.extend([0; 2].into_iter().chain((value.len() as u32).to_le_bytes()));
-        Writer(&mut head).value(&message);
+        message.write(&mut head);
         let (len, start) = ((head.len() - PREFIX) as u16, self.end);
         head[..2].copy_from_slice(&len.to_le_bytes());
         self.end += (head.len() + value.len()) as u64;
@@ -125,7 +124,7 @@ impl Receiver {
             {
                 break;
             }
-            let mut message: Message = postcard::from_bytes(&self.head[PREFIX..]).ok()?;
+            let mut message = Message::read(&self.head[PREFIX..])?;
             *message.value().unwrap_or(&mut Value::default()) = core::mem::take(&mut self.value).into();
             self.head.clear();
             messages.push(message);

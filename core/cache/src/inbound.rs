@@ -86,8 +86,11 @@ impl Cache {
                 self.owner.on_request(now, self.era, Request { from, id, operation }, &mut self.links)
             }
             Message::Reply { id, result } => self.calls.on_reply(now, from, id, result),
-            Message::Propose { round, ring, rank, value_max } => {
-                self.is_ring_outdated |= link.rank != rank;
+            Message::Propose { round, ring, rank, value_max, details } => {
+                let details = details.filter(|_| !self.owner.rules.lack(Mutant::OmitsDetails));
+                let location = details.map(|details| details.location);
+                self.is_ring_outdated |= link.rank != rank || link.location.is_some() && link.location != location;
+                link.location = location;
                 (link.proposal, link.rank, link.value_max) = (Some((round, ring)), rank, value_max as usize);
             }
             Message::Accept { round } => link.has_accepted |= round == self.round,

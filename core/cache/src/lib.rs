@@ -47,14 +47,14 @@ pub use self::members::Listing;
 use self::members::Members;
 use self::mutants::{Mutant, Rules};
 use self::owner::{Answer, Owner, Request};
-use self::ring::{Partition, Ring};
+use self::ring::{Distance, Partition, Ring};
 use self::store::Shard;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::RunId;
 use bruit_base::outbox::Outgoing;
 use bruit_base::rng::Rng;
 use bruit_base::time::{Duration, Instant};
-use bruit_base::wire::cache::{Message, Operation, Outcome, Packet, Rank, VALUE_MAX};
+use bruit_base::wire::cache::{Details, Location, Message, Operation, Outcome, Packet, Rank, VALUE_MAX};
 
 /// Part of the protocol. Not derived: failure detection takes about as long as two leases.
 pub const LEASE: Duration = Duration::from_secs(2);
@@ -132,6 +132,7 @@ pub struct Cache {
     is_leased: bool,
     lease_end: Instant,
     rank: Rank,
+    location: Location,
     owner: Owner,
     calls: Calls,
     /// The calls that clear the cache, each with whether its era has begun.
@@ -165,6 +166,7 @@ impl Cache {
             is_leased: false,
             lease_end: now,
             rank: Rank::Owner,
+            location: Location::default(),
             owner: Owner::new(settings.max_bytes, rng),
             calls: Calls::default(),
             clears: Vec::new(),
@@ -234,6 +236,13 @@ impl Cache {
     /// Changes this member's rank. Other members fetch the entries that it no longer owns.
     pub fn set_rank(&mut self, rank: Rank) {
         if core::mem::replace(&mut self.rank, rank) != rank {
+            (self.is_ring_outdated, self.has_input) = (true, true);
+        }
+    }
+
+    /// Tells where this member runs. Backups move away from their owners' locations.
+    pub fn set_location(&mut self, location: Location) {
+        if core::mem::replace(&mut self.location, location) != location {
             (self.is_ring_outdated, self.has_input) = (true, true);
         }
     }
@@ -365,8 +374,15 @@ impl Cache {
         self.owner.install(self.me, &self.ring);
         let value_max = self.owner.store.value_max().min(VALUE_MAX) as u32;
         for link in self.links.values_mut() {
-            let proposal =
-                Message::Propose { round: self.round, ring: self.ring.fingerprint, rank: self.rank, value_max };
+            let details =
+                Some(Details { location: self.location }).filter(|_| !self.owner.rules.lack(Mutant::OmitsDetails));
+            let proposal = Message::Propose {
+                round: self.round,
+                ring: self.ring.fingerprint,
+                rank: self.rank,
+                value_max,
+                details,
+            };
             (link.proposed, link.has_accepted) = (link.sender.push(proposal), false);
         }
     }
@@ -392,7 +408,14 @@ impl Cache {
             && self.links.values().all(|link| link.has_accepted || is_hasty)
         {
             (self.is_agreed, self.is_established, self.is_leased) = (true, true, true);
-            self.owner.on_agreement(&self.ring, self.copies);
+            let is_blind = self.owner.rules.lack(Mutant::IgnoresMachines);
+            let distance = |run| {
+                Distance::between(
+                    self.location,
+                    self.links.get(&run).and_then(|link| link.location).filter(|_| !is_blind),
+                )
+            };
+            self.owner.on_agreement(|partition| (self.copies > 1).then(|| self.ring.backup(partition, distance))?);
             out.finished.extend(
                 self.clears.extract_if(.., |(_, has_begun)| *has_begun).map(|(call, _)| (call, Ok(Vec::new()))),
             );

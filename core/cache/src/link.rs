@@ -12,7 +12,7 @@ use super::{BEAT, Output};
 use bruit_base::id::RunId;
 use bruit_base::outbox::Via;
 use bruit_base::time::{Duration, Instant};
-use bruit_base::wire::cache::{Header, LinkId, Packet, Rank, VALUE_MAX};
+use bruit_base::wire::cache::{Header, LinkId, Location, Packet, Rank, VALUE_MAX};
 
 /// How long an acknowledgement is delayed, to piggyback on a segment. Not derived.
 pub const ACK_DELAY: Duration = Duration::from_millis(15);
@@ -30,6 +30,7 @@ pub struct Link {
     /// Whether this member was established when the link began, and whether the peer was, once both know both ends.
     pub was_established: (bool, Option<bool>),
     pub rank: Rank,
+    pub location: Option<Location>,
     /// The largest value that the peer stores.
     pub value_max: usize,
     pub heard: Instant,
@@ -61,6 +62,7 @@ impl Link {
             opening,
             was_established: (is_established, None),
             rank: Rank::Owner,
+            location: None,
             value_max: VALUE_MAX,
             heard: now,
             their_clock: 0,

@@ -17,4 +17,8 @@ mutants! {
     SkipsFetch,
     /// Both sides of a healed network partition keep their entries.
     MergesEntries,
+    /// A backup may be on its owner's machine.
+    IgnoresMachines,
+    /// A member neither sends nor reads the details of proposals, like release 0.1.2.
+    OmitsDetails,
 }

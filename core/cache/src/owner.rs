@@ -185,14 +185,13 @@ impl Owner {
         self.queued_bytes = 0;
     }
 
-    pub fn on_agreement(&mut self, ring: &Ring, copies: usize) {
+    pub fn on_agreement(&mut self, backup_of: impl Fn(Partition) -> Option<RunId>) {
         self.answers.append(&mut self.unbacked);
         for (partition, state) in Partition::all().zip(&self.states) {
-            let wanted = ring.backup(partition).filter(|_| copies > 1);
             match *state {
-                State::Served { backup, .. } if backup == wanted => {}
+                State::Served { backup, .. } if backup == backup_of(partition) => {}
                 State::Foreign => {}
-                _ => _ = self.due.insert(partition, wanted),
+                _ => _ = self.due.insert(partition, backup_of(partition)),
             }
         }
     }

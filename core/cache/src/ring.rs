@@ -1,4 +1,7 @@
 //! Maps keys to partitions, and partitions to members by rendezvous hashing (Thaler and Ravishankar 1998).
+//!
+//! All members must agree on the owners, which therefore depend only on the members and their ranks. A backup is its
+//! owner's choice alone: a later owner finds the copies by asking every member.
 
 use alloc::vec::Vec;
 
@@ -6,7 +9,7 @@ use siphasher::sip::SipHasher13;
 
 use bruit_base::id::RunId;
 use bruit_base::rng::mix;
-use bruit_base::wire::cache::Rank;
+use bruit_base::wire::cache::{Location, Rank};
 
 /// Part of the protocol. Chosen: each of ten members owns its share within about 10 %.
 pub const PARTITIONS: usize = 1024;
@@ -15,9 +18,22 @@ pub const PARTITIONS: usize = 1024;
 pub struct Partition(u16);
 
 pub struct Ring {
-    /// The owner and the backup of each partition.
-    places: Vec<[Option<RunId>; 2]>,
+    owners: Vec<Option<RunId>>,
+    /// The members that are not leaving, each with whether its rank is [`Rank::Owner`].
+    candidates: Vec<(bool, RunId)>,
     pub fingerprint: u64,
+}
+
+/// How far another member is from this one, and so how unlikely to fail with it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Distance {
+    SameMachine,
+    /// It runs release 0.1.2.
+    Unknown,
+    /// Another container, or a clone of a virtual machine.
+    OtherAddress,
+    OtherMachine,
+    OtherMachineAndAddress,
 }
 
 impl Partition {
@@ -45,26 +61,48 @@ impl Partition {
 impl Ring {
     /// Members of every rank take part in agreements.
     pub fn new(era: u64, members: impl Iterator<Item = (RunId, Rank)>) -> Ring {
-        let (mut best, mut fingerprint) = (alloc::vec![[None; 2]; PARTITIONS], mix(era));
+        let (mut candidates, mut fingerprint) = (Vec::new(), mix(era));
         for (run, rank) in members {
             fingerprint = fingerprint.wrapping_add(mix(mix(run.get()) ^ rank as u64));
-            for (partition, [first, second]) in (0..).zip(&mut best).filter(|_| rank != Rank::Leaving) {
-                let score = Some((rank == Rank::Owner, mix(mix(run.get()).wrapping_add(partition)), run));
-                (*first, *second) = (score.max(*first), score.min(*first).max(*second));
-            }
+            candidates.extend((rank != Rank::Leaving).then_some((rank == Rank::Owner, run)));
         }
-        Ring { places: best.into_iter().map(|two| two.map(|one| one.map(|(.., run)| run))).collect(), fingerprint }
+        let owner = |partition| {
+            let best = candidates.iter().max_by_key(|&&(is_owner, run)| (is_owner, score(run, partition), run));
+            best.map(|&(_, run)| run)
+        };
+        Ring { owners: Partition::all().map(owner).collect(), candidates, fingerprint }
     }
 
     pub fn owner(&self, partition: Partition) -> Option<RunId> {
-        self.places[partition.index()][0]
+        self.owners[partition.index()]
     }
 
-    pub fn backup(&self, partition: Partition) -> Option<RunId> {
-        self.places[partition.index()][1]
+    /// Chooses among the members of the highest rank that are farthest from the owner.
+    pub fn backup(&self, partition: Partition, distance: impl Fn(RunId) -> Distance) -> Option<RunId> {
+        let others = self.candidates.iter().filter(|&&(_, run)| Some(run) != self.owner(partition));
+        others
+            .max_by_key(|&&(is_owner, run)| (is_owner, distance(run), score(run, partition), run))
+            .map(|&(_, run)| run)
     }
 
     pub fn has_owners(&self) -> bool {
-        self.places[0][0].is_some()
+        !self.candidates.is_empty()
     }
+}
+
+impl Distance {
+    pub fn between(here: Location, there: Option<Location>) -> Distance {
+        let Some(there) = there else { return Distance::Unknown };
+        let is_other_address = here.address != there.address;
+        match (here.machine.zip(there.machine).map_or(is_other_address, |(a, b)| a != b), is_other_address) {
+            (false, false) => Distance::SameMachine,
+            (false, true) => Distance::OtherAddress,
+            (true, false) => Distance::OtherMachine,
+            (true, true) => Distance::OtherMachineAndAddress,
+        }
+    }
+}
+
+fn score(run: RunId, partition: Partition) -> u64 {
+    mix(mix(run.get()).wrapping_add(partition.0.into()))
 }

@@ -1,4 +1,4 @@
-//! The host name, the resolver's settings, and the addresses and indices of the network interfaces.
+//! The machine's name and identity, the resolver's settings, and the addresses and indices of the network interfaces.
 
 use crate::sys::host;
 pub use crate::sys::host::{addresses, local_hosts, number_at, resolver_settings};
@@ -12,6 +12,11 @@ pub fn number_of(name: &str) -> Option<u32> {
 pub fn hostname() -> String {
     let name: String = host::hostname().chars().filter(|c| !c.is_control()).take(48).collect();
     if name.is_empty() { "node".into() } else { name }
+}
+
+/// A text that the processes of one machine share. On Linux, those in different containers share it too.
+pub fn machine_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_else(|_| hostname())
 }
 
 #[cfg(test)]

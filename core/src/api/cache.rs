@@ -13,7 +13,7 @@ use crate::node::replicas::check_running;
 use crate::node::{Node, Shared};
 use crate::pending::caches::Outcomes;
 use crate::types::Wait;
-use bruit_os::clock;
+use bruit_os::{clock, interfaces};
 use bruit_proto::cache::{Settings, Stats};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
@@ -81,8 +81,13 @@ impl Node {
         }
         let merged = defaults.for_cache(options)?;
         let settings = Settings { max_bytes: merged.cache_bytes, copies: merged.cache_copies };
-        node.call(|live, out, now| live.engine.open_cache(now, id, name, settings, out))?
-            .map_err(|e| named(name, &e))?;
+        // A simulated run must not depend on its host.
+        let machine = node.process().is_none().then(interfaces::machine_id);
+        node.call(|live, out, now| {
+            machine.iter().for_each(|machine| live.engine.set_machine(machine));
+            live.engine.open_cache(now, id, name, settings, out)
+        })?
+        .map_err(|e| named(name, &e))?;
         Ok(Cache(Arc::new(Handle { node, id, name: name.into(), is_closed: AtomicBool::new(false) })))
     }
 }

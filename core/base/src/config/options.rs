@@ -390,8 +390,10 @@ group "Shared collections" {
     cache_bytes: usize as Size = "64MiB", in "64KiB" to "1024GiB", from "memcached's default";
     /// How many members hold each cache entry. With 2, a crash causes no misses, and a write waits for the backup.
     cache_copies: usize as Count = 1, in 1 to 2, unit "members", from "as memcached and Olric";
+    /// The name of this node's machine, rack or zone. The two copies of a cache entry go to different ones where possible. If empty, nodes count as one machine when they share a kernel, as containers do.
+    cache_machine: String as Name = "", from "most clusters survive one machine's failure, not a zone's";
     /// Whether this node holds cache entries only when no other member can. Set it in short-lived processes, so that no entries move to them.
-    cache_standby: bool as Bool = false, from "capacity should grow with the members";
+    cache_standby: bool as Bool = false, from "capacity should grow with the members", live;
     /// Whether a node with `data_dir` keeps its writer IDs for that directory's next process, instead of handing them to another replica. Set it if the directory is always reused on the same machine.
     keep_writer_ids: bool as Bool = false, from "a new container or machine would not find them";
     /// The memory in which this node parks collections whose last replica leaves. 0 disables parking, also of this node's own collections.

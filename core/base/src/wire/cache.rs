@@ -4,6 +4,8 @@
 //! packet   cache id (8 B) · 40 · `Packet` in postcard · for `Segment`, bytes of the stream
 //! stream   (length of the message (2 B) · length of its value (4 B) · `Message` in postcard · value)*
 //! ```
+//!
+//! Within its length, a `Propose` is followed by its [`Details`]. Release 0.1.2 ignores them, and sends none.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -164,6 +166,21 @@ pub struct LinkId {
     pub serial: u64,
 }
 
+/// Where a member runs. Both are hashes, which are only compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Location {
+    /// Of `cache_machine`, or else of the kernel's identity, which containers share.
+    pub machine: Option<u64>,
+    /// Of the advertised IP address.
+    pub address: u64,
+}
+
+/// What a proposal says about its sender. A later release may append fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Details {
+    pub location: Location,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Message {
     Request {
@@ -180,6 +197,8 @@ pub enum Message {
         ring: u64,
         rank: Rank,
         value_max: u32,
+        #[serde(skip)]
+        details: Option<Details>,
     },
     /// The sender has the same ring, and everything that it sent under earlier rings has arrived.
     Accept {
@@ -241,6 +260,22 @@ impl Packet {
 }
 
 impl Message {
+    /// Appends the message without its value.
+    pub fn write(&self, bytes: &mut Vec<u8>) {
+        Writer(bytes).value(self);
+        if let Message::Propose { details: Some(details), .. } = self {
+            Writer(bytes).value(details);
+        }
+    }
+
+    pub fn read(bytes: &[u8]) -> Option<Message> {
+        let (mut message, rest) = postcard::take_from_bytes(bytes).ok()?;
+        if let (Message::Propose { details, .. }, [_, ..]) = (&mut message, rest) {
+            *details = Some(postcard::from_bytes(rest).ok()?);
+        }
+        Some(message)
+    }
+
     /// The value, which follows the encoded message in the stream.
     pub fn value(&mut self) -> Option<&mut Value> {
         match self {

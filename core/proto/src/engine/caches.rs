@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::IpAddr;
 
 use super::application::view::Warning;
 use super::services::{Incoming, Service, is_minimal};
@@ -16,9 +17,10 @@ use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::RunId;
 use bruit_base::message::DATA_TOPIC;
 use bruit_base::outbox::{Completion, Outbox};
+use bruit_base::rng::mix;
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant, Now};
-use bruit_base::wire::cache::{Action, KEY_MAX, Operation, Packet, Rank, VALUE_MAX};
+use bruit_base::wire::cache::{Action, KEY_MAX, Location, Operation, Packet, Rank, VALUE_MAX};
 use bruit_base::wire::certificate::Role;
 use bruit_base::wire::frame::LISTS_REPLICAS;
 use bruit_cache::mutants::Rules;
@@ -46,6 +48,9 @@ pub(super) struct Caches {
     /// The [`Engine::replicas_version`] that the caches have seen.
     version: Option<u64>,
     pub deadline: Option<Instant>,
+    /// A hash of what [`Engine::set_machine`] was given.
+    machine: Option<u64>,
+    rules: Rules,
 }
 
 struct OpenCache {
@@ -138,8 +143,17 @@ impl Engine {
         self.caches.open.values().any(|open| open.cache.stats().entries > 0)
     }
 
+    /// Identifies this node's machine, unless `cache_machine` does. Without either, only its address does.
+    pub fn set_machine(&mut self, id: &str) {
+        let machine = Some(digest(id.as_bytes()));
+        if core::mem::replace(&mut self.caches.machine, machine) != machine {
+            self.caches.version = None;
+        }
+    }
+
+    /// Sets the rules of the caches that are opened from now on.
     pub fn set_cache_rules(&mut self, rules: Rules) {
-        self.caches.open.values_mut().for_each(|open| open.cache.set_rules(rules));
+        self.caches.rules = rules;
     }
 
     /// Starts operations, or clears the cache for `None`. Returns the ID of the [`Completion::Cached`] that follows.
@@ -212,11 +226,12 @@ impl Engine {
         let mut used: u64 = self.caches.open.values().map(|open| load(&open.cache)).sum();
         let mut next = self.caches.open.keys().next().copied();
         while let Some(id) = next {
-            let table = has_new_members.then(|| (self.cache_table(id), self.has_first_view()));
+            let table = has_new_members.then(|| (self.cache_table(id), self.has_first_view(), self.location()));
             let mut rest = self.caches.open.range_mut(id..);
             let (_, open) = rest.next().expect("it was found just now");
             next = rest.next().map(|(&id, _)| id);
-            table.into_iter().for_each(|(table, is_complete)| {
+            table.into_iter().for_each(|(table, is_complete, location)| {
+                open.cache.set_location(location);
                 open.cache.on_members(now.mono, table, is_complete, &mut self.caches.out)
             });
             let is_leaving = is_node_leaving || open.handles == 0 && open.parked_until.is_none_or(|at| at <= now.mono);
@@ -254,7 +269,8 @@ impl Engine {
     fn find_or_create_cache(&mut self, now: Now, id: CollectionId, settings: Settings) -> Result<&mut OpenCache> {
         if !self.caches.open.contains_key(&id) {
             self.caches.last_id += 1;
-            let cache = Cache::new(now.mono, (id.0, self.run(), self.caches.last_id), settings, &mut self.rng);
+            let mut cache = Cache::new(now.mono, (id.0, self.run(), self.caches.last_id), settings, &mut self.rng);
+            cache.set_rules(self.caches.rules);
             self.caches.open.insert(
                 id,
                 OpenCache { cache, name: String::new(), handles: 0, parked_until: None, offered_until: None },
@@ -305,6 +321,15 @@ impl Engine {
         {
             open.parked_until = Some(until);
         }
+    }
+
+    fn location(&self) -> Location {
+        let named = Some(&self.config.cache_machine).filter(|name| !name.is_empty());
+        let address = match self.members.local().addr().ip().to_canonical() {
+            IpAddr::V4(ip) => digest(&ip.octets()),
+            IpAddr::V6(ip) => digest(&ip.octets()),
+        };
+        Location { machine: named.map(|name| digest(name.as_bytes())).or(self.caches.machine), address }
     }
 
     fn cache_table(&self, id: CollectionId) -> BTreeMap<RunId, Listing> {
@@ -385,6 +410,11 @@ impl Caches {
         }
         counters
     }
+}
+
+/// Part of the protocol.
+fn digest(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |hash, &byte| mix(hash ^ u64::from(byte) ^ 0x100))
 }
 
 fn add_totals(counters: &mut Counters, stats: &Stats) {

@@ -40,6 +40,8 @@ class Settings:
         self.voter: Optional[dict[str, str]] = None
         """The options of this machine's voter, if it has one."""
         defaults: dict[str, object] = {"bind": "127.0.0.1:0", "keep_writer_ids": True, "cache_standby": servers.is_in_pool()}
+        if machine or machines:
+            defaults["cache_machine"] = self.machine
         if is_alone:
             defaults.update(quorum=voter.NAME, quorum_lease=_LOCAL_LEASE, quorum_heartbeat=voter.HEARTBEAT)
             self.voter = {"name": voter.NAME}

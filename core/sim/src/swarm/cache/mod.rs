@@ -102,15 +102,16 @@ impl Trial {
         (config.seeds, config.heal_interval) = ([address(SEED).to_string()].into(), Duration::from_secs(2));
         config.cache_standby = self.rng.chance(1, 5);
         let i = self.world.add(&format!("n{}", self.world.len()), config);
-        self.world.call(i, |engine, _, _| engine.offer_replica_lists());
+        self.world.call(i, |engine, _, _| {
+            engine.offer_replica_lists();
+            engine.set_cache_rules(self.rules);
+        });
         i
     }
 
     fn open(&mut self, i: NodeIndex) -> Checked {
         self.users.push(i);
-        let opened = self.world.call(i, |engine, now, out| {
-            engine.open_cache(now, ID, "cache", self.settings, out).map(|()| engine.set_cache_rules(self.rules))
-        });
+        let opened = self.world.call(i, |engine, now, out| engine.open_cache(now, ID, "cache", self.settings, out));
         opened.map_err(|error| error.text)
     }
 
