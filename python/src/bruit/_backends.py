@@ -12,7 +12,7 @@ from bruit._convert import Duration
 from bruit._node import Node
 from bruit._node_base import NodeBase
 from bruit._states import NodeState
-from bruit._workers import registry
+from bruit._workers import registry, servers
 from bruit._workers.node import Worker, new_worker
 from bruit._workers.settings import Directory, Settings
 from bruit.errors import InvalidError, StateError
@@ -102,7 +102,8 @@ def _shared_worker(backend: str, registration: registry.Registration, options: d
 def _start_worker(registration: registry.Registration, options: dict[str, Any]) -> Worker:
     given = {**registration.arguments, **options}
     start, machine, machines = given.pop("start", True), given.pop("machine", None), given.pop("machines", None)
-    worker = new_worker(Settings(registration.directory, machine, machines, given), start)
+    is_command = start and not registration.is_wanted and not servers.is_server()
+    worker = new_worker(Settings(registration.directory, machine, machines, given), start, is_command=is_command)
     registration.offer(worker, is_unclaimed=True)
     if multiprocessing.parent_process() is not None:
         # Such a child skips `atexit`, and would take its part of the data with it.

@@ -27,6 +27,8 @@ class Registration:
         """Those of the last worker. Its replacement, for example in a forked child, needs them to join the same cluster."""
         self.is_unclaimed = False
         """A backend has started the worker, and the application has not asked for it yet."""
+        self.is_wanted = False
+        """The application itself has asked for a worker, in this process or before it forked."""
         self._worker: Optional[weakref.ref[WorkerBase]] = None
         self._lock = _threads.Lock()
 
@@ -41,6 +43,7 @@ class Registration:
 
     def offer(self, worker: WorkerBase, *, is_unclaimed: bool = False) -> None:
         """Register a worker, unless there is one."""
+        self.is_wanted |= not is_unclaimed
         if self.current() is None:
             self.arguments, self.is_unclaimed = worker._settings.arguments, is_unclaimed
             self._worker = weakref.ref(worker)

@@ -10,12 +10,28 @@ import importlib
 import os
 import pathlib
 import sys
+import threading
 import traceback
 from typing import Any, Callable
+
+# A process is a web server if one of these packages or modules has called the application.
+_SERVERS = (
+    *("gunicorn", "uvicorn", "hypercorn", "daphne", "granian", "waitress", "cheroot", "aiohttp.web", "socketserver"),
+    *("django.core.management.commands.runserver", "django.core.handlers.wsgi", "werkzeug.serving"),
+)
 
 _exit_hooks: dict[Callable[[], None], None] = {}
 _wrapped: set[type] = set()
 _stopping_uvicorn: Any = None
+
+
+def is_server() -> bool:
+    """Return whether this process is a web server. Imports prove nothing, because commands load the same application."""
+    if "uwsgi" in sys.modules or hasattr(sys.modules.get("mod_wsgi"), "process_group"):  # These embed Python.
+        return True
+    tops = sys._getframe(), sys._current_frames().get(threading.main_thread().ident or 0)
+    callers = {f"{frame.f_globals.get('__name__')}." for top in tops if top is not None for frame, _ in traceback.walk_stack(top)}
+    return any(caller.startswith(f"{server}.") for caller in callers for server in _SERVERS)
 
 
 def is_recycled() -> bool:
