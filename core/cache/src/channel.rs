@@ -9,6 +9,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use bruit_base::blob::Blob;
 use bruit_base::outbox::Via;
 use bruit_base::wire::cache::{Message, VALUE_MAX, Value};
 
@@ -54,6 +55,14 @@ impl Sender {
         self.end += (head.len() + value.len()) as u64;
         self.queue.push_back((start, head, value));
         self.end
+    }
+
+    /// The keys of the writes that the peer, as their backup, has not acknowledged.
+    pub fn unacked_writes(&self) -> impl Iterator<Item = Blob> {
+        self.queue.iter().filter_map(|(_, head, _)| match Message::read(&head[PREFIX..])? {
+            Message::Copy { key, round: None, .. } | Message::Remove { key } => Some(key),
+            _ => None,
+        })
     }
 
     pub fn is_congested(&self) -> bool {

@@ -3,10 +3,10 @@
 use super::link::Link;
 use super::mutants::Mutant;
 use super::owner::Request;
-use super::ring::Partition;
+use super::ring::{Partition, Partitions};
 use super::store::Entry;
 use super::transfer::copy;
-use super::{Cache, LEASE, Loss, Output};
+use super::{Cache, LEASE, Output};
 use bruit_base::id::RunId;
 use bruit_base::time::Instant;
 use bruit_base::wire::cache::{Header, KEY_MAX, Message, Packet, Rank};
@@ -36,17 +36,19 @@ impl Cache {
         self.lease_end = self.lease_end.max(echoed + LEASE);
         self.owner.answers.extend(released);
         if is_merge && !self.owner.rules.lack(Mutant::MergesEntries) {
-            out.losses.push(Loss::Merge);
-            self.begin_era(self.era.max(header.era).saturating_add(1));
-        } else if header.era > self.era {
+            self.begin_merge(from);
+        }
+        if header.era > self.era {
             self.begin_era(header.era);
         }
         out.malformed += u64::from(messages.is_none());
         for message in messages? {
             self.install_ring();
-            if matches!(message, Message::Propose { .. }) {
+            match message {
                 // From now on the peer acknowledges, but drops, what it had fetched under its previous ring.
-                self.owner.forget_holder(from, unacked);
+                Message::Propose { .. } => self.owner.forget_holder(from, unacked),
+                Message::Survey { round, partition, .. } => self.before_survey(from, round, Partition::new(partition)),
+                _ => {}
             }
             self.on_message(now, from, header, message, out);
             // Only a member that keeps sending requests without acknowledging anything reaches this limit.
@@ -81,7 +83,7 @@ impl Cache {
             link.rank == Rank::Leaving || !matches!(message, Message::Request { .. } | Message::Reply { .. });
         match message {
             Message::Request { operation, .. } if operation.key.len() > KEY_MAX => out.malformed += 1,
-            Message::Copy { key, .. } if key.len() > KEY_MAX => out.malformed += 1,
+            Message::Copy { key, .. } | Message::Changed { key } if key.len() > KEY_MAX => out.malformed += 1,
             Message::Request { id, operation } => {
                 self.owner.on_request(now, self.era, Request { from, id, operation }, &mut self.links)
             }
@@ -92,6 +94,7 @@ impl Cache {
                 self.is_ring_outdated |= link.rank != rank || link.location.is_some() && link.location != location;
                 link.location = location;
                 (link.proposal, link.rank, link.value_max) = (Some((round, ring)), rank, value_max as usize);
+                self.on_details(from, header.era, details);
             }
             Message::Accept { round } => link.has_accepted |= round == self.round,
             Message::Survey { round, partition, fetch } => {
@@ -120,6 +123,8 @@ impl Cache {
             }
             Message::Remove { key } => store.remove(Partition::of(&key), &key),
             Message::Discard { partition } => store.discard(Partition::new(partition)),
+            Message::Changed { key } => self.on_changed(key),
+            Message::Reported { partitions } => self.on_reported(from, Partitions(partitions)),
         }
     }
 }

@@ -10,8 +10,8 @@
 //!    only after twice that much silence. After a pause that could be that long, it restarts with no entries.
 //! 3. **Every copy is current.** A copy either receives each write before the caller gets its reply, or was discarded
 //!    before the partition was served.
-//! 4. **Eras.** When two members that have served independently meet, a new era begins, and all members drop their
-//!    entries.
+//! 4. **Merges.** When two members that have served independently meet, each drops the keys that the other has changed.
+//!    If they cannot tell each other, a new *era* begins, in which all members drop their entries, as after a clear.
 //!
 //! | file | |
 //! |---|---|
@@ -19,6 +19,7 @@
 //! | `link`, `channel`, `inbound` | heartbeats and the message stream between two members |
 //! | `calls` | the caller's side |
 //! | `owner`, `transfer` | the owner's side; moving a partition |
+//! | `merge`, `changes` | reconciling the sides of a network partition; the records of changed keys |
 //! | `operations`, `limiter`, `store` | operations on an entry; rate limits; eviction |
 
 #![cfg_attr(not(test), no_std)]
@@ -27,11 +28,13 @@
 extern crate alloc;
 
 mod calls;
+mod changes;
 mod channel;
 mod inbound;
 mod limiter;
 mod link;
 mod members;
+mod merge;
 pub mod mutants;
 mod operations;
 mod owner;
@@ -45,6 +48,7 @@ use self::calls::Calls;
 use self::link::{ACK_DELAY, Links};
 pub use self::members::Listing;
 use self::members::Members;
+use self::merge::Merges;
 use self::mutants::{Mutant, Rules};
 use self::owner::{Answer, Owner, Request};
 use self::ring::{Distance, Partition, Ring};
@@ -54,7 +58,7 @@ use bruit_base::id::RunId;
 use bruit_base::outbox::Outgoing;
 use bruit_base::rng::Rng;
 use bruit_base::time::{Duration, Instant};
-use bruit_base::wire::cache::{Details, Location, Message, Operation, Outcome, Packet, Rank, VALUE_MAX};
+use bruit_base::wire::cache::{Location, Message, Operation, Outcome, Packet, Rank, VALUE_MAX};
 
 /// Part of the protocol. Not derived: failure detection takes about as long as two leases.
 pub const LEASE: Duration = Duration::from_secs(2);
@@ -104,7 +108,10 @@ pub struct Output {
 #[derive(Clone, Copy, Debug)]
 pub enum Loss {
     Pause,
+    /// The sides of a network partition could not tell each other what they had changed.
     Merge,
+    /// Another side may have changed this many entries.
+    Outdated(u64),
     /// The cache was closed before other members had confirmed this many entries.
     HandOver(u64),
 }
@@ -117,6 +124,7 @@ pub struct Cache {
     opening: u64,
     copies: usize,
     members: Members,
+    merges: Merges,
     links: Links,
     /// The serial of the most recent link.
     serial: u64,
@@ -155,6 +163,7 @@ impl Cache {
             opening,
             copies: settings.copies,
             members: Members::default(),
+            merges: Merges::default(),
             links: Links::new(),
             serial: 0,
             era: 0,
@@ -291,6 +300,7 @@ impl Cache {
             self.beat(now);
         }
         self.agree(now, is_beat, out);
+        self.merges.report_losses(out);
         self.dispatch(now);
         self.owner.run_transfers(now, (self.era, self.round), &mut self.links);
         for Answer { to, id, result } in self.owner.answers.drain(..) {
@@ -343,11 +353,16 @@ impl Cache {
         self.owner.on_link_end(self.me, core::iter::empty(), &mut self.links);
         self.calls.on_lost(self.me);
         self.clears.iter_mut().for_each(|(_, has_begun)| *has_begun = false);
+        self.merges.start_over();
         // An era that no other member has seen must not clear the cache now.
         self.begin_era(0);
     }
 
     fn begin_era(&mut self, era: u64) {
+        if self.is_established {
+            self.owner.journal.record_partitions(self.last_input, Partition::all());
+        }
+        self.merges.on_clear();
         self.owner.store.clear();
         self.owner.suspend(|_| true);
         (self.era, self.is_ring_outdated) = (era, true);
@@ -356,6 +371,7 @@ impl Cache {
     fn beat(&mut self, now: Instant) {
         self.next_beat = now + BEAT;
         self.exclude_silent(now);
+        self.review_absences(now);
         self.owner.redirect_queued();
         for _ in 0..SWEPT {
             self.swept = Partition::new(self.swept.number() + 1);
@@ -373,16 +389,10 @@ impl Cache {
         (self.round, self.is_agreed) = (self.round + 1, false);
         self.owner.install(self.me, &self.ring);
         let value_max = self.owner.store.value_max().min(VALUE_MAX) as u32;
-        for link in self.links.values_mut() {
-            let details =
-                Some(Details { location: self.location }).filter(|_| !self.owner.rules.lack(Mutant::OmitsDetails));
-            let proposal = Message::Propose {
-                round: self.round,
-                ring: self.ring.fingerprint,
-                rank: self.rank,
-                value_max,
-                details,
-            };
+        for run in Vec::from_iter(self.links.keys().copied()) {
+            let (ring, details) = (self.ring.fingerprint, self.prepare_proposal(run));
+            let proposal = Message::Propose { round: self.round, ring, rank: self.rank, value_max, details };
+            let link = self.links.get_mut(&run).expect("it was listed just now");
             (link.proposed, link.has_accepted) = (link.sender.push(proposal), false);
         }
     }
@@ -393,14 +403,10 @@ impl Cache {
         self.install_ring();
         let is_hasty = self.owner.rules.lack(Mutant::SkipsAgreement);
         // Writes under the previous ring must reach their backups before a new owner looks for copies.
-        if self.links.values().any(|link| link.sender.acked < link.proposed) && !is_hasty {
+        if self.links.values().any(|link| link.sender.acked < link.proposed) && !is_hasty || !self.is_informed() {
             return;
         }
-        for link in self.links.values_mut() {
-            if let Some((round, _)) = link.proposal.take_if(|&mut (_, ring)| ring == self.ring.fingerprint) {
-                link.sender.push(Message::Accept { round });
-            }
-        }
+        self.accept_proposals();
         let has_lease = now < self.lease_end || self.links.is_empty();
         if !self.is_agreed
             && has_found_all
@@ -408,6 +414,7 @@ impl Cache {
             && self.links.values().all(|link| link.has_accepted || is_hasty)
         {
             (self.is_agreed, self.is_established, self.is_leased) = (true, true, true);
+            self.end_merge(now);
             let is_blind = self.owner.rules.lack(Mutant::IgnoresMachines);
             let distance = |run| {
                 Distance::between(

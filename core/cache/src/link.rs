@@ -7,6 +7,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use super::channel::{Receiver, Sender};
+use super::merge::LinkHistory;
 use super::owner::Answer;
 use super::{BEAT, Output};
 use bruit_base::id::RunId;
@@ -52,6 +53,7 @@ pub struct Link {
     /// The offset after this member's proposal, and whether the peer has accepted it.
     pub proposed: u64,
     pub has_accepted: bool,
+    pub history: LinkHistory,
 }
 
 impl Link {
@@ -77,6 +79,7 @@ impl Link {
             proposal: None,
             proposed: 0,
             has_accepted: false,
+            history: LinkHistory::default(),
         }
     }
 

@@ -15,7 +15,7 @@ use bruit_base::time::Instant;
 use bruit_base::wire::cache::{LinkId, Packet};
 
 /// Rosters add no members beyond this number. Not derived.
-const LINKS_MAX: usize = 4096;
+pub const LINKS_MAX: usize = 4096;
 
 /// What the member table says about another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +47,10 @@ impl Cache {
         self.members.closed.retain(|run, _| table.contains_key(run));
         for (run, listing) in table {
             match (before.get(&run).and_then(|before| before.opening), listing.opening) {
-                _ if listing.has_ended => self.unlink(run),
+                _ if listing.has_ended => {
+                    self.unlink(run);
+                    self.forget_absence(run);
+                }
                 _ if !listing.is_live => {}
                 (_, Some(opening)) => self.link(now, run, opening),
                 (Some(opening), None) => self.on_goodbye(run, opening),
@@ -76,6 +79,7 @@ impl Cache {
 
     pub(super) fn unlink(&mut self, run: RunId) {
         if let Some(link) = self.links.remove(&run) {
+            self.remember(run, &link);
             self.owner.on_link_end(run, link.held.into_iter().map(|(_, answer)| answer), &mut self.links);
             self.calls.on_lost(run);
             self.is_ring_outdated = true;
@@ -87,6 +91,7 @@ impl Cache {
         *closed = opening.max(*closed);
         if self.links.get(&run).is_some_and(|link| link.opening <= opening) {
             self.unlink(run);
+            self.forget_absence(run);
         }
     }
 

@@ -21,4 +21,16 @@ mutants! {
     IgnoresMachines,
     /// A member neither sends nor reads the details of proposals, like release 0.1.2.
     OmitsDetails,
+    /// A member keeps the keys that the other side has changed.
+    IgnoresChangedKeys,
+    /// A member reports no partitions in place of the keys that it does not know.
+    ReportsOnlyKeys,
+    /// A member does not report for those that have left its side.
+    ForgetsDepartures,
+    /// A member does not report a write that was on its way to the backup when the network failed.
+    ForgetsUnbackedWrites,
+    /// A member that has founded the cache reports only its own changes.
+    TrustsFounders,
+    /// After a merge, an owner fetches only copies that are larger than its own.
+    KeepsOneSide,
 }

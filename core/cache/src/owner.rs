@@ -9,18 +9,19 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use super::changes::Journal;
 use super::channel::WINDOW;
 use super::link::Links;
 use super::mutants::{Mutant, Rules};
 use super::operations::{Effect, apply};
-use super::ring::{PARTITIONS, Partition, Ring};
+use super::ring::{PARTITIONS, Partition, Partitions, Ring};
 use super::store::{HashKeys, Store};
 use super::transfer::{Transfer, copy};
 use bruit_base::footprint::footprint;
 use bruit_base::id::RunId;
 use bruit_base::rng::Rng;
 use bruit_base::time::Instant;
-use bruit_base::wire::cache::{Message, Operation, Outcome, Rank, Refusal};
+use bruit_base::wire::cache::{Action, Message, Operation, Outcome, Rank, Refusal};
 
 /// How many transfers may always run at once, and how many more when operations are waiting for them. Not derived.
 const TRANSFERS_MIN: usize = 16;
@@ -31,6 +32,9 @@ const QUEUED_MAX: usize = 64 << 20;
 
 pub struct Owner {
     pub store: Store,
+    pub journal: Journal,
+    /// The partitions whose copies may have different keys, because two sides have served them.
+    pub divided: Partitions,
     states: Vec<State>,
     /// For each partition, another member that has its entries once it has acknowledged this offset.
     other_holders: Vec<Option<(RunId, u64)>>,
@@ -75,8 +79,11 @@ pub struct Answer {
 
 impl Owner {
     pub fn new(max_bytes: usize, rng: &mut Rng) -> Owner {
+        let keys = HashKeys(rng.next_u64(), rng.next_u64());
         Owner {
-            store: Store::new(max_bytes, HashKeys(rng.next_u64(), rng.next_u64())),
+            store: Store::new(max_bytes, keys),
+            journal: Journal::new(keys),
+            divided: Partitions::default(),
             states: alloc::vec![State::Foreign; PARTITIONS],
             other_holders: alloc::vec![None; PARTITIONS],
             due: BTreeMap::new(),
@@ -116,6 +123,10 @@ impl Owner {
         let (result, effect) =
             applied.map_or_else(|refusal| (Err(refusal), Effect::Nothing), |(outcome, effect)| (Ok(outcome), effect));
         let (answer, key) = (request.answer(result), request.operation.key);
+        // A touch that misses here must not leave another side's entry with its old TTL.
+        if !matches!(effect, Effect::Nothing) || matches!(request.operation.action, Action::Touch { .. }) {
+            self.journal.record(now, partition, &key, &self.store);
+        }
         let mut backup =
             backup.map(|run| links.get_mut(&run).expect("a partition is suspended when its backup's link ends"));
         match effect {
@@ -206,8 +217,8 @@ impl Owner {
                 urgent.chain(self.due.keys().take(window.saturating_sub(self.transfers.len()))).copied(),
             ) {
                 self.states[partition.index()] = State::Assigned;
-                self.transfers
-                    .insert(partition, Transfer::begin(partition, self.due.remove(&partition).flatten(), round, links));
+                let (backup, is_divided) = (self.due.remove(&partition).flatten(), self.divided.contains(partition));
+                self.transfers.insert(partition, Transfer::begin(partition, backup, is_divided, round, links));
             }
             let mut ended = Vec::new();
             self.transfers.retain(|&partition, transfer| {
@@ -221,6 +232,7 @@ impl Owner {
             for (partition, backup) in ended {
                 self.states[partition.index()] = State::Served { backup, written: 0 };
                 self.other_holders[partition.index()] = None;
+                self.divided.remove(partition);
                 self.moved = (self.moved.0 + 1, self.moved.1 + self.store.bytes_of(partition));
                 for request in self.queued.remove(&partition).unwrap_or_default() {
                     self.queued_bytes -= request.weight();

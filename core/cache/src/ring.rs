@@ -17,6 +17,10 @@ pub const PARTITIONS: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Partition(u16);
 
+/// A set of partitions, one bit each.
+#[derive(Clone, Copy, Default)]
+pub struct Partitions(pub [u64; PARTITIONS / 64]);
+
 pub struct Ring {
     owners: Vec<Option<RunId>>,
     /// The members that are not leaving, each with whether its rank is [`Rank::Owner`].
@@ -58,6 +62,28 @@ impl Partition {
     }
 }
 
+impl Partitions {
+    pub fn contains(&self, partition: Partition) -> bool {
+        self.0[partition.index() / 64] >> (partition.index() % 64) & 1 == 1
+    }
+
+    pub fn insert(&mut self, partition: Partition) {
+        self.0[partition.index() / 64] |= 1 << (partition.index() % 64);
+    }
+
+    pub fn remove(&mut self, partition: Partition) {
+        self.0[partition.index() / 64] &= !(1 << (partition.index() % 64));
+    }
+
+    pub fn extend(&mut self, partitions: impl Iterator<Item = Partition>) {
+        partitions.for_each(|partition| self.insert(partition));
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Partition> {
+        Partition::all().filter(|&partition| self.contains(partition))
+    }
+}
+
 impl Ring {
     /// Members of every rank take part in agreements.
     pub fn new(era: u64, members: impl Iterator<Item = (RunId, Rank)>) -> Ring {
@@ -75,6 +101,10 @@ impl Ring {
 
     pub fn owner(&self, partition: Partition) -> Option<RunId> {
         self.owners[partition.index()]
+    }
+
+    pub fn partitions_of(&self, member: RunId) -> impl Iterator<Item = Partition> {
+        Partition::all().filter(move |&partition| self.owner(partition) == Some(member))
     }
 
     /// Chooses among the members of the highest rank that are farthest from the owner.

@@ -3,6 +3,8 @@
 //! The owner asks all members how many entries they hold, fetches from those with more, fills the backup, and tells the
 //! other holders to discard theirs. A copy may be incomplete, but it either receives every later write or is discarded
 //! first. Any copy is therefore a safe source, and a transfer can be abandoned at any step.
+//!
+//! After a [merge](super::merge), the counts do not show which copy has which keys, so the owner fetches all copies.
 
 use alloc::vec::Vec;
 
@@ -18,6 +20,7 @@ use bruit_base::wire::cache::Message;
 pub struct Transfer {
     partition: Partition,
     pub backup: Option<RunId>,
+    is_divided: bool,
     round: u64,
     step: Step,
     /// The members whose HOLDING is outstanding. Each step ends with a survey, whose reply proves that the step was
@@ -37,9 +40,16 @@ enum Step {
 }
 
 impl Transfer {
-    pub fn begin(partition: Partition, backup: Option<RunId>, round: u64, links: &mut Links) -> Transfer {
+    pub fn begin(
+        partition: Partition,
+        backup: Option<RunId>,
+        is_divided: bool,
+        round: u64,
+        links: &mut Links,
+    ) -> Transfer {
         let (awaited, holders, sources) = Default::default();
-        let mut transfer = Transfer { partition, backup, round, step: Step::Survey, awaited, holders, sources };
+        let mut transfer =
+            Transfer { partition, backup, is_divided, round, step: Step::Survey, awaited, holders, sources };
         Vec::from_iter(links.keys().copied()).into_iter().for_each(|run| transfer.send(run, None, false, links));
         transfer
     }
@@ -55,16 +65,22 @@ impl Transfer {
     /// Returns whether the partition can be served.
     pub fn advance(&mut self, era: u64, store: &Store, links: &mut Links, rules: Rules) -> bool {
         let (partition, own) = (self.partition, store.count(self.partition));
+        let is_divided = self.is_divided;
         while self.awaited.is_empty() {
             match self.step {
                 Step::Survey => (self.step, self.sources) = (Step::Fetch, self.holders.clone()),
                 Step::Fetch => {
-                    match self.sources.pop().filter(|&(count, _)| count > own && !rules.lack(Mutant::SkipsFetch)) {
+                    match self
+                        .sources
+                        .pop()
+                        .filter(|&(count, _)| (count > own || is_divided) && !rules.lack(Mutant::SkipsFetch))
+                    {
                         Some((_, source)) => self.send(source, None, true, links),
                         None => {
                             self.step = Step::Backup;
-                            if let Some(backup) =
-                                self.backup.filter(|&run| own > 0 && !self.holders.contains(&(own, run)))
+                            if let Some(backup) = self
+                                .backup
+                                .filter(|&run| own > 0 && (is_divided || !self.holders.contains(&(own, run))))
                             {
                                 self.send(
                                     backup,

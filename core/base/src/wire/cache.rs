@@ -179,6 +179,10 @@ pub struct Location {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
     pub location: Location,
+    /// The sender has met another side since its last agreement. The number grows with each member that it meets.
+    pub merge: Option<u64>,
+    /// The sender knows when it lost contact with the receiver, and has not started over since.
+    pub remembers: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -230,6 +234,14 @@ pub enum Message {
     },
     Discard {
         partition: u16,
+    },
+    /// The sender has changed this key while it served without the receiver. Only for members that send [`Details`].
+    Changed {
+        key: Blob,
+    },
+    /// Follows the last `Changed`. Any key may have changed in the partitions whose bits are set.
+    Reported {
+        partitions: [u64; 16],
     },
 }
 

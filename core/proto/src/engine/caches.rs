@@ -378,12 +378,16 @@ impl Engine {
                 Loss::Merge => {
                     "its members have been serving it without each other; check the network for partitions".into()
                 }
+                Loss::Outdated(count) => {
+                    format!("the other side of a network partition may have changed those {count}; check the network")
+                }
                 Loss::HandOver(count) => format!(
                     "the leave timed out; no other member has confirmed {count} of them, so allow a longer timeout"
                 ),
             };
             self.counters.cache_resets += 1;
-            let text = format!("cache {name:?} has dropped its entries here, because {cause}");
+            let which = if matches!(loss, Loss::Outdated(_)) { "some" } else { "its" };
+            let text = format!("cache {name:?} has dropped {which} entries here, because {cause}");
             match loss {
                 // It happens once per cache, and all caches end together.
                 Loss::HandOver(_) => self.views.report_warning(now, Warning::Cache, text, out),
