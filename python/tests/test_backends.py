@@ -11,6 +11,7 @@ import bruit.channels
 import bruit.django
 import bruit.limits
 import pytest
+from conftest import until
 
 
 def test_threads_backends_and_the_application_share_one_worker(tmp_path):
@@ -49,6 +50,52 @@ def test_a_short_command_and_its_forked_child_lose_no_entry(tmp_path, script):
         cache.set_many(dict.fromkeys(range(50), 0))
         script(code, str(tmp_path)).succeed(120)
         assert cache.get_many(range(50)) == dict.fromkeys(range(50), 2)
+
+
+COMMAND = """
+import sys, time, bruit.cachelib
+cache = bruit.cachelib.Cache(sys.argv[1], timeout=60)
+cache.set_many(dict.fromkeys(map(str, range(200)), 1))
+print("stored")
+time.sleep(120)
+"""
+
+
+@pytest.mark.parametrize("is_first", [False, True], ids=["after the server", "before it"])
+def test_a_command_that_is_killed_takes_no_entry_along(tmp_path, script, is_first):
+    def start():
+        (command := script(COMMAND, str(tmp_path))).expect("stored", 90)
+        return command
+
+    command = start() if is_first else None
+    with bruit.worker(tmp_path, profile="local", leave_timeout=1) as node:
+        command, cache = command or start(), node.cache("cachelib", timeout=60)
+        until(lambda: (stats := cache.stats()).is_settled and (stats.members, stats.entries) == (2, 200), 60)
+        command.kill()
+        assert len(cache.get_many(map(str, range(200)))) == 200
+
+
+@pytest.mark.slow
+def test_a_backend_takes_a_share_in_a_server_or_once_the_application_asks_for_the_worker(tmp_path, script):
+    code = """
+    import socketserver, sys, time, bruit, bruit.cachelib
+    def use(*_):
+        bruit.cachelib.Cache(sys.argv[1], timeout=60).get("key")
+    if sys.argv[2] == "server":
+        socketserver.BaseServer(None, use).finish_request(None, None)
+    else:
+        use()
+        bruit.worker(sys.argv[1])
+    time.sleep(120)
+    """
+    with bruit.worker(tmp_path, leave_timeout=1) as node:
+        cache = node.cache("cachelib", timeout=60)
+        cache.set_many(dict.fromkeys(map(str, range(1000)), b""))
+        others = [script(code, str(tmp_path), kind) for kind in ("server", "application")]
+        # A third, and not a half.
+        until(lambda: (stats := cache.stats()).is_settled and stats.entries < 440, 60)
+        for other in others:
+            other.kill()
 
 
 @pytest.mark.unix("fork")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import concurrent.futures
 import contextlib
+import itertools
 import subprocess
 import sys
 import threading
@@ -113,8 +114,42 @@ def test_a_healed_partition_leaves_no_stale_value(bruit_cluster):
     caches[1].delete_many(KEYS[100:])
     bruit.testing.heal(a, b)
     until(lambda: all((stats := cache.stats()).members == 2 and stats.is_settled for cache in caches), 60)
-    assert [cache.get_many(KEYS) for cache in caches] == [{}, {}]
+    assert [cache.get_many(KEYS) for cache in caches] == [dict.fromkeys(KEYS[:100], b"new")] * 2
     assert a.stats()["cache_resets"] > 0
+
+
+@pytest.mark.slow
+def test_cutting_off_one_of_three_machines_costs_only_the_keys_that_both_sides_change(bruit_cluster):
+    def settle(some):
+        until(lambda: all((stats := cache.stats()).members == len(some) and stats.is_settled for cache in some), 60)
+
+    nodes = bruit_cluster(1, heal_interval="1s", cache_machine="a")
+    for machine in "abbcc":
+        nodes.add(cache_machine=machine)
+    settle(caches := [node.cache("c", copies=2, timeout=60) for node in nodes])
+    caches[0].set_many(expected := dict.fromkeys(KEYS, b"old"))
+    for a, b in itertools.product(nodes[:4], nodes[4:]):
+        bruit.testing.cut(a, b)
+    settle(caches[:4])
+    settle(caches[4:])
+    assert caches[0].get_many(KEYS) == expected
+    caches[0].set_many(dict.fromkeys(KEYS[:100], b"large"))
+    caches[4].set_many(dict.fromkeys(KEYS[50:150], b"small"))
+    caches[5].delete_many(KEYS[250:])
+    bruit.testing.heal()
+    settle(caches)
+    kept = {b"large": KEYS[:50], b"small": KEYS[100:150], b"old": KEYS[150:250]}
+    assert caches[5].get_many(KEYS) == {key: value for value, keys in kept.items() for key in keys}
+
+
+@pytest.mark.linux("a second loopback address")
+def test_the_two_copies_go_to_different_addresses(bruit_cluster):
+    nodes = bruit_cluster(3)
+    nodes.add(bind="127.0.0.2:0")
+    caches = [node.cache("c", copies=2, timeout=60) for node in nodes]
+    until(lambda: all((stats := cache.stats()).members == 4 and stats.is_settled for cache in caches), 60)
+    caches[0].set_many(dict.fromkeys(KEYS, b""))
+    assert caches[3].stats().entries == sum(cache.stats().entries for cache in caches[:3]) == len(KEYS)
 
 
 def test_a_value_that_the_backup_cannot_hold_is_refused(bruit_cluster):

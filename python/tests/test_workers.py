@@ -327,6 +327,17 @@ def test_three_machines_keep_granting_locks_without_one_of_them(tmp_path):
         assert before < fence(c) < fence(second)
 
 
+def test_the_two_copies_of_a_cache_entry_go_to_different_machines(tmp_path):
+    with contextlib.ExitStack() as stack:
+        machines = {name: f"127.0.0.1:{reserved_port(stack)}" for name in "ab"}
+        options = {"machines": machines, "keys": bruit.generate_key(), "leave_timeout": 1}
+        nodes = [stack.enter_context(worker(tmp_path / name, machine=name, **options)) for name in "aab"]
+        caches = [node.cache("c", copies=2, timeout=60) for node in nodes]
+        until(lambda: all((stats := cache.stats()).members == 3 and stats.is_settled for cache in caches), 60)
+        caches[0].set_many(dict.fromkeys(map(str, range(200)), b""))
+        assert caches[2].stats().entries == 200
+
+
 @pytest.mark.parametrize("ending", ["leave", "stop"])
 def test_replica_sets_drop_the_names_of_a_single_machine_once_machines_are_named(tmp_path, ending):
     key = bruit.generate_key()

@@ -102,8 +102,9 @@ def _shared_worker(backend: str, registration: registry.Registration, options: d
 def _start_worker(registration: registry.Registration, options: dict[str, Any]) -> Worker:
     given = {**registration.arguments, **options}
     start, machine, machines = given.pop("start", True), given.pop("machine", None), given.pop("machines", None)
-    is_command = start and not registration.is_wanted and not servers.is_server()
-    worker = new_worker(Settings(registration.directory, machine, machines, given), start, is_command=is_command)
+    settings = Settings(registration.directory, machine, machines, given)
+    settings.is_command = start and "cache_standby" not in given and not registration.is_wanted and not servers.is_server()
+    worker = new_worker(settings, start)
     registration.offer(worker, is_unclaimed=True)
     if multiprocessing.parent_process() is not None:
         # Such a child skips `atexit`, and would take its part of the data with it.

@@ -23,6 +23,7 @@ class Options(TypedDict, total=False):
     buddy: Union[bool, str]
     cache_bytes: Union[int, str]
     cache_copies: Union[int, str]
+    cache_machine: str
     cache_standby: Union[bool, str]
     cipher: str
     collection_bytes: Union[int, str]

@@ -7,5 +7,6 @@
     gate         locked by the one worker that is starting or leaving                  `lifecycle`
     key          the cluster key, unless the application has its own                   `settings`
 
-`node` and `bruit.aio._worker` are the nodes, and `servers` ties them to gunicorn and uvicorn.
+`node` and `bruit.aio._worker` are the nodes, and `servers` ties them to gunicorn and uvicorn. `command` keeps
+cache entries out of the workers that run no server.
 """

@@ -15,7 +15,7 @@ import logging
 import os
 import pathlib
 import time
-from typing import Any, Callable, Union
+from typing import Any, Callable, Optional, Union
 
 from bruit import _logging, _native, _threads
 from bruit._cache import CacheStats
@@ -40,10 +40,16 @@ Entry = dict[str, Any]
 
 class Catalog:
     def __init__(
-        self, directory: pathlib.Path, scratch: pathlib.Path, native: _native.Node, *, after_pause: Callable[[], None]
+        self,
+        directory: pathlib.Path,
+        scratch: pathlib.Path,
+        native: _native.Node,
+        *,
+        after_pause: Callable[[], None],
+        after_scan: Optional[Callable[[], None]] = None,
     ) -> None:
         """`after_pause` runs when the process continues after a suspension, in which all its peers may have been replaced."""
-        self._after_pause = after_pause
+        self._after_pause, self._after_scan = after_pause, after_scan
         directory.mkdir(mode=0o700, exist_ok=True)
         self._directory, self._scratch, self._native = directory, scratch, native
         self._lock = _threads.Lock()
@@ -148,6 +154,8 @@ class Catalog:
                 if now - before > _PAUSE:
                     self._after_pause()
                 self.scan()
+                if self._after_scan is not None:
+                    self._after_scan()
             except (BruitError, OSError) as error:
                 if str(error) != reported and not self.closed.wait(0):
                     _logging.say(logging.ERROR, "cannot follow the catalog %s: %s", self._directory, reported := str(error))

@@ -23,6 +23,7 @@ from bruit._same_machine import SameMachine
 from bruit._states import NodeState
 from bruit._workers import servers
 from bruit._workers.catalog import CACHE, DIGEST_KEY, Catalog
+from bruit._workers.command import Command
 from bruit._workers.files import FileLock
 from bruit._workers.recovery import Recovery
 from bruit._workers.settings import TAG, Settings
@@ -48,6 +49,7 @@ class WorkerBase(NodeBase):
         self._gate: Optional[FileLock] = None
         self._slot: Optional[Slot] = None
         self._catalog: Optional[Catalog] = None
+        self._command: Optional[Command] = None
         self._has_heir = False
         super().__init__(**settings.options)
         self._deferred = []
@@ -77,10 +79,14 @@ class WorkerBase(NodeBase):
             raise InvalidError(f"worker: {self.address} and {other}, in the same directory, mix IPv4 and IPv6; use one `bind`")
         self._await_contact(self._slot)
         rejoin = functools.partial(_rejoin, self._native, self._seeds)
-        self._catalog = Catalog(self._settings.directory / "catalog", self._slot.scratch, self._native, after_pause=rejoin)
+        command = self._command = Command(self) if self._settings.is_command else None
+        directory, review = self._settings.directory / "catalog", None if command is None else command.review
+        self._catalog = Catalog(directory, self._slot.scratch, self._native, after_pause=rejoin, after_scan=review)
         # The first worker has the newest slot, and requests are waiting for it.
         if self._settings.seeds or not self._slot.is_only_one_in_use():
             self._catch_up(self._catalog)
+        if command is not None:
+            command.on_joined(self)
         recovery = Recovery(self._settings, self._slot, self._catalog, weakref.proxy(self))
         if is_first := self._slot.is_only_one_in_use():
             for number in self._slot.rivals():

@@ -44,18 +44,15 @@ def worker(
         if start and registration.is_unclaimed and isinstance(node, Worker):
             registration.check("worker", settings.arguments)
             registration.is_unclaimed, registration.is_wanted = False, True
-            if node.state is NodeState.RUNNING:
-                node.configure(cache_standby=node._settings.options["cache_standby"])
+            if node._command is not None:
+                node._command.end(node)
         else:
             registration.offer(node := new_worker(settings, start))
         return node
 
 
-def new_worker(settings: Settings, start: bool, *, is_command: bool = False) -> Worker:
-    """A command may be killed at any time, so it takes no share of the caches unless its options say so."""
+def new_worker(settings: Settings, start: bool) -> Worker:
     node = Worker(settings)
-    if is_command and "cache_standby" not in settings.arguments:
-        node.configure(cache_standby=True)
     if start and servers.is_gunicorn_master():
         servers.in_each_gunicorn_worker(node.__enter__)
     elif start:

@@ -37,6 +37,8 @@ class Settings:
         is_alone = self.is_alone = not machines and "quorum" not in given
         self.machine = machine or ("worker" if is_alone else socket.gethostname())
         self.needs_key = is_alone and "keys" not in given
+        self.is_command = False
+        """A backend starts the worker outside a web server. See `command`."""
         self.voter: Optional[dict[str, str]] = None
         """The options of this machine's voter, if it has one."""
         defaults: dict[str, object] = {"bind": "127.0.0.1:0", "keep_writer_ids": True, "cache_standby": servers.is_in_pool()}
