@@ -1,5 +1,6 @@
 //! The cache swarm.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bruit_proto::cache::Settings;
@@ -40,6 +41,79 @@ fn every_mutant_is_caught() {
     for &mutant in Mutant::ALL {
         crate::mutants::assert_caught("cache", mutant, |seed| run(seed, Rules::without(Some(mutant))).is_err());
     }
+}
+
+/// Three machines with two members each. Returns the world once the members have stored 2,000 keys.
+fn machines_with_keys() -> World {
+    let mut world = World::new(1);
+    for i in 0..6 {
+        let mut config = Config::new();
+        (config.seeds, config.cache_machine) = (vec![address(0).to_string()], format!("m{}", i / 2));
+        config.heal_interval = Duration::from_secs(2);
+        world.add(&format!("n{i}"), config);
+        world.call(i, |engine, now, out| {
+            engine.offer_replica_lists();
+            engine.open_cache(now, CollectionId(1), "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
+        });
+    }
+    settle(&mut world, &[0, 1, 2, 3, 4, 5]);
+    call(&mut world, 0, 0..2000, SET, b"old");
+    world
+}
+
+const SET: Action = Action::Set { ttl: None, if_version: None };
+
+fn settle(world: &mut World, members: &[usize]) {
+    let is_settled = |world: &mut World| {
+        let mut stats = members.iter().map(|&i| world.engine(i).cache_stats(CollectionId(1)).unwrap());
+        stats.all(|stats| stats.is_settled && stats.members == members.len() as u64)
+    };
+    world.run_until(Duration::from_secs(60), is_settled).expect("the members settle");
+}
+
+/// Returns the values.
+fn call(world: &mut World, i: usize, keys: Range<u32>, action: Action, value: &[u8]) -> Vec<Vec<u8>> {
+    let operations = keys.map(|key| Operation::new(&key.to_be_bytes(), action, value)).collect();
+    world.take_completions(i);
+    world.call(i, |engine, now, out| engine.call_cache(now, CollectionId(1), Some(operations), out)).unwrap();
+    world.run_until(Duration::from_secs(60), |world| !world.completions(i).is_empty()).expect("the call ends");
+    let [Completion::Cached { outcomes, .. }] = world.completions(i) else { panic!("another completion") };
+    outcomes.as_ref().unwrap().iter().map(|outcome| outcome.value.to_vec()).collect()
+}
+
+/// Cuts off the last machine, where keys 0 to 199 are then written, while the others write keys 100 to 299.
+fn split_and_write(world: &mut World) {
+    world.part(&[0, 1, 2, 3], &[4, 5]);
+    settle(world, &[0, 1, 2, 3]);
+    settle(world, &[4, 5]);
+    call(world, 4, 0..200, SET, b"small");
+    call(world, 0, 100..300, SET, b"large");
+}
+
+#[test]
+fn a_network_partition_costs_only_the_keys_that_both_sides_have_changed() {
+    let world = &mut machines_with_keys();
+    split_and_write(world);
+    assert!(call(world, 0, 300..2000, Action::Get, b"").iter().all(|value| value == b"old"));
+    world.heal();
+    settle(world, &[0, 1, 2, 3, 4, 5]);
+    // The merged entries have their backups again.
+    [0, 1].into_iter().for_each(|i| world.kill(i));
+    let expected = [(&b"small"[..], 100), (b"", 100), (b"large", 100), (b"old", 1700)];
+    assert!(call(world, 5, 0..2000, Action::Get, b"") == expected.map(|(value, count)| vec![value; count]).concat());
+}
+
+#[test]
+fn a_member_that_crashes_during_a_network_partition_costs_only_its_partitions() {
+    let world = &mut machines_with_keys();
+    split_and_write(world);
+    world.kill(5);
+    world.heal();
+    settle(world, &[0, 1, 2, 3, 4]);
+    let values = call(world, 0, 0..2000, Action::Get, b"");
+    assert!(values[..200].iter().all(|value| value.is_empty() || value == b"small"));
+    // It owned half of the partitions on its side.
+    assert!(values.iter().filter(|value| *value == b"old").count() > 1700 * 2 / 5);
 }
 
 /// Segments that overflowed the queue were sent again only after two heartbeats.

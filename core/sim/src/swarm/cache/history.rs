@@ -18,7 +18,9 @@ pub struct History {
     /// Until this time a read may be stale, because the network was partitioned.
     pub split_until: u64,
     /// The writes that began before this time may be lost.
-    pub lossy_until: u64,
+    lossy_until: u64,
+    /// The same for single keys.
+    lossy_keys: BTreeMap<u8, u64>,
 }
 
 struct Write {
@@ -42,6 +44,7 @@ impl History {
     }
 
     pub fn check_read(&mut self, key: u8, began: u64, value: Option<u64>) -> Result<(), String> {
+        let lossy_until = self.lossy_until(key);
         let writes = self.writes.entry(key).or_default();
         let last = writes.iter().rev().find(|(_, write)| write.ended < began).map_or(0, |(&began, _)| began);
         let current = Vec::from_iter(writes.iter().filter(|(_, write)| write.ended > last));
@@ -50,7 +53,7 @@ impl History {
             Some(value) if current.iter().all(|&(&began, _)| began != value) => {
                 return Err(format!("key {key} has the stale value {value}, which write {last} has replaced"));
             }
-            None if last > self.lossy_until && current.iter().all(|(_, write)| !write.is_delete) => {
+            None if last > lossy_until && current.iter().all(|(_, write)| !write.is_delete) => {
                 return Err(format!("key {key} is missing, although write {last} was acknowledged"));
             }
             _ => {}
@@ -59,8 +62,8 @@ impl History {
     }
 
     /// Increments are atomic, so no two have the same sum while the counter cannot be lost.
-    pub fn check_sum(&mut self, began: u64, sum: i64) -> Result<(), String> {
-        if began <= self.lossy_until {
+    pub fn check_sum(&mut self, key: u8, began: u64, sum: i64) -> Result<(), String> {
+        if began <= self.lossy_until(key) {
             self.sums.clear();
         } else if !self.sums.insert(sum) {
             return Err(format!("two increments have returned {sum}"));
@@ -71,5 +74,21 @@ impl History {
     pub fn allow_losses(&mut self) {
         self.lossy_until = u64::MAX;
         self.sums.clear();
+    }
+
+    pub fn allow_losses_of(&mut self, keys: impl Iterator<Item = u8>) {
+        self.lossy_keys.extend(keys.map(|key| (key, u64::MAX)));
+        self.sums.clear();
+    }
+
+    /// From now on no read may be stale, and no new write may be lost.
+    pub fn end_faults(&mut self) {
+        let now = self.tick();
+        let all = self.lossy_keys.values_mut().chain([&mut self.split_until, &mut self.lossy_until]);
+        all.for_each(|until| *until = now.min(*until));
+    }
+
+    fn lossy_until(&self, key: u8) -> u64 {
+        self.lossy_keys.get(&key).map_or(0, |&until| until).max(self.lossy_until)
     }
 }

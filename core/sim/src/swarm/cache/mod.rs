@@ -1,9 +1,10 @@
 //! The cache swarm: members use one cache while they join, leave, crash, pause and lose contact.
 //!
-//! No read may be stale outside a network partition. Joins and leaves lose nothing and fail no call, and with two copies a single crash or
-//! pause loses nothing either. After each round the members must settle, and finish all calls.
+//! No read may be stale outside a network partition. Joins and leaves lose nothing and fail no call, and with two copies a single pause, or
+//! the crash of one member or machine, loses nothing either. After each round the members must settle, and finish all calls.
 
 mod history;
+mod split;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,22 +12,24 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use self::history::History;
+use self::split::Split;
 use crate::world::address;
 use crate::{Network, NodeIndex, World};
-use bruit_proto::cache::Settings;
 pub use bruit_proto::cache::mutants::Mutant;
 use bruit_proto::cache::mutants::Rules;
+use bruit_proto::cache::{Partition, Settings};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::outbox::Completion;
 use bruit_proto::rng::{Rng, mix};
 use bruit_proto::time::Duration;
-use bruit_proto::wire::cache::{Action, Operation};
+use bruit_proto::wire::cache::{Action, KEY_MAX, Operation};
 
 const ID: CollectionId = CollectionId(1);
 const KEYS: u8 = 48;
 const COUNTER: u8 = KEYS;
 const ROUNDS: usize = 4;
+const MACHINES: usize = 3;
 
 /// It has no faults and does not open the cache, so that every member can join.
 const SEED: NodeIndex = 0;
@@ -43,6 +46,8 @@ enum Fault {
     /// Closes the cache, and opens it again.
     Reopen,
     Crash,
+    /// All members on one machine crash.
+    Outage,
     Pause,
     /// One direction between two members.
     Cut,
@@ -54,6 +59,13 @@ struct Trial {
     rng: Rng,
     settings: Settings,
     rules: Rules,
+    /// Some members act like release 0.1.2.
+    has_old_members: bool,
+    /// The keys are so long, and the memory is so small, that the lists of changed keys overflow.
+    is_cramped: bool,
+    /// The bytes of each key.
+    keys: Vec<Vec<u8>>,
+    split: Option<Split>,
     /// The members that have the cache open.
     users: Vec<NodeIndex>,
     /// The unfinished ones by member and id, each with its beginning.
@@ -67,9 +79,26 @@ struct Trial {
 /// Returns a hash of the run, or the broken invariant with the faults that led to it.
 pub fn run(seed: u64, rules: Rules) -> Checked<u64> {
     let mut rng = Rng::new(mix(seed));
-    let settings = Settings { max_bytes: 64 << 20, copies: 1 + rng.index(2) };
-    let (users, calls, history, story) = Default::default();
-    let mut trial = Trial { world: World::new(seed), rng, settings, rules, users, calls, history, failures: 0, story };
+    let (has_old_members, is_cramped) = (rng.chance(1, 6), rng.chance(1, 8));
+    let settings = Settings { max_bytes: if is_cramped { 256 << 10 } else { 64 << 20 }, copies: 1 + rng.index(2) };
+    let keys =
+        Vec::from_iter((0..=COUNTER).map(|key| if is_cramped { alloc::vec![key; KEY_MAX] } else { short_key(key) }));
+    let (world, (split, users, calls, history, failures, story)) = (World::new(seed), Default::default());
+    let mut trial = Trial {
+        world,
+        rng,
+        settings,
+        rules,
+        has_old_members,
+        is_cramped,
+        keys,
+        split,
+        users,
+        calls,
+        history,
+        failures,
+        story,
+    };
     let result = trial.run().map(|()| trial.world.trace() ^ trial.world.steps());
     result.map_err(|text| {
         format!("{:?}: {text}; {} copies; {}", trial.world.now().mono, settings.copies, trial.story.join(", "))
@@ -85,10 +114,12 @@ impl Trial {
         all[1..].iter().try_for_each(|&i| self.open(i))?;
         for _ in 0..ROUNDS {
             self.work(300)?;
-            if self.users.len() > 1 && self.rng.chance(1, 8) {
+            if self.users.len() > 1 && self.rng.chance(1, 4) {
                 self.split()?;
             } else {
-                (0..=self.rng.index(4)).try_for_each(|_| self.inject())?;
+                use Fault::*;
+                let faults = [Join, Join, Leave, Reopen, Crash, Outage, Pause, Pause, Cut, Clear];
+                (0..=self.rng.index(4)).try_for_each(|_| self.inject(&faults))?;
                 let time = self.rng.below(15_000);
                 self.work(if self.failures > 0 { time } else { 300 })?;
             }
@@ -99,12 +130,15 @@ impl Trial {
 
     fn add_node(&mut self) -> NodeIndex {
         let mut config = Config::new();
-        (config.seeds, config.heal_interval) = ([address(SEED).to_string()].into(), Duration::from_secs(2));
+        (config.seeds, config.heal_interval) =
+            ([address(self.choose_side()).to_string()].into(), Duration::from_secs(2));
         config.cache_standby = self.rng.chance(1, 5);
+        config.cache_machine = format!("m{}", self.rng.index(MACHINES));
+        let is_old = self.has_old_members && self.rng.chance(1, 2);
         let i = self.world.add(&format!("n{}", self.world.len()), config);
         self.world.call(i, |engine, _, _| {
             engine.offer_replica_lists();
-            engine.set_cache_rules(self.rules);
+            engine.set_cache_rules(if is_old { Rules::without(Some(Mutant::OmitsDetails)) } else { self.rules });
         });
         i
     }
@@ -115,12 +149,13 @@ impl Trial {
         opened.map_err(|error| error.text)
     }
 
-    fn inject(&mut self) -> Checked {
+    fn inject(&mut self, faults: &[Fault]) -> Checked {
         use Fault::*;
-        let fault = [Join, Join, Leave, Reopen, Crash, Pause, Pause, Cut, Clear][self.rng.index(9)];
-        let (fault, i) = self.pick().map_or((Join, SEED), |i| (fault, i));
+        let fault = faults[self.rng.index(faults.len())];
+        let victim = self.pick().filter(|i| self.split.as_ref().is_none_or(|split| !split.spared.contains(i)));
+        let (fault, i) = victim.map_or((Join, SEED), |i| (fault, i));
         self.story.push(format!("{:?} {fault:?} n{i}", self.world.now().mono));
-        if let Crash | Pause | Cut = fault {
+        if let Crash | Outage | Pause | Cut = fault {
             self.failures += 1;
             if self.failures >= self.settings.copies || self.users.len() < 2 || !self.is_settled() {
                 self.history.allow_losses();
@@ -150,6 +185,7 @@ impl Trial {
                 self.open(i)?;
             }
             Crash => self.world.kill(i),
+            Outage => self.kill_machine_of(i),
             Pause => {
                 self.world.pause(i);
                 self.world.after(Duration::from_millis(self.rng.below(20_000)), move |world| world.resume(i));
@@ -163,21 +199,28 @@ impl Trial {
         self.work(time)
     }
 
-    fn split(&mut self) -> Checked {
-        let left = self.users[..1 + self.rng.index(self.users.len() - 1)].to_vec();
-        self.story.push(format!("{:?} Split {left:?}", self.world.now().mono));
-        self.world.part(&left, &Vec::from_iter((0..self.world.len()).filter(|i| !left.contains(i))));
-        self.history.allow_losses();
-        (self.history.split_until, self.failures) = (u64::MAX, 2);
-        let time = self.rng.below(40_000);
-        self.work(time)
+    fn kill_machine_of(&mut self, member: NodeIndex) {
+        let is_beside = |&i: &NodeIndex| self.world.config(i).cache_machine == self.world.config(member).cache_machine;
+        let (victims, others): (Vec<_>, Vec<_>) = self.users.iter().copied().partition(is_beside);
+        // A standby is no backup while another member can be, wherever that one runs.
+        let best_rank = |members: &[NodeIndex]| members.iter().map(|&i| !self.world.config(i).cache_standby).max();
+        if self.has_old_members || best_rank(&others) < best_rank(&victims) {
+            self.history.allow_losses();
+        }
+        victims.into_iter().for_each(|i| self.kill(i));
+    }
+
+    fn kill(&mut self, i: NodeIndex) {
+        self.users.retain(|&other| other != i);
+        self.calls.retain(|&(other, _), _| other != i);
+        self.world.kill(i);
     }
 
     /// Ends all faults, waits for the members to settle, and reads every key.
     fn repair(&mut self) -> Checked {
         self.world.heal();
         if self.users.is_empty() {
-            self.inject()?;
+            self.inject(&[Fault::Join])?;
         }
         let end = self.world.now().mono + Duration::from_secs(120);
         while !self.is_settled() || !self.calls.is_empty() {
@@ -188,10 +231,8 @@ impl Trial {
             self.work(20)?;
             self.pass(Duration::from_millis(200))?;
         }
-        let now = self.history.tick();
-        (self.history.split_until, self.history.lossy_until) =
-            (self.history.split_until.min(now), self.history.lossy_until.min(now));
-        self.failures = 0;
+        self.history.end_faults();
+        (self.failures, self.split) = (0, None);
         (0..KEYS).try_for_each(|key| self.call(self.users[0], Some((key, Action::Get))))?;
         self.pass(Duration::from_millis(500))
     }
@@ -220,7 +261,10 @@ impl Trial {
                 3..=7 => (key, Action::Set { ttl: None, if_version: None }),
                 _ => (key, Action::Get),
             };
-            self.pick().map_or(Ok(()), |i| self.call(i, Some(operation)))?;
+            if let Some(i) = self.pick() {
+                let may_write = self.split.as_ref().is_none_or(|split| split.may_write(i, operation.0));
+                self.call(i, Some(if may_write { operation } else { (key, Action::Get) }))?;
+            }
             let pause = self.rng.below(2000 * millis / count);
             self.pass(Duration::from_micros(pause))?;
         }
@@ -231,8 +275,10 @@ impl Trial {
         let began = self.history.tick();
         let is_set = matches!(operation, Some((_, Action::Set { .. })));
         written_keys(operation).for_each(|key| self.history.begin_write(key, began, !is_set));
-        let value = began.to_le_bytes().repeat(if self.rng.chance(1, 100) { 20_000 } else { 1 } * usize::from(is_set));
-        let operations = operation.map(|(key, action)| alloc::vec![Operation::new(&[key], action, &value)]);
+        let words = if self.is_cramped { 1 } else { 20_000 };
+        let value = began.to_le_bytes().repeat(if self.rng.chance(1, 100) { words } else { 1 } * usize::from(is_set));
+        let operations =
+            operation.map(|(key, action)| alloc::vec![Operation::new(&self.keys[usize::from(key)], action, &value)]);
         let call = self
             .world
             .call(i, |engine, now, out| engine.call_cache(now, ID, operations, out))
@@ -263,7 +309,7 @@ impl Trial {
                     });
                     self.history.check_read(key, began, value)
                 }
-                (Some((COUNTER, _)), Ok([outcome])) => self.history.check_sum(began, outcome.number),
+                (Some((COUNTER, _)), Ok([outcome])) => self.history.check_sum(COUNTER, began, outcome.number),
                 _ => {
                     written_keys(operation).for_each(|key| self.history.end_write(key, began));
                     Ok(())
@@ -278,6 +324,12 @@ impl Trial {
         let running = Vec::from_iter(self.users.iter().copied().filter(|&i| self.world.is_running(i)));
         running.get(self.rng.index(running.len())).copied()
     }
+}
+
+/// Three keys share each partition, so that its copies can differ.
+fn short_key(key: u8) -> Vec<u8> {
+    let mut candidates = (0..=u32::MAX).map(|salt| [&[key][..], &salt.to_le_bytes()].concat());
+    candidates.find(|bytes| Partition::of(bytes) == Partition::of(&[key / 3])).expect("one in 1,024 fits")
 }
 
 fn written_keys(operation: Call) -> core::ops::Range<u8> {
