@@ -108,7 +108,7 @@ impl Cache {
             merge: self.merges.is_open.then_some(self.merges.count),
             remembers: self.merges.absent.contains_key(&peer),
         };
-        Some(details).filter(|_| !self.owner.rules.lack(Mutant::OmitsDetails))
+        (!self.owner.rules.lack(Mutant::OmitsDetails)).then_some(details)
     }
 
     /// Handles the details of a proposal, which arrived in the peer's `era`.
