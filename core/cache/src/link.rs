@@ -7,12 +7,13 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use super::channel::{Receiver, Sender};
+use super::merge::LinkHistory;
 use super::owner::Answer;
 use super::{BEAT, Output};
 use bruit_base::id::RunId;
 use bruit_base::outbox::Via;
 use bruit_base::time::{Duration, Instant};
-use bruit_base::wire::cache::{Header, LinkId, Packet, Rank, VALUE_MAX};
+use bruit_base::wire::cache::{Header, LinkId, Location, Packet, Rank, VALUE_MAX};
 
 /// How long an acknowledgement is delayed, to piggyback on a segment. Not derived.
 pub const ACK_DELAY: Duration = Duration::from_millis(15);
@@ -30,6 +31,7 @@ pub struct Link {
     /// Whether this member was established when the link began, and whether the peer was, once both know both ends.
     pub was_established: (bool, Option<bool>),
     pub rank: Rank,
+    pub location: Option<Location>,
     /// The largest value that the peer stores.
     pub value_max: usize,
     pub heard: Instant,
@@ -51,6 +53,7 @@ pub struct Link {
     /// The offset after this member's proposal, and whether the peer has accepted it.
     pub proposed: u64,
     pub has_accepted: bool,
+    pub history: LinkHistory,
 }
 
 impl Link {
@@ -61,6 +64,7 @@ impl Link {
             opening,
             was_established: (is_established, None),
             rank: Rank::Owner,
+            location: None,
             value_max: VALUE_MAX,
             heard: now,
             their_clock: 0,
@@ -75,6 +79,7 @@ impl Link {
             proposal: None,
             proposed: 0,
             has_accepted: false,
+            history: LinkHistory::default(),
         }
     }
 

@@ -43,7 +43,9 @@ def worker(
         node = registration.current()
         if start and registration.is_unclaimed and isinstance(node, Worker):
             registration.check("worker", settings.arguments)
-            registration.is_unclaimed = False
+            registration.is_unclaimed, registration.is_wanted = False, True
+            if node._command is not None:
+                node._command.end(node)
         else:
             registration.offer(node := new_worker(settings, start))
         return node
