@@ -17,6 +17,8 @@ mutants! {
     ResumesByPlace,
     /// A client delivers a job once the stores that it reaches have the attempt, even if those are a minority.
     ConfirmsAttemptsAlone,
+    /// A client delivers a job whose lease was revoked while it waited for the stores.
+    DeliversRevokedJobs,
     /// Recovery keeps the part of a batch that reached the store before a crash.
     KeepsTornBatch,
     /// Recovery keeps a batch whose append returned an error.

@@ -22,8 +22,12 @@ pub enum Request {
         from: Option<Cursor>,
         takes_gap: bool,
     },
-    /// Asks for the page after the one that answered this call.
-    Continue(u64),
+    /// Asks for the page after the one that answered that call. A repeated call may have had two different answers, so
+    /// the place must match too.
+    Continue {
+        call: u64,
+        place: u64,
+    },
     /// Asks whether an event has this idempotency key.
     Key([u8; 16]),
     Place(String),

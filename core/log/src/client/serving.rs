@@ -202,9 +202,9 @@ impl Log {
         }
         serving.calls.insert(caller, now.mono);
         match request {
-            Request::Continue(previous) => match serving.idle.remove(&(from, previous)) {
-                Some((_, reader)) => self.await_page(0, caller, reader),
-                None => self.reply(caller, &Reply::Unknown, &[], 0, out),
+            Request::Continue { call, place } => match serving.idle.remove(&(from, call)) {
+                Some((_, reader)) if reader.place() == place => self.await_page(0, caller, reader),
+                _ => self.reply(caller, &Reply::Unknown, &[], 0, out),
             },
             Request::Commit(_) | Request::Reserve(_) => serving.syncing.push_front((0, caller, request)),
             _ if self.rules.lack(Mutant::ServesWithoutSync) => serving.syncing.push_back((0, caller, request)),

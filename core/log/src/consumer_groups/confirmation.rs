@@ -5,10 +5,13 @@
 //! to store their progress, and delivers the round once a majority of the replica set has, including the coordinator.
 //! If fewer are reachable, all of those must have; declared stores always need their majority. Rounds overlap, so a fast
 //! consumer shares an fsync among many jobs.
+//!
+//! A store that may have revoked a member's jobs sends a full status before it confirms anything else. The member then
+//! drops its unconfirmed jobs, so no two members deliver a job with the same attempt.
 
 use alloc::vec::Vec;
 
-use super::election::SILENCE;
+use super::election::{Election, Role, SILENCE};
 use super::link::{HEARTBEAT, Link, Links};
 use crate::mutants::Mutant;
 use crate::replica::Log;
@@ -46,7 +49,7 @@ pub fn has_store_majority(log: &Log, links: &Links, counts: impl Fn(Writer, &Lin
 }
 
 /// Asks the replicas to store the rounds up to `last`. Returns the serial before which all rounds are confirmed.
-pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
+pub fn confirm(now: Instant, log: &Log, last: u64, election: &Election, links: &mut Links) -> u64 {
     let (mut serials, mut of_coordinator) = (Vec::new(), u64::MAX);
     for link in links.values_mut().filter(|link| link.is_live_replica()) {
         if link.confirmation.ask(now, last) {
@@ -67,6 +70,8 @@ pub fn confirm(now: Instant, log: &Log, last: u64, links: &mut Links) -> u64 {
     }
     sort(&mut serials);
     if log.peers.acks.replicas.stores().is_some() && !log.rules.lack(Mutant::ConfirmsAttemptsAlone) {
+        let of_own = if election.role == Role::Leading { u64::MAX } else { 0 };
+        let of_coordinator = election.coordinator(links).map_or(of_own, |link| link.confirmation.confirmed);
         let is_stored = |&serial: &u64| {
             has_store_majority(log, links, |_, link| link.confirmation.confirmed >= serial) == Some(true)
         };

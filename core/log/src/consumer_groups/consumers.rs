@@ -182,6 +182,14 @@ impl Consumers {
         self.buffer.range(self.visible..self.staged).rev().map(|job| job.round).find(|&round| round > 0)
     }
 
+    /// Their attempts stay counted, because another member may have taken the same ones.
+    pub fn drop_unconfirmed(&mut self) {
+        if self.options.max_attempts > 0 {
+            self.buffer.drain(self.visible..).for_each(|job| _ = self.held.remove(job.event.dot));
+            self.staged = self.visible;
+        }
+    }
+
     /// Returns whether jobs have become visible.
     pub fn publish(&mut self) -> bool {
         let (before, was_starved) = (self.visible, self.is_starved(self.ticked_at));

@@ -118,6 +118,8 @@ impl Election {
             let is_over = self.is_surveyed(links) || now.since(self.since) > SILENCE;
             if is_over && has_majority || cx.log.rules.lack(Mutant::SkipsSurvey) {
                 self.role = Role::Leading;
+                let skipped = links.values_mut().filter(|link| link.seal != 0 && link.theirs.term != self.term);
+                skipped.for_each(|link| link.push_all(now));
             }
         }
         let is_served = self.coordinator(links).is_some_and(|link| now.since(link.heard_at) < HEARTBEAT * 3);

@@ -183,6 +183,10 @@ impl Group {
             }
             let is_valid = link.is_synced && term >= self.election.term && term.is_some_and(|(_, of)| of == from);
             self.consumers.missing = self.consumers.missing.saturating_add(more.as_ref().map_or(0, |it| it.missing));
+            let is_leading = is_valid && more.as_ref().is_some_and(|more| more.seal != 0 && more.digest.is_none());
+            if is_leading && sequence.previous == 0 && !rules.lack(Mutant::DeliversRevokedJobs) {
+                self.consumers.drop_unconfirmed();
+            }
             let digest = more.and_then(|more| more.digest).filter(|_| term > self.election.term);
             let is_informed = digest.is_some_and(|digest| digest == self.ledger.all.digest());
             self.election.on_term(now.mono, term, is_informed, &mut self.links);
@@ -234,7 +238,7 @@ impl Group {
         let must_store = consumers.stage(ledger, || cx.next_serial()) && consumers.options.max_attempts > 0;
         consumers.confirmed = match consumers.awaited_round() {
             Some(last) if !cx.log.rules.lack(Mutant::DeliversUnstoredAttempts) => {
-                confirmation::confirm(now, cx.log, last, links)
+                confirmation::confirm(now, cx.log, last, election, links)
             }
             _ => u64::MAX,
         };

@@ -217,13 +217,17 @@ impl Link {
         if serial <= self.received {
             return false;
         }
+        if self.seal != 0 && self.theirs.demand.is_some() && self.demand(now).is_none() {
+            self.push_all(now);
+        }
         self.is_synced = previous == 0 || self.is_synced && previous == self.received;
         (self.received, self.heard_at) = (serial, now);
         self.is_legacy = more.is_none();
         match more {
             Some(more) => {
                 (self.is_client, self.seal, self.since) = (more.is_client, more.seal, more.since);
-                self.confirmation.on_status(now, more.awaited, more.stored);
+                let stored = if self.is_synced || more.seal == 0 { more.stored } else { 0 };
+                self.confirmation.on_status(now, more.awaited, stored);
             }
             // Release 0.1.2 confirms only what it has received.
             None => self.confirmation.on_status(now, 0, if sequence.is_synced { echo } else { 0 }),

@@ -87,7 +87,7 @@ fn run(host: &impl Host, log: &(impl LogLock + ?Sized), caller: Caller, request:
             log.lock(|log| log.session.replica.begin_administering(host.now().mono, caller, key, is_redrive))?;
             return Ok(None);
         }
-        Request::Continue(_) | Request::Bookmarks(_) => Reply::Unknown,
+        Request::Continue { .. } | Request::Bookmarks(_) => Reply::Unknown,
     };
     Ok(Some((reply, Vec::new())))
 }

@@ -170,10 +170,10 @@ impl Stores {
         self.is_behind
     }
 
-    /// Whether that member may still have what was deleted under this ID.
+    /// Whether that member may still have what was deleted under this ID. Before the first catalog, any may.
     #[inline]
     pub fn is_stale(&self, run: RunId, id: CollectionId) -> bool {
-        self.stale.contains(&run) && self.catalog.as_ref().is_some_and(|catalog| catalog.deleted_at(id) > 0)
+        self.catalog.as_ref().map_or(self.is_behind, |it| self.stale.contains(&run) && it.deleted_at(id) > 0)
     }
 
     fn latest(&self) -> Option<&Arc<Catalog>> {

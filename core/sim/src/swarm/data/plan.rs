@@ -207,7 +207,8 @@ impl Mutant {
                     | Log::ShowsUncommitted
                     | Log::ServesWithoutSync
                     | Log::ResumesByPlace
-                    | Log::ConfirmsAttemptsAlone,
+                    | Log::ConfirmsAttemptsAlone
+                    | Log::DeliversRevokedJobs,
             )
         )
     }

@@ -18,6 +18,8 @@ use bruit_proto::executor::opening::{collection_id, log_id};
 use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, JobVerdict};
 use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::reader::{LogNews, Reader};
+use bruit_proto::log::record::Record;
+use bruit_proto::log::store::Found;
 use bruit_proto::replication::catalog::Seat;
 use bruit_proto::replication::peers::Copies;
 use bruit_proto::session::appends::Change;
@@ -207,6 +209,7 @@ impl Trial {
                 return Err(format!("key {number} is confirmed in epoch {}, which the stores had left", catalog.epoch));
             }
             self.ledger.keys.insert(number, item.created);
+            self.story.push(format!("{:?}: client {} has key {number} confirmed", world.now().mono, client.node));
         }
         let has = |number: Number| map.get(world.now_at(client.node).mono, &number.to_le_bytes()).is_some();
         if let Some((number, _)) =
@@ -321,6 +324,23 @@ impl Trial {
         ];
         checks.into_iter().try_for_each(|(failure, is_met)| self.await_condition(failure, is_met))?;
         self.check_clients_hold_nothing()
+    }
+
+    /// Adds the last events of each machine to the story, with the predecessors that they name.
+    pub(super) fn describe_logs(&mut self) {
+        for i in (0..MACHINES).filter(|&i| self.world.is_up(i)) {
+            let (Some(store), mut lines) = (self.world.log_store(i, log_id(NAME)), Vec::new()) else { continue };
+            let _ = store.read(store.range().start, &mut |_, found| {
+                if let Found::Record(record) = found
+                    && let Ok(Record::Event(event)) = Record::read(record)
+                    && let Ok(number) = event.payload.try_into().map(Number::from_le_bytes)
+                {
+                    lines.push(format!("n{i}: event {number} is {:?}, after {:?}", event.dot, event.seen));
+                }
+                true
+            });
+            self.story.extend(lines.drain(lines.len().saturating_sub(16)..));
+        }
     }
 
     fn check_clients_hold_nothing(&self) -> Checked<()> {

@@ -70,6 +70,9 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
         story: Vec::new(),
     };
     let failure = trial.run().err().map(|text| format!("{:?}: {text}", trial.world.now().mono));
+    if failure.is_some() {
+        trial.describe_logs();
+    }
     Outcome { failure, trace: mix(trial.world.trace() ^ trial.world.steps()), counts: trial.counts, story: trial.story }
 }
 
