@@ -239,3 +239,39 @@ def test_asyncio_appends_wait_for_the_stores(shop):
             return [event.data async for event in log.read(timeout=LIMIT)]
 
     assert asyncio.run(main()) == [b"%d" % number for number in range(500)]
+
+
+@pytest.mark.slow
+def test_clients_work_through_a_queue_while_stores_fail(shop):
+    log = shop.client().log("jobs")
+    worker, done = shop.client().log("jobs").consume("mail", max_attempts=5), set()
+    for turn, store in enumerate(shop.stores[:2]):
+        store.kill()
+        log.append_all([("", b"%d %d" % (turn, number)) for number in range(10)])
+        while len(done) < 10 * (turn + 1):
+            job = worker.next(LIMIT)
+            done.add(job.data)
+            job.ack()
+        store.start()
+    until(lambda: [(group.lag, group.members) for group in log.readers()] == [(0, 1)], LIMIT)
+
+
+def test_clients_are_refused_by_a_full_queue_and_manage_its_groups(shop):
+    log, other = shop.client().log("jobs", keep_events=3, keep_unacked=True), shop.client()
+    log.append_all([("", b"good"), ("", b"bad")])
+    jobs = other.log("jobs")
+    with pytest.raises(bruit.LimitError, match="the queue is full"):
+        jobs.append_all([("", b"surplus")] * 2)
+    with jobs.consume("mail") as worker:
+        worker.next(LIMIT).ack()
+        worker.next(LIMIT).reject()
+        until(lambda: data(log, topic="dead-letter/"), LIMIT)
+        with pytest.raises(bruit.BusyError, match="has consumers"):
+            log.delete_group("mail")
+        assert log.redrive("mail") == 1
+        job = worker.next(LIMIT)
+        assert job.data == b"bad"
+        job.ack()
+    log.delete_group("mail")
+    with pytest.raises(bruit.NotFoundError, match="no such group"):
+        log.redrive("mail")

@@ -22,7 +22,7 @@ use bruit_base::wire::cursor::{Read, Reader, Writer as Bytes, with_value};
 use bruit_data::crdt::messages::{CollectionId, Message as Common, list, read_dot, start, write_dot};
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 
-const EVENTS: u8 = 7;
+pub const EVENTS: u8 = 7;
 pub const FETCH: u8 = 8;
 const EVENTS_PAGE: u8 = 9;
 pub const SEEK: u8 = 10;

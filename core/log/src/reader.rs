@@ -578,7 +578,8 @@ impl Reader {
                 let Some(made) = self.make(&event) else { return self.lose(1) };
                 let Some(order) = &mut self.order else { return self.push_event(made, position, self.next) };
                 let is_in_doubt = extent.announced.in_doubt.as_ref().is_some_and(|events| events.covers(made.dot));
-                if position < self.created_at && made.member == self.name || is_in_doubt {
+                // A client must see every confirmed event, which may have no position yet.
+                if position < self.created_at && (made.member == self.name || self.relay.is_some()) || is_in_doubt {
                     order.wait_for(made.dot);
                 }
                 order.push(

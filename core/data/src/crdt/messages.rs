@@ -52,7 +52,7 @@ pub const KEY_MAX: usize = 4 << 10;
 /// The maximum value size, in bytes. All replicas have the same limit, or they would never converge.
 pub const VALUE_MAX: usize = 256 << 10;
 
-const DELTA: u8 = 1;
+pub const DELTA: u8 = 1;
 pub const PULL: u8 = 3;
 const PAGE: u8 = 4;
 const SUCCESSION: u8 = 34;

@@ -18,6 +18,8 @@ pub const LIST: u8 = 32;
 pub const LISTED: u8 = 33;
 pub const CANCEL: u8 = 43;
 pub const CATALOG: u8 = 54;
+/// Wraps the writes to an item that was deleted before. It has the catalog's version at that deletion.
+pub const GENERATION: u8 = 55;
 
 /// A message for [`Acks`](super::acks::Acks). The bytes are its part of [`ack_messages`](super::ack_messages).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

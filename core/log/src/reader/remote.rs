@@ -142,8 +142,6 @@ impl Reader {
     pub fn for_client(log: &Log, selection: Selection, resumed: Option<(u64, VersionVector)>) -> Reader {
         let (from, skipped) = resumed.unzip();
         let mut reader = Reader::select(log, selection, from.filter(|&place| place > 0), log.settings.is_ordered);
-        // A confirmed event may have no position yet.
-        reader.order.iter_mut().for_each(|order| log.order.unordered().for_each(|dot| order.wait_for(dot)));
         let skipped = skipped.unwrap_or_default();
         let lost = if skipped.is_empty() { 0 } else { skipped.lacks(log.floor()) };
         reader.push_gap(lost, reader.place);

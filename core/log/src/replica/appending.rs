@@ -102,9 +102,7 @@ impl Log {
             let seen = core::mem::take(&mut own.seen);
             if self.client.is_some() {
                 // A client's earlier events imply the rest.
-                let named = Vec::from_iter(seen.iter().map(|(&writer, &seq)| Dot { writer, seq }));
-                own.seen = if seen.len() <= SEEN_MAX / 8 { seen } else { Default::default() };
-                named
+                seen.iter().map(|(&writer, &seq)| Dot { writer, seq }).collect()
             } else {
                 self.predecessors()
             }

@@ -148,11 +148,6 @@ impl Progress {
         !self.unordered.is_empty()
     }
 
-    /// The last unordered event of each writer.
-    pub fn unordered(&self) -> impl Iterator<Item = Dot> {
-        self.unordered.iter().map(|(&writer, &seq)| Dot { writer, seq })
-    }
-
     pub fn awaits(&self, writer: Writer) -> bool {
         self.unordered.contains_key(&writer)
     }

@@ -201,7 +201,7 @@ impl Engine {
 
     /// Routes a data message to the replicas, unless it is for a cache, or the engine handles it itself (HOLDER and
     /// LIST).
-    pub(in crate::engine) fn on_data(&mut self, now: Now, delivery: Delivery, out: &mut Outbox) {
+    pub(in crate::engine) fn on_data(&mut self, now: Now, mut delivery: Delivery, out: &mut Outbox) {
         if cache::Packet::is_one(delivery.body.data()) {
             return self.on_cache_packet(now, delivery.run, delivery.body.data(), out);
         }
@@ -212,9 +212,7 @@ impl Engine {
             let mut message = Some(Incoming::Catalog { from: delivery.run, body });
             return self.each_service(|service, engine| service.on_message(engine, now, &mut message, out));
         }
-        let is_stale =
-            messages::collection(delivery.body.data()).is_some_and(|id| self.stores.is_stale(delivery.run, id));
-        if is_stale || self.pace_pages(now, &delivery, out) {
+        if !self.stores.admit(&mut delivery) || self.pace_pages(now, &delivery, out) {
             return;
         }
         let Some((id, rest)) = messages::asks_for_list(delivery.body.data()) else { return out.data.push(delivery) };

@@ -48,7 +48,7 @@ fn patience(config: &Config, round_trip: Option<Duration>) -> Duration {
 impl Engine {
     /// Sends writes to the members `only`, or to all. Returns `E_BUSY` like `broadcast`, in which case nothing is sent.
     pub fn send_writes(&mut self, now: Now, writes: &[u8], only: Option<&[RunId]>, out: &mut Outbox) -> Result<()> {
-        let body = Body::read(DATA_TOPIC, writes);
+        let body = Body::read(DATA_TOPIC, &self.stores.with_generation(writes));
         let Some(replicas) = only.filter(|_| !self.has_read_only_member()) else {
             return self.broadcast(now, body, ToAll::default(), out).map(drop);
         };

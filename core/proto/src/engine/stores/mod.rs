@@ -6,11 +6,13 @@
 //! | file | |
 //! |---|---|
 //! | `changes` | which edits are due |
+//! | `deletions` | keeps deleted data from returning |
 //! | `proposal` | commits them through Raft |
 //! | `calls` | the application's and the executor's interface |
 
 mod calls;
 mod changes;
+mod deletions;
 mod proposal;
 
 use alloc::string::String;
@@ -168,12 +170,6 @@ impl Stores {
     /// The sessions must not see the member table, because it shows members that know of a deletion or a later epoch.
     pub fn is_behind(&self) -> bool {
         self.is_behind
-    }
-
-    /// Whether that member may still have what was deleted under this ID. Before the first catalog, any may.
-    #[inline]
-    pub fn is_stale(&self, run: RunId, id: CollectionId) -> bool {
-        self.catalog.as_ref().map_or(self.is_behind, |it| self.stale.contains(&run) && it.deleted_at(id) > 0)
     }
 
     fn latest(&self) -> Option<&Arc<Catalog>> {

@@ -1,0 +1,55 @@
+//! Keeps the data of a deleted item out of a new one with the same name.
+//!
+//! A member that has not applied the deletion is ignored. Its writes can still be in transit once it has, so writes
+//! carry their item's generation.
+
+use alloc::borrow::Cow;
+
+use super::Stores;
+use bruit_base::id::{CollectionId, RunId};
+use bruit_base::message::{Body, DATA_TOPIC, Delivery};
+use bruit_data::crdt::messages::{DELTA, collection};
+use bruit_data::replication::enrollment::Mutant;
+use bruit_data::replication::messages::{GENERATION, start};
+use bruit_log::messages::EVENTS;
+
+impl Stores {
+    /// The catalog's version at the last deletion under this ID, or 0.
+    fn generation(&self, id: CollectionId) -> u64 {
+        self.catalog.as_ref().map_or(0, |catalog| catalog.deleted_at(id))
+    }
+
+    /// Whether that member may still have what was deleted under this ID. Before the first catalog, any may.
+    #[inline]
+    pub fn is_stale(&self, run: RunId, id: CollectionId) -> bool {
+        if self.catalog.is_none() { self.is_behind } else { self.stale.contains(&run) && self.generation(id) > 0 }
+    }
+
+    pub fn with_generation<'a>(&self, writes: &'a [u8]) -> Cow<'a, [u8]> {
+        match collection(writes).map(|id| (id, self.generation(id))) {
+            Some((id, generation @ 1..)) => {
+                [&start(id, GENERATION)[..], &generation.to_le_bytes(), writes].concat().into()
+            }
+            _ => writes.into(),
+        }
+    }
+
+    /// Returns whether a data message is current, and unwraps it.
+    pub fn admit(&self, delivery: &mut Delivery) -> bool {
+        let Some(id) = collection(delivery.body.data()).filter(|_| self.is_active) else { return true };
+        let is_current = |generation| generation == self.generation(id) || self.rules.lack(Mutant::HearsStaleMembers);
+        match delivery.body.data().get(8..) {
+            Some([GENERATION, rest @ ..]) => match rest.split_first_chunk() {
+                Some((&generation, writes))
+                    if is_current(u64::from_le_bytes(generation)) && collection(writes) == Some(id) =>
+                {
+                    delivery.body = Body::read(DATA_TOPIC, writes);
+                    true
+                }
+                _ => false,
+            },
+            Some([DELTA | EVENTS, ..]) if !is_current(0) => false,
+            _ => !self.is_stale(delivery.run, id),
+        }
+    }
+}
