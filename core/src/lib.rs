@@ -98,6 +98,9 @@
 //! Sessions are not part of the engine. Each has its own lock, so a read never waits for the engine, and a large merge never delays
 //! a ping. The engine tells sessions which members have their data open, carries their messages, and wakes them for their timers.
 //!
+//! Declared stores use the same sessions, with a given replica set in place of a discovered one. `engine/stores` keeps their catalog,
+//! `executor/stores` opens what it lists, and `bruit_log::client` is a log that holds no events.
+//!
 //! # Identity
 //!
 //! A member is a *name*. Each start of it is a *run*, with a random run id and an *epoch*; a higher epoch always wins. Packets and

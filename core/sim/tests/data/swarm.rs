@@ -45,6 +45,14 @@ fn queues_count_attempts_keep_order_and_retain_unfinished_jobs() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn stores_keep_what_their_clients_have_confirmed() {
+    for seed in crate::seeds(4) {
+        assert_eq!(bruit_sim::swarm::stores::run(seed, None).failure, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
 }
