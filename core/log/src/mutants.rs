@@ -71,7 +71,7 @@ mutants! {
     KeepsLeasesOfDead,
     /// A coordinator skips the events that its own replica lacks.
     SeeksNoJobs,
-    /// An ordered group does not search for absent predecessors.
+    /// An ordered group does not search for absent predecessors, and has no room to sort them in later.
     SeeksNoPredecessors,
     /// A group does not count the events of a lost tail as missing.
     OverlooksLostTail,

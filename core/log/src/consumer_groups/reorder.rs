@@ -113,7 +113,8 @@ impl Reorder {
             }
             let Some(record) = backlog.next(cx, links, ledger) else { return self.pop(cx, backlog.consumed) };
             let is_settled = self.barrier.horizon <= backlog.consumed && backlog.position <= self.barrier.cleared;
-            if self.events.is_empty() && (is_settled || cx.log.rules.lack(Mutant::OrdersByArrival)) {
+            let is_off = cx.log.rules.lack(Mutant::OrdersByArrival) || cx.log.rules.lack(Mutant::SeeksNoPredecessors);
+            if self.events.is_empty() && (is_settled || is_off) {
                 return Some(record);
             }
             let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(&record) else { return Some(record) };

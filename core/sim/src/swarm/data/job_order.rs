@@ -56,6 +56,8 @@ pub fn check(plan: &Plan) -> Checked {
             jobs += 1;
         }
         world.run_for(Duration::from_secs(1));
+        // A coordinator sorts jobs that are close in time, but streams those that are far apart.
+        (0..MEMBERS).for_each(|i| world.step_wall(i, if plan.seed.is_multiple_of(2) { 60_000 } else { 0 }));
     }
     // An earlier coordinator may have got further with some topics than with others.
     let mut next = [0, 1, 2];
