@@ -172,7 +172,8 @@ def is_prefixed_name(name: str) -> bool:
 def prefixed_names() -> set[str]:
     """The C API, and what shares its prefix: metrics, environment variables, symbol versions and the pytest fixture."""
     with bruit.Node("a", bind="127.0.0.1:0", quorum="a") as node:
-        texts = [node.metrics()]
+        with node.log("jobs").consume("workers"):
+            texts = [node.metrics()]
     texts += [without_comments(read(ROOT / name)) for name in ("include/bruit.h", "include/bruit.hpp", "ffi/bruit.map")]
     texts += [read(ROOT / name) for name in ("CMakeLists.txt", "packaging/prebuilt.cmake")]
     texts += re.findall(r"def \w+", read(ROOT / "python" / "src" / "bruit" / "pytest_plugin.py"))

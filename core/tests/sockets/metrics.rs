@@ -133,6 +133,7 @@ fn the_page_lists_all_metrics_and_no_name_disappears() {
     let page = fs::read_to_string(path).unwrap();
     let (text, old) = page.split_once(HEAD).expect("the page ends with the table");
     let [a, _b] = pair();
+    let _consumer = a.node.log("jobs").unwrap().consume("workers", Default::default()).unwrap();
     let mut table = String::new();
     let mut names = BTreeSet::new();
     for Family { name, kind, help, samples } in families(&a) {
@@ -143,7 +144,8 @@ fn the_page_lists_all_metrics_and_no_name_disappears() {
                 None => labels.push((label, vec![value])),
             }
         }
-        let shown = labels.iter().map(|(label, values)| match name == "bruit_info" || label == "le" {
+        let has_any_values = name == "bruit_info" || name.starts_with("bruit_group_");
+        let shown = labels.iter().map(|(label, values)| match has_any_values || label == "le" {
             true => format!("`{label}`"),
             false => format!("`{label}`: {}", values.join(", ")),
         });
