@@ -438,8 +438,8 @@ impl Log {
         };
         match (subject, self.groups.touch(&key)) {
             (Subject::Purged(events), Some(group)) if key.name.is_empty() => {
-                self.counts.malformed +=
-                    u64::from(group.ledger.merge(&mut events.into(), now.wall, now.wall).is_none());
+                let news = events.without(&group.ledger.all.done);
+                self.counts.malformed += u64::from(!group.ledger.merge(&mut news.into(), now.wall, now.wall));
                 self.follow_purges();
             }
             _ if to != me || from == me => {}

@@ -9,7 +9,7 @@ use super::coordinator::Coordinator;
 use super::dead_letters::DeadLetters;
 use super::election::{Election, REPEAT, Role, SILENCE};
 use super::lag::Oldest;
-use super::link::{HEARTBEAT, Link, Links, Standing};
+use super::link::{Contributed, HEARTBEAT, Link, Links, Standing};
 use super::messages::{Sequence, Stance, Subject, Supplement};
 use super::progress::{Ledger, Life, Progress};
 use super::redrive::Redrive;
@@ -89,7 +89,7 @@ impl Group {
         if life.generation > self.ledger.life.generation {
             (self.coordinator, self.redrive, self.oldest, self.has_begun) = Default::default();
             for link in self.links.values_mut() {
-                link.take_contributions();
+                link.contributed = Contributed::Nothing;
                 link.push_all(now);
             }
         }
@@ -160,13 +160,15 @@ impl Group {
         }
         if life.generation < self.ledger.life.generation {
             progress = Progress::default();
+        } else if sequence.previous == 0 {
+            progress = progress.without(&self.ledger.all);
         }
-        let Some(news) = self.ledger.merge(&mut progress, Wall(sequence.wall), now.wall) else { return false };
+        if !self.ledger.merge(&mut progress, Wall(sequence.wall), now.wall) {
+            return false;
+        }
         let link = self.links.entry(from).or_insert_with(|| Link::new(now.mono, run, Standing::Unlisted));
-        if sequence.previous > 0 {
+        if !progress.is_empty() && (sequence.previous > 0 || stance.demand.is_some()) {
             link.note_contribution(&progress);
-        } else if stance.demand.is_some() {
-            link.note_contribution(&news);
         }
         if link.receive(now.mono, sequence, stance, more.as_ref()) {
             if !grants.is_empty() || term < self.election.term {
@@ -254,16 +256,18 @@ impl Group {
             if !live.contains(opening) && !is_early {
                 link.standing = Standing::Gone;
                 link.push_all(now);
-                orphans.push(link.take_contributions());
+                orphans.push(core::mem::take(&mut link.contributed));
             }
             link.is_live() || is_recent || cx.log.rules.lack(Mutant::KeepsLeasesOfDead)
         });
-        for delta in orphans.iter().filter(|delta| !delta.as_ref().is_some_and(Progress::is_empty)) {
-            for link in self.links.values_mut() {
-                match delta {
-                    Some(delta) => link.push(delta, now + SPREAD),
-                    None => link.push_all(now + SPREAD),
+        for orphan in orphans {
+            match orphan {
+                Contributed::Nothing => {}
+                Contributed::Delta(mut delta) => {
+                    delta.join_attempts(&self.ledger.all);
+                    self.links.values_mut().for_each(|link| link.push(&delta, now + SPREAD));
                 }
+                Contributed::Much => self.links.values_mut().for_each(|link| link.push_all(now + SPREAD)),
             }
         }
     }

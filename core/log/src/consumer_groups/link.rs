@@ -29,8 +29,7 @@ pub struct Link {
     /// The peer runs release 0.1.2.
     pub is_legacy: bool,
     pub confirmation: Confirmation,
-    /// The peer's deltas, which may have reached no other replica. `None` if there are too many.
-    contributed: Option<Progress>,
+    pub contributed: Contributed,
     received: u64,
     pub is_synced: bool,
     sent: u64,
@@ -50,6 +49,16 @@ pub struct Link {
     granted: VecDeque<(u64, DotSet)>,
 }
 
+/// The peer's deltas, which may have reached no other replica. They are passed on when it is gone.
+#[derive(Debug, Default)]
+pub enum Contributed {
+    #[default]
+    Nothing,
+    /// Without the attempts, which are all passed on.
+    Delta(Progress),
+    Much,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The peer's message arrived before its metadata.
@@ -67,7 +76,7 @@ impl Link {
             heard_at: now,
             is_legacy: false,
             confirmation: Confirmation::default(),
-            contributed: Some(Progress::default()),
+            contributed: Contributed::Nothing,
             received: 0,
             is_synced: false,
             sent: 0,
@@ -122,13 +131,15 @@ impl Link {
     }
 
     pub fn note_contribution(&mut self, delta: &Progress) {
-        self.contributed.take_if(|known| known.entries() + delta.entries() > CONTRIBUTED_MAX);
-        self.contributed.iter_mut().for_each(|known| known.join(delta));
-    }
-
-    /// `None` stands for the full progress.
-    pub fn take_contributions(&mut self) -> Option<Progress> {
-        self.contributed.replace(Progress::default())
+        if let Contributed::Nothing = self.contributed {
+            self.contributed = Contributed::Delta(Progress::default());
+        }
+        if let Contributed::Delta(known) = &mut self.contributed {
+            known.join_sets(delta);
+            if known.entries() > CONTRIBUTED_MAX {
+                self.contributed = Contributed::Much;
+            }
+        }
     }
 
     pub fn owes_save(&self) -> bool {

@@ -58,12 +58,23 @@ pub struct Attempts {
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub life: Life,
-    pub is_life_unsaved: bool,
     pub all: Progress,
     pub unsent: Progress,
-    pub unsaved: Option<Progress>,
+    pub unsaved: Unsaved,
     /// Events that are no gap for the group: they were removed before it existed, or it has already counted them.
     pub unowed: DotSet,
+}
+
+#[derive(Debug, Default)]
+pub enum Unsaved {
+    #[default]
+    Nothing,
+    /// With the number of changes in it.
+    Delta(Progress, usize),
+    /// So much has changed that a delta would be no cheaper.
+    All,
+    /// The life has changed too.
+    Life,
 }
 
 impl Progress {
@@ -104,9 +115,17 @@ impl Progress {
     }
 
     pub fn join(&mut self, other: &Progress) {
+        self.join_sets(other);
+        self.join_attempts(other);
+    }
+
+    pub fn join_sets(&mut self, other: &Progress) {
         other.done.runs().for_each(|run| self.finish(run));
-        other.attempts.iter().for_each(|(&dot, &attempts)| self.note(dot, attempts));
         self.letters.join(&other.letters);
+    }
+
+    pub fn join_attempts(&mut self, other: &Progress) {
+        other.attempts.iter().for_each(|(&dot, &attempts)| self.note(dot, attempts));
     }
 
     pub fn note(&mut self, dot: Dot, attempts: Attempts) {
@@ -189,31 +208,44 @@ impl Ledger {
             let since = [before.since, other.since].into_iter().filter(|&since| since > 0).min().unwrap_or(0);
             self.life = Life { exists: before.exists || other.exists, since, ..before };
         }
-        self.is_life_unsaved |= self.life != before;
+        if self.life != before {
+            self.unsaved = Unsaved::Life;
+        }
     }
 
     fn change(&mut self, change: impl Fn(&mut Progress)) {
-        [&mut self.all, &mut self.unsent, self.unsaved.get_or_insert_default()].into_iter().for_each(change);
+        change(&mut self.all);
+        change(&mut self.unsent);
+        self.note_unsaved(1, change);
+    }
+
+    fn note_unsaved(&mut self, count: usize, change: impl Fn(&mut Progress)) {
+        if let Unsaved::Nothing = self.unsaved {
+            self.unsaved = Unsaved::Delta(Progress::default(), 0);
+        }
+        if let Unsaved::Delta(delta, changes) = &mut self.unsaved {
+            *changes += count;
+            if *changes > self.all.entries() { self.unsaved = Unsaved::All } else { change(delta) }
+        }
     }
 
     /// Merges another member's progress, and converts its due times from that member's clock, which read `theirs`.
-    /// Returns what was new, or `None`, without merging, if the local progress exceeds the entry limit.
-    pub fn merge(&mut self, progress: &mut Progress, theirs: Wall, now: Wall) -> Option<Progress> {
+    /// Returns false, without merging, if the local progress exceeds the entry limit.
+    pub fn merge(&mut self, progress: &mut Progress, theirs: Wall, now: Wall) -> bool {
         if self.all.entries() > ENTRIES_MAX {
-            return None;
+            return false;
         }
         for Attempts { due, .. } in progress.attempts.values_mut() {
             *due = due.checked_sub(theirs.0).map_or(0, |left| left.saturating_add(now.0));
         }
-        let news = progress.without(&self.all);
-        if !news.is_empty() {
+        if !progress.is_empty() {
             // With earlier progress, the group is not new.
             if self.all.is_empty() {
                 self.unowed = DotSet::default();
             }
-            self.all.join(&news);
-            self.unsaved.get_or_insert_default().join(&news);
+            self.all.join(progress);
+            self.note_unsaved(progress.entries(), |unsaved| unsaved.join(progress));
         }
-        Some(news)
+        true
     }
 }

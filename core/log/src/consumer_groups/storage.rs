@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::options::GroupKey;
-use super::progress::{Ledger, Letters, Life, Progress};
+use super::progress::{Ledger, Letters, Life, Progress, Unsaved};
 use crate::recovery::{decode, encode};
 use crate::store::Stored;
 
@@ -58,15 +58,15 @@ impl Storage {
     /// Takes the unsaved changes, and returns the name and the value to store for them.
     pub fn take_unsaved(&mut self, ledgers: &mut [(&GroupKey, &mut Ledger)]) -> Option<(&'static str, Vec<u8>)> {
         for (key, ledger) in ledgers.iter_mut() {
-            if core::mem::take(&mut ledger.is_life_unsaved) {
-                (self.snapshot_bytes, self.is_due) = (0, true);
+            match core::mem::take(&mut ledger.unsaved) {
+                Unsaved::Nothing => continue,
+                Unsaved::Delta(delta, _) if !key.name.is_empty() => {
+                    self.levels[0].entry((*key).clone()).or_default().join(&delta)
+                }
+                Unsaved::All if !key.name.is_empty() => _ = self.levels[0].insert((*key).clone(), ledger.all.clone()),
+                _ => self.snapshot_bytes = 0,
             }
-            let Some(delta) = ledger.unsaved.take() else { continue };
-            self.levels[0].entry((*key).clone()).or_default().join(&delta);
             self.is_due = true;
-            if key.name.is_empty() {
-                self.snapshot_bytes = 0;
-            }
         }
         if !core::mem::take(&mut self.is_due) {
             return None;
