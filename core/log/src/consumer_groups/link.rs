@@ -37,8 +37,7 @@ pub struct Link {
     /// The peer has all statuses up to this serial.
     pub echoed: u64,
     pub confirmation: Confirmation,
-    /// The peer's deltas, which may have reached no other replica. `None` if there are too many.
-    contributed: Option<Progress>,
+    pub contributed: Contributed,
     received: u64,
     pub is_synced: bool,
     sent: u64,
@@ -56,6 +55,16 @@ pub struct Link {
     granting: DotSet,
     /// The grants that `theirs` does not reflect yet, by serial.
     granted: VecDeque<(u64, DotSet)>,
+}
+
+/// The peer's deltas, which may have reached no other replica. They are passed on when it is gone.
+#[derive(Debug, Default)]
+pub enum Contributed {
+    #[default]
+    Nothing,
+    /// Without the attempts, which are all passed on.
+    Delta(Progress),
+    Much,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +89,7 @@ impl Link {
             missing: 0,
             echoed: 0,
             confirmation: Confirmation::default(),
-            contributed: Some(Progress::default()),
+            contributed: Contributed::Nothing,
             received: 0,
             is_synced: false,
             sent: 0,
@@ -143,13 +152,15 @@ impl Link {
     }
 
     pub fn note_contribution(&mut self, delta: &Progress) {
-        self.contributed.take_if(|known| known.entries() + delta.entries() > CONTRIBUTED_MAX);
-        self.contributed.iter_mut().for_each(|known| known.join(delta));
-    }
-
-    /// `None` stands for the full progress.
-    pub fn take_contributions(&mut self) -> Option<Progress> {
-        self.contributed.replace(Progress::default())
+        if let Contributed::Nothing = self.contributed {
+            self.contributed = Contributed::Delta(Progress::default());
+        }
+        if let Contributed::Delta(known) = &mut self.contributed {
+            known.join_sets(delta);
+            if known.entries() > CONTRIBUTED_MAX {
+                self.contributed = Contributed::Much;
+            }
+        }
     }
 
     pub fn owes_save(&self) -> bool {
