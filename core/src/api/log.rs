@@ -223,11 +223,13 @@ impl EventLog {
     }
 
     /// Appends an event, and returns its sequence number once it is stored. [`EventLog::wait`] waits for replication.
+    /// At a client of declared stores, it returns once a majority of them has fsynced the event.
     ///
     /// # Errors
     ///
-    /// Nothing is appended after any error but `E_IO`.
+    /// Nothing is appended after any error but `E_IO` and `E_TIMEOUT`.
     ///
+    /// - `E_TIMEOUT`: a client has not reached a majority of the stores. The message says what happened to the event.
     /// - `E_INVALID`: the topic exceeds 64 bytes or contains control characters.
     /// - `E_TOO_BIG`: the data exceeds 256 KiB.
     /// - `E_REFUSED`: this member may not write the topic (see [`Node::log_for`]).

@@ -71,11 +71,15 @@ pub fn load(files: &dyn Files) -> Stored<(Saved, Option<String>)> {
     let Some(mut saved) = saved.filter(|saved| saved.catalog.as_ref().is_none_or(Catalog::is_valid)) else {
         return Ok((Saved::default(), Some(format!("{}/{FILE} is damaged; {consequence}", files.location()))));
     };
-    let present = Vec::from_iter(files.names()?.iter().filter_map(|name| store_names::key_of_entry(name)));
-    let mut items = saved.catalog.iter().flat_map(|catalog| &catalog.items);
-    let lost = items.find(|item| item.created <= saved.synced && !present.contains(&store_key(item))).map(label);
+    let items = saved.catalog.iter().flat_map(|catalog| &catalog.items);
+    let lost = first_absent(files, items.filter(|item| item.created <= saved.synced))?.map(label);
     saved.identity = if lost.is_some() { 0 } else { saved.identity };
     Ok((saved, lost.map(|lost| format!("{} has lost the files of {lost}; {consequence}", files.location()))))
+}
+
+fn first_absent<'a>(files: &dyn Files, items: impl Iterator<Item = &'a Item>) -> Stored<Option<&'a Item>> {
+    let present = Vec::from_iter(files.names()?.iter().filter_map(|name| store_names::key_of_entry(name)));
+    Ok(items.filter(|item| what(item).is_some()).find(|item| !present.contains(&store_key(item))))
 }
 
 /// Gives a restored directory a new identity, because it may lack writes that its store has confirmed.
@@ -139,7 +143,10 @@ fn step(host: &impl Host, directory: Option<&dyn Directory>, chores: &Chores) ->
     } else if let Some(catalog) = catalog.as_ref().filter(|_| chores.is_store && chores.is_identity_saved) {
         let open = catalog.items.iter().filter(|item| !chores.held.contains(&CollectionId(item.id)));
         let open = Vec::from_iter(open.filter(|item| what(item).is_some()).cloned());
-        if !open.is_empty() || !has_synced(host, catalog) {
+        // An empty collection gets its file only at its first flush.
+        let lacks_file =
+            |directory: &dyn Directory| Ok(first_absent(&*directory.files()?, catalog.items.iter())?.is_some());
+        if !open.is_empty() || !has_synced(host, catalog) || directory.map_or(Stored::Ok(false), lacks_file)? {
             return Ok(Some(Work { is_waiting: open.is_empty(), open, release }));
         }
         synced = catalog.version;
