@@ -1,7 +1,7 @@
 # Benchmarks, simulations and soaks; see docs/design/performance.md. Included by the Makefile.
 
 .PHONY: sim figures bench papers papers-full counts soak soak-features \
-        $(addprefix bench-,peers regression servers memory lease consensus queues web network scaling)
+        $(addprefix bench-,peers regression servers memory lease consensus queues web stores network scaling)
 
 # With these glibc asks for huge pages, and a large simulated cluster runs much faster: docs/guides/simulator.md.
 HUGE_PAGES = GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold=33554432
@@ -52,13 +52,16 @@ bench-memory bench-consensus bench-queues bench-lease: bench-%: tools $(VENV)/te
 	@PYTHONPATH=bench/side_by_side:bench/figures $(BIN)/python bench/servers/$*.py $(ARGS)
 
 # These stay out of .venv, where the tests of other projects would find the Redis clients.
-build/bench/web/installed: $(VENV)/made bench/servers/requirements-web.txt
+build/bench/%/installed: $(VENV)/made bench/servers/requirements-%.txt
 	@rm -rf $(@D)
-	@$(BIN)/pip install --quiet --disable-pip-version-check --target $(@D) --requirement bench/servers/requirements-web.txt
+	@$(BIN)/pip install --quiet --disable-pip-version-check --target $(@D) --requirement bench/servers/requirements-$*.txt
 	@touch $@
 
 bench-web: $(VENV)/tested-with build/bench/wheel build/bench/web/installed
 	@PYTHONPATH=bench/side_by_side:bench/figures:build/bench/python:build/bench/web $(BIN)/python bench/servers/web.py $(ARGS)
+
+bench-stores: build/bench/wheel build/bench/stores/installed
+	@PYTHONPATH=bench/side_by_side:bench/servers:build/bench/python:build/bench/stores $(BIN)/python bench/servers/stores.py $(ARGS)
 
 NETWORK_PATH := bench/side_by_side:bench/figures:bench/servers:bench:tests
 
