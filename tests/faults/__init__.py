@@ -9,9 +9,9 @@
     disks      file systems that can lose power
     member     the program that each member runs
     workloads  what members do with locks, agreed keys, maps and logs
+    clients    what the clients of declared stores do instead
     history    the records that all of them write
     checks/    one guarantee per file, as a pure function of the history
 
-Only `member` and `workloads` import bruit, so the members can run any build. docs/design/testing.md describes the options and the
-checks.
+Only the members' code imports bruit, so they can run any build. docs/design/testing.md describes the options and the checks.
 """

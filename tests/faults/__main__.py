@@ -19,7 +19,7 @@ from .checks import coverage
 from .checks.keys import CHECKER
 from .disks import why_no_disks
 from .machines import why_no_namespaces
-from .nemesis import FAULTS, Step
+from .nemesis import FAULTS, STORE_FAULTS, Step
 
 FINDINGS_SHOWN = 3
 
@@ -44,8 +44,8 @@ def main() -> int:
         if time.monotonic() >= deadline:
             break
         seed += 1
-    print(f"seeds {arguments.seed} to {seed}: " + ", ".join(f"{number} {what}" for what, number in totals.items()))
-    findings = coverage.check(totals, settings.has_transactions)
+    print(f"seeds {arguments.seed} to {seed}: " + ", ".join(f"{number} {what}" for what, number in totals.items() if number))
+    findings = coverage.check(totals, settings.has_transactions, settings.has_stores)
     print("\n".join(f"FAILED, {finding.kind}: {finding.detail}" for finding in findings) or "no findings")
     return 1 if findings else 0
 
@@ -65,11 +65,17 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--python", type=interpreter, help="the interpreter whose bruit is tested (default: this one)")
     parser.add_argument("--previous", type=interpreter, help="an interpreter with an earlier release, for two of the members")
     parser.add_argument("--volatile", type=int, default=0, help="the number of members without a data_dir, voters first")
+    parser.add_argument("--stores", action="store_true", help="three declared stores, and clients that are killed at any moment")
     parser.add_argument("--loopback", action="store_true", help="use no namespaces, as without root")
     parser.add_argument("--patience", type=float, default=90, help="the seconds that recovery may take")
     parser.add_argument("--output", type=Path, default=Path("build/faults"), help="where histories, logs and data are written")
     parser.add_argument("--keep", action="store_true", help="keep the output of trials that pass")
-    return parser.parse_args()
+    arguments = parser.parse_args()
+    if arguments.stores and (arguments.previous or arguments.volatile):
+        parser.error("--stores excludes --previous and --volatile")
+    if arguments.stores and (others := [name for step in arguments.steps or () for name in step if name not in STORE_FAULTS]):
+        parser.error(f"--stores has no fault {others[0]!r}; it has {', '.join(STORE_FAULTS)}")
+    return arguments
 
 
 def steps(text: str) -> list[Step]:
@@ -91,10 +97,11 @@ def interpreter(name: str) -> str:
 
 def settle(arguments: argparse.Namespace) -> trial.Settings:
     """Find out what this machine can run, and say what is skipped."""
-    if not CHECKER.exists():
+    if not arguments.stores and not CHECKER.exists():
         sys.exit(f"the linearizability checker {CHECKER} is missing; `make faults` builds it")
     obstacle = "--loopback was given" if arguments.loopback else why_no_namespaces()
     disk_obstacle = obstacle or why_no_disks()
+    is_current = not arguments.previous and (not arguments.python or has_transactions(arguments.python))
     settings = trial.Settings(
         python=arguments.python or sys.executable,
         previous=arguments.previous,
@@ -102,7 +109,8 @@ def settle(arguments: argparse.Namespace) -> trial.Settings:
         patience=arguments.patience,
         has_namespaces=obstacle is None,
         has_disks=disk_obstacle is None,
-        has_transactions=not arguments.previous and (not arguments.python or has_transactions(arguments.python)),
+        has_transactions=is_current and not arguments.stores,
+        has_stores=arguments.stores,
         volatile=arguments.volatile,
         steps=arguments.steps,
     )
@@ -115,7 +123,7 @@ def settle(arguments: argparse.Namespace) -> trial.Settings:
     if settings.previous:
         skipped = ", ".join(name for name, fault in FAULTS.items() if fault.defeats_previous)
         print(f"note: the previous release does not withstand these faults, so they are skipped: {skipped}")
-    if not settings.has_transactions:
+    if not is_current:
         print("note: members run an earlier release, so transactions, consistent reads and watches are not checked")
     return settings
 
@@ -133,7 +141,7 @@ def report(arguments: argparse.Namespace, seed: int, outcome: trial.Outcome) -> 
             print(f"  {kind}: {detail}")
         if len(details) > FINDINGS_SHOWN:
             print(f"  {kind}: and {len(details) - FINDINGS_SHOWN} more")
-    options = ["--loopback"] if arguments.loopback else []
+    options = [f"--{name}" for name in ("stores", "loopback") if getattr(arguments, name)]
     for name in "python", "previous", "volatile":
         options += [f"--{name}", str(getattr(arguments, name))] if getattr(arguments, name) else []
     if arguments.steps:

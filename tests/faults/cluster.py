@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
+from random import Random
 from typing import Any, Callable, Literal
 
 from .disks import Disk
@@ -27,15 +28,20 @@ from .history import Finding, History, Recorder, Violation
 from .machines import Loopback, Machine, Network
 
 SIZE = 5
+STORES = 3
 LEASE = 2.0
 POLL = 0.1
 
+# The mean lifetime in seconds of the clients on each machine: some die while they start, and some outlive several faults. Chosen.
+LIFETIMES = (1.5, 5.0, 20.0)
+
 # Short intervals only speed up recovery. No check depends on them.
 OPTIONS = {"quorum_lease": LEASE, "heal_interval": "1s", "seed_retry_max": "1s", "sync_interval": "3s"}
+STORE_OPTIONS = {"stores": "voters", "store_timeout": LEASE}
 
 # A worker runs all workloads, a script writes once and leaves, and an idle member only executes commands.
-# A diskless one cannot use its data_dir, and so opens nothing.
-Role = Literal["worker", "script", "idle", "diskless"]
+# A diskless one cannot use its data_dir, and so opens nothing. Nor does a store: it holds what its clients write.
+Role = Literal["worker", "script", "idle", "diskless", "store", "client"]
 
 
 class Refused(Exception):
@@ -86,6 +92,9 @@ class Cluster:
         self.has_transactions = has_transactions
         self.members: list[Member] = []
         """The members that should be running once all faults have ended."""
+        self.clients: list[Member] = []
+        """If there are any, the members are declared stores, and only the clients run workloads."""
+        self.kills_clients = False
         self.voters: list[str] = []
         self.dead: list[str] = []
         """Names that will never return, and that an operator would tell the cluster to forget."""
@@ -100,6 +109,7 @@ class Cluster:
         self._ended: set[str] = set()
         self._has_lost_majority = False
         self._era = 0
+        self._random, self._swept = Random(f"{seed} clients"), time.monotonic()
         self.record("era", era=0)
 
     def close(self) -> None:
@@ -120,6 +130,26 @@ class Cluster:
         self._everyone.append(member)
         return member
 
+    def add_clients(self) -> None:
+        self.record("stores")
+        self.clients = [self._new_client(self.network.add_machine()) for _ in LIFETIMES]
+
+    def _new_client(self, machine: Machine) -> Member:
+        client = Member(f"c{self._random.getrandbits(32):08x}", machine, self._python, True, False, time.monotonic())
+        self._everyone.append(client)
+        return client
+
+    def _replace_clients(self) -> None:
+        """Kill clients at random. Each has a successor with another name, and nobody tells the cluster to forget it."""
+        elapsed, self._swept = time.monotonic() - self._swept, time.monotonic()
+        for index, (client, lifetime) in enumerate(zip(self.clients, LIFETIMES)):
+            if client.run is not None and client.run.process.poll() is not None:
+                raise self._crashed(client.run)
+            if self.kills_clients and self._random.expovariate(1 / lifetime) < elapsed:
+                self.kill(client)
+                self.clients[index] = self._new_client(client.machine)
+                self.start(self.clients[index])
+
     def running(self) -> list[Member]:
         return [member for member in self.members if member.run is not None]
 
@@ -132,6 +162,11 @@ class Cluster:
             return
         run = f"{member.name}.{next(member.numbers)}"
         options = self.options(member, quorum)
+        if self.clients:
+            role = "client" if member in self.clients else "store"
+            options.update(STORE_OPTIONS)
+            if role == "client":
+                del options["quorum"]
         if role == "diskless":
             options["data_dir"] = f"{os.devnull}/unusable"
         settings = {"member": member.name, "run": run, "seed": self._seed, "era": self._era, "role": role}
@@ -291,10 +326,11 @@ class Cluster:
             for timer in [timer for timer in self._timers if timer[0] <= time.monotonic()]:
                 self._timers.remove(timer)
                 timer[1]()
+            self._replace_clients()
             if time.monotonic() >= until:
                 return
             due = min((due for due, _ in self._timers), default=math.inf)
-            time.sleep(max(0.0, min(until, due) - time.monotonic()))
+            time.sleep(max(0.0, min(POLL, min(until, due) - time.monotonic())))
 
     def await_timers(self) -> None:
         while self._timers:

@@ -20,12 +20,16 @@ Members write:
     log_attempt   id, size, writer            a batch of events, and the thread that appends it
     map_written, log_written   id             the local call returned
     map_acked, log_acked       id, others     wait(others) returned
+    log_repeated  id                          a client appended a batch again with its idempotency key
     count_attempt, count_written, count_acked   the same for an addition of 1; `others` may be "durable"
     leave_attempt                             leave() is about to be called
     left          call                        leave() returned without an error
     opened        entries                     the map directly after opening
     stopped       entries, call               stop() returned without an error, and the map showed this at `call`
     feed_read     spans                       what the reader of the log with retention got: [writer, first, last, missing]
+    seen          call, entries, events       what a client read first from the map and the log that it opened after `call`
+    delivered     id, attempt, is_acked       a client got this event as a job
+    dead_letter   id                          a client read the dead letter of this event
     stall         seconds                     the process did not run for this long
     crash         error                       an error that no fault explains
 
@@ -33,6 +37,7 @@ The controller writes:
 
     fault         name                        for people who read the history
     started       of, durable, trusted, stray a run begins; see `Cluster.start`
+    stores                                    the members are declared stores
     leaving       of                          a member is about to leave the replica sets
     loss          of, since, disk             what that member held in memory since `since` is gone; with `disk`, its files too
     majority_lost                             a majority of the voters' runs is about to end

@@ -19,6 +19,7 @@ from typing import Any, Callable
 
 import bruit
 
+from .clients import ClientWorkloads
 from .history import Recorder
 from .workloads import CALL_TIMEOUT, Workloads
 
@@ -33,15 +34,17 @@ class Member:
     def __init__(self, settings: dict[str, Any], record: Recorder) -> None:
         self._settings, self._record, self._restarts = settings, record, itertools.count(1)
         self._ran: set[bytes] = set()
-        if settings["role"] == "diskless":
+        if settings["role"] in ("diskless", "store"):
             self._node = bruit.Node(settings["member"], **settings["options"]).start()
+            if settings["role"] == "store":
+                self._in_background(self._watch_for_stalls)
             return
         self._start_node(settings["run"])
         record("opened", entries=self._workloads.opened_with)
         if settings["role"] == "script":
             self.leave()
         self._in_background(self._watch_for_stalls)
-        if settings["role"] == "worker":
+        if settings["role"] in ("worker", "client"):
             for loop in self._workloads.all():
                 self._in_background(loop)
 
@@ -108,6 +111,9 @@ class Member:
 
     def leave(self) -> None:
         """Exit gracefully, directly after a write that nobody waits for."""
+        if self._settings["role"] == "store":
+            self._stop_node()
+            os._exit(0)
         self._workloads.write_once()
         call, entries = time.monotonic(), self._workloads.entries()
         self._stop_node()
@@ -117,14 +123,14 @@ class Member:
     def _start_node(self, name: str) -> None:
         settings = self._settings
         self._node = bruit.Node(settings["member"], **settings["options"]).start()
-        self._workloads = Workloads(
-            self._node, self._record, name, settings["seed"], settings["era"], settings["has_transactions"]
-        )
+        kind = ClientWorkloads if settings["role"] == "client" else Workloads
+        self._workloads = kind(self._node, self._record, name, settings["seed"], settings["era"], settings["has_transactions"])
 
     def _stop_node(self) -> None:
         call = time.monotonic()
         self._record("leave_attempt")
-        self._workloads.leaving.set()
+        if self._settings["role"] != "store":
+            self._workloads.leaving.set()
         try:
             self._node.leave(LEAVE_TIMEOUT)
         except bruit.BruitError as error:

@@ -56,7 +56,8 @@ def schedule(random: Random, names: list[str]) -> list[Step]:
 
 
 def partition(cluster: Cluster, random: Random, verdict: str) -> None:
-    side = {victim(cluster, random), random.choice(cluster.members)} if random.random() < 0.4 else {victim(cluster, random)}
+    everyone = cluster.members + cluster.clients
+    side = {victim(cluster, random), random.choice(everyone)} if random.random() < 0.4 else {victim(cluster, random)}
     isolate(cluster, Cut(tuple(sorted(member.machine.ip for member in side)), verdict), duration(random))
 
 
@@ -121,7 +122,7 @@ def power_cut(cluster: Cluster, random: Random) -> None:
     """All machines lose power, directly after a clean stop or while one of them appends large batches."""
     if random.random() < 0.3:
         cluster.stop(*cluster.members)
-    else:
+    elif not cluster.clients:
         cluster.ask(random.choice(cluster.running()), "append_large_batches")
         cluster.sleep(random.uniform(0.002, 0.05))
     kill_and_restart(cluster, random, cluster.members, cluster.cut_power)
@@ -349,3 +350,7 @@ FAULTS = {
     ),
     "reset-voters": Fault(reset_voters, needs_responsive_voters=True, defeats_previous=True),
 }
+
+# The others need members that run workloads, or change who the members are.
+STORE_FAULTS = [name for name, fault in FAULTS.items() if fault.lasts]
+STORE_FAULTS += ["kill-voters", "restart-all", "kill-all", "power-cut", "crash-loop"]

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import Callable
 
-from .checks import churn, logs, maps
+from .checks import churn, logs, maps, stores
 from .checks.durability import Durability
 from .cluster import Cluster, Refused
 from .history import Finding, Violation
@@ -23,6 +23,10 @@ PROGRESS = {
     "log_acked": "had a log append acknowledged",
 }
 PROGRESS_WITH_TRANSACTIONS = {**PROGRESS, "committed": "committed a transaction", "changes_read": "watched a change"}
+PROGRESS_OF_CLIENTS = {**{kind: PROGRESS[kind] for kind in ("map_acked", "log_acked")}, "seen": "read what it opened"}
+
+# Seconds for which clients are still killed while the stores recover. Chosen.
+AFTERMATH = 4.0
 
 
 def recover(cluster: Cluster) -> None:
@@ -30,7 +34,11 @@ def recover(cluster: Cluster) -> None:
     cluster.await_timers()
     for member in cluster.members:
         cluster.start(member)
-    for member in cluster.members:
+    if cluster.clients:
+        cluster.sleep(AFTERMATH)
+        # A kill would hide a client that is stuck.
+        cluster.kills_clients = False
+    for member in cluster.members + cluster.clients:
         cluster.await_start(member)
     healed = time.monotonic()
     eventually(cluster, lambda: list(obstacles(cluster, healed)))
@@ -62,9 +70,11 @@ def eventually(cluster: Cluster, check: Callable[[], list[Finding]]) -> None:
 
 def obstacles(cluster: Cluster, healed: float) -> Iterator[Finding]:
     history = cluster.read_history()
-    for kind, what in (PROGRESS_WITH_TRANSACTIONS if cluster.has_transactions else PROGRESS).items():
-        active = {record["member"] for record in history[kind] if record["t"] > healed}
-        if idle := [member.name for member in cluster.members if member.name not in active]:
+    progress = PROGRESS_OF_CLIENTS if cluster.clients else PROGRESS_WITH_TRANSACTIONS if cluster.has_transactions else PROGRESS
+    for kind, what in progress.items():
+        # A client opens only once.
+        active = {record["member"] for record in history[kind] if record["t"] > healed or kind == "seen"}
+        if idle := [member.name for member in cluster.clients or cluster.members if member.name not in active]:
             yield Finding("no recovery", f"{', '.join(idle)}: has not {what} since all faults ended at {healed:.3f}")
     for member in cluster.members:
         if ghosts := cluster.ask(member, "forget", cluster.dead):
@@ -78,14 +88,15 @@ def obstacles(cluster: Cluster, healed: float) -> Iterator[Finding]:
 
 def losses(cluster: Cluster, call: float) -> list[Finding]:
     """What the replicas lack of the writes that were acknowledged before `call`."""
-    contents = {member.name: cluster.ask(member, "contents") for member in cluster.members if member.is_trusted}
+    replicas = cluster.clients or cluster.members
+    contents = {member.name: cluster.ask(member, "contents") for member in replicas if member.is_trusted}
     # Read second, so that it has the attempt behind everything in the contents.
     history = cluster.read_history()
     durability = Durability(history)
     findings = [
         *maps.check_replicas(history, durability, call, {name: copy["entries"] for name, copy in contents.items()}),
         *logs.check_replicas(history, durability, call, {name: copy["events"] for name, copy in contents.items()}),
-        *logs.check_jobs(history, call),
+        *(stores.check_jobs(history, call) if cluster.clients else logs.check_jobs(history, call)),
         *churn.check_counts(history, durability, call, contents),
         *(churn.check_runs(history, contents) if cluster.has_transactions else ()),
     ]

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from .checks import churn, coverage, keys, locks, logs, maps, transactions
+from .checks import churn, coverage, keys, locks, logs, maps, stores, transactions
 from .checks.durability import SAVE_DELAY, Durability
 from .history import Finding, History, Record, Recorder, Stage
 from .nemesis import FAULTS, schedule
@@ -316,6 +316,46 @@ def test_a_log_keeps_whole_batches_in_order(records: list[Record], events: list[
 )
 def test_a_reader_is_told_of_every_event_that_it_skips(spans: list[tuple[str, int, int, int]], expected: list[str]) -> None:
     assert kinds(logs.check_gaps(history(at(1, "feed_read", "a.1", spans=spans)))) == expected
+
+
+# Stores and clients
+
+# Without stores, so many losses would excuse the batch.
+CONFIRMED = [
+    at(0, "stores"),
+    batch(1, "p", "script.1")[0],
+    at(2, "log_acked", "script.1", id="p", others="append"),
+    *killed(3, [*MEMBERS, "script"], disk=True),
+]
+
+
+def delivered(event: str, attempt: int, is_acked: bool = False) -> Record:
+    return at(4, "delivered", "a.1", id=event, attempt=attempt, is_acked=is_acked)
+
+
+@pytest.mark.parametrize(("call", "events", "expected"), [(1.5, [], []), (4, [], ["lost log event"]), (4, ["p 0", "p 1"], [])])
+def test_a_client_sees_what_was_confirmed_before_it_opened(call: float, events: list[str], expected: list[str]) -> None:
+    assert kinds(stores.check_openings(history(*CONFIRMED, at(5, "seen", call=call, entries={}, events=events)))) == expected
+
+
+@pytest.mark.parametrize(
+    ("attempt", "expected"), [(2, []), (1, ["repeated attempt"]), (stores.MAX_ATTEMPTS + 1, ["too many attempts"])]
+)
+def test_each_delivery_has_an_attempt_of_its_own(attempt: int, expected: list[str]) -> None:
+    assert kinds(stores.check_attempts(history(delivered("p 0", 1), delivered("p 0", attempt)))) == expected
+
+
+@pytest.mark.parametrize(
+    ("records", "expected"),
+    [
+        ([delivered("p 1", 1, is_acked=True)], []),
+        ([delivered("p 1", 1), at(5, "dead_letter", id="p 1")], []),
+        ([delivered("p 1", 1)], ["lost job"]),
+        ([at(5, "dead_letter", id="p 1")], ["lost job"]),
+    ],
+)
+def test_a_confirmed_event_is_delivered_and_finished(records: list[Record], expected: list[str]) -> None:
+    assert kinds(stores.check_jobs(history(*CONFIRMED, delivered("p 0", 1, is_acked=True), *records), END)) == expected
 
 
 # The harness

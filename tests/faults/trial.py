@@ -11,11 +11,11 @@ from pathlib import Path
 from random import Random
 
 from . import nemesis
-from .checks import keys, locks, logs, maps, transactions
-from .cluster import SIZE, Cluster, Refused
+from .checks import keys, locks, logs, maps, stores, transactions
+from .cluster import SIZE, STORES, Cluster, Refused
 from .history import Finding, History, Violation
 from .machines import Loopback, Network
-from .nemesis import FAULTS, Step
+from .nemesis import FAULTS, STORE_FAULTS, Step
 from .recovery import recover
 
 
@@ -29,6 +29,8 @@ class Settings:
     has_disks: bool
     has_transactions: bool
     """All members support transactions, consistent reads and watches from a revision."""
+    has_stores: bool
+    """The members are declared stores, and clients run the workloads."""
     volatile: int
     """The number of the first members, which vote, that have no `data_dir`."""
     steps: list[Step] | None
@@ -37,7 +39,7 @@ class Settings:
     def allows(self, name: str) -> bool:
         fault = FAULTS[name]
         is_equipped = (self.has_namespaces or not fault.needs_firewall) and (self.has_disks or not fault.needs_disks)
-        return is_equipped and not (self.previous and fault.defeats_previous)
+        return is_equipped and not (self.previous and fault.defeats_previous) and (name in STORE_FAULTS or not self.has_stores)
 
 
 @dataclass(frozen=True)
@@ -60,7 +62,8 @@ def run(settings: Settings, seed: int, deadline: float) -> Outcome:
     planned = settings.steps or nemesis.schedule(random, list(filter(settings.allows, FAULTS)))
     steps = [allowed for step in planned if (allowed := tuple(filter(settings.allows, step)))]
     where = "loopback" if not settings.has_namespaces else "one PID namespace" if one_kernel else "separate PID namespaces"
-    print(f"seed {seed}: {SIZE} members, {voters} voters, {where}", flush=True)
+    size, voters = (STORES, STORES) if settings.has_stores else (SIZE, voters)
+    print(f"seed {seed}: {size} {'stores' if settings.has_stores else 'members'}, {voters} voters, {where}", flush=True)
 
     has_disks = any(FAULTS[name].needs_disks for step in steps for name in step)
     network = Network(one_kernel) if settings.has_namespaces else Loopback()
@@ -70,16 +73,18 @@ def run(settings: Settings, seed: int, deadline: float) -> Outcome:
             # With a previous release, it runs on a voter and on the last member.
             cluster.members = [
                 cluster.create(durable=n >= settings.volatile, previous=settings.previous if n in (0, SIZE - 1) else None)
-                for n in range(SIZE)
+                for n in range(size)
             ]
             cluster.voters = [member.name for member in cluster.members[:voters]]
+            if settings.has_stores:
+                cluster.add_clients()
             return run_steps(cluster, seed, [("drop",) if is_split else (), *steps], deadline)
 
 
 def run_steps(cluster: Cluster, seed: int, steps: list[Step], deadline: float) -> Outcome:
     """The first step is the start-up."""
     outcome = partial(Outcome, cluster.directory, cluster.history)
-    for member in cluster.members:
+    for member in cluster.members + cluster.clients:
         cluster.start(member)
     for number, step in enumerate(steps):
         began = time.monotonic()
@@ -99,6 +104,7 @@ def run_steps(cluster: Cluster, seed: int, steps: list[Step], deadline: float) -
 
 
 def run_step(cluster: Cluster, random: Random, step: Step) -> list[Finding]:
+    cluster.kills_clients = True
     try:
         for name in step:
             cluster.record("fault", name=name)
@@ -116,8 +122,11 @@ def check(cluster: Cluster) -> list[Finding]:
     """The checks that need nothing but the history."""
     now = time.monotonic()
     history = cluster.read_history()
+    crashes = [Finding("crash", f"{record['run']} at {record['t']:.3f}: {record['error']}") for record in history["crash"]]
+    if cluster.clients:
+        return [*crashes, *stores.check_openings(history), *stores.check_attempts(history)]
     return [
-        *(Finding("crash", f"{record['run']} at {record['t']:.3f}: {record['error']}") for record in history["crash"]),
+        *crashes,
         *locks.check(history),
         *keys.check(history, now),
         *transactions.check(history, now),

@@ -19,6 +19,7 @@ REQUIRED_WITH_TRANSACTIONS = (
     "ordered events read",
     "jobs",
 )
+REQUIRED_WITH_STORES = ("map acknowledgements", "log acknowledgements", "jobs")
 
 
 def count(history: History) -> dict[str, int]:
@@ -44,19 +45,23 @@ def count(history: History) -> dict[str, int]:
         "graceful exits": len(history["left"]),
         "events followed": sum(last - first + 1 for _, first, last, _ in spans),
         "ordered events read": len(history["ordered_read"]),
-        "jobs": len(history["job"]),
+        "jobs": len(history["job"]) + len(history["delivered"]),
+        "dead letters": len({record["id"] for record in history["dead_letter"]}),
+        "openings by clients": len(history["seen"]),
+        "repeated appends": len(history["log_repeated"]),
         "jobs acknowledged again": len(acked) - len(set(acked)),
         "reported gaps": sum(missing != 0 for *_, missing in spans),
     }
 
 
-def check(totals: Mapping[str, int], has_transactions: bool = False) -> list[Finding]:
+def check(totals: Mapping[str, int], has_transactions: bool = False, has_stores: bool = False) -> list[Finding]:
     steps = totals["steps"]
     # The start-up is a step, too.
     if steps < 2:
         return [Finding("vacuous run", "no fault was injected and checked")]
+    required = REQUIRED_WITH_STORES if has_stores else REQUIRED + (REQUIRED_WITH_TRANSACTIONS if has_transactions else ())
     return [
         Finding("vacuous run", f"{totals[what]} {what} in {steps} steps; expected at least {MINIMUM * steps}")
-        for what in REQUIRED + (REQUIRED_WITH_TRANSACTIONS if has_transactions else ())
+        for what in required
         if totals[what] < MINIMUM * steps
     ]

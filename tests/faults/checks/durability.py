@@ -12,6 +12,8 @@ if at least that many members lost their copies before the next checkpoint found
 
 A map's copy is in memory, and `kill -9` loses it unless it has been there for `SAVE_DELAY`. A log's copy is lost only with its
 disk. Without disks, everything may be lost when all members end between two checkpoints.
+
+Declared stores fsync what they acknowledge, and no fault takes their disks, so with them nothing may be lost.
 """
 
 from __future__ import annotations
@@ -79,6 +81,8 @@ class Durability:
                 yield max(lost[member] for member in checkpoint["members"])
 
     def _is_void(self, kind: Kind, promise: Promise) -> bool:
+        if self._history["stores"]:
+            return False
         if promise.t < self._wiped_at:
             return True
         index = bisect.bisect_right(self._checkpoint_calls, promise.t)
