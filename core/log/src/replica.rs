@@ -353,7 +353,7 @@ impl Log {
         self.queued_bytes -= batch.size();
         if self.is_client() {
             self.send_batch(now, &batch, out);
-            out.written = Some(batch).filter(|_| self.is_observed);
+            out.written = self.is_observed.then_some(batch);
             return self.follow_stores(now, out);
         }
         if !self.is_caught_up {

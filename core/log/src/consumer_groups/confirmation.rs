@@ -7,7 +7,7 @@
 //! consumer shares an fsync among many jobs.
 //!
 //! A store that may have revoked a member's jobs sends a full status before it confirms anything else. The member then
-//! drops its unconfirmed jobs, so no two members deliver a job with the same attempt.
+//! drops its unconfirmed jobs, because another member may have run them with the same attempt.
 
 use alloc::vec::Vec;
 

@@ -182,9 +182,10 @@ impl Consumers {
         self.buffer.range(self.visible..self.staged).rev().map(|job| job.round).find(|&round| round > 0)
     }
 
-    /// Their attempts stay counted, because another member may have taken the same ones.
-    pub fn drop_unconfirmed(&mut self) {
-        if self.options.max_attempts > 0 {
+    /// Drops them if the first has this age. Their attempts stay counted, because another member may have taken the
+    /// same ones.
+    pub fn drop_unconfirmed(&mut self, now: Instant, age: Duration) {
+        if self.options.max_attempts > 0 && self.buffer.get(self.visible).is_some_and(|job| job.since + age <= now) {
             self.buffer.drain(self.visible..).for_each(|job| _ = self.held.remove(job.event.dot));
             self.staged = self.visible;
         }

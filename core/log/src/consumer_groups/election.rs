@@ -22,6 +22,7 @@ use super::messages::Term;
 use crate::mutants::Mutant;
 use crate::sequencer::{Lock, Request};
 use bruit_base::time::{Duration, Instant};
+use bruit_data::replication::catalog::Seat;
 use bruit_data::replication::version_vector::Writer;
 
 /// The timeout for a live member that is silent in a survey or as the coordinator. Not derived.
@@ -134,9 +135,13 @@ impl Election {
             let cause = match cx.log.obstacle() {
                 Some(obstacle) => obstacle,
                 None if let Some(stores) = cx.log.peers.acks.replicas.stores() => {
-                    let is_live = |name| cx.log.peers.live().any(|peer| peer.name == name);
-                    let (cause, remedy) = stores.obstacle(|seat| stores.is_own(seat) || is_live(seat.name.clone()));
-                    format!("it needs a majority of the voters and of the stores, but {cause}; {remedy}")
+                    let is_live = |seat: &Seat| cx.log.peers.live().any(|peer| peer.name == seat.name);
+                    let is_up = |seat: &Seat| stores.is_own(seat) || is_live(seat);
+                    let (cause, remedy) = match stores.is_created && stores.catalog.has_majority(is_up) {
+                        true => ("no store has its lock".into(), "check that a majority of the voters answers"),
+                        false => stores.obstacle(is_up),
+                    };
+                    format!("{cause}; {remedy}")
                 }
                 None if has_other => "other members reach one, but this one does not; check the network".into(),
                 None if is_fit => "its lock is not granted; check that a majority of the voters answers".into(),

@@ -185,9 +185,12 @@ impl Group {
             }
             let is_valid = link.is_synced && term >= self.election.term && term.is_some_and(|(_, of)| of == from);
             self.consumers.missing = self.consumers.missing.saturating_add(more.as_ref().map_or(0, |it| it.missing));
-            let is_leading = is_valid && more.as_ref().is_some_and(|more| more.seal != 0 && more.digest.is_none());
-            if is_leading && sequence.previous == 0 && !rules.lack(Mutant::DeliversRevokedJobs) {
-                self.consumers.drop_unconfirmed();
+            if let Some(more) = more.as_ref().filter(|more| more.seal != 0 && sequence.previous == 0)
+                && !rules.lack(Mutant::DeliversRevokedJobs)
+            {
+                // Another store has only lost touch. An earlier coordinator may have too, and have revoked old jobs.
+                let is_leading = is_valid && more.digest.is_none();
+                self.consumers.drop_unconfirmed(now.mono, if is_leading { Duration::ZERO } else { HEARTBEAT * 4 });
             }
             let digest = more.and_then(|more| more.digest).filter(|_| term > self.election.term);
             let is_informed = digest.is_some_and(|digest| digest == self.ledger.all.digest());

@@ -131,7 +131,9 @@ impl Opening<'_> {
         } else {
             "unless another replica answers, this node counts as a majority by itself; start the others first"
         };
-        host.warn(format!("{label}: the stored data has writes of {other}, but no replica set: {consequence}"));
+        if host.peek(|engine| engine.expects_stores()) != Some(true) {
+            host.warn(format!("{label}: the stored data has writes of {other}, but no replica set: {consequence}"));
+        }
     }
 }
 

@@ -14,6 +14,9 @@ use bruit_log::client::CallId;
 use bruit_log::client::messages::{Reply, Request};
 use bruit_log::idempotency::Key;
 
+/// Named readers and their positions.
+type Places = Vec<(String, u64)>;
+
 #[derive(Debug)]
 pub(super) struct ClientCalls {
     /// The option `store_timeout`.
@@ -21,7 +24,7 @@ pub(super) struct ClientCalls {
     /// The call that the first queued change waits for.
     lookup: Option<CallId>,
     /// The call that commits these positions, and how many stores have not known them.
-    commit: Option<(CallId, Vec<(String, u64)>, usize)>,
+    commit: Option<(CallId, Places, usize)>,
 }
 
 impl ClientCalls {

@@ -307,7 +307,8 @@ impl Trial {
             self.world.queue_change(self.clients[at].node, log_id(NAME), change);
         }
         let last = self.ledger.last;
-        let checks: [(&str, &dyn Fn(&mut Trial) -> bool); 4] = [
+        type Condition<'a> = &'a dyn Fn(&mut Trial) -> bool;
+        let checks: [(&str, Condition<'_>); 4] = [
             ("a client's event never arrives", &|trial| {
                 (first..=last).all(|number| trial.ledger.events.contains(&number))
             }),
