@@ -100,7 +100,7 @@ impl Trial {
         match self.rng.index(12) {
             0 => self.kill_client(at),
             1..5 => self.put(at)?,
-            5 if self.clients[at].consumer.is_none() => self.consume(at)?,
+            5 => self.consume(at)?,
             _ => self.append(at),
         }
         Ok(())
@@ -162,7 +162,7 @@ impl Trial {
         Ok(())
     }
 
-    fn append(&mut self, at: usize) {
+    pub(super) fn append(&mut self, at: usize) {
         let append = match (self.rng.index(8), self.ledger.keyed.last()) {
             (0, Some(&number)) => Append::Repeated(number),
             (0 | 1, _) => Append::Keyed(self.ledger.next()),
@@ -177,7 +177,17 @@ impl Trial {
         self.world.call(client.node, |_, _, _| ());
     }
 
-    fn consume(&mut self, at: usize) -> Checked {
+    /// Whether the client's consumer waits for a coordinator, or for the confirmation of an attempt.
+    pub(super) fn is_stalled(&self, at: usize) -> bool {
+        let Client { node, consumer, .. } = self.clients[at];
+        let log = self.world.event_log(node, log_id(NAME));
+        log.zip(consumer).is_some_and(|(log, consumer)| !log.groups.has_coordinator(consumer))
+    }
+
+    pub(super) fn consume(&mut self, at: usize) -> Checked {
+        if self.clients[at].consumer.is_some() {
+            return Ok(());
+        }
         let mut options = ConsumerOptions::default();
         (options.ack_timeout, options.max_attempts) = (Duration::from_secs(5), 1000);
         let joined =

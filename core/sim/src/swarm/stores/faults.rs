@@ -14,7 +14,7 @@ use bruit_proto::time::Duration;
 impl Trial {
     pub(super) fn inject(&mut self) -> Checked {
         let i = self.rng.index(MACHINES);
-        match self.rng.index(20) {
+        match self.rng.index(21) {
             0..3 => self.crash(i),
             3 => (0..MACHINES).for_each(|i| self.crash(i)),
             4..9 => (0..MACHINES).for_each(|i| self.restart(i)),
@@ -27,6 +27,7 @@ impl Trial {
             15 => return self.roll_back(),
             16 => self.delete_map(i),
             17 => return self.change_behind_a_client(),
+            18 => return self.isolate_a_consumer(),
             _ => self.change_stores(i),
         }
         Ok(())
@@ -133,7 +134,41 @@ impl Trial {
         self.change_stores(0);
         self.world.run_for(Duration::from_millis(500 + self.rng.below(1500)));
         self.world.resume(client);
-        self.put(0)
+        self.put(0)?;
+        self.watch(20, |_| false)
+    }
+
+    /// A consumer is cut off between the grant of a job and the confirmation of its attempt.
+    fn isolate_a_consumer(&mut self) -> Checked {
+        if self.clients.len() < 2 {
+            return Ok(());
+        }
+        self.recover()?;
+        (0..2).try_for_each(|at| self.consume(at))?;
+        self.watch(500, |trial| (0..2).all(|at| !trial.is_stalled(at)))?;
+        self.append(1);
+        self.watch(100, |trial| (0..2).any(|at| trial.is_stalled(at)))?;
+        let Some(node) = (0..2).find(|&at| self.is_stalled(at)).map(|at| self.clients[at].node) else { return Ok(()) };
+        self.note("isolated consumer", node);
+        let others = (0..MACHINES).chain(self.clients.iter().map(|client| client.node)).filter(|&i| i != node);
+        self.world.part(&[node], &Vec::from_iter(others));
+        for _ in 0..40 {
+            self.world.run_for(Duration::from_millis(200));
+            self.observe()?;
+        }
+        Ok(())
+    }
+
+    /// Observes the clients each millisecond, until the condition holds.
+    fn watch(&mut self, millis: u32, is_met: impl Fn(&Trial) -> bool) -> Checked {
+        for _ in 0..millis {
+            if is_met(self) {
+                break;
+            }
+            self.world.run_for(Duration::from_millis(1));
+            self.observe()?;
+        }
+        Ok(())
     }
 
     fn delete_map(&mut self, operator: NodeIndex) {
