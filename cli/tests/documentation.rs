@@ -47,6 +47,8 @@ fn the_examples_work() {
         match name {
             // These run until stopped, and have their own tests.
             "monitor" | "agent" => continue,
+            // It needs a cluster with stores, which python/tests/test_stores.py has.
+            "stores" => continue,
             "config" => drop(cluster.folder.file("agent.conf", "map = prices\n")),
             "store" => {
                 let data_dir = cluster.folder.0.join("data");

@@ -369,6 +369,8 @@ def test_a_replica_that_has_expired_part_of_a_batch_does_not_confirm_it(member):
     with bruit.Node("small", seeds=member.address, **OPTIONS) as small:
         copy = small.log("jobs", keep_events=10)
         assert not list(copy.read(timeout=30))
+        # New replicas compare their sets. A late answer to that would confirm the batch before it has expired.
+        log.append(b"").wait("all", timeout=30)
         batch = log.append_all([("", bytes(30_000))] * 99 + [("last", b"")])
         # The batch is stored in several writes, so a low count alone does not show that a part has expired.
         until(lambda: [event.topic for event in copy.read(last=1)] == ["last"], 30)
@@ -376,7 +378,7 @@ def test_a_replica_that_has_expired_part_of_a_batch_does_not_confirm_it(member):
         with pytest.raises(bruit.LostError, match="this node still has the event"):
             batch.wait(1, timeout=30)
         with bruit.Node("large", seeds=member.address, **OPTIONS) as large:
-            assert len(list(large.log("jobs").read(timeout=30))) == 100
+            assert len(list(large.log("jobs").read(timeout=30))) == 101
             large.log("jobs").append(b"").wait("all", timeout=30)
             batch.wait(1, timeout=30)
 

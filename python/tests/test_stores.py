@@ -78,14 +78,18 @@ def synchronized(node, name):
     return collection
 
 
+@pytest.mark.slow
 def test_what_killed_clients_have_confirmed_survives_the_kill_of_all_stores(shop, script):
     for number in range(3):
         script(PRODUCER, json.dumps(shop.client_options()), str(number)).succeed(LIMIT)
+    with bruit.Node(**shop.client_options()) as hasty:
+        hasty.map("new")["tea"] = "4"
+    client = shop.client(heal_interval="1h", store_timeout="1m")
+    assert synchronized(client, "new")["tea"] == b"4"
     for store in shop.stores:
         store.kill()
     for store in shop.stores[1:]:
         store.start()
-    client = shop.client()
     assert data(client.log("jobs")) == [b"0", b"1", b"2"]
     assert sorted(synchronized(client, "state")) == ["0", "1", "2"]
     client.log("jobs").append(b"3").wait("majority", 0)
@@ -186,6 +190,8 @@ def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_i
         assert len(data(same)) == 5
     with pytest.raises(bruit.StateError, match="keep_events = 5"):
         other.log("jobs", keep_events=7)
+    with pytest.raises(bruit.StateError, match="keep_events = 5"):
+        shop.client().log("jobs", keep_events=7).append(b"right after the start")
     a.run("stores", "retain", "jobs", "keep_events=2")
     until(lambda: data(log) == [b"7", b"8"], LIMIT)
 
@@ -197,7 +203,7 @@ def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_i
     client.log("jobs").append(b"new")
     c.start()
     shop.settle(2)
-    assert c.run("log", "read", "jobs").split() == a.run("log", "read", "jobs").split()
+    assert [line.split()[-1] for line in c.run("log", "list", "jobs").splitlines()] == ["new"]
     assert data(shop.client().log("jobs")) == [b"new"]
 
 

@@ -53,7 +53,8 @@ STAGES = [
     Stage("build-rust", "", Lane.CARGO, ("build-library",)),
     Stage("build-check", "", Lane.COMPUTE),
     Stage("test-python", "test", Lane.NODES, PYTHON),
-    Stage("demo", "test", Lane.NODES, ("build-library", "build-wheel")),
+    # It calls cargo, which would wait silently for the lock of build-rust.
+    Stage("demo", "test", Lane.NODES, ("build-library", "build-wheel", *RUST)),
     Stage("test-harness", "test", Lane.NODES, PYTHON),
     Stage("test-core", "test", Lane.NODES, RUST),
     Stage("test-c", "test", Lane.NODES, RUST),

@@ -266,7 +266,9 @@ impl Log {
     }
 
     fn finish_opening(&mut self, now: Now, out: &mut Outcome) {
-        let Some(call) = self.client.as_mut().and_then(|client| client.opening.take()) else { return };
+        // Its appends need the options in the catalog.
+        let is_created = self.peers.acks.replicas.stores().is_some_and(|stores| stores.is_created);
+        let Some(call) = self.client.as_mut().and_then(|client| client.opening.take_if(|_| is_created)) else { return };
         let opening = match self.take_reply(&call) {
             Some((Reply::Opened { predecessors, .. }, _)) => {
                 predecessors.into_iter().for_each(|dot| self.follow(dot));

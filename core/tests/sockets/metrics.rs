@@ -122,8 +122,8 @@ fn metrics_tell_of_members_round_trips_and_the_voters() {
 fn every_counter_is_a_metric() {
     let [a, _b] = pair();
     let samples: usize = families(&a).iter().map(|family| family.samples.len()).sum();
-    // The sum of the rejected packets is no metric. These are no counters: 2 infos, healthy, 18 checks, 4 states, 17 of the histogram, 3 of voters.
-    assert_eq!(samples, Stats::all().len() - 1 + 2 + 1 + 18 + 4 + 17 + 3);
+    // The sum of the rejected packets is no metric. These are no counters: 2 infos, healthy, 21 checks, 4 states, 17 of the histogram, 3 of voters.
+    assert_eq!(samples, Stats::all().len() - 1 + 2 + 1 + 21 + 4 + 17 + 3);
 }
 
 #[test]

@@ -139,6 +139,8 @@ class Options(TypedDict, total=False):
     shuffle_interval: Duration
     stall_patience: Union[float, str]
     stall_threshold: Duration
+    store_timeout: Duration
+    stores: str
     str_payloads: Union[bool, str]
     stream_ping: Union[bool, str]
     stream_window: Union[int, str]

@@ -40,6 +40,8 @@ pub struct Catalog {
     pub change: Option<Change>,
     /// The version of the last step of a change.
     pub changed_at: u64,
+    /// The version that last changed an item's options.
+    pub configured_at: u64,
     /// Sorted by ID.
     pub items: Vec<Item>,
     /// The IDs of deleted items, each with the version of its deletion, oldest first.
@@ -102,9 +104,9 @@ impl Catalog {
         self.deletions.iter().rfind(|&&(deleted, _)| deleted == id.0).map_or(0, |&(_, version)| version)
     }
 
-    /// The last version that concerns every member: a new epoch or a deletion.
+    /// The last version that concerns every member: a new epoch, new options or a deletion.
     pub fn landmark(&self) -> u64 {
-        self.epoch.max(self.deletions.last().map_or(0, |&(_, version)| version))
+        self.epoch.max(self.configured_at).max(self.deletions.last().map_or(0, |&(_, version)| version))
     }
 
     /// Orders two catalogs. Equal versions differ only if the voters have lost their state in between.
@@ -181,7 +183,7 @@ impl Catalog {
             Edit::Create(item) => self.items.insert(position(item.id), Item { created: version, ..item }),
             Edit::Configure(id, _, options) => {
                 let at = position(id);
-                self.items[at].options = options;
+                (self.items[at].options, self.configured_at) = (options, version);
             }
             Edit::Delete(id, _) => {
                 self.items.remove(position(id));

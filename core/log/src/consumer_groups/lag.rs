@@ -186,6 +186,7 @@ impl Log {
         let replicas = &self.peers.acks.replicas;
         let is_new = replicas.live().next().is_some() && !replicas.has_steady_peers(now, INTRODUCTION);
         if is_new
+            && replicas.stores().is_none()
             && self.groups.existing().next().is_none()
             && self.known().iter().any(|dot| dot.writer != self.writer())
         {

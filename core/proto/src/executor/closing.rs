@@ -123,7 +123,27 @@ pub fn drain_all(host: &impl Host, timeout: Duration) -> bool {
         logs::store_dead_letters(host, &*log);
         logs::await_places(host, &*log);
     }
+    all(host).iter().for_each(|open| await_stores(host, open, until - timeout / 2));
     all(host).iter().filter(|&open| !drain(host, open, until)).count() == 0
+}
+
+/// Waits until the declared stores can take a client's writes. A member that is leaving neither joins nor creates.
+fn await_stores(host: &impl Host, open: &impl SessionLock, until: Instant) {
+    let is_at_stake = open.session(|session| {
+        session.has_written() && session.home() == Home::Memory && session.acks().replicas.storable.is_some()
+    });
+    let is_in_touch = || {
+        open.session(|session| {
+            let replicas = &session.acks().replicas;
+            replicas.stores().is_some_and(|stores| stores.is_created) && replicas.sources().next().is_some()
+        })
+    };
+    let has_hope = |engine: &mut Engine| engine.has_thin_logs() && engine.has_store_majority() != Some(false);
+    if is_at_stake {
+        host.wait(until.since(host.now().mono), || {
+            is_in_touch() || !host.is_in_cluster() || host.peek(has_hope) != Some(true)
+        });
+    }
 }
 
 fn drain(host: &impl Host, open: &impl SessionLock, until: Instant) -> bool {
@@ -148,6 +168,7 @@ pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
         logs::write_queued(host, &**log);
         logs::await_places(host, &**log);
     }
+    await_stores(host, open, host.now().mono + OWN_WRITES);
     drain(host, open, host.now().mono + OWN_WRITES);
     // A leave may have begun the hand-over, with a deadline of its own.
     if host.is_in_cluster() && !is_pending(open) {

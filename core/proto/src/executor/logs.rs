@@ -542,7 +542,7 @@ fn store_places(log: &(impl LogLock + ?Sized)) -> Result<()> {
     of_groups
 }
 
-fn store_bookmarks(log: &(impl LogLock + ?Sized)) -> Result<()> {
+pub(super) fn store_bookmarks(log: &(impl LogLock + ?Sized)) -> Result<()> {
     let Some(value) = log.lock(|log| log.session.replica.serving.take_unsaved()) else { return Ok(()) };
     let Storage { name, store, .. } = log.storage();
     store.set(BOOKMARKS, &value).map_err(|error| {

@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Host;
-use super::logs::{self, LogLock, step};
+use super::logs::{self, LogLock, Section, step};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::storage::StoreError;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
@@ -156,7 +156,7 @@ fn commit(host: &impl Host, log: &(impl LogLock + ?Sized), places: Vec<(String, 
         let cursor = Cursor { place, passed: passed.map(|passed| passed.iter().collect()) };
         update(host, log, |log, out| log.set_bookmark(host.now(), name, cursor, out))?;
     }
-    Ok(reply)
+    log.serialize(Section::Checkpoint, || logs::store_bookmarks(log)).map(|()| reply)
 }
 
 // --- inspection, also for the application of a replica ---

@@ -50,9 +50,34 @@ pub struct Work {
 pub fn log_options(host: &impl Host, name: &str, own: Option<&Config>, merged: Config) -> Result<Config> {
     let item = host.peek(|engine| engine.catalog()?.item(opening::log_id(name)).cloned()).flatten();
     let Some(recorded) = item.map(|item| options(&item)).transpose()? else { return Ok(merged) };
-    let Some((key, value)) = own.and_then(|own| own.conflict_with_log(&recorded)) else { return Ok(recorded) };
-    let remedy = "leave the option out, or change it with `bruit stores retain`";
-    Err(Error::new(Code::State, format!("log {name:?}: the stores keep it with {key} = {value}; {remedy}")))
+    own.map_or(Ok(()), |own| check_options(name, own, &recorded)).map(|()| recorded)
+}
+
+/// Call it after an opening. If the catalog lacks the log yet, a conflict with `own` will end a client's appends.
+pub fn expect_options(host: &impl Host, log: &(impl LogLock + ?Sized), own: &Config) {
+    if host.peek(|engine| engine.expects_stores()) == Some(true) {
+        log.lock(|log| log.client.requested = Some(own.clone().into()));
+    }
+    host.peek(|engine| engine.catalog().cloned()).flatten().inspect(|catalog| check_requested(host, log, catalog));
+}
+
+fn check_requested(host: &impl Host, log: &(impl LogLock + ?Sized), catalog: &Catalog) {
+    let Some(item) = catalog.item(opening::log_id(&log.storage().name)) else { return };
+    let (Some(own), Ok(recorded)) = (log.lock(|log| log.client.requested.take()), options(item)) else { return };
+    if let Err(error) = check_options(&item.name, &own, &recorded) {
+        host.warn(error.text.clone());
+        log.lock(|log| log.client.conflict = Some(error));
+    }
+}
+
+fn check_options(name: &str, own: &Config, recorded: &Config) -> Result<()> {
+    let Some((key, value)) = own.conflict_with_log(recorded) else { return Ok(()) };
+    let change = match key {
+        "keep_time" | "keep_bytes" | "keep_events" | "keep_unacked" => "change it with `bruit stores retain`",
+        _ => "use another log",
+    };
+    let text = format!("log {name:?}: the stores keep it with {key} = {value}; leave the option out, or {change}");
+    Err(Error::new(Code::State, text))
 }
 
 /// Whether a member with a `data_dir` opens this in memory: a client does, unless it has the files from earlier times.
@@ -190,6 +215,7 @@ fn follow(host: &impl Host, before: Option<&Catalog>, catalog: &Catalog) {
         if home == Home::Memory && is_storable && log.session(|session| session.phase() != Phase::Ended) {
             has_new_client |= logs::become_client(host, &*log);
         }
+        check_requested(host, &*log, catalog);
         let item = catalog.item(log.id()).filter(|_| is_storable && home == Home::Directory);
         let is_new = |item: &&Item| before.and_then(|before| before.item(log.id())) != Some(item);
         let Some(Ok(options)) = item.filter(is_new).map(options) else { continue };

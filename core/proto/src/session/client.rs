@@ -1,6 +1,7 @@
 //! The session of a [client's](bruit_log::client) log: its appends wait for the stores, and so do the positions of its
 //! named readers.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,6 +9,7 @@ use alloc::vec::Vec;
 use super::Actions;
 use super::appends::{Admitted, Change};
 use super::log::LogSession;
+use bruit_base::config::Config;
 use bruit_base::error::{Code, Error};
 use bruit_base::time::{Duration, Instant, Now};
 use bruit_log::client::CallId;
@@ -18,7 +20,10 @@ use bruit_log::idempotency::Key;
 type Places = Vec<(String, u64)>;
 
 #[derive(Debug)]
-pub(super) struct ClientCalls {
+pub(crate) struct ClientCalls {
+    /// The application's options for the log, until they are compared with the catalog's.
+    pub requested: Option<Box<Config>>,
+    pub conflict: Option<Error>,
     /// The option `store_timeout`.
     timeout: Duration,
     /// The call that the first queued change waits for.
@@ -29,7 +34,7 @@ pub(super) struct ClientCalls {
 
 impl ClientCalls {
     pub fn new(timeout: Duration) -> ClientCalls {
-        ClientCalls { timeout, lookup: None, commit: None }
+        ClientCalls { requested: None, conflict: None, timeout, lookup: None, commit: None }
     }
 }
 
@@ -98,6 +103,7 @@ impl LogSession {
             let is_late = until <= now.mono || has_stopped;
             let admitted = match (&change, reply) {
                 (Change::Barrier, _) | (Change::Purge, Some(Reply::Done)) => Admitted::Done(Ok((0, false))),
+                _ if let Some(conflict) = &self.client.conflict => Admitted::Done(Err(conflict.clone())),
                 (_, Some(Reply::Key(Some(_)))) => Admitted::Done(Ok((0, true))),
                 (_, Some(Reply::Failed(code, text))) => {
                     let text = format!("{}: {text}", self.session.label());

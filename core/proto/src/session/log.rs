@@ -59,7 +59,7 @@ pub struct LogSession {
     keyed: BTreeMap<Key, Ticket>,
     /// A reader has committed its first position of this opening.
     pub(crate) has_new_reader: bool,
-    pub(super) client: ClientCalls,
+    pub(crate) client: ClientCalls,
 }
 
 /// A queued append.

@@ -30,7 +30,8 @@ pub(crate) struct Keeper {
 impl Keeper {
     /// Tells a starting engine what the directory says. Returns the text of a WARNING.
     pub fn resume(node: &Shared, has_directory: bool, engine: &mut Engine) -> Option<String> {
-        let loaded = has_directory.then(|| stores::Directory::files(node).and_then(|files| stores::load(&*files)));
+        let loaded =
+            has_directory.then(|| stores::Directory::files(&DataDir(node)).and_then(|files| stores::load(&*files)));
         let (saved, warning) = match loaded {
             Some(Ok((saved, warning))) => (Some(saved), warning),
             Some(Err(error)) => (None, Some(format!("this run cannot be a store: {error}"))),
@@ -66,7 +67,7 @@ impl Keeper {
             let has_directory = node.services.data_dir.is_locked() || node.process().is_some();
             let work = {
                 let _opening = (replicas.collections.opening.lock(), replicas.logs.opening.lock());
-                stores::work(&host, has_directory.then_some(&**node))
+                stores::work(&host, has_directory.then_some(&DataDir(node)))
             };
             for id in &work.release {
                 let held = self.held.lock().remove(id);
@@ -107,20 +108,22 @@ impl Keeper {
     }
 }
 
-impl stores::Directory for Shared {
+struct DataDir<'a>(&'a Shared);
+
+impl stores::Directory for DataDir<'_> {
     fn files(&self) -> Stored<Arc<dyn Files>> {
-        match self.process().and_then(|process| process.directory("")) {
+        match self.0.process().and_then(|process| process.directory("")) {
             Some(simulated) => Ok(simulated),
-            None => Ok(Arc::new(Directory::of_owner(path(self)?))),
+            None => Ok(Arc::new(Directory::of_owner(path(self.0)?))),
         }
     }
 
     fn remove_log(&self, entry: &str) -> Stored<()> {
-        if let Some(files) = self.process().and_then(|process| process.directory(&format!("{entry}/"))) {
+        if let Some(files) = self.0.process().and_then(|process| process.directory(&format!("{entry}/"))) {
             return files.names()?.iter().try_for_each(|name| files.remove(name));
         }
         // After the rename, a crash cannot leave a part of the log behind.
-        let (from, to) = (path(self)?.join(entry), path(self)?.join("deleted.part"));
+        let (from, to) = (path(self.0)?.join(entry), path(self.0)?.join("deleted.part"));
         let remove = || if to.exists() { std::fs::remove_dir_all(&to) } else { Ok(()) };
         let removed = remove().and_then(|()| if from.exists() { durable::rename(&from, &to) } else { Ok(()) });
         removed

@@ -85,8 +85,9 @@ impl Logs {
         }
         let config = node.config.lock().clone();
         let merged = config.for_log(options)?;
-        let merged = if access.is_empty() { stores::log_options(&host, name, options, merged)? } else { merged };
-        let is_client = access.is_empty() && stores::stays_in_memory(&host, &log_directory(name));
+        let is_storable = access.is_empty();
+        let merged = if is_storable { stores::log_options(&host, name, options, merged)? } else { merged };
+        let is_client = is_storable && stores::stays_in_memory(&host, &log_directory(name));
         let opening = opening(node, name, &config, Some(&merged))?;
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;
@@ -108,6 +109,9 @@ impl Logs {
         let (session, storage) = open_log(&host, &opening, access, home)?;
         let log = Arc::new(OpenLog::new(session, storage, self.worker(node, is_shared, is_durable)?));
         self.open.lock().insert(log.id(), log.clone());
+        if let Some(own) = options.filter(|_| is_storable) {
+            stores::expect_options(&host, &*log, own);
+        }
         self.is_any.store(true, Release);
         self.wake();
         Ok(log)

@@ -23,18 +23,21 @@ use serde::{Deserialize, Serialize};
 
 pub use self::calls::{Chores, Saved, StoreStatus};
 use self::proposal::Proposal;
-use super::Engine;
 use super::services::{Incoming, Service};
+use super::{Engine, cx};
+use bruit_base::cx::Cx;
 use bruit_base::id::{CollectionId, NodeName, RunId};
 use bruit_base::outbox::{Agreed, Outbox, Outgoing};
 use bruit_base::rng::mix;
 use bruit_base::sorted::{SortedMap, SortedSet};
 use bruit_base::time::{Instant, Now};
+use bruit_base::view::MemberState;
 use bruit_base::wire::certificate::Role;
 use bruit_data::replication::ack_messages;
 use bruit_data::replication::catalog::{Catalog, Edit, Item};
 use bruit_data::replication::enrollment::{Mutant, Rules};
 use bruit_data::replication::messages::{CATALOG, start};
+use bruit_gossip::membership::table::Entry;
 
 /// How long a request for the catalog or a proposal may take before it is repeated, in gossip intervals. Not derived.
 const RETRY: u32 = 5;
@@ -70,6 +73,7 @@ pub(super) struct Stores {
     pub deadline: Option<Instant>,
     /// The catalog may be requested or sent again from this time on.
     exchange_at: Instant,
+    redial_at: Instant,
     has_chores: bool,
     /// Grows when the sessions must see a new census.
     pub version: u64,
@@ -149,6 +153,9 @@ impl Service for StoresService {
         if stores.is_active && (core::mem::take(&mut stores.is_due) || is_new || is_late) {
             engine.review_stores(now, is_late, out);
         }
+        if engine.stores.is_active && engine.stores.redial_at <= now.mono {
+            engine.redial_stores(now, out);
+        }
     }
 }
 
@@ -216,6 +223,19 @@ impl Engine {
         let is_waiting = is_exchanging || is_proposing || has_chores;
         let pending = self.stores.deadline.filter(|_| !is_late);
         self.stores.deadline = is_waiting.then(|| pending.unwrap_or(now.mono + self.config.gossip_interval * RETRY));
+    }
+
+    /// Stores that have all restarted know no client, so the clients must call them. The turns of the probes suffice as
+    /// a timer.
+    fn redial_stores(&mut self, now: Now, out: &mut Outbox) {
+        self.stores.redial_at = now.mono + self.config.gossip_interval * (2 * RETRY - 1);
+        let is_missing = self.has_store_majority() == Some(false);
+        let is_doubted = |it: &&Entry| it.status == MemberState::Suspect || is_missing && !it.is_live();
+        let names = self.stores.catalog.iter().flat_map(|catalog| catalog.names()).filter(|_| self.is_staying());
+        let entries = names.filter_map(|name| self.members.get(self.members.find_name(name)?));
+        for (addr, run) in Vec::from_iter(entries.filter(is_doubted).map(|it| (it.addr(), it.run))) {
+            self.joining.contacts.reconnect(cx!(self, now, out), &self.members, addr, run);
+        }
     }
 
     fn read_markers(&mut self) {
