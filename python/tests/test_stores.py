@@ -93,7 +93,7 @@ def test_what_killed_clients_have_confirmed_survives_the_kill_of_all_stores(shop
     assert data(client.log("jobs")) == [b"0", b"1", b"2"]
     assert sorted(synchronized(client, "state")) == ["0", "1", "2"]
     client.log("jobs").append(b"3").wait("majority", 0)
-    assert "stores are down: a" in shop.stores[1].findings("store_down")
+    until(lambda: "stores are down: a" in shop.stores[1].findings("store_down"), LIMIT)
 
 
 def test_a_client_learns_the_stores_from_the_cluster_and_writes_no_files(shop, tmp_path):

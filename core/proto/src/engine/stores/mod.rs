@@ -229,8 +229,10 @@ impl Engine {
     /// a timer.
     fn redial_stores(&mut self, now: Now, out: &mut Outbox) {
         self.stores.redial_at = now.mono + self.config.gossip_interval * (2 * RETRY - 1);
-        let is_missing = self.has_store_majority() == Some(false);
-        let is_doubted = |it: &&Entry| it.status == MemberState::Suspect || is_missing && !it.is_live();
+        // While its own probes fail, this member takes long to suspect anybody.
+        let (is_missing, is_cut_off) = (self.has_store_majority() == Some(false), self.health() > 0);
+        let is_doubted =
+            |it: &&Entry| if it.is_live() { is_cut_off || it.status == MemberState::Suspect } else { is_missing };
         let names = self.stores.catalog.iter().flat_map(|catalog| catalog.names()).filter(|_| self.is_staying());
         let entries = names.filter_map(|name| self.members.get(self.members.find_name(name)?));
         for (addr, run) in Vec::from_iter(entries.filter(is_doubted).map(|it| (it.addr(), it.run))) {
