@@ -24,7 +24,8 @@ impl Trial {
                 self.world.heal();
             }
             14 => self.empty_store(i),
-            15 => return self.roll_back(),
+            15 if i % 2 == 0 => return self.roll_back(),
+            15 => return self.empty_during_outage(),
             16 => self.delete_map(i),
             17 => return self.change_behind_a_client(),
             18 => return self.isolate_a_consumer(),
@@ -89,11 +90,7 @@ impl Trial {
         self.note("restored store", (restored, absent));
         let backup = self.disks[restored].synced();
         self.crash(absent);
-        for _ in 0..10 {
-            self.work()?;
-            self.world.run_for(Duration::from_millis(50));
-            self.observe()?;
-        }
+        self.work_on(10)?;
         self.crash(restored);
         self.disks[restored] = backup;
         // The guarantee needs a running store that has those writes.
@@ -101,6 +98,29 @@ impl Trial {
         self.await_condition("a restored store does not rejoin", |trial| trial.world.live(restored) >= MACHINES - 1)?;
         self.restart(absent);
         self.recover()
+    }
+
+    /// Two stores confirm writes that the third misses. One of them loses its directory while the other is down.
+    fn empty_during_outage(&mut self) -> Checked {
+        self.recover()?;
+        let [emptied, holder, absent] = self.stores()[..] else { return Ok(()) };
+        self.note("store emptied during an outage", (emptied, holder, absent));
+        self.crash(absent);
+        self.work_on(10)?;
+        [emptied, holder].into_iter().for_each(|i| self.crash(i));
+        self.disks[emptied] = Disk::new(self.rng.next_u64());
+        [emptied, absent].into_iter().for_each(|i| self.restart(i));
+        self.work_on(60)?;
+        self.recover()
+    }
+
+    fn work_on(&mut self, steps: u32) -> Checked {
+        for _ in 0..steps {
+            self.work()?;
+            self.world.run_for(Duration::from_millis(50));
+            self.observe()?;
+        }
+        Ok(())
     }
 
     fn change_stores(&mut self, operator: NodeIndex) {
