@@ -272,6 +272,7 @@ fn only_live_options_change_while_running() {
         "validation_timeout",
         "readiness",
         "health_patience",
+        "cache_standby",
     ];
     let phi = ["phi_threshold", "phi_first_interval", "phi_min_deviation", "phi_max_interval"];
     for desc in Config::descs() {
