@@ -46,8 +46,6 @@ pub struct bruit_consumer {
     pub max_unacked: u32,
     /// How many unsettled jobs this consumer may have. The default is no limit.
     pub concurrency: u32,
-    /// A new group skips the events created before this time, in Unix milliseconds. An existing group ignores it.
-    pub since_ms: u64,
 }
 
 // SAFETY: integers and pointers, the size first.
@@ -71,8 +69,7 @@ unsafe impl Filled for bruit_consumer {
 /// member retains. Neither this call nor dispatching a job waits for the disk or the network. Unsubscribing releases
 /// the consumer's unsettled jobs.
 ///
-/// \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event, or at
-///        `since_ms`.
+/// \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event.
 /// \param options NULL selects the defaults.
 /// \param callback required.
 /// \param user, free_fn, subscription as for bruit_node_on_event().
@@ -235,7 +232,6 @@ unsafe fn options_of(given: *const bruit_consumer) -> Result<ConsumerOptions> {
     let topics = unsafe { [optional_text("topic", *topic)?, optional_text("dead_letter", *dead_letter)?] };
     [options.topic, options.dead_letter] = topics.map(Option::unwrap_or_default);
     (options.ordered, options.max_attempts, options.concurrency) = (*flags != 0, given.max_attempts, given.concurrency);
-    options.since = given.since_ms;
     if given.ack_timeout_ms > 0 {
         options.ack_timeout = Duration::from_millis(given.ack_timeout_ms.into());
     }

@@ -3749,8 +3749,6 @@ typedef struct bruit_consumer {
     uint32_t max_unacked;
     /** How many unsettled jobs this consumer may have. The default is no limit. */
     uint32_t concurrency;
-    /** A new group skips the events created before this time, in Unix milliseconds. An existing group ignores it. */
-    uint64_t since_ms;
 } bruit_consumer;
 
 /**
@@ -3769,8 +3767,7 @@ typedef struct bruit_consumer {
  * member retains. Neither this call nor dispatching a job waits for the disk or the network. Unsubscribing releases
  * the consumer's unsettled jobs.
  *
- * \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event, or at
- *        `since_ms`.
+ * \param group 1 to 255 bytes, without control characters. A new group starts at the oldest stored event.
  * \param options NULL selects the defaults.
  * \param callback required.
  * \param user, free_fn, subscription as for bruit_node_on_event().

@@ -435,8 +435,7 @@ AT(bruit_consumer, ack_timeout_ms, 24);
 AT(bruit_consumer, max_attempts, 28);
 AT(bruit_consumer, max_unacked, 32);
 AT(bruit_consumer, concurrency, 36);
-AT(bruit_consumer, since_ms, 40);
-SIZE(bruit_consumer, 48);
+SIZE(bruit_consumer, 40);
 
 ASSERT(BRUIT_SELECT_FROM_END == 1 && BRUIT_CONSUME_ORDERED == 1 && BRUIT_IS_GROUP == 16);
 ASSERT(BRUIT_JOB_ACK == 1 && BRUIT_JOB_RETRY == 2 && BRUIT_JOB_EXTEND == 3 && BRUIT_JOB_REJECT == 4);

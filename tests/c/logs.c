@@ -525,11 +525,11 @@ void test_work_queues(void) {
     drop_job(&job);
     REFUSED(bruit_data_delete_group(log, "audit", "dead"), BRUIT_E_BUSY, "has consumers");
 
-    const bruit_consumer late = {.size = sizeof late, .since_ms = UINT64_MAX};
+    const bruit_consumer late = {.size = sizeof late, .topic = "unused"};
     OK(bruit_data_consume(other, "late", &late, keep_job, &job, NULL, &subscription));
     OK(bruit_node_unsubscribe(node, subscription));
-    OK(bruit_data_delete_group(other, "late", NULL));
-    REFUSED(bruit_data_delete_group(other, "late", NULL), BRUIT_E_NOT_FOUND, "no such group");
+    OK(bruit_data_delete_group(other, "late", "unused"));
+    REFUSED(bruit_data_delete_group(other, "late", "unused"), BRUIT_E_NOT_FOUND, "no such group");
     OK(bruit_data_close(log));
     OK(bruit_data_close(other));
     OK(bruit_node_free(node));
