@@ -282,8 +282,11 @@ impl AntiEntropy {
     ) -> Round {
         let Peers { acks, catch_up, follow_ups, partners, .. } = peers;
         catch_up.review_unreached(&acks.replicas);
-        let draw =
-            |others: &[RunId]| partners.choose(rng, acks.replicas.sources().filter(|peer| !others.contains(&peer.run)));
+        // A sole store compares with its clients.
+        let is_sole =
+            acks.replicas.sources().next().is_none() && acks.replicas.stores().is_some_and(|it| it.is_store());
+        let pool = || acks.replicas.sources().chain(acks.replicas.live().filter(|_| is_sole));
+        let draw = |others: &[RunId]| partners.choose(rng, pool().filter(|peer| !others.contains(&peer.run)));
         let Some(partner) = follow_ups.next(is_blocked, acks.replicas.live(), draw) else { return Round::default() };
         // Jitter keeps the replicas from comparing in lockstep.
         let pause = self.compare_every * 3 / 4 + Duration::from_nanos(rng.below(nanos(self.compare_every) / 2));

@@ -47,6 +47,7 @@ pub struct Group {
     /// As of the last step.
     stance: Stance,
     life: Life,
+    seal: u64,
     /// The group has seen a non-empty log.
     has_begun: bool,
     pub due: Option<Instant>,
@@ -351,6 +352,13 @@ impl Group {
         }
         let digest = (self.election.role == Role::Surveying).then(|| self.ledger.all.digest());
         let seal = cx.log.peers.acks.replicas.stores().map_or(0, Stores::seal);
+        // A client has sent its progress only to the stores that it knew.
+        if core::mem::replace(&mut self.seal, seal) != seal {
+            self.links
+                .values_mut()
+                .filter(|link| link.is_live_replica() && link.is_synced)
+                .for_each(|link| link.push_all(now));
+        }
         let (is_client, since) = (cx.log.is_client(), self.consumers.options.since);
         for (&opening, link) in self.links.iter_mut().filter(|(_, link)| link.is_live()) {
             if !delta.is_empty() && !link.is_client {

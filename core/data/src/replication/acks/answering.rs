@@ -124,7 +124,11 @@ impl Acks {
             .iter_mut()
             .find(|(seq, other)| (*seq, other.run, other.is_durable) == (dot.seq, run, asker.is_durable))
         {
-            Some((_, other)) => *other = asker,
+            Some((_, other)) => {
+                *other = asker;
+                // No other store may have that write, and a client's copy does not last.
+                return self.replicas.stores().is_some() && !known.covers(dot) && !self.is_leaving();
+            }
             None => {
                 asked.push((dot.seq, asker));
                 self.asked_len += 1;

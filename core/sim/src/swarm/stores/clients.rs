@@ -287,6 +287,11 @@ impl Trial {
             self.world.use_log(node, log_id(NAME), |log, now| log.groups.take(now.mono, consumer).0).flatten()
         {
             let number = number_of(&job.event.data);
+            self.story.push(format!(
+                "{:?}: client {node} has job {number}, attempt {}",
+                self.world.now().mono,
+                job.attempt
+            ));
             if self.ledger.attempts.insert(number, job.attempt) >= Some(job.attempt) {
                 return Err(format!("job {number} is delivered twice with attempt {}", job.attempt));
             }
@@ -335,6 +340,16 @@ impl Trial {
         ];
         checks.into_iter().try_for_each(|(failure, is_met)| self.await_condition(failure, is_met))?;
         self.check_clients_hold_nothing()
+    }
+
+    pub(super) fn describe_clients(&mut self) {
+        for Client { node, due_keys, puts, .. } in &self.clients {
+            let (engine, is_synced) = (self.world.engine(*node), due_keys.is_none());
+            let version = engine.catalog().map(|catalog| (catalog.version, catalog.item(map_id()).is_some()));
+            let cause = engine.store_refusal();
+            self.story
+                .push(format!("client {node}: catalog {version:?} {cause:?}, synced {is_synced}, waits {puts:?}"));
+        }
     }
 
     /// Adds the last events of each machine to the story, with the predecessors that they name.

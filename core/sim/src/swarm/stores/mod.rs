@@ -171,6 +171,7 @@ impl Trial {
                     format!("n{i}: {change:?} {:?} {:?}", engine.store_statuses(), engine.store_refusal())
                 };
                 self.story.extend((0..MACHINES).map(describe));
+                self.describe_clients();
                 return Err(failure.into());
             }
             self.world.run_for(Duration::from_millis(100));
