@@ -24,7 +24,7 @@ impl Trial {
                 self.world.heal();
             }
             14 => self.empty_store(i),
-            15 if i % 2 == 0 => return self.roll_back(),
+            15 if i.is_multiple_of(2) => return self.roll_back(),
             15 => return self.empty_during_outage(),
             16 => self.delete_map(i),
             17 => return self.change_behind_a_client(),
