@@ -198,8 +198,10 @@ def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_i
     c.stop()
     a.run("stores", "delete", "log:jobs")
     until(lambda: not list((a.path / "data").glob("log-*")), LIMIT)
+    # An append that overlaps the deletion is canceled instead.
+    until(lambda: log._log.is_closed, LIMIT)
     with pytest.raises(bruit.StateError, match="deleted"):
-        until(lambda: not log.append(b"too late"), LIMIT)
+        log.append(b"too late")
     client.log("jobs").append(b"new")
     c.start()
     shop.settle(2)

@@ -1,4 +1,4 @@
-//! The catalog of a cluster with declared stores: who the stores are, and which collections and logs they keep.
+//! The catalog of a cluster with declared stores: the stores, and their collections and logs.
 //!
 //! Raft orders the [`Edit`]s. Each store keeps the result beside its data, and members copy it from each other, so
 //! neither reading it nor a reset of the voters involves Raft.
