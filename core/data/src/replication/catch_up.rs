@@ -261,8 +261,8 @@ impl CatchUp {
         if self.has_given_up {
             return true;
         }
-        // A newcomer can offer its pages before this replica has seen the member table, which may list others.
-        if !replicas.has_peers() && !self.has_met_complete {
+        // Pages can arrive before the member table, which may list other replicas or declared stores.
+        if !replicas.has_peers() {
             return false;
         }
         if self.seeks_lost(known) {
