@@ -135,6 +135,7 @@ class Bruit(Queue):
 
     async def stop(self) -> float:
         began = time.monotonic()
+        await self.nodes[0].leave()
         await self.nodes[0].stop()
         return time.monotonic() - began
 

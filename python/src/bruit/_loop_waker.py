@@ -6,11 +6,9 @@ Each event loop polls one file descriptor, which signals replies, readable strea
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import os
 import weakref
-from collections.abc import Iterator
 from typing import Any, Callable, Optional, TypeVar
 
 from bruit import _native, _threads
@@ -66,25 +64,32 @@ def _exists(pid: int) -> bool:
 
 def of(loop: asyncio.AbstractEventLoop) -> LoopWaker:
     """Return the `LoopWaker` of `loop`; call it from that loop. Raises `IoError` if file descriptors are exhausted."""
-    with _lock:
-        # The simulator's loop has its own.
-        found: Optional[LoopWaker] = _of.get(loop) or getattr(loop, "bruit_waker", None)
-        if found is None:
+    # The simulator's loop has its own.
+    found: Optional[LoopWaker] = _of.get(loop) or getattr(loop, "bruit_waker", None)
+    if found is None:
+        with _lock:
             found = _of[loop] = LoopWaker(loop)
-        return found
+    return found
 
 
-@contextlib.contextmanager
-def expecting() -> Iterator[tuple[_native.LoopWaker, int, asyncio.Future[Any]]]:
-    """Yield a waker and a token to pass to a native call, and the future that receives its reply or exception as a result."""
-    loop = asyncio.get_running_loop()
-    waker, reply = of(loop), loop.create_future()
-    token = waker.new_token()
-    waker.waiting[token] = functools.partial(resolve, reply)
-    try:
-        yield waker.native, token, reply
-    finally:
-        del waker.waiting[token]
+class Expecting:
+    """Yields a waker and a token to pass to a native call, and the future that receives its reply or exception as a result.
+
+    It runs for every append and request, and a generator would cost several times as much.
+    """
+
+    __slots__ = ("_token", "_waker")
+
+    def __enter__(self) -> tuple[_native.LoopWaker, int, asyncio.Future[Any]]:
+        loop = asyncio.get_running_loop()
+        waker = self._waker = of(loop)
+        token = self._token = waker.new_token()
+        reply = loop.create_future()
+        waker.waiting[token] = functools.partial(resolve, reply)
+        return waker.native, token, reply
+
+    def __exit__(self, *_: object) -> None:
+        del self._waker.waiting[self._token]
 
 
 async def finished(pending: _native.Pending[T]) -> T:

@@ -11,7 +11,7 @@ from bruit import _native
 from bruit._bytestream import MESSAGE_MAX, End, error_text, flat
 from bruit._convert import Duration
 from bruit._iterators import EventStream, resolve
-from bruit._loop_waker import expecting
+from bruit._loop_waker import Expecting
 from bruit.errors import CorruptError, TimeoutError, TooBigError
 from bruit.events import LeaveDone
 
@@ -267,7 +267,7 @@ class ByteStream(End):
     async def _ready(self, until: Optional[float], *, is_write: bool) -> None:
         if is_write in self._waiting:
             raise RuntimeError(f"{self!r} is being awaited by another task")
-        with expecting() as (waker, token, ready):
+        with Expecting() as (waker, token, ready):
             self._native.wake_when_ready(is_write, waker, token)
             self._waiting.add(is_write)
             timer = None if until is None else ready.get_loop().call_at(until, resolve, ready, False)

@@ -21,7 +21,7 @@ from bruit._collections import (
 )
 from bruit._convert import Duration, seconds
 from bruit._exchange import Exchange, exchange_from_bytes
-from bruit._loop_waker import expecting, finished
+from bruit._loop_waker import Expecting, finished
 from bruit._text import TextBase
 from bruit.errors import CanceledError, StateError, TimeoutError
 
@@ -38,7 +38,7 @@ async def confirmed(
 
     `start` registers the native wait and `stop` cancels it. `check` raises a `TimeoutError` that names the missing members.
     """
-    with expecting() as (waker, token, reply):
+    with Expecting() as (waker, token, reply):
         wait = start(waker, token)
         if wait is None:
             return
@@ -62,7 +62,7 @@ async def exchanged(
     start: Callable[[_native.LoopWaker, int], int], stop: Callable[[int], None], patience: Optional[float]
 ) -> Exchange:
     """Wait for the result of an exchange. `start` begins the exchange, and `stop` cancels the wait."""
-    with expecting() as (waker, token, reply):
+    with Expecting() as (waker, token, reply):
         begun = start(waker, token)
         try:
             outcome = await asyncio.wait_for(reply, patience)

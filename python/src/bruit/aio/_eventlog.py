@@ -13,7 +13,7 @@ from bruit._eventlog import EventLogBase
 from bruit._exchange import Exchange
 from bruit._logquery import IdempotencyKey, key_bytes
 from bruit._logreader import EventHandler
-from bruit._loop_waker import expecting, finished
+from bruit._loop_waker import Expecting, finished
 from bruit._message import Payload, check_handler
 from bruit.aio._collections import confirmed, exchanged
 from bruit.aio._handlers import Subscription
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from bruit.aio import Node
 
 
-async def _stored(start: Callable[[_native.LoopWaker, int], None]) -> bytes:
+async def _stored(start: Callable[..., None], *arguments: object) -> bytes:
     """Queue a change for the log's worker, and return its encoded result."""
-    with expecting() as (waker, token, reply):
-        start(waker, token)
+    with Expecting() as (waker, token, reply):
+        start(*arguments, waker, token)
         outcome: Union[bytes, BaseException] = await reply
     if isinstance(outcome, BaseException):
         raise outcome
@@ -77,7 +77,7 @@ class EventLog(EventLogBase):
         Appends and purges take effect in call order, and concurrent appends are written together (group commit).
         """
         batch, key = list(events), None if idempotency_key is None else key_bytes(idempotency_key)
-        outcome = await _stored(functools.partial(self._log.append_start, batch, key))
+        outcome = await _stored(self._log.append_start, batch, key)
         return Appended(self._log, int.from_bytes(outcome[:8], "little"), bool(outcome[8]))
 
     async def purge(self) -> None:

@@ -8,7 +8,7 @@ from typing import Callable, Optional, TypeVar
 
 from bruit import _convert
 from bruit._convert import Duration, seconds
-from bruit._loop_waker import expecting
+from bruit._loop_waker import Expecting
 from bruit._message import Payload, Reply
 from bruit._node_base import NodeBase
 from bruit.errors import BruitError, BusyError
@@ -43,7 +43,7 @@ async def request(node: NodeBase, to: str, data: Payload, topic: str, timeout: O
     """See `bruit.aio.Node.request`."""
     patience = seconds(timeout, "timeout")
     _convert.member_name(to, "to")
-    with expecting() as (waker, token, reply):
+    with Expecting() as (waker, token, reply):
         request = node._native.request_start(to, data, topic, patience, waker, token)
         try:
             outcome = await reply
