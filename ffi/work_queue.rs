@@ -88,10 +88,30 @@ pub unsafe extern "C" fn bruit_data_consume(
     free_fn: bruit_free_fn,
     subscription: *mut u64,
 ) -> c_int {
+    // SAFETY: the same contract.
+    unsafe { bruit_data_consume_since(data, group, options, 0, callback, user, free_fn, subscription) }
+}
+
+/// Like bruit_data_consume(), but a new group skips the events that were created before a time, by their writers'
+/// clocks. An existing group ignores that time.
+///
+/// \param since_ms in Unix milliseconds.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_data_consume_since(
+    data: *mut bruit_data,
+    group: *const c_char,
+    options: *const bruit_consumer,
+    since_ms: u64,
+    callback: bruit_entry_fn,
+    user: *mut c_void,
+    free_fn: bruit_free_fn,
+    subscription: *mut u64,
+) -> c_int {
     guard(|| {
         // SAFETY: each is NULL or valid, as the caller promises.
-        let (group, options, subscription) =
+        let (group, mut options, subscription) =
             unsafe { (text("group", group)?, options_of(options)?, Out::optional(subscription)) };
+        options.since = since_ms;
         subscription.put(report_to(callback, user, free_fn, |report| {
             let report = move |job: Job, ConsumerId(consumer)| {
                 if job.missing > 0 {

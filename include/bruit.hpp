@@ -2833,6 +2833,13 @@ public:
             return bruit_data_consume(raw_, group.c_str(), &options, &changed, user, &watcher_freed, subscription);
         });
     }
+    /// Like consume(), but a new group starts at this time, in Unix milliseconds. See bruit_data_consume_since().
+    std::uint64_t consume_since(const std::string &group, std::uint64_t since_ms, std::function<void(const entry &)> hear, bruit_consumer options = {}) {
+        options.size = sizeof options;
+        return subscribe(std::move(hear), [&](void *user, std::uint64_t *subscription) {
+            return bruit_data_consume_since(raw_, group.c_str(), &options, since_ms, &changed, user, &watcher_freed, subscription);
+        });
+    }
     /// Deletes a group that has no consumers. See bruit_data_delete_group().
     void delete_group(const std::string &group, const std::string &topic = {}) {
         detail::check(bruit_data_delete_group(raw_, group.c_str(), topic.c_str()));

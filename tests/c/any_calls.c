@@ -653,6 +653,7 @@ static void call_about_data(bruit_node *node) {
         R(bruit_data_done(*data, text(), number()));
         REGISTER(bruit_data_select(*data, &selection, on_entry, mine, free_user, &subscription));
         REGISTER(bruit_data_consume(*data, text(), &consumer, on_entry, mine, free_user, &subscription));
+        REGISTER(bruit_data_consume_since(*data, text(), &consumer, number(), on_entry, mine, free_user, &subscription));
         R(bruit_data_settle(*data, entry, (uint32_t)number(), number()));
         R(bruit_data_get_event(*data, number(), number(), NULL));
         R(bruit_data_log_stats(*data, &stats));

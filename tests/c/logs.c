@@ -1,6 +1,8 @@
 /* Event logs, their readers, and stores of the application. */
 #include "store.h"
 
+#include <time.h>
+
 #define T BRUIT_TEXT
 
 /* What a reader has got: "PUT topic data", "READY" and "GAP n" in order. */
@@ -490,6 +492,12 @@ static void drop_job(const bruit_entry **job) {
     *job = NULL;
 }
 
+static uint64_t unix_ms(void) {
+    struct timespec now;
+    CHECK(timespec_get(&now, TIME_UTC) == TIME_UTC);
+    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
+}
+
 void test_work_queues(void) {
     bruit_node *node = test_started("a", "manual");
     bruit_data *log = opened(node, "jobs"), *other = opened(node, "other");
@@ -530,6 +538,16 @@ void test_work_queues(void) {
     OK(bruit_node_unsubscribe(node, subscription));
     OK(bruit_data_delete_group(other, "late", "unused"));
     REFUSED(bruit_data_delete_group(other, "late", "unused"), BRUIT_E_NOT_FOUND, "no such group");
+
+    bruit_write old_and_new[] = {event("t", "old"), event("t", "new")};
+    OK(bruit_data_write(other, &old_and_new[0], 1, NULL));
+    const uint64_t since = unix_ms() + 1;
+    EVENTUALLY(unix_ms() >= since);
+    OK(bruit_data_write(other, &old_and_new[1], 1, NULL));
+    OK(bruit_data_consume_since(other, "recent", NULL, since, keep_job, &job, NULL, NULL));
+    EVENTUALLY(bruit_node_dispatch(node, 64) >= 0 && job != NULL);
+    STREQ(job->value, "new");
+    drop_job(&job);
     OK(bruit_data_close(log));
     OK(bruit_data_close(other));
     OK(bruit_node_free(node));

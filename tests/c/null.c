@@ -621,6 +621,7 @@ void test_null_pointers(void) {
     ROW(bruit_data_purge(NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_delete_group(NULL, "g", NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_delete_group(log, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_consume_since(log, NULL, NULL, 1, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_redrive(NULL, "g", NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_redrive(log, NULL, NULL, &number), BRUIT_E_INVALID);
     ROW(bruit_data_done(NULL, "r", 1), BRUIT_E_HANDLE);

@@ -888,7 +888,7 @@ static void jobs_are_retried_and_acknowledged() {
     a.start();
     bruit::log jobs(a, "jobs");
     CHECK(jobs.write_once("17", {bruit::change::put("paid", "17")}) && !jobs.write_once("17", {bruit::change::put("paid", "17")}));
-    jobs.consume("billing", [&](const bruit::entry &job) {
+    jobs.consume_since("billing", 1, [&](const bruit::entry &job) {
         CHECK(jobs.get(job.raw()->writer, job.version())->value() == "17");
         job.number() == 1 ? jobs.retry(job, 1ms) : jobs.ack(job);
     });
