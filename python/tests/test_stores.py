@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+import pathlib
 import shutil
 import sys
+import tarfile
 from concurrent.futures import ThreadPoolExecutor
 
 import bruit
@@ -15,6 +17,8 @@ from agents import KEY, LIMIT, Agent, Fleet
 from conftest import until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="agents bind addresses of their own in 127.0.0.0/8")
+
+RELEASED_FILES = pathlib.Path(__file__).parents[2] / "tests/compat/0.1.2/stored/replicas.tar.gz"
 
 # Appends, and dies at once.
 PRODUCER = """
@@ -32,7 +36,8 @@ PRODUCER = """
 class Shop:
     """Three voters, which are the stores unless the options say otherwise."""
 
-    def __init__(self, fleet: Fleet, **options: object) -> None:
+    def __init__(self, fleet: Fleet, directories: dict[str, pathlib.Path] | None = None, **options: object) -> None:
+        self.directories = directories or {}
         self.fleet, self.options = fleet, {"quorum": "a,b,c", "stores": "voters", "quorum_lease": "2s", **options}
         self.seeds = [fleet.host(name) for name in "abc"]
         self.stores = [self.prepare(name) for name in "abc"]
@@ -43,7 +48,8 @@ class Shop:
 
     def prepare(self, name: str, **options: object) -> Agent:
         lines = [f"seed = {seed}" for seed in self.seeds]
-        return Agent(self.fleet, name, *lines, **{"data_dir": self.fleet.path / name / "data", **self.options, **options})
+        directory = self.directories.get(name, self.fleet.path / name / "data")
+        return Agent(self.fleet, name, *lines, **{"data_dir": directory, **self.options, **options})
 
     def client_options(self, **options: object) -> dict[str, object]:
         return {"bind": "127.0.0.1:0", "seeds": self.seeds, "keys": [KEY], "log_level": 50, "stores": "voters", **options}
@@ -84,6 +90,8 @@ def test_what_killed_clients_have_confirmed_survives_the_kill_of_all_stores(shop
         script(PRODUCER, json.dumps(shop.client_options()), str(number)).succeed(LIMIT)
     with bruit.Node(**shop.client_options()) as hasty:
         hasty.map("new")["tea"] = "4"
+    with bruit.Node(**shop.client_options(stores="")) as unaware:
+        unaware.log("early").append(b"before it has joined")
     client = shop.client(heal_interval="1h", store_timeout="1m")
     assert synchronized(client, "new")["tea"] == b"4"
     for store in shop.stores:
@@ -91,6 +99,7 @@ def test_what_killed_clients_have_confirmed_survives_the_kill_of_all_stores(shop
     for store in shop.stores[1:]:
         store.start()
     assert data(client.log("jobs")) == [b"0", b"1", b"2"]
+    assert data(client.log("early")) == [b"before it has joined"]
     assert sorted(synchronized(client, "state")) == ["0", "1", "2"]
     client.log("jobs").append(b"3").wait("majority", 0)
     until(lambda: "stores are down: a" in shop.stores[1].findings("store_down"), LIMIT)
@@ -223,6 +232,57 @@ def test_a_running_cluster_adopts_stores(fleet, tmp_path):
     client = shop.client()
     assert data(client.log("jobs")) == [b"before", b"after"]
     assert sorted(synchronized(client, "state")) == ["milk", "tea"]
+
+
+@pytest.mark.slow
+def test_stores_adopt_the_files_of_release_0_1_2(fleet, tmp_path):
+    with tarfile.open(RELEASED_FILES) as archive:
+        for entry in archive:
+            path = tmp_path / "released" / entry.name
+            path.mkdir(parents=True) if entry.isdir() else path.write_bytes(archive.extractfile(entry).read())
+    # One former replica becomes a store. Another returns after the adoption.
+    shop = Shop(fleet, {"a": tmp_path / "released" / "a"}, cluster="stored", stores="")
+    shop.stores[0].run("stores", "set", "a,b,c")
+    client = shop.client(cluster="stored")
+    assert synchronized(client, "map")["key 8"] == b"by c"
+    orders = client.log("orders")
+    assert data(orders, topic="paid") == [b"%d" % number for number in range(6)]
+    shop.settle()
+    shop.stores[0].kill()
+    assert orders.append(b"again", "paid", idempotency_key="single").is_duplicate
+    with orders.consume("billing", "paid") as jobs:
+        attempts = {job.data: job.attempt for job in (jobs.next(LIMIT) for _ in range(3))}
+    assert sorted(attempts) == [b"2", b"4", b"5"] and attempts[b"2"] >= 2
+
+    shop.client(name="former", cluster="stored", data_dir=str(tmp_path / "released" / "c")).text("text")
+    text = client.text("text")
+    until(lambda: str(text) == "grüezi, world", LIMIT)
+
+
+def test_stores_hold_every_topic_and_apply_the_access_rules(shop):
+    rules = {"salary": ("hr-*", "hr-*")}
+    log = shop.client(name="hr-1").log("staff", rules=rules)
+    log.append_all([("salary", b"5000"), ("news", b"party")])
+    shop.stores[0].run("stores", "retain", "staff", "keep_events=100")
+    secret, _ = log.read(timeout=LIMIT)
+    shop.stores[0].kill()
+
+    web = shop.client(name="web")
+    with web.log("staff") as public:
+        assert (data(public), public.get(secret.id)) == ([b"party"], None)
+        for call in lambda: public.append(b"1", "salary"), public.purge, lambda: public.consume("all"):
+            with pytest.raises(bruit.RefusedError, match="may not|do not let"):
+                call()
+    with pytest.raises(bruit.StateError, match="other rules"):
+        web.log("staff", rules={"salary": ("*", "*")})
+
+    other = shop.client(name="hr-2").log("staff")
+    assert data(other) == [b"5000", b"party"]
+    with other.consume("payroll", "salary", dead_letter="salary/failed") as jobs:
+        jobs.next(LIMIT).reject()
+        until(lambda: data(other, topic="salary/failed"), LIMIT)
+        assert other.redrive("payroll", "salary") == 1
+        assert jobs.next(LIMIT).data == b"5000"
 
 
 @pytest.mark.slow

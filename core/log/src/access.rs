@@ -8,6 +8,8 @@
 //! a withheld event should have carried its payload. A member with different rules, or on a release without access
 //! control, may have omitted events silently. It is therefore used as a source only if no member with the same rules is
 //! available.
+//!
+//! Declared stores hold every topic. Their catalog records the rules, and they apply them to each client and reader.
 
 use alloc::borrow::{Cow, ToOwned};
 use alloc::format;
@@ -16,7 +18,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::record::{Event, Record};
+use super::record::{Event, Record, Tag};
 use super::total_order::CUT_TOPIC;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::NodeName;
@@ -26,6 +28,10 @@ use bruit_base::wire::cursor::Writer as Bytes;
 use bruit_data::replication::audience::Audience;
 
 const RULES_MAX: usize = 1024;
+
+/// The prefixes of a rule's two options.
+const READERS: &str = "readers:";
+const WRITERS: &str = "writers:";
 
 /// The per-topic access rules of a log. All members can read and write a topic that no rule matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,6 +77,23 @@ impl Access {
 
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
+    }
+
+    /// The rules as options of an item in the stores' catalog.
+    #[doc(hidden)]
+    pub fn to_options(&self) -> impl Iterator<Item = (String, String)> {
+        self.rules.iter().flat_map(|Rule { topic, readers, writers }| {
+            [(READERS, readers), (WRITERS, writers)].map(|(key, it)| (format!("{key}{topic}"), it.names().join(",")))
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn from_options(options: &[(String, String)]) -> Result<Access> {
+        let mut access = Access::default();
+        for [(key, readers), (_, writers)] in options.array_windows() {
+            key.strip_prefix(READERS).map_or(Ok(()), |topic| access.limit(topic, readers, writers))?;
+        }
+        Ok(access)
     }
 
     /// A hash that is equal on members with the same rules. Never 0, which means no rules.
@@ -123,7 +146,12 @@ impl Access {
     /// Whether a member should store this event with its data. No member accepts the data of an event whose writer
     /// lacks write access.
     pub fn is_for(&self, member: &str, event: &Event<'_>) -> bool {
-        self.may_read(member, event.topic) && self.may_write(event.author, event.topic)
+        self.may_read(member, event.topic) && self.is_permitted(event)
+    }
+
+    /// A store redrives dead letters on behalf of a member, whose rights it has checked.
+    pub(crate) fn is_permitted(&self, event: &Event<'_>) -> bool {
+        self.may_write(event.author, event.topic) || matches!(event.tag, Tag::Redriven(_))
     }
 }
 
@@ -132,13 +160,20 @@ impl Access {
 pub struct Recipient {
     pub access: Arc<Access>,
     pub name: NodeName,
+    pub is_store: bool,
 }
 
 impl Recipient {
+    pub fn may_read(&self, topic: &str) -> bool {
+        self.is_store || self.access.may_read(&self.name, topic)
+    }
+
     /// Returns the record, or a placeholder if this member may not store its payload.
     pub fn see<'a>(&self, record: &'a [u8]) -> Cow<'a, [u8]> {
         match Record::read(record) {
-            Ok(Record::Event(event)) if !self.access.is_for(&self.name, &event) => Cow::Owned(withheld(&event)),
+            Ok(Record::Event(event)) if !(self.may_read(event.topic) && self.access.is_permitted(&event)) => {
+                Cow::Owned(withheld(&event))
+            }
             _ => Cow::Borrowed(record),
         }
     }
@@ -184,6 +219,7 @@ mod tests {
         assert_eq!((&same, same.fingerprint()), (&one, one.fingerprint()), "the order does not matter");
         access.limit("", "", "").unwrap();
         assert!(!access.may_read("a", "other") && access.may_read("a", CUT_TOPIC));
+        assert_eq!(Access::from_options(&Vec::from_iter(access.to_options())), Ok(access.clone()));
         let before = access.clone();
         assert_eq!(access.limit("a\n", "", "").unwrap_err().code, Code::Invalid);
         assert_eq!(access.limit("a", "b\tc", "").unwrap_err().code, Code::Invalid);

@@ -215,6 +215,11 @@ impl Groups {
         self.is_coordinating() || self.has_dead_letters() || self.all.values().any(|group| group.redrive.is_some())
     }
 
+    /// Whether a majority of the stores has saved the progress that this one had when the epoch with this seal began.
+    pub fn are_passed_on(&self, seal: u64) -> bool {
+        self.all.values().all(|group| group.is_passed_on(seal))
+    }
+
     pub fn deadline(&self) -> Option<Instant> {
         self.all.values().filter_map(|group| group.due).chain(self.flush_until).min()
     }
@@ -323,7 +328,7 @@ impl Log {
     pub fn consume(&mut self, now: Instant, name: &str, options: ConsumerOptions) -> Result<ConsumerId> {
         options.check(name)?;
         let key = GroupKey { name: name.into(), prefix: options.topic.clone() };
-        self.check_access(&key, !options.dead_letter.is_empty())?;
+        self.check_access(self.member(), &key, !options.dead_letter.is_empty())?;
         let Groups { joined, consumers, .. } = &self.groups;
         let known = joined.iter().find(|(_, other)| **other == key).map(|(&number, _)| number);
         let id = known.unwrap_or((self.writer().get() >> 33) + joined.len() as u64) << 32 | u64::from(*consumers);
@@ -342,10 +347,10 @@ impl Log {
     }
 
     /// A consumer without a dead-letter topic would copy restricted events to a public one.
-    fn check_access(&self, key: &GroupKey, has_dead_letter_topic: bool) -> Result<()> {
+    fn check_access(&self, member: &str, key: &GroupKey, has_dead_letter_topic: bool) -> Result<()> {
         let Some(access) = self.access() else { return Ok(()) };
         for topic in access.samples(&key.prefix) {
-            let text = if !access.may_read(&self.settings.name, topic) {
+            let text = if !access.may_read(member, topic) {
                 format!("this member may not read {topic:?}; select other topics with a prefix")
             } else if access.is_limited(topic) && !has_dead_letter_topic {
                 format!("{topic:?} is restricted; set dead_letter to a topic that has the same readers")
@@ -357,11 +362,21 @@ impl Log {
         Ok(())
     }
 
+    /// The errors of the groups whose consumers were created before the rules were known.
+    pub fn refused_groups(&self) -> impl Iterator<Item = Error> {
+        let consumed = self.groups.all.iter().filter(|(_, group)| group.consumers.is_any());
+        consumed.filter_map(|(key, _)| self.check_access(self.member(), key, true).err())
+    }
+
     /// Purges, on all replicas, every event that this replica has stored.
     pub fn purge(&mut self) -> Result<()> {
-        if let Some(topic) = self
-            .access()
-            .and_then(|access| access.samples("").find(|topic| !access.may_write(&self.settings.name, topic)))
+        self.purge_for(&self.member().clone())
+    }
+
+    /// Like [`Log::purge`], with the rights of that member.
+    pub fn purge_for(&mut self, member: &str) -> Result<()> {
+        if let Some(topic) =
+            self.access().and_then(|access| access.samples("").find(|topic| !access.may_write(member, topic)))
         {
             return Err(Error::new(
                 Code::Refused,
@@ -451,6 +466,7 @@ impl Log {
         let Some((Notice { group: key, from, to, subject }, records)) = Notice::read(body) else {
             return self.counts.malformed += 1;
         };
+        let may_consume = !self.holds_all || self.check_access(name, &key, true).is_ok();
         match (subject, self.groups.touch(&key)) {
             (Subject::Purged(events), Some(group)) if key.name.is_empty() => {
                 let news = events.without(&group.ledger.all.done);
@@ -459,7 +475,8 @@ impl Log {
             }
             _ if to != me || from == me => {}
             (_, None) | (Subject::Purged(_), _) => self.counts.malformed += 1,
-            (Subject::Status(sequence, stance, progress), Some(group)) => {
+            (Subject::Status(sequence, mut stance, progress), Some(group)) => {
+                stance.demand.take_if(|_| !may_consume);
                 let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records, self.rules);
                 self.counts.malformed += u64::from(!is_taken);
                 if key.name.is_empty() {

@@ -178,7 +178,15 @@ impl Log {
         if self.is_client() {
             return;
         }
-        if let Some(from) = from.filter(|&from| heard.should_fetch && self.repair.accept_urgent(from, &self.peers)) {
+        let is_client = |from| self.peers.acks.replicas.stores().is_some() && !self.peers.is_listed(from);
+        let source = match from.filter(|_| heard.should_fetch) {
+            // A client holds no events to fetch, but another store may have them.
+            Some(from) if is_client(from) => {
+                self.repair.is_idle().then(|| self.peers.draw(&mut self.rng, &[])).flatten()
+            }
+            asker => asker.filter(|&from| self.repair.accept_urgent(from, &self.peers)),
+        };
+        if let Some(from) = source {
             self.fetch_from(now, from, out);
         }
         let ours = (&self.stored, NO_ENTRIES);

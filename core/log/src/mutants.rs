@@ -19,6 +19,10 @@ mutants! {
     ConfirmsAttemptsAlone,
     /// A client delivers a job whose lease was revoked while it waited for the stores.
     DeliversRevokedJobs,
+    /// A change of the stores does not wait for the progress of the groups.
+    LeavesProgressBehind,
+    /// A store sends a client the topics that it may not read.
+    ServesForbiddenTopics,
     /// Recovery keeps the part of a batch that reached the store before a crash.
     KeepsTornBatch,
     /// Recovery keeps a batch whose append returned an error.

@@ -27,6 +27,7 @@ use core::ops::Range;
 
 pub use self::remote::{PlaceScan, VectorScan};
 use self::remote::{Relay, Remote};
+use super::access::Recipient;
 use super::mutants::{Mutant, Rules};
 use super::positions::Positions;
 use super::record::{Event, Record};
@@ -158,6 +159,8 @@ pub struct Reader {
     me: Writer,
     name: NodeName,
     selection: Selection,
+    /// A store holds topics that its readers may not read.
+    rights: Option<Recipient>,
     /// The reader's creation time, if it wants only new events.
     new_since: Option<u64>,
     /// Everything before this position is queued or delivered.
@@ -242,6 +245,7 @@ impl Reader {
             new_since: is_from_end.then_some(log.wall.0),
             has_lost: resumed.is_none() && selection.reaches_loss(log) && !log.is_restoring(),
             selection,
+            rights: log.rights(log.member()).filter(|_| log.holds_all),
             next,
             queue: VecDeque::new(),
             place: resumed.unwrap_or(if is_ordered { 0 } else { next }),
@@ -617,7 +621,8 @@ impl Reader {
 
     fn wants(&self, position: u64, event: &Event<'_>, extent: &Extent) -> bool {
         let is_old = |since| position < self.created_at || position < extent.caught_up_at && event.created < since;
-        self.selection.matches(event) && !self.new_since.is_some_and(is_old)
+        let may_read = || self.rights.as_ref().is_none_or(|rights| rights.may_read(event.topic));
+        self.selection.matches(event) && may_read() && !self.new_since.is_some_and(is_old)
     }
 
     fn take_note(&mut self, event: Event<'_>, extent: &Extent) {

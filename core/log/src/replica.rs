@@ -182,6 +182,8 @@ pub struct Log {
     pub is_observed: bool,
     /// `None`: all members may read and write everything.
     pub(super) access: Option<Arc<Access>>,
+    /// This is the copy of a declared store, which has the payloads of all topics.
+    pub holds_all: bool,
     /// The last queued outgoing message contains access-restricted events.
     is_limited: bool,
     /// Set if it holds no events, and relies on the declared stores.
@@ -221,8 +223,25 @@ impl Log {
         self.access.as_deref()
     }
 
+    /// What another replica may hold. `None` without access rules.
     pub(super) fn recipient(&self, name: &NodeName) -> Option<Recipient> {
-        Some(Recipient { access: self.access.clone()?, name: name.clone() })
+        let is_store = self.peers.acks.replicas.stores().is_some_and(|stores| stores.catalog.has_name(name));
+        Some(Recipient { is_store, ..self.rights(name)? })
+    }
+
+    /// What a member's application may read. `None` without access rules.
+    pub fn rights(&self, name: &NodeName) -> Option<Recipient> {
+        Some(Recipient { access: self.access.clone()?, name: name.clone(), is_store: false })
+    }
+
+    /// Whether the access rules withhold no payload from this copy.
+    pub fn has_all_topics(&self) -> bool {
+        let reads_all = |access: &Access| access.samples("").all(|topic| access.may_read(self.member(), topic));
+        self.holds_all || self.access().is_none_or(reads_all)
+    }
+
+    pub fn member(&self) -> &NodeName {
+        &self.settings.name
     }
 
     pub fn writer(&self) -> Writer {
@@ -405,6 +424,7 @@ impl Log {
                     if let Some(access) = &self.access
                         && let Ok(Record::Event(event)) = Record::read(record)
                         && let Some(audience) = access.audience(event.topic)
+                        && self.peers.acks.replicas.stores().is_none()
                         && !self.rules.lack(Mutant::CountsPlaceholders)
                     {
                         self.peers.acks.restrict(dot, audience);
@@ -566,12 +586,11 @@ impl Log {
             return None;
         }
         let addressed = |peer: &ReplicaPeer| {
-            let recipient = Recipient { access: access.clone(), name: peer.name.clone() };
-            let mut bytes = messages::events(self.settings.id);
+            let (recipient, mut bytes) = (self.recipient(&peer.name)?, messages::events(self.settings.id));
             records.iter().for_each(|record| messages::add(&mut bytes, &recipient.see(record)));
-            Outgoing { to: peer.run, bytes, may_be_lost: false }
+            Some(Outgoing { to: peer.run, bytes, may_be_lost: false })
         };
-        Some(self.peers.live().map(addressed).collect())
+        self.peers.live().map(addressed).collect()
     }
 
     pub fn sent(&mut self, message: &[u8]) {

@@ -378,7 +378,7 @@ group "Messages" {
 group "Shared collections" {
     /// The directory that persists collections, logs and a voter's Raft state, created if missing. Each node needs its own, and locks it while running. Empty keeps them in memory only.
     data_dir: String as Path = "", from "most shared state is ephemeral";
-    /// The members that keep all collections and logs in their `data_dir`: a list of names, or `voters`. All other members are clients. It needs `quorum`, and applies only until the cluster has stores; change them with `bruit stores`. Empty: whoever opens something is its replica, unless other members have stores. See docs/guides/stores.md.
+    /// The members that store all collections and logs in their `data_dir`: a list of names, or `voters`. All other members are clients. It needs `quorum`, and applies only until the cluster has stores; change them with `bruit stores`. Empty: whoever opens something is its replica, unless other members have stores. See docs/guides/stores.md.
     stores: String as Names = "", from "equal peers need no stores";
     /// How long a client's append, purge or lookup waits for a majority of the stores.
     store_timeout: Duration as Time = "10s" / "30s" / "10s", in "10ms" to "1h", from "outlasts the restart of a store";

@@ -51,10 +51,15 @@ pub fn is_limit(option: &str) -> bool {
     matches!(option, "keep_time" | "keep_bytes" | "keep_events" | "keep_of_topic" | "keep_of_member")
 }
 
+/// Whether a log's option is part of an access rule.
+pub fn is_rule(option: &str) -> bool {
+    option.contains(':')
+}
+
 /// The options that the catalog records for an item.
 pub fn options(item: &Item) -> Result<Config> {
     let mut options = Config::new();
-    item.options.iter().try_for_each(|(key, value)| options.set(key, value))?;
+    item.options.iter().filter(|(key, _)| !is_rule(key)).try_for_each(|(key, value)| options.set(key, value))?;
     options.window = Duration::from_nanos(item.window);
     Ok(options)
 }

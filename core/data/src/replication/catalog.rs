@@ -8,8 +8,8 @@
 //! ```
 //!
 //! `Join` and `Finish` each begin an *epoch*. An answer of a store counts only within its epoch. The joint epoch needs a
-//! majority of the old stores and one of the new (Raft §6), and ends once a majority of the new ones has synchronized in
-//! it. By then a majority of the old ones has left the previous epoch, so no write can still be confirmed there.
+//! majority of the old stores and one of the new (Raft §6), and ends once both have synchronized in it. By then no
+//! write can still be confirmed in the previous epoch.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -118,6 +118,10 @@ impl Catalog {
     pub fn sets(&self) -> impl Iterator<Item = &[Seat]> {
         let joint = if let Some(Change::Joint(seats)) = &self.change { Some(&seats[..]) } else { None };
         [&self.stores[..]].into_iter().chain(joint)
+    }
+
+    pub fn is_joint(&self) -> bool {
+        matches!(self.change, Some(Change::Joint(_)))
     }
 
     pub fn seats(&self) -> impl Iterator<Item = &Seat> {

@@ -49,7 +49,7 @@ pub struct Serving {
     /// The calls in progress, each with when it was last repeated.
     calls: BTreeMap<Caller, Instant>,
     /// Each waits for the sync with that number.
-    syncing: VecDeque<(u64, Caller, Request)>,
+    syncing: VecDeque<(u64, Caller, NodeName, Request)>,
     /// Each waits for that commit position.
     replies: VecDeque<(u64, Caller, Vec<u8>)>,
     /// The readers whose clients wait for a page, each with the commit position that its first page needs.
@@ -127,7 +127,7 @@ impl Serving {
     pub(crate) fn expire(&mut self, now: Instant) {
         self.calls.retain(|_, at| now < *at + IDLE);
         self.idle.retain(|(run, _), (at, _)| now < *at + IDLE && self.live.contains(run));
-        self.syncing.retain(|(_, caller, _)| self.calls.contains_key(caller));
+        self.syncing.retain(|(_, caller, ..)| self.calls.contains_key(caller));
         self.replies.retain(|(_, caller, _)| self.calls.contains_key(caller));
         self.administering.retain(|(caller, ..)| self.calls.contains_key(caller));
         self.waiting.retain(|(_, caller, _)| self.calls.contains_key(caller));
@@ -166,16 +166,16 @@ impl Log {
     pub fn begin_administering(
         &mut self,
         now: Instant,
-        caller: Caller,
+        (caller, name): (Caller, &NodeName),
         key: &GroupKey,
         is_redrive: bool,
     ) -> Result<()> {
-        let call = self.call_group(now, &key.name, &key.prefix)?;
+        let call = self.call_group_for(now, name, key.clone())?;
         self.serving.administering.push((caller, call, is_redrive));
         Ok(())
     }
 
-    pub(crate) fn on_call(&mut self, now: Now, from: RunId, body: &[u8], out: &mut Outcome) {
+    pub(crate) fn on_call(&mut self, now: Now, (from, name): (RunId, &NodeName), body: &[u8], out: &mut Outcome) {
         let (number, request) = match ack_messages::read::<(u64, Request)>(body) {
             Ok(Some(call)) if self.peers.acks.replicas.stores().is_some_and(|stores| stores.is_store()) => call,
             read => return self.counts.malformed += u64::from(read.is_err()),
@@ -201,21 +201,23 @@ impl Log {
             return self.counts.events_dropped += 1;
         }
         serving.calls.insert(caller, now.mono);
+        let queued = |sync, request| (sync, caller, name.clone(), request);
         match request {
             Request::Continue { call, place } => match serving.idle.remove(&(from, call)) {
                 Some((_, reader)) if reader.place() == place => self.await_page(0, caller, reader),
                 _ => self.reply(caller, &Reply::Unknown, &[], 0, out),
             },
-            Request::Commit(_) | Request::Reserve(_) => serving.syncing.push_front((0, caller, request)),
-            _ if self.rules.lack(Mutant::ServesWithoutSync) => serving.syncing.push_back((0, caller, request)),
-            _ => serving.syncing.push_back((self.peers.survey.request_sync(), caller, request)),
+            Request::Commit(_) | Request::Reserve(_) => serving.syncing.push_front(queued(0, request)),
+            _ if self.rules.lack(Mutant::ServesWithoutSync) => serving.syncing.push_back(queued(0, request)),
+            _ => serving.syncing.push_back(queued(self.peers.survey.request_sync(), request)),
         }
     }
 
     /// The next call to run. [`Log::reply`] or [`Log::await_page`] must follow.
-    pub fn next_call(&mut self) -> Option<(Caller, Request)> {
+    pub fn next_call(&mut self) -> Option<(Caller, NodeName, Request)> {
         let synced = self.peers.survey.synced();
-        self.serving.syncing.pop_front_if(|(sync, ..)| *sync <= synced).map(|(_, caller, request)| (caller, request))
+        let (_, caller, name, request) = self.serving.syncing.pop_front_if(|(sync, ..)| *sync <= synced)?;
+        Some((caller, name, request))
     }
 
     /// Sends a reply and the bytes after it, once the commit position has reached `needs`.

@@ -10,6 +10,7 @@ use super::progress::Life;
 use super::redrive::Redrive;
 use super::{Groups, Log};
 use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
 use bruit_base::time::{Duration, Instant};
 
 /// How long a deletion waits for the report of a consumer that has just closed, and a result for its caller. Not
@@ -20,6 +21,8 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct GroupCall {
     key: GroupKey,
+    /// The member whose rights apply.
+    member: NodeName,
     began: Instant,
     redrive: Option<u64>,
 }
@@ -34,10 +37,13 @@ impl Log {
     /// Begins a call, once the log [has its history](Log::has_history). `E_INVALID` for a bad name or prefix, and
     /// `E_REFUSED` unless this member may read the group's topics.
     pub fn call_group(&self, now: Instant, name: &str, prefix: &str) -> Result<GroupCall> {
-        ConsumerOptions { topic: prefix.into(), ..ConsumerOptions::default() }.check(name)?;
-        let key = GroupKey { name: name.into(), prefix: prefix.into() };
-        self.check_access(&key, true)?;
-        Ok(GroupCall { key, began: now, redrive: None })
+        self.call_group_for(now, self.member(), GroupKey { name: name.into(), prefix: prefix.into() })
+    }
+
+    pub(crate) fn call_group_for(&self, now: Instant, member: &NodeName, key: GroupKey) -> Result<GroupCall> {
+        ConsumerOptions { topic: key.prefix.clone(), ..ConsumerOptions::default() }.check(&key.name)?;
+        self.check_access(member, &key, true)?;
+        Ok(GroupCall { key, member: member.clone(), began: now, redrive: None })
     }
 
     /// Erases the group's progress on all replicas. `E_NOT_FOUND` if there is no such group, `E_BUSY` if it has
@@ -76,7 +82,7 @@ impl Log {
         let Some(group) = self.survey(now, call)? else { return Ok(()) };
         let is_abandoned = |other: &Redrive| other.outcome().is_some_and(|(at, _)| now.since(at) > GRACE);
         if group.redrive.as_ref().is_none_or(is_abandoned) {
-            (group.redrive, call.redrive) = (Some(Redrive::new(number, range)), Some(number));
+            (group.redrive, call.redrive) = (Some(Redrive::new(number, call.member.clone(), range)), Some(number));
             self.groups.has_contributed = true;
         }
         Ok(())

@@ -6,8 +6,9 @@
 //! If fewer are reachable, all of those must have; declared stores always need their majority. Rounds overlap, so a fast
 //! consumer shares an fsync among many jobs.
 //!
-//! A store that may have revoked a member's jobs sends a full status before it confirms anything else. The member then
-//! drops its unconfirmed jobs, because another member may have run them with the same attempt.
+//! A coordinating store that may have revoked a member's jobs sends a full status before it confirms anything else. After
+//! that, and in a new term, the member drops its unconfirmed jobs, because another member may have run them with the
+//! same attempt.
 
 use alloc::vec::Vec;
 
@@ -78,6 +79,17 @@ pub fn confirm(now: Instant, log: &Log, last: u64, election: &Election, links: &
         return serials.into_iter().chain([u64::MAX]).rfind(is_stored).map_or(0, |serial| serial.min(of_coordinator));
     }
     serials.get(serials.len().saturating_sub(majority(log))).map_or(u64::MAX, |&serial| serial.min(of_coordinator))
+}
+
+/// Asks the other stores to save this one's progress. Returns whether a majority has.
+pub fn transfer(now: Instant, log: &Log, round: u64, links: &mut Links) -> bool {
+    for link in links.values_mut().filter(|link| link.is_live_replica()) {
+        if link.confirmation.ask(now, round) {
+            link.tell_by(now);
+        }
+        link.poll(HEARTBEAT);
+    }
+    has_store_majority(log, links, |_, link| link.confirmation.confirmed > round) != Some(false)
 }
 
 impl Confirmation {

@@ -19,7 +19,6 @@ use crate::messages::records;
 use crate::mutants::{Mutant, Rules};
 use bruit_base::id::RunId;
 use bruit_base::time::{Duration, Instant, Now, Wall, earliest};
-use bruit_data::replication::stores::Stores;
 use bruit_data::replication::version_vector::{Dot, Writer};
 
 /// Progress goes to one other replica immediately, and to the rest after this delay, or sooner if there are few. Not
@@ -48,6 +47,8 @@ pub struct Group {
     stance: Stance,
     life: Life,
     seal: u64,
+    /// In a joint epoch: the round in which the other stores must save this one's progress.
+    transfer: Option<u64>,
     /// The group has seen a non-empty log.
     has_begun: bool,
     pub due: Option<Instant>,
@@ -125,6 +126,10 @@ impl Group {
             && self.links.values().all(|link| !link.is_live_replica() || link.is_confirmed())
     }
 
+    pub fn is_passed_on(&self, seal: u64) -> bool {
+        self.seal == seal && self.transfer.is_none()
+    }
+
     /// Whether another member waits for this replica to store its progress.
     pub fn owes_save(&self) -> bool {
         self.links.values().any(Link::owes_save)
@@ -186,12 +191,13 @@ impl Group {
             }
             let is_valid = link.is_synced && term >= self.election.term && term.is_some_and(|(_, of)| of == from);
             self.consumers.missing = self.consumers.missing.saturating_add(more.as_ref().map_or(0, |it| it.missing));
-            if let Some(more) = more.as_ref().filter(|more| more.seal != 0 && sequence.previous == 0)
-                && !rules.lack(Mutant::DeliversRevokedJobs)
-            {
-                // Another store has only lost touch. An earlier coordinator may have too, and have revoked old jobs.
-                let is_leading = is_valid && more.digest.is_none();
-                self.consumers.drop_unconfirmed(now.mono, if is_leading { Duration::ZERO } else { HEARTBEAT * 4 });
+            if link.seal != 0 && !rules.lack(Mutant::DeliversRevokedJobs) {
+                if term > self.election.term || is_valid && sequence.previous == 0 {
+                    self.consumers.drop_unconfirmed(now.mono, Duration::ZERO);
+                } else if sequence.previous == 0 {
+                    // This store has lost touch. The coordinator may have too, after it confirmed the attempts.
+                    self.consumers.drop_unconfirmed(now.mono, HEARTBEAT * 4);
+                }
             }
             let digest = more.and_then(|more| more.digest).filter(|_| term > self.election.term);
             let is_informed = digest.is_some_and(|digest| digest == self.ledger.all.digest());
@@ -248,6 +254,7 @@ impl Group {
             }
             _ => u64::MAX,
         };
+        self.follow_epoch(cx);
         self.report(cx);
         if cx.log.is_client() {
             self.step_client(cx);
@@ -266,6 +273,18 @@ impl Group {
             self.has_dead_letters().then_some(now + Duration::from_millis(1)),
         ]);
         must_store
+    }
+
+    /// A client has sent its progress only to the stores that it knew, so the stores exchange theirs in each epoch.
+    fn follow_epoch(&mut self, cx: &mut Cx<'_>) {
+        let (now, Some(stores)) = (cx.now.mono, cx.log.peers.acks.replicas.stores()) else { return };
+        let is_changing = stores.is_seated() && stores.catalog.is_joint();
+        if core::mem::replace(&mut self.seal, stores.seal()) != stores.seal() {
+            let synced = self.links.values_mut().filter(|link| link.is_live_replica() && link.is_synced);
+            synced.for_each(|link| link.push_all(now));
+            self.transfer = (is_changing && !cx.log.rules.lack(Mutant::LeavesProgressBehind)).then(|| cx.next_serial());
+        }
+        self.transfer.take_if(|&mut round| confirmation::transfer(now, cx.log, round, &mut self.links));
     }
 
     fn step_client(&mut self, cx: &mut Cx<'_>) {
@@ -351,15 +370,7 @@ impl Group {
             replicas.take(count).for_each(|link| link.tell_by(now));
         }
         let digest = (self.election.role == Role::Surveying).then(|| self.ledger.all.digest());
-        let seal = cx.log.peers.acks.replicas.stores().map_or(0, Stores::seal);
-        // A client has sent its progress only to the stores that it knew.
-        if core::mem::replace(&mut self.seal, seal) != seal {
-            self.links
-                .values_mut()
-                .filter(|link| link.is_live_replica() && link.is_synced)
-                .for_each(|link| link.push_all(now));
-        }
-        let (is_client, since) = (cx.log.is_client(), self.consumers.options.since);
+        let (seal, is_client, since) = (self.seal, cx.log.is_client(), self.consumers.options.since);
         for (&opening, link) in self.links.iter_mut().filter(|(_, link)| link.is_live()) {
             if !delta.is_empty() && !link.is_client {
                 link.push(&delta, now + spread);

@@ -15,6 +15,7 @@ use crate::mutants::Mutant;
 use crate::pages::Job;
 use crate::record::{Record, Tag};
 use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
 use bruit_base::time::{Duration, Instant};
 use bruit_data::replication::version_vector::Dot;
 
@@ -25,6 +26,8 @@ const UNSENT_MAX: usize = 1 << 20;
 pub struct Redrive {
     /// Identifies the call.
     pub number: u64,
+    /// The caller.
+    member: NodeName,
     position: u64,
     end: u64,
     count: u64,
@@ -48,9 +51,9 @@ enum Stage {
 }
 
 impl Redrive {
-    pub fn new(number: u64, range: core::ops::Range<u64>) -> Redrive {
+    pub fn new(number: u64, member: NodeName, range: core::ops::Range<u64>) -> Redrive {
         let (position, end, stage) = (range.start, range.end, Stage::Reading(Instant::ZERO));
-        Redrive { number, position, end, count: 0, has_holes: false, stage }
+        Redrive { number, member, position, end, count: 0, has_holes: false, stage }
     }
 
     /// When it ended, and how many dead letters it has repeated.
@@ -121,13 +124,13 @@ impl Redrive {
             let Ok(Record::Event(event) | Record::Withheld(event)) = Record::read(record) else { continue };
             let is_gone = ledger.all.letters.redriven.contains(event.dot) || cx.purged.covers(event.dot);
             let Some(topic) = key.failed_topic(&event).filter(|_| !is_gone) else { continue };
-            if !Record::has_data(record) {
+            if !Record::has_data(record) || cx.log.rights(&self.member).is_some_and(|it| !it.may_read(event.topic)) {
                 return Err(Error::new(Code::Refused, format!("this member may not read {:?}", event.topic)));
             }
             letters.push(event.dot);
             copies.push((topic, event.payload));
         }
-        cx.log.check(&copies)?;
+        cx.log.check_for(&self.member, &copies)?;
         let append = |copy| cx.log.append_tagged(cx.now.wall, &[copy], Tag::Redriven(&key.name));
         let seq = copies.into_iter().map(append).fold(0, u64::max);
         Ok(Stage::Storing { seq, refusals: cx.log.refusals(), letters })

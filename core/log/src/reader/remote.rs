@@ -139,12 +139,18 @@ impl Reader {
     // --- at the store ---
 
     /// Creates the reader that serves a client. `resumed`: its place here, and the events to skip.
-    pub fn for_client(log: &Log, selection: Selection, resumed: Option<(u64, VersionVector)>) -> Reader {
+    pub fn for_client(
+        log: &Log,
+        name: &NodeName,
+        selection: Selection,
+        resumed: Option<(u64, VersionVector)>,
+    ) -> Reader {
         let (from, skipped) = resumed.unzip();
         let mut reader = Reader::select(log, selection, from.filter(|&place| place > 0), log.settings.is_ordered);
         let skipped = skipped.unwrap_or_default();
         let lost = if skipped.is_empty() { 0 } else { skipped.lacks(log.floor()) };
         reader.push_gap(lost, reader.place);
+        reader.rights = log.rights(name).filter(|_| !log.rules.lack(Mutant::ServesForbiddenTopics));
         reader.relay = Some(Box::new(Relay { skipped, passed: None }));
         reader
     }

@@ -30,6 +30,11 @@ impl Log {
     /// `E_TOO_BIG` for a payload above [`EVENT_MAX`], `E_REFUSED` if this member may not write the topic, and `E_IO` if
     /// the store has failed.
     pub fn check(&self, events: &[(&str, &[u8])]) -> Result<()> {
+        self.check_for(self.member(), events)
+    }
+
+    /// Like [`Log::check`], with the rights of that member.
+    pub(crate) fn check_for(&self, member: &str, events: &[(&str, &[u8])]) -> Result<()> {
         if let Some(failure) = &self.failure {
             let text = format!("{failure}; nothing is added until the log is opened again");
             return Err(Error::new(Code::Io, text));
@@ -42,7 +47,7 @@ impl Log {
                 );
                 return Err(Error::new(Code::Invalid, text));
             }
-            if self.access.as_ref().is_some_and(|access| !access.may_write(&self.settings.name, topic)) {
+            if self.access.as_ref().is_some_and(|access| !access.may_write(member, topic)) {
                 let text =
                     format!("{which}the log's access rules do not let this member write {topic:?}; nothing was added");
                 return Err(Error::new(Code::Refused, text));

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{Log, Outcome};
+use crate::access::Access;
 use crate::batch::{Arrival, Batch, What};
 use crate::messages::{self, Message};
 use crate::mutants::Mutant;
@@ -38,7 +39,7 @@ impl Log {
             }
             Err(_) => self.counts.malformed += 1,
             Ok(Some(message)) if self.is_client() && !is_for_client(&message) => {}
-            Ok(Some(Message::Call(body))) => self.on_call(now, from, body, out),
+            Ok(Some(Message::Call(body))) => self.on_call(now, (from, name), body, out),
             Ok(Some(Message::Reply(body))) => self.on_reply(now, from, body, out),
             Ok(Some(message)) if !self.accepts(from, &message) => self.abandon_fetch(now, from, out),
             Ok(Some(Message::Events(records))) => self.on_events(now, name, records),
@@ -205,7 +206,8 @@ impl Log {
 
     /// Whether the access rules allow this member to hold the event's data.
     pub(crate) fn is_for_me(&self, event: &Event<'_>) -> bool {
-        self.access.as_ref().is_none_or(|access| access.is_for(&self.settings.name, event))
+        let may_hold = |access: &Access| self.holds_all || access.may_read(self.member(), event.topic);
+        self.access().is_none_or(|access| may_hold(access) && access.is_permitted(event))
     }
 
     /// Records a gap for events that no member has, and continues after it.

@@ -156,6 +156,7 @@ impl Log {
             is_stuck: false,
             is_observed: false,
             access: None,
+            holds_all: false,
             is_limited: false,
             client: None,
             serving: Serving::load(store)?,

@@ -123,15 +123,17 @@ pub fn drain_all(host: &impl Host, timeout: Duration) -> bool {
         logs::store_dead_letters(host, &*log);
         logs::await_places(host, &*log);
     }
+    if all(host).iter().any(has_writes_in_memory) {
+        // Only the member table tells whether the cluster has stores.
+        let has_joined = |engine: &mut Engine| engine.has_first_view() || engine.seeds().is_empty();
+        host.wait(timeout / 2, || host.peek(has_joined) != Some(false));
+    }
     all(host).iter().for_each(|open| await_stores(host, open, until - timeout / 2));
     all(host).iter().filter(|&open| !drain(host, open, until)).count() == 0
 }
 
 /// Waits until the declared stores can take a client's writes. A member that is leaving neither joins nor creates.
 fn await_stores(host: &impl Host, open: &impl SessionLock, until: Instant) {
-    let is_at_stake = open.session(|session| {
-        session.has_written() && session.home() == Home::Memory && session.acks().replicas.storable.is_some()
-    });
     let is_in_touch = || {
         open.session(|session| {
             let replicas = &session.acks().replicas;
@@ -139,7 +141,7 @@ fn await_stores(host: &impl Host, open: &impl SessionLock, until: Instant) {
         })
     };
     let has_hope = |engine: &mut Engine| engine.has_thin_logs() && engine.has_store_majority() != Some(false);
-    if is_at_stake {
+    if has_writes_in_memory(open) {
         host.wait(until.since(host.now().mono), || {
             is_in_touch() || !host.is_in_cluster() || host.peek(has_hope) != Some(true)
         });
@@ -367,4 +369,8 @@ fn may_be_last(open: &impl SessionLock) -> bool {
 
 fn has_written(open: &impl SessionLock) -> bool {
     open.session(|session| session.has_written())
+}
+
+fn has_writes_in_memory(open: &impl SessionLock) -> bool {
+    open.session(|session| session.has_written() && session.home() == Home::Memory)
 }

@@ -473,7 +473,12 @@ fn place_name(reader: &str) -> String {
 /// See [`Log::purge`](bruit_log::replica::Log::purge). After `E_IO` the purge remains in effect, but a crash may undo
 /// it.
 pub fn purge(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<()> {
-    log.lock(|log| log.session.check_open().and_then(|()| log.session.replica.purge()))?;
+    purge_for(host, log, &log.lock(|log| log.log().member().clone()))
+}
+
+/// Like [`purge`], with the rights of that member.
+pub(super) fn purge_for(host: &impl Host, log: &(impl LogLock + ?Sized), member: &str) -> Result<()> {
+    log.lock(|log| log.session.check_open().and_then(|()| log.session.replica.purge_for(member)))?;
     host.wake(Wake::Logs);
     // Do not roll the purge back, because it may be what frees space on a full disk.
     let explain = |error: Error| Error {

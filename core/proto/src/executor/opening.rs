@@ -13,7 +13,7 @@ use siphasher::sip::SipHasher13;
 
 use super::collections::CollectionLock;
 use super::logs::{HOLES, LogLock, PLACES, Storage};
-use super::{Counter, Host, SessionLock, parking};
+use super::{Counter, Host, SessionLock, parking, stores};
 use crate::session::batching::Policy;
 use crate::session::log::LogSession;
 use crate::session::parked::Descriptor;
@@ -329,6 +329,7 @@ pub fn open_log(
     home: LogHome,
 ) -> Result<(LogSession, Storage)> {
     let Opening { name, config, options, tuning, random: [_, seed, at], .. } = *opening;
+    let access = stores::log_rules(host, name, access)?;
     let (home, store, files) = match home {
         LogHome::Memory(store) => (Home::Memory, store, None),
         LogHome::Directory(store, files) => (Home::Directory, store, Some(files)),
@@ -389,20 +390,16 @@ pub fn open_log(
     }
     log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
     log.peers.notary = host.peek(|engine| engine.notary()).flatten();
-    if access.is_empty() {
-        log.peers.acks.replicas.storable = Some((log.id(), home == Home::Directory));
-        let item = Item { options: options.log_options(), ..opening.item(log.id(), LOG) };
-        host.peek(|engine| engine.note_item(item)).transpose()?;
-    } else if host.peek(|engine| engine.expects_stores()) == Some(true) {
-        host.warn(format!(
-            "{label} has access rules, so the stores do not keep it: each member that opens it is a replica"
-        ));
-    }
-    if access.is_empty() && home == Home::Memory && host.peek(|engine| engine.has_thin_logs()) == Some(true) {
+    let recorded = options.log_options().into_iter().chain(access.to_options()).collect();
+    host.peek(|engine| engine.note_item(Item { options: recorded, ..opening.item(log.id(), LOG) })).transpose()?;
+    let is_new = storage.store.range().is_empty();
+    log.holds_all = stores::holds_all(host, &storage, &access, is_new).map_err(unreadable)?;
+    log.limit_access(access);
+    log.peers.acks.replicas.storable = Some((log.id(), home == Home::Directory && log.has_all_topics()));
+    if home == Home::Memory && host.peek(|engine| engine.has_thin_logs()) == Some(true) {
         log.become_client(host.now(), &*storage.store, &mut Default::default()).map_err(unreadable)?;
         host.peek(|engine| engine.hide_log(log.writer()));
     }
-    log.limit_access(access);
     log.peers.acks.replicas.retention = Some(retention);
     log.resume_holes(&storage.store.get(HOLES).map_err(unreadable)?.unwrap_or_default());
     host.peek(|engine| engine.note_retention(log.writer(), retention));

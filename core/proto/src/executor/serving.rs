@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::Host;
 use super::logs::{self, LogLock, Section, step};
 use bruit_base::error::{Code, Error, Result};
+use bruit_base::id::NodeName;
 use bruit_base::storage::StoreError;
 use bruit_data::replication::version_vector::{Dot, VersionVector};
 use bruit_log::causality;
@@ -21,8 +22,9 @@ pub(super) fn serve(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     if !log.lock(|log| log.log().serving.is_busy()) {
         return;
     }
-    while let Some((caller, request)) = log.lock(|log| log.session.replica.next_call()) {
-        let Some((reply, rest)) = run(host, log, caller, request).unwrap_or_else(|e| Some((e.into(), Vec::new())))
+    while let Some((caller, name, request)) = log.lock(|log| log.session.replica.next_call()) {
+        let Some((reply, rest)) =
+            run(host, log, (caller, &name), request).unwrap_or_else(|e| Some((e.into(), Vec::new())))
         else {
             continue;
         };
@@ -56,13 +58,20 @@ fn update<T>(
 /// A reply and the bytes after it, or `None` if the call waits.
 type Answer = Result<Option<(Reply, Vec<u8>)>>;
 
-fn run(host: &impl Host, log: &(impl LogLock + ?Sized), caller: Caller, request: Request) -> Answer {
+fn run(
+    host: &impl Host,
+    log: &(impl LogLock + ?Sized),
+    (caller, name): (Caller, &NodeName),
+    request: Request,
+) -> Answer {
     let reply = match request {
         Request::Open => {
             log.lock(|log| Reply::Opened { predecessors: log.log().client_predecessors(), events: log.log().events() })
         }
         Request::Read { selection, from, takes_gap } => {
-            return Ok(start_reader(host, log, caller, selection, (from, takes_gap))?.map(|reply| (reply, Vec::new())));
+            return Ok(
+                start_reader(host, log, (caller, name), selection, (from, takes_gap))?.map(|reply| (reply, Vec::new()))
+            );
         }
         Request::Key(key) => {
             logs::read_keys(log).map_err(io)?;
@@ -70,11 +79,11 @@ fn run(host: &impl Host, log: &(impl LogLock + ?Sized), caller: Caller, request:
         }
         Request::Place(name) => log.lock(|log| Reply::Place(log.log().serving.bookmark(&name).cloned())),
         Request::Commit(places) => commit(host, log, places)?,
-        Request::Purge => logs::purge(host, log).map(|()| Reply::Done)?,
+        Request::Purge => logs::purge_for(host, log, name).map(|()| Reply::Done)?,
         Request::Stats => Reply::Stats(stats(host, log)?),
         Request::Readers => Reply::Readers(readers(host, log)?),
         Request::Get(dot) => {
-            let event = event(host, log, dot)?;
+            let event = event_for(host, log, name, dot)?;
             return Ok(Some((
                 Reply::Event(event.as_ref().map(Event::of)),
                 event.map_or(Vec::new(), |it| it.data.to_vec()),
@@ -84,7 +93,7 @@ fn run(host: &impl Host, log: &(impl LogLock + ?Sized), caller: Caller, request:
         Request::Reserve(need) => Reply::Room(log.lock(|log| log.session.replica.lend_room(host.now().mono, need))?),
         Request::DeleteGroup(ref key) | Request::Redrive(ref key) => {
             let is_redrive = matches!(request, Request::Redrive(_));
-            log.lock(|log| log.session.replica.begin_administering(host.now().mono, caller, key, is_redrive))?;
+            log.lock(|log| log.session.replica.begin_administering(host.now().mono, (caller, name), key, is_redrive))?;
             return Ok(None);
         }
         Request::Continue { .. } | Request::Bookmarks(_) => Reply::Unknown,
@@ -95,7 +104,7 @@ fn run(host: &impl Host, log: &(impl LogLock + ?Sized), caller: Caller, request:
 fn start_reader(
     host: &impl Host,
     log: &(impl LogLock + ?Sized),
-    caller: Caller,
+    (caller, name): (Caller, &NodeName),
     selection: Selection,
     (from, takes_gap): (Option<Cursor>, bool),
 ) -> Result<Option<Reply>> {
@@ -109,7 +118,7 @@ fn start_reader(
     log.lock(|log| {
         let log = &mut log.session.replica;
         log.wall = host.now().wall;
-        log.await_page(log.range().end, caller, Reader::for_client(log, selection, resumed));
+        log.await_page(log.range().end, caller, Reader::for_client(log, name, selection, resumed));
     });
     Ok(None)
 }
@@ -174,8 +183,13 @@ pub fn stats(host: &impl Host, log: &(impl LogLock + ?Sized)) -> Result<LogStats
 }
 
 pub fn event(host: &impl Host, log: &(impl LogLock + ?Sized), id: Dot) -> Result<Option<LogEvent>> {
-    let (outline, (span, me)) = outline(host, log, |log| (log.place_of(id), log.writer()));
-    outline.event(&*log.storage().store, id, span.unwrap_or_default(), id.writer == me).map_err(io)
+    event_for(host, log, &log.lock(|log| log.log().member().clone()), id)
+}
+
+fn event_for(host: &impl Host, log: &(impl LogLock + ?Sized), member: &NodeName, id: Dot) -> Result<Option<LogEvent>> {
+    let (outline, (span, me, rights)) = outline(host, log, |log| (log.place_of(id), log.writer(), log.rights(member)));
+    let event = outline.event(&*log.storage().store, id, span.unwrap_or_default(), id.writer == me).map_err(io)?;
+    Ok(event.filter(|event| rights.is_none_or(|rights| rights.may_read(&String::from_utf8_lossy(&event.topic)))))
 }
 
 /// The named readers of this member and of the clients, and then all consumer groups.

@@ -92,7 +92,8 @@ fn retain(item: &Item, changes: &[(String, String)]) -> Result<Edit> {
         options.set(key, value)?;
     }
     let options = Config::new().for_log(Some(&options))?;
-    Ok(Edit::Configure(item.id, item.created, options.log_options()))
+    let rules = item.options.iter().filter(|(key, _)| items::is_rule(key)).cloned();
+    Ok(Edit::Configure(item.id, item.created, options.log_options().into_iter().chain(rules).collect()))
 }
 
 fn await_edit(node: &Arc<Shared>, job: &Job, edit: &Edit, until: Clock) -> Result<()> {

@@ -84,10 +84,8 @@ impl Logs {
             return Ok(log);
         }
         let config = node.config.lock().clone();
-        let merged = config.for_log(options)?;
-        let is_storable = access.is_empty();
-        let merged = if is_storable { stores::log_options(&host, name, options, merged)? } else { merged };
-        let is_client = is_storable && stores::stays_in_memory(&host, &log_directory(name));
+        let merged = stores::log_options(&host, name, options, config.for_log(options)?)?;
+        let is_client = stores::stays_in_memory(&host, &log_directory(name));
         let opening = opening(node, name, &config, Some(&merged))?;
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;
@@ -109,7 +107,7 @@ impl Logs {
         let (session, storage) = open_log(&host, &opening, access, home)?;
         let log = Arc::new(OpenLog::new(session, storage, self.worker(node, is_shared, is_durable)?));
         self.open.lock().insert(log.id(), log.clone());
-        if let Some(own) = options.filter(|_| is_storable) {
+        if let Some(own) = options {
             stores::expect_options(&host, &*log, own);
         }
         self.is_any.store(true, Release);

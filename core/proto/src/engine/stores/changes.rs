@@ -87,10 +87,9 @@ impl Engine {
                 let is_up = |seat: &Seat| self.seat_of(&seat.name).is_some();
                 (seats.iter().all(is_ready) && is_majority(&seats, is_up)).then_some(Edit::Join(seats))
             }
-            Some(Change::Joint(seats)) => {
-                // A store that is emptied during the change is replaced by the next one.
-                is_majority(seats, has_synced).then_some(Edit::Finish)
-            }
+            // The old stores count too, because they pass on the progress of the consumer groups. A store that is
+            // emptied during the change is replaced by the next one.
+            Some(Change::Joint(_)) => catalog.has_majority(has_synced).then_some(Edit::Finish),
         }
     }
 

@@ -208,7 +208,9 @@ impl Mutant {
                     | Log::ServesWithoutSync
                     | Log::ResumesByPlace
                     | Log::ConfirmsAttemptsAlone
-                    | Log::DeliversRevokedJobs,
+                    | Log::DeliversRevokedJobs
+                    | Log::LeavesProgressBehind
+                    | Log::ServesForbiddenTopics,
             )
         )
     }

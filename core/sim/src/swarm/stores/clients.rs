@@ -4,13 +4,14 @@
 //! - No write is confirmed in an epoch that a majority of the stores had left.
 //! - A reader gets each event once, after those that its writer had read or that were confirmed before it opened.
 //! - An event that any client has seen is never lost, and an idempotency key is appended once.
+//! - No client gets an event that the access rules withhold from it.
 //! - Each confirmed event becomes a job, and no job is delivered twice with one attempt.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::{CLIENTS, Checked, MACHINES, MAP, NAME, Trial, config};
+use super::{CLIENTS, Checked, MACHINES, MAP, NAME, SECRET, TOPIC, Trial, config};
 use crate::NodeIndex;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::error::Code;
@@ -116,7 +117,10 @@ impl Trial {
         self.world.tune_store(node, self.tuning);
         self.world.call(node, |engine, _, _| engine.offer_replica_lists());
         self.world.open_named_collection(node, MAP, self.tuning, |_| {}).map_err(|error| error.text)?;
-        let opened = self.world.open_log(node, (NAME, &options, Default::default()), self.tuning, |_, _| {});
+        // Once the log exists, a client can adopt its rules.
+        let is_created = self.catalog().is_some_and(|catalog| catalog.item(log_id(NAME)).is_some());
+        let access = if is_created && self.rng.chance(1, 2) { Default::default() } else { self.access.clone() };
+        let opened = self.world.open_log(node, (NAME, &options, access), self.tuning, |_, _| {});
         let log = self.world.event_log(node, opened.map_err(|error| error.text)?).ok_or("the log is not open")?;
         self.clients.push(Client {
             node,
@@ -173,7 +177,9 @@ impl Trial {
         let key = Key::new(&number.to_le_bytes()).ok().filter(|_| !matches!(append, Append::Plain(_)));
         self.ledger.predecessors.entry(number).or_insert_with(|| client.past.clone());
         client.appends.push_back(append);
-        self.world.queue_change(client.node, log_id(NAME), Change::append(&[("", &number.to_le_bytes())], key));
+        let (data, is_open) = (number.to_le_bytes(), self.access.is_empty());
+        let events = [(SECRET, &data[..]), (TOPIC, &data)];
+        self.world.queue_change(client.node, log_id(NAME), Change::append(&events[usize::from(is_open)..], key));
         self.world.call(client.node, |_, _, _| ());
     }
 
@@ -190,6 +196,7 @@ impl Trial {
         }
         let mut options = ConsumerOptions::default();
         (options.ack_timeout, options.max_attempts) = (Duration::from_secs(5), 1000);
+        (options.topic, options.dead_letter) = (TOPIC.into(), "failed".into());
         let joined =
             self.world.use_log(self.clients[at].node, log_id(NAME), |log, now| log.consume(now.mono, "jobs", options));
         self.clients[at].consumer = joined.transpose().map_err(|error| error.text)?;
@@ -267,6 +274,9 @@ impl Trial {
                 continue;
             };
             let number = number_of(&event.data);
+            if *event.topic == *SECRET.as_bytes() {
+                return Err(format!("it reads the secret of event {number}"));
+            }
             let mut predecessors = self.ledger.predecessors.get(&number).into_iter().flatten();
             if let Some(before) = predecessors.find(|before| !client.read.contains(before)) {
                 return Err(format!("it reads event {number} before event {before}"));
@@ -318,7 +328,7 @@ impl Trial {
         for at in 0..self.clients.len() {
             let number = self.ledger.next();
             self.clients[at].appends.push_back(Append::Plain(number));
-            let change = Change::append(&[("", &number.to_le_bytes())], None);
+            let change = Change::append(&[(TOPIC, &number.to_le_bytes())], None);
             self.world.queue_change(self.clients[at].node, log_id(NAME), change);
         }
         let last = self.ledger.last;

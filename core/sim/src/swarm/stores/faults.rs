@@ -3,10 +3,11 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::{Checked, MACHINES, MAP, NAME, Trial};
+use super::{Checked, MACHINES, MAP, NAME, TOPIC, Trial};
 use crate::NodeIndex;
 use crate::disk::Disk;
 use bruit_proto::executor::opening::{collection_id, log_id};
+use bruit_proto::log::replica::Log;
 use bruit_proto::replication::catalog::Edit;
 use bruit_proto::replication::peers::Copies;
 use bruit_proto::time::Duration;
@@ -14,7 +15,7 @@ use bruit_proto::time::Duration;
 impl Trial {
     pub(super) fn inject(&mut self) -> Checked {
         let i = self.rng.index(MACHINES);
-        match self.rng.index(21) {
+        match self.rng.index(22) {
             0..3 => self.crash(i),
             3 => (0..MACHINES).for_each(|i| self.crash(i)),
             4..9 => (0..MACHINES).for_each(|i| self.restart(i)),
@@ -29,6 +30,7 @@ impl Trial {
             16 => self.delete_map(i),
             17 => return self.change_behind_a_client(),
             18 => return self.isolate_a_consumer(),
+            19 => return self.crash_after_a_change(),
             _ => self.change_stores(i),
         }
         Ok(())
@@ -61,9 +63,20 @@ impl Trial {
     fn partition(&mut self) {
         let all = (0..MACHINES).chain(self.clients.iter().map(|client| client.node));
         let (few, rest): (Vec<_>, Vec<_>) = Vec::from_iter(all).into_iter().partition(|_| self.rng.chance(1, 3));
-        self.note("partition", &few);
         self.world.heal();
-        self.world.part(&few, &rest);
+        match self.rng.index(6) {
+            0 => self.cut(&few, &rest),
+            1 => self.cut(&rest, &few),
+            _ => {
+                self.note("partition", &few);
+                self.world.part(&few, &rest);
+            }
+        }
+    }
+
+    fn cut(&mut self, from: &[NodeIndex], to: &[NodeIndex]) {
+        self.note("one-way cut", (from, to));
+        from.iter().for_each(|&from| to.iter().for_each(|&to| self.world.cut(from, to)));
     }
 
     /// The directory of one store is lost. The others are a majority.
@@ -158,6 +171,17 @@ impl Trial {
         self.watch(20, |_| false)
     }
 
+    /// All machines crash as soon as a change has ended.
+    fn crash_after_a_change(&mut self) -> Checked {
+        self.recover()?;
+        let before = self.catalog().map(|catalog| catalog.epoch);
+        self.change_stores(0);
+        self.watch(500, |trial| trial.catalog().is_some_and(|it| it.change.is_none() && Some(it.epoch) != before))?;
+        self.note("crash after a change", ());
+        (0..MACHINES).for_each(|i| self.crash(i));
+        Ok(())
+    }
+
     /// A consumer is cut off between the grant of a job and the confirmation of its attempt.
     fn isolate_a_consumer(&mut self) -> Checked {
         if self.clients.len() < 2 {
@@ -171,11 +195,19 @@ impl Trial {
         let Some(node) = (0..2).find(|&at| self.is_stalled(at)).map(|at| self.clients[at].node) else { return Ok(()) };
         self.note("isolated consumer", node);
         let others = (0..MACHINES).chain(self.clients.iter().map(|client| client.node)).filter(|&i| i != node);
-        self.world.part(&[node], &Vec::from_iter(others));
+        let others = Vec::from_iter(others);
+        if self.rng.chance(1, 2) {
+            self.world.part(&[node], &others)
+        } else {
+            self.cut(&[node], &others)
+        }
         for _ in 0..40 {
             self.world.run_for(Duration::from_millis(200));
             self.observe()?;
         }
+        let coordinates = |log: &Log| log.groups.is_coordinating();
+        let coordinator = (0..MACHINES).find(|&i| self.world.event_log(i, log_id(NAME)).is_some_and(coordinates));
+        coordinator.filter(|_| self.rng.chance(1, 2)).into_iter().for_each(|i| self.crash(i));
         Ok(())
     }
 
@@ -227,7 +259,7 @@ impl Trial {
                 .use_replica(i, map, |map, now| map.put(now, &number, b"", None))
                 .transpose()
                 .map_err(|it| it.text)?;
-            self.world.append(i, log, &[&[("", &number)]]);
+            self.world.append(i, log, &[&[(TOPIC, &number)]]);
             self.world.begin_wait(i, log, 0, Copies::Majority).map_err(|error| error.text)?;
             self.world.run_for(Duration::from_millis(500));
         }

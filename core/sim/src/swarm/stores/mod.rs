@@ -21,7 +21,8 @@ use crate::world::address;
 use crate::{Network, NodeIndex, World};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::replica::Kind;
-use bruit_proto::executor::opening::Tuning;
+use bruit_proto::executor::opening::{Tuning, collection_id, log_id};
+use bruit_proto::log::access::Access;
 use bruit_proto::replication::catalog::Catalog;
 use bruit_proto::rng::{Rng, mix};
 use bruit_proto::sorted::SortedMap;
@@ -32,6 +33,9 @@ const MACHINES: usize = 5;
 const CLIENTS: usize = 3;
 const NAME: &str = "data";
 const MAP: (Kind, Duration, &str) = (Kind::Map, Duration::ZERO, NAME);
+const TOPIC: &str = "job";
+/// With access rules, nobody may read this topic.
+const SECRET: &str = "secret";
 
 const ROUNDS: usize = 3;
 const STEPS: usize = 60;
@@ -46,6 +50,8 @@ struct Trial {
     rng: Rng,
     tuning: Tuning,
     is_ordered: bool,
+    /// The log's access rules. They let no store read anything.
+    access: Access,
     disks: Vec<Disk>,
     clients: Vec<Client>,
     ledger: Ledger,
@@ -61,6 +67,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
         world: World::new(seed),
         tuning: Plan { mutant, ..Plan::draw(seed) }.tuning(),
         is_ordered: rng.chance(1, 6),
+        access: Access::default(),
         disks: (0..MACHINES).map(|_| Disk::new(rng.next_u64())).collect(),
         rng,
         clients: Vec::new(),
@@ -90,6 +97,10 @@ impl Trial {
         }
         if adopts {
             self.adopt()?;
+        } else if self.rng.chance(1, 4) {
+            let mut limit = |topic, readers| self.access.limit(topic, readers, "client-*").map_err(|error| error.text);
+            limit(TOPIC, "client-*").and(limit(SECRET, ""))?;
+            self.note("access rules", ());
         }
         self.recover()?;
         for _ in 0..ROUNDS {
@@ -171,6 +182,7 @@ impl Trial {
                     format!("n{i}: {change:?} {:?} {:?}", engine.store_statuses(), engine.store_refusal())
                 };
                 self.story.extend((0..MACHINES).map(describe));
+                self.describe_surveys();
                 self.describe_clients();
                 return Err(failure.into());
             }
@@ -178,6 +190,15 @@ impl Trial {
             self.observe()?;
         }
         Ok(())
+    }
+
+    fn describe_surveys(&mut self) {
+        for i in 0..MACHINES {
+            let log = self.world.event_log(i, log_id(NAME)).map(|log| (log.known(), &log.peers.survey));
+            let map = self.world.replica(i, collection_id(MAP.0, MAP.2, MAP.1)).map(|map| &map.peers.survey);
+            let failure = self.world.engine(i).store_failure();
+            self.story.push(format!("n{i}: {failure:?}\n  log: {log:?}\n  map: {map:?}"));
+        }
     }
 
     fn note(&mut self, what: &str, details: impl core::fmt::Debug) {
