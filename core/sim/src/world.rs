@@ -118,6 +118,10 @@ pub struct World {
     /// Whether to record every node's events and messages for `events` and `messages`. Turn it off to save memory in
     /// large worlds.
     pub keep_events: bool,
+    /// The workers of collections and logs run only when a real node would wake them, and not after every packet.
+    pub has_lazy_workers: bool,
+    /// The current turn is for a packet or a timer, and not for a call of the application.
+    is_stepping: bool,
     /// Whether applications answer queries.
     pub answers: bool,
     /// Whether requests stay pending until you reply through [`World::call`]. Otherwise they are answered immediately.
@@ -204,6 +208,8 @@ impl World {
             names: BTreeMap::new(),
             receive_queue: 270,
             keep_events: true,
+            has_lazy_workers: false,
+            is_stepping: false,
             answers: true,
             keeps_requests: false,
             candid: true,
@@ -399,7 +405,9 @@ impl World {
         self.advance_to(at);
         self.steps += 1;
         self.prefetch();
+        self.is_stepping = matches!(entry, Entry::Timer(_) | Entry::Arrival(_));
         let node = self.happen(at, entry);
+        self.is_stepping = false;
         self.serve_guests();
         Some(Step { node })
     }

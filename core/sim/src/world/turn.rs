@@ -82,9 +82,13 @@ impl World {
         out.clear();
         out.set_datagram_max(self.nodes[i].config.max_datagram);
         self.prefetcher.go_on();
+        let members = (self.has_lazy_workers && self.is_stepping).then(|| self.nodes[i].engine.replicas_version());
         call(&mut self.nodes[i], now, &mut out);
         self.prefetcher.go_on();
-        if out.has_more_than_packets() || !out.hang_up.is_empty() || self.nodes[i].replicas.is_any_open() {
+        let Node { engine, replicas, .. } = &self.nodes[i];
+        let is_idle = members.is_some_and(|before| before == engine.replicas_version())
+            && !(engine.has_store_wake() || replicas.has_chores() || replicas.awaits_credit());
+        if out.has_more_than_packets() || !out.hang_up.is_empty() || replicas.is_any_open() && !is_idle {
             self.hand_over(i, now, &mut out);
         }
         if let Node { claims: Some(claims), engine, .. } = &self.nodes[i] {

@@ -76,6 +76,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
         counts: SortedMap::new(),
         story: Vec::new(),
     };
+    trial.world.has_lazy_workers = true;
     let failure = trial.run().err().map(|text| format!("{:?}: {text}", trial.world.now().mono));
     if failure.is_some() {
         trial.describe_logs();
