@@ -530,6 +530,10 @@ impl Engine {
 
     /// Flap damping: whether to withhold the refutation, because this node's own link is unstable.
     fn delays_refutation(&mut self, now: Now, status: MemberState, out: &mut Outbox) -> bool {
+        // Nobody can take a store's place, and a majority may need it.
+        if self.is_named_store() {
+            return false;
+        }
         let accusation = if status == MemberState::Dead { Accusation::Dead } else { Accusation::Suspect };
         let (failing, live) = (self.detection.probe.is_failing(now.mono, &self.config), self.members.live_len());
         match self.detection.damping.on_accused(now.mono, &self.config, accusation, failing, live) {

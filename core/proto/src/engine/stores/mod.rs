@@ -324,7 +324,7 @@ impl Engine {
         }
     }
 
-    fn is_named_store(&self) -> bool {
+    pub(super) fn is_named_store(&self) -> bool {
         self.stores.catalog.as_ref().is_some_and(|catalog| catalog.has_name(&self.members.local().name))
     }
 

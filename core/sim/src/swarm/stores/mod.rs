@@ -212,5 +212,7 @@ fn config() -> Config {
     let mut config = Config::new();
     config.seeds = (0..3).map(|i| address(i).to_string()).collect();
     (config.quorum_lease, config.heal_interval) = (Duration::from_secs(2), Duration::from_secs(2));
+    // Flap damping holds a client back for up to two half-lives, which must fit into `RECOVERY`.
+    config.flap_half_life = RECOVERY / 4;
     config
 }
