@@ -12,6 +12,7 @@ mod sources;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::access::Recipient;
 use super::messages::{self, Fetch, Message, Page};
 use super::mutants::Mutant;
 use super::pages::{EXPECTED_MAX, Job, Sought, Wanted};
@@ -288,7 +289,7 @@ impl Log {
         let (number, takes_gap) = (self.fetches.number + 1, fetching.takes_gap);
         self.fetches.number += pages;
         fetching.last = self.fetches.number;
-        let fetch = Fetch { number, known: self.taken.clone(), place, takes_gap, pages };
+        let fetch = Fetch { number, known: self.taken.clone(), place, takes_gap, holds_all: self.holds_all, pages };
         let bytes = messages::fetch(self.settings.id, &fetch);
         out.outgoing.push(Outgoing { to, bytes, may_be_lost: false });
     }
@@ -633,7 +634,8 @@ impl Log {
         let (floor, known) = (self.index.floor().clone(), self.stored.clone());
         let is_short = !fetch.takes_gap && lacking(&fetch.known, &floor).next().is_some();
         let (place, known) = if is_short { (None, VersionVector::default()) } else { (place, known) };
-        let (lost, recipient) = (self.scrub.lost.clone(), self.recipient(name));
+        let recipient = self.rights(name).map(|rights| Recipient { is_store: fetch.holds_all, ..rights });
+        let lost = self.scrub.lost.clone();
         let (to, fetch) = ((from, name.clone()), Fetch { pages: fetch.pages.min(self.settings.pages), ..fetch });
         let mut doubted = VersionVector::default();
         // A restoration may find losses that the census has missed.

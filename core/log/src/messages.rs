@@ -64,6 +64,8 @@ pub struct Fetch {
     pub place: u64,
     /// The sender accepts a gap if no member retains the earlier events.
     pub takes_gap: bool,
+    /// The sender is a store that holds every topic, which the receiver's catalog may not show yet.
+    pub holds_all: bool,
     /// The maximum number of pages to return. They are numbered consecutively.
     pub pages: u64,
 }
@@ -124,7 +126,7 @@ pub fn fetch(id: CollectionId, fetch: &Fetch) -> Vec<u8> {
     w.varint(fetch.number);
     w.bytes(&vector_bytes(&fetch.known));
     w.varint(fetch.place);
-    w.byte(fetch.takes_gap.into());
+    w.byte(u8::from(fetch.takes_gap) | u8::from(fetch.holds_all) << 1);
     w.varint(fetch.pages);
     bytes
 }
@@ -197,8 +199,9 @@ impl<'a> Message<'a> {
         Ok(Some(match head[8] {
             EVENTS => Message::Events(rest),
             FETCH => {
-                let (number, known, place) = (r.varint()?, vector(r)?, r.varint()?);
-                Message::Fetch(Fetch { number, known, place, takes_gap: r.byte()? & 1 != 0, pages: r.varint()? })
+                let (number, known, place, flags) = (r.varint()?, vector(r)?, r.varint()?, r.byte()?);
+                let (takes_gap, holds_all) = (flags & 1 != 0, flags & 2 != 0);
+                Message::Fetch(Fetch { number, known, place, takes_gap, holds_all, pages: r.varint()? })
             }
             EVENTS_PAGE => {
                 let (number, start, place, goes_on) = (r.varint()?, r.varint()?, r.varint()?, r.byte()? & 1 != 0);

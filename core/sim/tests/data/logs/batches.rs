@@ -39,7 +39,7 @@ fn read_all(log: &Log, store: &dyn Store) -> Vec<LogNews> {
 
 /// The events that a member with an empty log is sent.
 fn serve_all(log: &mut Log, store: &dyn Store) -> Vec<Dot> {
-    let fetch = Fetch { number: 1, known: Default::default(), place: 0, takes_gap: true, pages: 1 };
+    let fetch = Fetch { number: 1, known: Default::default(), place: 0, takes_gap: true, holds_all: false, pages: 1 };
     let (from, mut out) = ((RunId::new(9).unwrap(), &NodeName::new("n9").unwrap()), Outcome::default());
     log.receive(START, from, &messages::fetch(ID, &fetch), &mut out);
     let bytes = out.jobs.remove(0).run(ID, usize::MAX, store).unwrap().reply.unwrap().bytes;

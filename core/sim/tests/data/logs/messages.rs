@@ -196,7 +196,14 @@ fn an_observer_learns_where_each_event_came_from() {
 fn a_request_with_the_highest_number_gets_its_pages() {
     let mut source = Replica::new(1);
     source.append(&["a"; 60]);
-    let fetch = Fetch { number: u64::MAX, known: Default::default(), place: 0, takes_gap: false, pages: u64::MAX };
+    let fetch = Fetch {
+        number: u64::MAX,
+        known: Default::default(),
+        place: 0,
+        takes_gap: false,
+        holds_all: false,
+        pages: u64::MAX,
+    };
     let number = |bytes: &Vec<u8>| match Message::read(bytes) {
         Ok(Some(Message::Page(page))) => page.number,
         _ => panic!("a page answers"),
