@@ -125,6 +125,19 @@ def test_a_client_learns_the_stores_from_the_cluster_and_writes_no_files(shop, t
     assert {item["name"] for item in shop.stores[0].json("stores")["items"]} == {"log:jobs", "map:state"}
 
 
+def test_clients_that_leave_pass_their_writer_ids_on(shop):
+    for number in range(20):
+        with bruit.Node(**shop.client_options()) as client:
+            log = client.log("jobs")
+            appended = log.append(b"%d" % number)
+            appended.wait("all", LIMIT)
+            assert [event.number for event in log.read(timeout=LIMIT) if event.is_own] == [appended.number]
+    events = list(shop.client().log("jobs").read(timeout=LIMIT))
+    assert [event.data for event in events] == [b"%d" % number for number in range(20)]
+    # Each store has IDs of its own, and a message that overlaps the farewell can be lost.
+    assert len({event.writer for event in events}) <= 10
+
+
 def test_without_a_majority_calls_name_the_missing_stores_and_succeed_later(shop):
     client = shop.client(store_timeout="2s")
     log, state = client.log("jobs"), synchronized(client, "state")

@@ -4,6 +4,9 @@
 //! has fsynced them. So each appears once, and in call order. Everything else is a call to one store, which
 //! [synchronizes](bruit_data::replication::survey) with a majority before it answers.
 //!
+//! A client that closes leaves its writer ID to one store, which gives it to one later client. So version vectors grow only
+//! with the clients that crash or write at the same time. Neither message is repeated: an ID that is lost costs nothing.
+//!
 //! | module | |
 //! |---|---|
 //! | [`messages`] | requests and replies |
@@ -33,7 +36,7 @@ use bruit_base::id::RunId;
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_data::replication::ack_messages;
-use bruit_data::replication::peers::Copies;
+use bruit_data::replication::peers::{Copies, Outgoing};
 use bruit_data::replication::version_vector::Dot;
 
 /// Appends wait while more than this many bytes are unconfirmed. It fits the queues of a store.
@@ -57,6 +60,8 @@ pub struct Client {
     unconfirmed: VecDeque<Unconfirmed>,
     unconfirmed_bytes: usize,
     confirmed: u64,
+    /// It has given its writer ID away, and must append nothing more.
+    pub(crate) has_bequeathed: bool,
     /// When the last batch was confirmed or the first one was sent, and when to resend.
     progressed_at: Instant,
     resend_at: Option<Instant>,
@@ -98,6 +103,7 @@ impl Log {
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
             confirmed: 0,
+            has_bequeathed: false,
             progressed_at: now.mono,
             resend_at: None,
             stores: Vec::new(),
@@ -263,6 +269,17 @@ impl Log {
             }
         }
         self.finish_opening(now, out);
+        self.bequeath(out);
+    }
+
+    fn bequeath(&mut self, out: &mut Outcome) {
+        let (id, last) = (self.id(), Dot { writer: self.writer(), seq: self.taken.get(self.writer()) });
+        let is_over = last.seq > 0 && self.peers.acks.verdict().is_some();
+        let is_due = |client: &&mut Box<Client>| is_over && client.confirmed == last.seq && !client.has_bequeathed;
+        let Some(client) = self.client.as_mut().filter(is_due) else { return };
+        client.has_bequeathed = true;
+        let (to, bytes) = (client.calls.store(&client.stores), calls::encode(id, 0, &Request::Bequeath(last)));
+        out.outgoing.extend(to.map(|to| Outgoing { to, bytes, may_be_lost: false }));
     }
 
     fn finish_opening(&mut self, now: Now, out: &mut Outcome) {
@@ -270,7 +287,10 @@ impl Log {
         let is_created = self.peers.acks.replicas.stores().is_some_and(|stores| stores.is_created);
         let Some(call) = self.client.as_mut().and_then(|client| client.opening.take_if(|_| is_created)) else { return };
         let opening = match self.take_reply(&call) {
-            Some((Reply::Opened { predecessors, .. }, _)) => {
+            Some((Reply::Opened { predecessors, bequest, .. }, _)) => {
+                if let Some(last) = bequest.filter(|&last| self.inherit(last)) {
+                    self.client.iter_mut().for_each(|client| client.confirmed = last.seq);
+                }
                 predecessors.into_iter().for_each(|dot| self.follow(dot));
                 None
             }

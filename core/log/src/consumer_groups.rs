@@ -147,15 +147,17 @@ impl Cx<'_> {
     }
 
     fn send(&mut self, (to, run): (Writer, RunId), subject: Subject, records: &[u8]) {
-        let mut bytes = Notice { group: self.key.clone(), from: self.log.writer(), to, subject }.bytes(self.log.id());
+        let mut bytes = Notice { group: self.key.clone(), from: self.log.opening(), to, subject }.bytes(self.log.id());
         bytes.extend_from_slice(records);
         self.out.outgoing.push(Outgoing { to: run, bytes, may_be_lost: false });
     }
 }
 
-fn event_of(record: &[u8], me: Writer) -> Option<LogEvent> {
+/// `origin`: see [`Log::origin`].
+fn event_of(record: &[u8], origin: Dot) -> Option<LogEvent> {
     let Ok(Record::Event(event)) = Record::read(record) else { return None };
-    Some(LogEvent::new(&event, NodeName::new(event.author).ok()?, event.dot.writer == me))
+    let is_own = event.dot.writer == origin.writer && event.dot.seq > origin.seq;
+    Some(LogEvent::new(&event, NodeName::new(event.author).ok()?, is_own))
 }
 
 impl Groups {
@@ -331,7 +333,7 @@ impl Log {
         self.check_access(self.member(), &key, !options.dead_letter.is_empty())?;
         let Groups { joined, consumers, .. } = &self.groups;
         let known = joined.iter().find(|(_, other)| **other == key).map(|(&number, _)| number);
-        let id = known.unwrap_or((self.writer().get() >> 33) + joined.len() as u64) << 32 | u64::from(*consumers);
+        let id = known.unwrap_or((self.opening().get() >> 33) + joined.len() as u64) << 32 | u64::from(*consumers);
         let text = || {
             format!(
                 "group {name:?}: a log has at most {GROUPS_MAX} groups, or {NAMES_MAX} with deleted ones; reuse a name"
@@ -393,7 +395,7 @@ impl Log {
     pub(super) fn purge_notice(&self, to: RunId) -> Option<Outgoing> {
         let subject = Subject::Purged(Some(DotSet::up_to(&self.groups.purged)).filter(|events| !events.is_empty())?);
         let bytes =
-            Notice { group: GroupKey::default(), from: self.writer(), to: self.writer(), subject }.bytes(self.id());
+            Notice { group: GroupKey::default(), from: self.opening(), to: self.opening(), subject }.bytes(self.id());
         Some(Outgoing { to, bytes, may_be_lost: false })
     }
 
@@ -462,7 +464,7 @@ impl Log {
         body: &[u8],
         out: &mut Outcome,
     ) {
-        let me = self.writer();
+        let (me, origin) = (self.opening(), self.origin());
         let Some((Notice { group: key, from, to, subject }, records)) = Notice::read(body) else {
             return self.counts.malformed += 1;
         };
@@ -477,7 +479,8 @@ impl Log {
             (_, None) | (Subject::Purged(_), _) => self.counts.malformed += 1,
             (Subject::Status(sequence, mut stance, progress), Some(group)) => {
                 stance.demand.take_if(|_| !may_consume);
-                let is_taken = group.on_status(now, (run, from, me), (sequence, stance, progress), records, self.rules);
+                let is_taken =
+                    group.on_status(now, (run, from, origin), (sequence, stance, progress), records, self.rules);
                 self.counts.malformed += u64::from(!is_taken);
                 if key.name.is_empty() {
                     self.follow_purges();

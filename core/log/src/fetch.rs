@@ -359,7 +359,7 @@ impl Log {
             return self.ask_next(now, (from, count), out);
         }
         if !missing.is_empty() {
-            let is_empty = self.taken.iter().all(|dot| dot.writer == self.settings.writer);
+            let is_empty = self.taken.iter().all(|dot| dot.writer == self.writer());
             // A copy that has lost all its records still has readers with positions.
             let is_new = !self.repair.is_complete() && is_empty && !self.positions.has_lost_tail();
             // This member would have kept the events, and so may one that is down.

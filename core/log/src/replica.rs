@@ -204,6 +204,8 @@ struct Refused {
 /// Causal metadata for the next own event.
 #[derive(Debug, Default)]
 struct Own {
+    /// The last event of the opening whose writer ID this one has taken over.
+    inherited: Option<Dot>,
     last: u64,
     /// The sequence number of the last base event.
     whole: u64,
@@ -244,8 +246,40 @@ impl Log {
         &self.settings.name
     }
 
-    pub fn writer(&self) -> Writer {
+    /// Identifies this opening.
+    pub fn opening(&self) -> Writer {
         self.settings.writer
+    }
+
+    /// The writer ID of its events. It is that of the opening, unless a client has inherited another.
+    pub fn writer(&self) -> Writer {
+        self.origin().writer
+    }
+
+    /// The own events follow this one.
+    pub fn origin(&self) -> Dot {
+        self.own.inherited.unwrap_or(Dot { writer: self.settings.writer, seq: 0 })
+    }
+
+    pub fn is_own(&self, event: Dot) -> bool {
+        event.writer == self.writer() && event.seq > self.origin().seq
+    }
+
+    /// The sequence number of the last stored own event, or 0.
+    pub fn last_own(&self) -> u64 {
+        Some(self.stored.get(self.writer())).filter(|&seq| seq > self.origin().seq).unwrap_or(0)
+    }
+
+    /// Continues another opening's writer ID after this event. Returns false if there are own events already.
+    pub(super) fn inherit(&mut self, last: Dot) -> bool {
+        if self.own.last > 0 {
+            return false;
+        }
+        (self.own.inherited, self.own.last) = (Some(last), last.seq);
+        self.stored.raise(last);
+        self.taken.raise(last);
+        self.peers.acks.set_origin(Dot { seq: 0, ..last });
+        true
     }
 
     pub fn id(&self) -> CollectionId {
@@ -379,7 +413,7 @@ impl Log {
             self.is_caught_up = self.is_complete();
             self.caught_up_at = if self.is_caught_up { self.caught_up_at } else { batch.end() };
         }
-        let me = self.settings.writer;
+        let me = self.writer();
         let mut last: Option<Dot> = None;
         for (position, (record, what)) in (batch.at..).zip(batch.iter()) {
             match what {
@@ -459,7 +493,7 @@ impl Log {
         self.serving.on_stored(dot);
         self.repair.note_recent(dot.writer);
         self.peers.acks.answer(dot, &mut out.outgoing);
-        if dot.writer != self.settings.writer {
+        if dot.writer != self.writer() {
             self.own.seen.insert(dot.writer, dot.seq);
             self.groups.room = None;
         }
@@ -493,7 +527,7 @@ impl Log {
 
     /// Drops all unstored events. Returns whether any of them were remote.
     fn drop_queue(&mut self) -> bool {
-        let has_others = self.taken.iter().any(|dot| dot.writer != self.settings.writer && !self.stored.covers(dot));
+        let has_others = self.taken.iter().any(|dot| dot.writer != self.writer() && !self.stored.covers(dot));
         (self.queue, self.queued_bytes) = (VecDeque::new(), 0);
         (self.taken, self.unfinished) = (self.stored.clone(), Unfinished::default());
         (self.waiting, self.waiting_bytes) = (SortedMap::new(), 0);
@@ -734,6 +768,6 @@ impl Log {
         self.peers.acks.replicas.needed =
             self.needed_retention(now).filter(|_| !self.rules.lack(Mutant::HandsOverToAny));
         let known = if self.is_client() { &VersionVector::default() } else { &self.stored };
-        self.peers.acks.hand_over(now, until, self.stored.get(self.settings.writer), known);
+        self.peers.acks.hand_over(now, until, self.last_own(), known);
     }
 }

@@ -73,6 +73,11 @@ impl Calls {
         })
     }
 
+    /// The one of the live `stores` that gets new calls.
+    pub fn store(&self, stores: &[RunId]) -> Option<RunId> {
+        self.turn.checked_rem(stores.len() as u64).map(|at| stores[at as usize])
+    }
+
     pub fn is_answered(&self, id: &CallId) -> bool {
         self.open.get(&id.number).is_some_and(|call| matches!(call.stage, Stage::Answered(..)))
     }

@@ -43,6 +43,8 @@ pub enum Request {
     Reserve(Room),
     DeleteGroup(GroupKey),
     Redrive(GroupKey),
+    /// The client appends nothing after this event, so another may continue its writer ID. It has no reply.
+    Bequeath(Dot),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,9 +55,11 @@ pub enum Reply {
     Unknown,
     Failed(i32, String),
     Done,
+    /// The client may continue the writer ID of `bequest` after that event.
     Opened {
         predecessors: Vec<Dot>,
         events: u64,
+        bequest: Option<Dot>,
     },
     /// `passed` extends the reader's cursor. `events` is the size of the log.
     Page {
@@ -109,8 +113,8 @@ pub struct Bookmark {
 
 impl Request {
     pub fn changes_log(&self) -> bool {
-        use Request::{Bookmarks, Commit, DeleteGroup, Purge, Redrive};
-        matches!(self, Commit(_) | Purge | Bookmarks(_) | DeleteGroup(_) | Redrive(_))
+        use Request::{Bequeath, Bookmarks, Commit, DeleteGroup, Purge, Redrive};
+        matches!(self, Commit(_) | Purge | Bookmarks(_) | DeleteGroup(_) | Redrive(_) | Bequeath(_))
     }
 }
 

@@ -35,6 +35,9 @@ use bruit_data::replication::version_vector::{Dot, VersionVector};
 pub const BOOKMARKS: &str = "reader/\u{1}bookmarks";
 const BOOKMARKS_MAX: usize = 4096;
 
+/// The maximum number of writer IDs that wait for a client. Further ones are never used again. Not derived.
+const BEQUESTS_MAX: usize = 4096;
+
 /// The maximum number of calls and readers of all clients together. Further calls are dropped, and go to another store.
 const CALLS_MAX: usize = 16 << 10;
 
@@ -67,6 +70,8 @@ pub struct Serving {
     committing: Option<(u64, u64)>,
     /// The events after `committing`. `None` before the first commit, which covers all.
     uncommitted: Option<VersionVector>,
+    /// The writer IDs that clients have left here, each with its last event. Only this store may hand them out.
+    bequests: Vec<Dot>,
     bookmarks: BTreeMap<String, Bookmark>,
     are_bookmarks_unsaved: bool,
     /// The stores that were sent all bookmarks.
@@ -181,8 +186,12 @@ impl Log {
             read => return self.counts.malformed += u64::from(read.is_err()),
         };
         let (caller, serving) = ((from, number), &mut self.serving);
-        if let Request::Bookmarks(bookmarks) = request {
-            return bookmarks.into_iter().for_each(|(name, bookmark)| _ = serving.merge(name, bookmark));
+        match request {
+            Request::Bookmarks(all) => return all.into_iter().for_each(|(name, it)| _ = serving.merge(name, it)),
+            Request::Bequeath(last) => {
+                return serving.bequests.extend((serving.bequests.len() < BEQUESTS_MAX).then_some(last));
+            }
+            _ => {}
         }
         if let Some(repeated_at) = serving.calls.get_mut(&caller) {
             *repeated_at = now.mono;
@@ -211,6 +220,13 @@ impl Log {
             _ if self.rules.lack(Mutant::ServesWithoutSync) => serving.syncing.push_back(queued(0, request)),
             _ => serving.syncing.push_back(queued(self.peers.survey.request_sync(), request)),
         }
+    }
+
+    /// The reply to [`Request::Open`].
+    pub fn open_for_client(&mut self) -> Reply {
+        let last = self.serving.bequests.pop().filter(|last| self.stored.get(last.writer) == last.seq);
+        self.serving.bequests.extend(last.filter(|_| self.rules.lack(Mutant::BequeathsTwice)));
+        Reply::Opened { predecessors: self.client_predecessors(), events: self.events(), bequest: last }
     }
 
     /// The next call to run. [`Log::reply`] or [`Log::await_page`] must follow.

@@ -156,7 +156,7 @@ impl Coordinator {
                 let Some((dot, record)) = self.window.next(cx.now.wall, limit, held, &ledger.all) else { return };
                 self.last = member;
                 match &mut link {
-                    None => super::event_of(record, cx.log.writer())
+                    None => super::event_of(record, cx.log.origin())
                         .into_iter()
                         .for_each(|event| own.accept(cx.now.mono, event)),
                     Some(link) => {

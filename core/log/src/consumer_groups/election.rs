@@ -99,7 +99,7 @@ impl Election {
                 && link.theirs.is_following
                 && now.since(link.heard_at) < HEARTBEAT * 3
         };
-        let is_others = self.term.is_some_and(|(_, of)| of != cx.log.writer());
+        let is_others = self.term.is_some_and(|(_, of)| of != cx.log.opening());
         let has_resigned = self
             .term
             .and_then(|(_, of)| links.get(&of))
@@ -109,7 +109,7 @@ impl Election {
         if !is_fit || lock.is_some_and(|lock| lock != Lock::Held) {
             self.role = Role::Following;
         } else if self.role == Role::Following && (lock.is_some() || !has_other) && self.stand_at <= now {
-            self.term = Some((self.term.map_or(1, |(number, _)| number.saturating_add(1)), cx.log.writer()));
+            self.term = Some((self.term.map_or(1, |(number, _)| number.saturating_add(1)), cx.log.opening()));
             (self.role, self.since, self.stand_at) = (Role::Surveying, now, now + REPEAT);
         }
         if self.role == Role::Surveying {

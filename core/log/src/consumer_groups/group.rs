@@ -148,7 +148,7 @@ impl Group {
     pub fn on_status(
         &mut self,
         now: Now,
-        (run, from, me): (RunId, Writer, Writer),
+        (run, from, origin): (RunId, Writer, Dot),
         (sequence, stance, mut progress): (Sequence, Stance, Progress),
         attached: &[u8],
         rules: Rules,
@@ -203,7 +203,7 @@ impl Group {
             let is_informed = digest.is_some_and(|digest| digest == self.ledger.all.digest());
             self.election.on_term(now.mono, term, is_informed, &mut self.links);
             let events =
-                records(grants).flatten().filter(|_| is_valid).filter_map(|record| super::event_of(record, me));
+                records(grants).flatten().filter(|_| is_valid).filter_map(|record| super::event_of(record, origin));
             events.for_each(|event| self.consumers.accept(now.mono, event));
         }
         true

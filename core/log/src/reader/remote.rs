@@ -19,7 +19,7 @@ use bruit_base::blob::Blob;
 use bruit_base::id::NodeName;
 use bruit_base::time::{Instant, Now};
 use bruit_data::replication::ack_messages::Frontier;
-use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
+use bruit_data::replication::version_vector::{Dot, VersionVector};
 
 /// The state of a client's reader.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl Reader {
                     LogNews::Gap(count)
                 }
                 Item::Event(event, len) => {
-                    let event = payloads.split_off(..len as usize).and_then(|data| event.with(data, self.me));
+                    let event = payloads.split_off(..len as usize).and_then(|data| event.with(data, log));
                     match event {
                         Some(event) if delivered.covers(event.dot) => continue,
                         Some(event) => {
@@ -195,10 +195,10 @@ impl Event {
         Event { topic, member, created: event.created, dot: event.dot }
     }
 
-    pub fn with(self, data: &[u8], me: Writer) -> Option<LogEvent> {
+    pub fn with(self, data: &[u8], log: &Log) -> Option<LogEvent> {
         let (topic, data, member) =
             (Blob::new(self.topic.as_bytes()), Blob::new(data), NodeName::new(&self.member).ok()?);
-        Some(LogEvent { topic, data, member, is_own: self.dot.writer == me, created: self.created, dot: self.dot })
+        Some(LogEvent { topic, data, member, is_own: log.is_own(self.dot), created: self.created, dot: self.dot })
     }
 }
 

@@ -39,6 +39,9 @@ impl Log {
             let text = format!("{failure}; nothing is added until the log is opened again");
             return Err(Error::new(Code::Io, text));
         }
+        if self.client.as_ref().is_some_and(|client| client.has_bequeathed) {
+            return Err(Error::new(Code::State, "the node is leaving; nothing was added"));
+        }
         for (n, (topic, payload)) in events.iter().enumerate() {
             let which = if events.len() == 1 { String::new() } else { format!("events[{n}]: ") };
             if !is_topic(topic) {
@@ -86,7 +89,7 @@ impl Log {
         }
         self.queue.push_back(batch);
         self.peers.acks.note_batch(self.own.last, events.len() as u64);
-        self.taken.raise(Dot { writer: self.settings.writer, seq: self.own.last });
+        self.taken.raise(Dot { writer: self.writer(), seq: self.own.last });
         self.own.last
     }
 
@@ -99,7 +102,7 @@ impl Log {
         after: &[Dot],
         tag: Tag<'_>,
     ) {
-        let dot = Dot { writer: self.settings.writer, seq: self.own.last + 1 };
+        let dot = Dot { writer: self.writer(), seq: self.own.last + 1 };
         let own = &mut self.own;
         let says_all = own.whole == 0 || own.seen.len() > SEEN_MAX || dot.seq - own.whole >= BACK_MAX;
         let mut seen: Vec<Dot> = if says_all {
@@ -138,7 +141,7 @@ impl Log {
     }
 
     /// What the first event of a client follows.
-    pub fn client_predecessors(&self) -> Vec<Dot> {
+    pub(crate) fn client_predecessors(&self) -> Vec<Dot> {
         self.frontier(None)
     }
 

@@ -127,7 +127,7 @@ impl Log {
 
     /// Queues an event unless it is a duplicate. Returns `false` if it was dropped.
     pub(crate) fn take(&mut self, event: &Event<'_>, record: &[u8], from: &NodeName, is_fetched: bool) -> bool {
-        if event.dot.writer == self.settings.writer || self.taken.covers(event.dot) {
+        if event.dot.writer == self.writer() || self.taken.covers(event.dot) {
             self.counts.events_known += 1;
             return true;
         }

@@ -210,7 +210,7 @@ fn is_open(log: &(impl LogLock + ?Sized)) -> bool {
 
 /// Returns whether the sequencer can take another step.
 fn step_sequencer(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
-    let (name, opening) = (&log.storage().name, log.lock(|log| log.log().writer()));
+    let (name, opening) = (&log.storage().name, log.lock(|log| log.log().opening()));
     let status = host.peek(|engine| engine.sequencer_status(host.now(), opening, name)).unwrap_or_default();
     match step(host, log, |log, actions| log.step_sequencer(host.now(), &status, actions)) {
         Step::Waiting => return false,
@@ -241,7 +241,7 @@ fn step_groups(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     let (opening, active, is_idle, owes_save) = log.lock(|open| {
         let groups = &open.log().groups;
         let is_idle = groups.deadline().is_none() || open.session.phase() == Phase::Ended;
-        (open.log().writer(), Vec::from_iter(groups.active().cloned()), is_idle, groups.owes_save())
+        (open.log().opening(), Vec::from_iter(groups.active().cloned()), is_idle, groups.owes_save())
     });
     if is_idle {
         return;
@@ -383,7 +383,7 @@ pub(super) fn become_client(host: &impl Host, log: &(impl LogLock + ?Sized)) -> 
                     out.has_news = true;
                     log.become_client(host.now(), store, out)
                 });
-                opening = result.ok().map(|()| log.log().writer());
+                opening = result.ok().map(|()| log.log().opening());
             }
             !log.log().may_become_client()
         })

@@ -415,7 +415,7 @@ pub fn open_log(
 /// Announces the listed logs, and optionally a `new` one, to the other members.
 pub fn announce_logs(host: &impl Host, new: Option<(CollectionId, Writer)>) -> Result<()> {
     let open: Vec<_> =
-        host.logs().iter().map(|log| (log.id(), log.lock(|log| log.log().writer()))).chain(new).collect();
+        host.logs().iter().map(|log| (log.id(), log.lock(|log| log.log().opening()))).chain(new).collect();
     host.call(|engine, now, out| engine.open_logs(now, &open, out))?
 }
 

@@ -65,9 +65,7 @@ fn run(
     request: Request,
 ) -> Answer {
     let reply = match request {
-        Request::Open => {
-            log.lock(|log| Reply::Opened { predecessors: log.log().client_predecessors(), events: log.log().events() })
-        }
+        Request::Open => log.lock(|log| log.session.replica.open_for_client()),
         Request::Read { selection, from, takes_gap } => {
             return Ok(
                 start_reader(host, log, (caller, name), selection, (from, takes_gap))?.map(|reply| (reply, Vec::new()))
@@ -96,7 +94,7 @@ fn run(
             log.lock(|log| log.session.replica.begin_administering(host.now().mono, (caller, name), key, is_redrive))?;
             return Ok(None);
         }
-        Request::Continue { .. } | Request::Bookmarks(_) => Reply::Unknown,
+        Request::Continue { .. } | Request::Bookmarks(_) | Request::Bequeath(_) => Reply::Unknown,
     };
     Ok(Some((reply, Vec::new())))
 }

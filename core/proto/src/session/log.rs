@@ -354,7 +354,7 @@ impl Replicated for Log {
     }
 
     fn last_write(&self) -> u64 {
-        self.known().get(self.writer())
+        self.last_own()
     }
 
     fn is_repair_stalled(&self) -> bool {

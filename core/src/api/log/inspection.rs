@@ -15,7 +15,7 @@ impl EventLog {
         self.0.check()?;
         match self.0.call_store(Request::Get(id))? {
             None => serving::event(&Member(&self.0.node), &*self.0.log, id),
-            Some((Reply::Event(event), data)) => Ok(event.and_then(|it| it.with(&data, self.0.log.read(Log::writer)))),
+            Some((Reply::Event(event), data)) => Ok(event.and_then(|it| self.0.log.read(|log| it.with(&data, log)))),
             Some((reply, _)) => Err(reply.into_error()),
         }
     }

@@ -210,6 +210,7 @@ impl Mutant {
                     | Log::ConfirmsAttemptsAlone
                     | Log::DeliversRevokedJobs
                     | Log::LeavesProgressBehind
+                    | Log::BequeathsTwice
                     | Log::ServesForbiddenTopics,
             )
         )

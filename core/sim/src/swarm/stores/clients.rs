@@ -1,4 +1,4 @@
-//! The clients of the stores swarm. Each opens a map and a log, uses them, and is killed at any moment.
+//! The clients of the stores swarm. Each opens a map and a log, uses them, and closes or is killed at any moment.
 //!
 //! - An opening shows every write that was confirmed before it, and nothing of a deleted map.
 //! - No write is confirmed in an epoch that a majority of the stores had left.
@@ -99,6 +99,7 @@ impl Trial {
         }
         let at = self.rng.index(CLIENTS);
         match self.rng.index(12) {
+            0 if self.rng.chance(1, 3) => self.retire_client(at)?,
             0 => self.kill_client(at),
             1..5 => self.put(at)?,
             5 => self.consume(at)?,
@@ -140,6 +141,16 @@ impl Trial {
         let node = self.clients.remove(at).node;
         self.note("killed client", node);
         if self.rng.chance(1, 2) { self.world.kill(node) } else { self.world.power_off(node) }
+    }
+
+    /// It closes its log, so that a later client can inherit its writer ID.
+    fn retire_client(&mut self, at: usize) -> Checked {
+        let node = self.clients.remove(at).node;
+        self.note("retired client", node);
+        self.world.close(node, log_id(NAME)).map_err(|error| error.text)?;
+        self.world.run_for(Duration::from_millis(self.rng.below(20)));
+        self.world.kill(node);
+        Ok(())
     }
 
     pub(super) fn put(&mut self, at: usize) -> Checked {
@@ -274,6 +285,9 @@ impl Trial {
                 continue;
             };
             let number = number_of(&event.data);
+            if event.is_own != (event.member == *self.world.name(client.node)) {
+                return Err(format!("it mistakes the writer of event {number}"));
+            }
             if *event.topic == *SECRET.as_bytes() {
                 return Err(format!("it reads the secret of event {number}"));
             }
