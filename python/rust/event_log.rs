@@ -118,6 +118,10 @@ impl EventLog {
         self.is_closed.load(Acquire) || self.log.get().is_ok_and(|log| log.is_deleted())
     }
 
+    fn check_catalog(&self) -> PyResult<()> {
+        self.log.get().map_or(Ok(()), |log| log.check_catalog().or_raise())
+    }
+
     #[getter]
     fn is_complete(&self) -> PyResult<bool> {
         Ok(self.log()?.is_complete())

@@ -142,8 +142,8 @@ impl Source for LogReader {
         (count, self.reader.place().into())
     }
 
-    fn is_stalled(&self) -> bool {
-        self.reader.is_stalled()
+    fn is_stalled(&self) -> bruit_core::error::Result<bool> {
+        Ok(self.reader.is_stalled())
     }
 
     fn is_finished(&self) -> bool {
@@ -171,7 +171,7 @@ impl Source for Consumer {
         Consumer::is_closed(self)
     }
 
-    fn is_stalled(&self) -> bool {
-        !self.has_coordinator()
+    fn is_stalled(&self) -> bruit_core::error::Result<bool> {
+        self.check_access().map(|()| !self.has_coordinator())
     }
 }

@@ -4,9 +4,11 @@
 
 use std::sync::Arc;
 
+use bruit_core::error::Result;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
+use crate::errors::OrRaise;
 use crate::loop_waker::LoopWaker;
 use crate::owner::{Owned, Owner};
 use crate::readiness::Readiness;
@@ -39,8 +41,8 @@ pub trait Source: Send + Sync {
         (0, 0)
     }
 
-    fn is_stalled(&self) -> bool {
-        false
+    fn is_stalled(&self) -> Result<bool> {
+        Ok(false)
     }
 
     fn is_finished(&self) -> bool {
@@ -148,7 +150,7 @@ impl Subscription {
     #[getter]
     fn is_stalled(&self, py: Python<'_>) -> PyResult<bool> {
         let source = self.source.get()?;
-        Ok(py.detach(|| source.is_stalled()))
+        py.detach(|| source.is_stalled()).or_raise()
     }
 
     /// True if a log reader has reached its end or was closed. Closing the log or the node does not count.

@@ -134,8 +134,8 @@ def test_clients_that_leave_pass_their_writer_ids_on(shop):
             assert [event.number for event in log.read(timeout=LIMIT) if event.is_own] == [appended.number]
     events = list(shop.client().log("jobs").read(timeout=LIMIT))
     assert [event.data for event in events] == [b"%d" % number for number in range(20)]
-    # Each store has IDs of its own, and a message that overlaps the farewell can be lost.
-    assert len({event.writer for event in events}) <= 10
+    # Each store has IDs of its own, and a client can miss one that is still on its way.
+    assert len({event.writer for event in events}) <= 6
 
 
 def test_without_a_majority_calls_name_the_missing_stores_and_succeed_later(shop):
@@ -218,7 +218,11 @@ def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_i
     until(lambda: data(log) == [b"7", b"8"], LIMIT)
 
     c.stop()
+    iterators = log.follow(), log.consume("mail")
     a.run("stores", "delete", "log:jobs")
+    for iterator in iterators:
+        with pytest.raises(bruit.StateError, match="deleted"):
+            list(iterator)
     until(lambda: not list((a.path / "data").glob("log-*")), LIMIT)
     # An append that overlaps the deletion is canceled instead.
     until(lambda: log._log.is_closed, LIMIT)
@@ -289,6 +293,12 @@ def test_stores_hold_every_topic_and_apply_the_access_rules(shop):
     with pytest.raises(bruit.StateError, match="other rules"):
         web.log("staff", rules={"salary": ("*", "*")})
 
+    # These calls may come before the client knows the rules.
+    with pytest.raises(bruit.RefusedError, match="do not let"):
+        shop.client(stores="").log("staff").append(b"1", "salary").wait("majority", LIMIT)
+    with pytest.raises(bruit.RefusedError, match="may not read"):
+        next(shop.client().log("staff").consume("all", timeout=LIMIT))
+
     other = shop.client(name="hr-2").log("staff")
     assert data(other) == [b"5000", b"party"]
     with other.consume("payroll", "salary", dead_letter="salary/failed") as jobs:
@@ -296,6 +306,33 @@ def test_stores_hold_every_topic_and_apply_the_access_rules(shop):
         until(lambda: data(other, topic="salary/failed"), LIMIT)
         assert other.redrive("payroll", "salary") == 1
         assert jobs.next(LIMIT).data == b"5000"
+
+
+@pytest.mark.slow
+def test_a_replica_that_misses_the_adoption_brings_restricted_events_but_no_deleted_data(fleet, tmp_path):
+    shop, rules = Shop(fleet, stores=""), {"salary": ("hr*", "hr*")}
+    options = {"name": "hr", "stores": "", "data_dir": str(tmp_path / "hr")}
+    former, other = shop.client(**options), shop.client(stores="")
+    former.wait_for(5, timeout=LIMIT)
+    copies = other.log("staff", rules=rules), other.log("jobs"), other.map("state")
+    former.log("staff", rules=rules).append_all([("salary", b"5000"), ("news", b"party")])
+    former.log("jobs").append(b"deleted")
+    former.map("state")["tea"] = "deleted"
+    until(lambda: data(copies[0]) and data(copies[1]) and "tea" in copies[2], LIMIT)
+    former.leave()
+    former.stop()
+    assert "have not copied" in shop.stores[0].attempt("stores", "set", "a,b,c", "--timeout", "5s")[2]
+    for item in "log:jobs", "map:state":
+        shop.stores[0].run("stores", "delete", item)
+
+    former = shop.client(**options)
+    handles = former.log("staff", rules=rules), former.log("jobs"), former.map("state")
+    client = shop.client(name="hr-2")
+    assert data(client.log("staff")) == [b"5000", b"party"]
+    former.log("jobs").append(b"new").wait("majority", LIMIT)
+    former.map("state").put("milk", "new").wait("majority", LIMIT)
+    assert (data(client.log("jobs")), list(synchronized(client, "state"))) == ([b"new"], ["milk"])
+    handles[0].close()
 
 
 @pytest.mark.slow

@@ -269,13 +269,12 @@ impl Log {
             }
         }
         self.finish_opening(now, out);
-        self.bequeath(out);
     }
 
-    fn bequeath(&mut self, out: &mut Outcome) {
+    /// Gives a client's writer ID to a store, if all its events are confirmed. Later appends then fail.
+    pub fn bequeath(&mut self, out: &mut Outcome) {
         let (id, last) = (self.id(), Dot { writer: self.writer(), seq: self.taken.get(self.writer()) });
-        let is_over = last.seq > 0 && self.peers.acks.verdict().is_some();
-        let is_due = |client: &&mut Box<Client>| is_over && client.confirmed == last.seq && !client.has_bequeathed;
+        let is_due = |client: &&mut Box<Client>| last.seq > 0 && client.confirmed == last.seq && !client.has_bequeathed;
         let Some(client) = self.client.as_mut().filter(is_due) else { return };
         client.has_bequeathed = true;
         let (to, bytes) = (client.calls.store(&client.stores), calls::encode(id, 0, &Request::Bequeath(last)));

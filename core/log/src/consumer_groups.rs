@@ -364,6 +364,11 @@ impl Log {
         Ok(())
     }
 
+    pub fn check_consumer(&self, consumer: ConsumerId) -> Result<()> {
+        let key = self.groups.joined.get(&(consumer.0 >> 32));
+        key.map_or(Ok(()), |key| self.check_access(self.member(), key, true))
+    }
+
     /// The errors of the groups whose consumers were created before the rules were known.
     pub fn refused_groups(&self) -> impl Iterator<Item = Error> {
         let consumed = self.groups.all.iter().filter(|(_, group)| group.consumers.is_any());

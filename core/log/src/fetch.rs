@@ -28,6 +28,7 @@ use bruit_data::crdt::replica::Outgoing;
 use bruit_data::replication::acks::Heard;
 use bruit_data::replication::anti_entropy::{Step, cancel};
 use bruit_data::replication::catch_up;
+use bruit_data::replication::census::Listed;
 use bruit_data::replication::newcomers::Next;
 use bruit_data::replication::version_vector::{Dot, VersionVector, Writer};
 
@@ -570,7 +571,10 @@ impl Log {
         let mut asked = short.iter().chain(core::iter::once(&from));
         let is_last = self.peers.live().all(|peer| asked.clone().any(|(run, _)| *run == peer.run));
         // With access rules, the writer may hold the only copy of the data, and would count this replica as another.
-        let awaits_replica = self.access.is_some() && !self.peers.acks.replicas.missing().is_empty();
+        let replicas = &self.peers.acks.replicas;
+        let is_away = |member: &Listed| member.may_have_stored(replicas.store_key) && !self.peers.is_live(member.run);
+        let awaits_former = self.holds_all && replicas.census().is_some_and(|all| all.members.iter().any(is_away));
+        let awaits_replica = self.access.is_some() && !replicas.missing().is_empty() || awaits_former;
         if is_last && (self.fetches.rounds < ROUNDS || awaits_replica) {
             self.fetches.rounds += u32::from(!awaits_replica);
             return self.repair.start_over(now.mono + self.settings.compare_soon);

@@ -278,7 +278,7 @@ impl Log {
         (self.own.inherited, self.own.last) = (Some(last), last.seq);
         self.stored.raise(last);
         self.taken.raise(last);
-        self.peers.acks.set_origin(Dot { seq: 0, ..last });
+        self.peers.acks.continue_after(last);
         true
     }
 

@@ -287,7 +287,7 @@ impl Health {
                 let lost = Vec::from_iter(lost).join(", ");
                 let cause =
                     format!("no majority of the stores is up, so no write is confirmed (down or emptied: {lost})");
-                let remedy = "start them with their data_dir; if a majority is lost for good, keep it off, and run `bruit stores reset`";
+                let remedy = "start them with their data_dir; if the data of a majority is lost for good, run `bruit stores reset` with the running stores";
                 self.add(Check::NoMajority, Readiness::Quorum, cause, remedy);
             }
             (None, _) if stores.is_empty() && !engine.expects_stores() => {}

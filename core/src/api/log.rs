@@ -427,7 +427,15 @@ impl EventLog {
     /// The cause and the remedy, if the first catch-up waits for a member that is down.
     #[doc(hidden)]
     pub fn catch_up_stall(&self) -> Option<(String, &'static str)> {
-        bruit_proto::executor::SessionLock::session(&*self.0.log, |session| session.catch_up_stall())
+        self.0.log.lock(|log| {
+            log.session.catch_up_stall().or_else(|| log.log().is_client().then(|| log.session.store_obstacle()))
+        })
+    }
+
+    /// `E_STATE` if an operator has deleted the log, or if the stores keep it with other options or rules.
+    #[doc(hidden)]
+    pub fn check_catalog(&self) -> Result<()> {
+        self.0.log.lock(|log| log.check_catalog())
     }
 
     /// Returns whether the log was opened with `one_order`.

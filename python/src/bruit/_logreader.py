@@ -108,6 +108,7 @@ class LogReader(Stream[LogEvent]):
         self._is_filtered = is_filtered
         self._is_closed = False
         super().__init__(node, timeout)
+        self._log.check_catalog()
 
     @property
     def missing(self) -> int:
@@ -136,7 +137,10 @@ class LogReader(Stream[LogEvent]):
     def _check_end(self) -> None:
         """Raise if ending the iteration here would hide events from the caller."""
         native, log = self._native, f"log {self._log.name!r}"
-        if self._is_closed or (native.ended and not self._to_end):
+        if self._is_closed:
+            return
+        self._log.check_catalog()
+        if native.ended and not self._to_end:
             return
         if not native.is_finished:
             if native.ended:

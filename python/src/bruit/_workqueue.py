@@ -92,7 +92,8 @@ class Consumer(Stream[Job]):
                 raise TimeoutError(f"log {self._log.name!r}: the group has no coordinator; run `bruit doctor` for the cause")
             yield RETRY if was_stalled else timeout
             if not was_stalled and not self._native.is_stalled:
-                return
+                break
+        self._log.check_catalog()
 
     def _open(self, native: _native.Node) -> Any:
         return self._native

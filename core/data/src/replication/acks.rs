@@ -55,6 +55,8 @@ pub struct Acks {
     is_suspended: bool,
     /// The member may not write, and its replica never counts as a copy.
     pub is_read_only: bool,
+    /// The other replicas discard some local writes, so every wait fails.
+    pub is_void: bool,
     disk: Option<Disk>,
     /// Set if a hand-over without another replica may park the data.
     pub parking: Option<Parking>,
@@ -170,6 +172,7 @@ impl Acks {
             floor: 0,
             is_suspended: false,
             is_read_only: false,
+            is_void: false,
             disk: None,
             parking: None,
             patience,
@@ -412,7 +415,7 @@ impl Acks {
 
     pub fn is_confirmed(&self, goal: Goal) -> bool {
         let has_copies = |audience| self.has_copies(goal, audience);
-        !self.is_unsynced(goal)
+        !(self.is_void || self.is_unsynced(goal))
             && has_copies(None)
             && self.own_audiences(goal.seq).map(Some).all(has_copies)
             && self.has_earlier(goal)

@@ -459,7 +459,7 @@ impl Members {
         self.has_stream_only |= !entry.takes_datagrams();
         self.replicas_version += 1;
         self.rosters_version += u64::from(entry.metadata.voters().is_some());
-        self.stores_version += u64::from(entry.metadata.stores().is_some());
+        self.stores_version += u64::from(self.stores_version > 0 || entry.metadata.stores().is_some());
         (self.meta, self.declined) = charge_metadata(&mut entry, self.max, self.meta, self.declined);
         self.count(entry.run, summand(&entry));
         self.slots[peer.slot as usize] = Some(entry);

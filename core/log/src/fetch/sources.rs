@@ -94,7 +94,9 @@ impl Log {
         let mut short = core::mem::take(&mut self.fetches.current.short);
         short.push(current);
         let asked: Vec<RunId> = short.iter().map(|&(run, _)| run).collect();
-        if let Some(next) = self.peers.draw(&mut self.rng, &asked) {
+        // Only a former replica may have the payloads that the rules withheld from the others.
+        let former = self.peers.live().map(|peer| peer.run).find(|run| self.holds_all && !asked.contains(run));
+        if let Some(next) = self.peers.draw(&mut self.rng, &asked).or(former) {
             return self.start_fetch(now, next, short, false, out);
         }
         self.repair.stop();

@@ -20,6 +20,7 @@ use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::replication::enrollment::Mutant;
 use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
+use bruit_log::replica::Log;
 
 /// How long a closed session's own writes may wait for credit, and then again for a replica.
 const OWN_WRITES: Duration = Duration::from_secs(5);
@@ -57,7 +58,11 @@ impl HandOvers {
     pub fn begin(&self, host: &impl Host) {
         let Some(end) = host.peek(|engine| engine.hand_over_deadline(host.now().mono)).flatten() else { return };
         let until = end - (end.since(host.now().mono) / 10).min(MARGIN_MAX);
+        let is_idle = host.peek(|engine| engine.is_application_idle()) == Some(true);
         for open in all(host) {
+            if is_idle {
+                bequeath(host, &open);
+            }
             // A closed session without writes of its own keeps its short deadline.
             if !is_lingering(&open) || has_written(&open) || is_parked(&open) || may_be_last(&open) {
                 parking::allow(host, &open, true);
@@ -174,6 +179,7 @@ pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
     drain(host, open, host.now().mono + OWN_WRITES);
     // A leave may have begun the hand-over, with a deadline of its own.
     if host.is_in_cluster() && !is_pending(open) {
+        bequeath(host, open);
         parking::allow(host, open, false);
         let time = if has_written(open) || may_be_last(open) { OWN_WRITES } else { OTHERS_WRITES };
         hand_over(host, open, host.now().mono + time);
@@ -195,10 +201,17 @@ pub fn close<H: Host>(host: &H, open: &OpenAt<H>) -> Result<()> {
     flushed
 }
 
+fn bequeath<H: Host>(host: &H, open: &OpenAt<H>) {
+    if let Open::Log(log) = open {
+        logs::step(host, &**log, |log, actions| log.apply(host.now(), actions, Log::bequeath));
+    }
+}
+
 /// Ends the session of an item that an operator has deleted.
 pub(super) fn end_deleted<H: Host>(host: &H, id: CollectionId) {
     let Some(open) = all(host).into_iter().find(|open| open.id() == id) else { return };
     open.session(|session| session.delete());
+    open.session(|session| session.check_exists()).unwrap_or_else(|error| host.warn(error.text));
     // Both stop all further writes to the files.
     let _ = match &open {
         Open::Collection(collection) => collections::flush(host, &**collection, true),

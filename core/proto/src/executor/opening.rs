@@ -255,7 +255,8 @@ pub(super) fn load_collection(
     replica.acks_mut().replicas.store_key = store_names::key(&store_names::journal_stem(kind.name(), &name));
     replica.acks_mut().replicas.storable = Some((id, journal.is_some()));
     let item = Item { window: nanos(window), ..opening.item(id, kind as u8) };
-    host.peek(|engine| engine.note_item(item)).transpose()?;
+    let has_files = !replica.known().common().is_empty();
+    host.peek(|engine| engine.note_item(item, has_files)).transpose()?;
     let parked = host.collections().into_iter().find(|listed| listed.id() == id);
     if let Some(parked) = parked.as_ref().filter(|_| replica.attachment().is_empty()) {
         replica.set_attachment(parked.lock(|session| session.replica.attachment().to_vec()));
@@ -391,8 +392,8 @@ pub fn open_log(
     log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
     log.peers.notary = host.peek(|engine| engine.notary()).flatten();
     let recorded = options.log_options().into_iter().chain(access.to_options()).collect();
-    host.peek(|engine| engine.note_item(Item { options: recorded, ..opening.item(log.id(), LOG) })).transpose()?;
-    let is_new = storage.store.range().is_empty();
+    let (item, is_new) = (Item { options: recorded, ..opening.item(log.id(), LOG) }, storage.store.range().is_empty());
+    host.peek(|engine| engine.note_item(item, !is_new)).transpose()?;
     log.holds_all = stores::holds_all(host, &storage, &access, is_new).map_err(unreadable)?;
     log.limit_access(access);
     log.peers.acks.replicas.storable = Some((log.id(), home == Home::Directory && log.has_all_topics()));

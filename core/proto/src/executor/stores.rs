@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 
 use super::logs::{LogLock, Storage};
 use super::{Host, Open, OpenAt, SessionLock, Wake, all, closing, logs, opening};
-use crate::engine::{Chores, Saved};
+use crate::engine::{Chores, Engine, Saved};
 use crate::session::log::LogSession;
 use crate::session::{Home, Phase};
 use bruit_base::config::Config;
@@ -28,6 +28,8 @@ use bruit_data::replication::catalog::{Catalog, Item, LOG};
 use bruit_data::replication::store_names;
 use bruit_data::replication::stores::Stores;
 use bruit_log::access::Access;
+use bruit_log::record::Record;
+use bruit_log::store::Found;
 
 /// The file in `data_dir`: a CRC-32, and [`Saved`].
 pub const FILE: &str = "stores";
@@ -102,8 +104,30 @@ fn follow_rules(host: &impl Host, log: &(impl LogLock + ?Sized), item: &Item) ->
             Vec::from_iter(log.log().refused_groups())
         });
         refused.into_iter().for_each(|error| host.warn(format!("log {:?}, {}", item.name, error.text)));
+        if let Some(topic) = forbidden_topic(log).map_err(|error| Error::new(Code::Io, error.0))? {
+            let cause = format!("the access rules do not let this member write {topic:?}");
+            let text = format!("log {:?}: {cause}, so the stores discard those events; open it again", item.name);
+            log.session(|session| session.discard(Error::new(Code::Refused, text.clone())));
+            return Err(Error::new(Code::Refused, text));
+        }
     }
     Ok(())
+}
+
+/// A topic that a client has written before it knew that it may not.
+fn forbidden_topic(log: &(impl LogLock + ?Sized)) -> Stored<Option<String>> {
+    let rights = log.lock(|log| log.log().rights(log.log().member()).filter(|_| log.log().is_client()));
+    let (Some(rights), mut topic) = (rights, None) else { return Ok(None) };
+    log.storage().store.read(0, &mut |_, found| {
+        if let Found::Record(record) = found
+            && let Ok(Record::Event(event)) = Record::read(record)
+            && !rights.access.may_write(&rights.name, event.topic)
+        {
+            topic = Some(event.topic.into());
+        }
+        topic.is_none()
+    })?;
+    Ok(topic)
 }
 
 /// Call it after an opening. If the catalog lacks the log yet, a conflict with `own` will end a client's appends.
@@ -135,9 +159,12 @@ fn check_options(name: &str, own: &Config, recorded: &Config) -> Result<()> {
     Err(Error::new(Code::State, text))
 }
 
-/// Whether a member with a `data_dir` opens this in memory: a client does, unless it has the files from earlier times.
-pub fn stays_in_memory(host: &impl Host, stem: &str) -> bool {
-    host.peek(|engine| engine.is_client() && !engine.has_stored(store_names::key(stem))) == Some(true)
+/// Whether a member with a `data_dir` opens this in memory. A client does, unless it has files from its time as a
+/// replica, and no deletion has outdated those.
+pub fn stays_in_memory(host: &impl Host, id: CollectionId, stem: &str) -> bool {
+    let is_outdated = |engine: &Engine| engine.catalog().is_some_and(|catalog| catalog.deleted_at(id) > 0);
+    let has_files = |engine: &Engine| engine.has_stored(store_names::key(stem)) && !is_outdated(engine);
+    host.peek(|engine| engine.is_client() && !has_files(engine)) == Some(true)
 }
 
 /// Reads the file. A directory that has lost it, or the files of an item, gets a new identity. Also returns a warning.
@@ -223,6 +250,13 @@ fn step(host: &impl Host, directory: Option<&dyn Directory>, chores: &Chores) ->
     } else if let Some(catalog) = catalog.as_ref().filter(|_| chores.is_store && chores.is_identity_saved) {
         let open = catalog.items.iter().filter(|item| !chores.held.contains(&CollectionId(item.id)));
         let open = Vec::from_iter(open.filter(|item| what(item).is_some()).cloned());
+        if let Some(directory) = directory.filter(|_| catalog.seats().all(|seat| seat.identity != chores.identity)) {
+            // A former replica may have missed a deletion, and none of its files counts yet.
+            let is_listed = |id| all(host).iter().any(|open| open.id() == id);
+            let is_outdated = |id| catalog.deleted_at(id) > 0 && !is_listed(id);
+            let mut outdated = open.iter().filter(|item| is_outdated(CollectionId(item.id)));
+            outdated.try_for_each(|item| remove(host, directory, item))?;
+        }
         if let Some(cause) = partial_copy(host, catalog) {
             fail(host, &cause);
             return Ok(Some(Work::default()));

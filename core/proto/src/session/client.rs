@@ -43,6 +43,11 @@ impl LogSession {
         self.client.timeout
     }
 
+    /// Fails if the log is deleted, or was opened with options or rules that conflict with the catalog.
+    pub fn check_catalog(&self) -> Result<(), Error> {
+        self.session.check_exists().and(self.client.conflict.clone().map_or(Ok(()), Err))
+    }
+
     /// The error of a call that has timed out. `outcome` says what became of it.
     pub fn lacks_stores(&self, outcome: &str) -> Error {
         let (cause, remedy) = self.session.store_obstacle();

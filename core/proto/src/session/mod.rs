@@ -63,6 +63,8 @@ pub struct Session<R: ?Sized> {
     /// The last flush has failed, so the collection lives in memory.
     is_unsaved: bool,
     is_deleted: bool,
+    /// Why the stores discard writes that were made before their rules were known.
+    discarded: Option<Error>,
     news: News,
     /// Set for a collection that may be parked.
     pub(crate) descriptor: Option<Descriptor>,
@@ -261,6 +263,7 @@ impl<R> Session<R> {
             is_flush_late: false,
             is_unsaved: false,
             is_deleted: false,
+            discarded: None,
             news: News::default(),
             descriptor: None,
             parked: None,
@@ -307,11 +310,23 @@ impl<R: Replicated + ?Sized> Session<R> {
         if self.acks().is_read_only {
             return Role::ReadOnly.require(Role::Member, "this node", &format!("change the {}", self.label));
         }
-        if self.is_deleted {
-            return Err(Error::new(Code::State, format!("an operator has deleted the {}: open it again", self.label)));
-        }
+        self.check_exists()?;
         let what = if self.is_log() { "log" } else { "collection" };
         Err(Error::new(Code::State, format!("the {what} is closed; nothing changed")))
+    }
+
+    /// `E_STATE` after an operator has deleted it.
+    pub fn check_exists(&self) -> Result<()> {
+        match self.is_deleted {
+            true => Err(Error::new(Code::State, format!("an operator has deleted the {}: open it again", self.label))),
+            false => Ok(()),
+        }
+    }
+
+    /// From now on every wait fails with this error.
+    pub(crate) fn discard(&mut self, error: Error) {
+        self.replica.peers_mut().acks.is_void = true;
+        self.discarded = Some(error);
     }
 
     pub fn take_news(&mut self) -> Option<News> {
@@ -464,6 +479,7 @@ impl<R: Replicated + ?Sized> Session<R> {
 
     /// Returns `E_LOST` if retention has made the wait impossible to satisfy.
     pub fn check_copies(&mut self, write: u64, demand: Demand) -> Result<()> {
+        self.discarded.clone().map_or(Ok(()), Err)?;
         let (last, label) = (self.replica.last_write(), &self.label);
         let (goal, acks) = (Goal::new(write, last, demand), &mut self.replica.peers_mut().acks);
         if !acks.is_hopeless(goal) {

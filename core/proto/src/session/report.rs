@@ -9,6 +9,7 @@ use bruit_base::id::NodeName;
 use bruit_base::view::MemberState;
 use bruit_data::replication::catalog::Seat;
 use bruit_data::replication::catch_up::Shortfall;
+use bruit_data::replication::census::Listed;
 use bruit_data::replication::hand_over::Verdict;
 use bruit_data::replication::parking::Parking;
 use bruit_data::replication::peers::Peers;
@@ -106,7 +107,11 @@ impl<R: Replicated + ?Sized> Session<R> {
         let Some(stores) = acks.replicas.stores() else {
             return ("this node has not heard from any store".into(), "check its seeds, and start all stores");
         };
-        let is_live = |seat: &Seat| !acks.replicas.missing().contains(&seat.name);
+        let is_doubted = |member: &Listed| member.state != MemberState::Alive || member.refused_at.is_some();
+        let is_live = |seat: &Seat| {
+            let listed = acks.replicas.census().and_then(|census| census.get(&seat.name));
+            !acks.replicas.missing().contains(&seat.name) && !listed.is_some_and(is_doubted)
+        };
         if stores.is_created && stores.catalog.has_majority(is_live) && !self.replica.is_complete() {
             return ("the stores have not synchronized it".into(), "run `bruit stores` and `bruit doctor`");
         }

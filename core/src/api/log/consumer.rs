@@ -250,6 +250,11 @@ impl Consumer {
         self.0.source.log.read(|log| log.groups.has_coordinator(self.id()))
     }
 
+    /// `E_REFUSED` if the consumer was created before the stores' access rules were known, and they forbid its topics.
+    pub fn check_access(&self) -> Result<()> {
+        self.0.source.log.read(|log| log.check_consumer(self.id()))
+    }
+
     /// See [`LogReader::on_ready`](super::LogReader::on_ready).
     pub fn on_ready(&self, f: impl Fn() + Send + Sync + 'static) {
         self.0.on_ready(f);

@@ -5,7 +5,6 @@ use crate::node::replicas::{Member, OpenHandle};
 use bruit_proto::error::Result;
 use bruit_proto::executor::serving;
 use bruit_proto::log::client::messages::{Reply, Request};
-use bruit_proto::log::replica::Log;
 use bruit_proto::log::stats::{LogStats, ReaderStats};
 use bruit_proto::replication::version_vector::Dot;
 

@@ -85,7 +85,7 @@ impl Logs {
         }
         let config = node.config.lock().clone();
         let merged = stores::log_options(&host, name, options, config.for_log(options)?)?;
-        let is_client = stores::stays_in_memory(&host, &log_directory(name));
+        let is_client = stores::stays_in_memory(&host, log_id(name), &log_directory(name));
         let opening = opening(node, name, &config, Some(&merged))?;
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;

@@ -52,6 +52,12 @@ impl Acks {
         }
     }
 
+    /// The local events continue another opening's writer ID after this event, which a majority has.
+    pub fn continue_after(&mut self, last: Dot) {
+        self.set_origin(Dot { seq: 0, ..last });
+        self.settled.upto = last.seq;
+    }
+
     pub fn settle_purged(&mut self, purged: &VersionVector) {
         self.settled.upto = self.settled.upto.max(purged.get(self.writer));
         for Opening { settled, .. } in &mut self.openings.earlier {
@@ -70,7 +76,7 @@ impl Acks {
 
     /// Ends the waits that can never succeed, and returns them. `last`: this opening's last event.
     pub fn take_failed(&mut self, last: u64) -> Vec<u64> {
-        if !self.may_miss_events() {
+        if !self.may_miss_events() && !self.is_void {
             return Vec::new();
         }
         let failed = Vec::from_iter(self.waits.iter().filter(|(_, goal)| self.is_hopeless(**goal)).map(|(&id, _)| id));
@@ -94,6 +100,9 @@ impl Acks {
 
     /// Whether every replica has passed the goal's events, and too few have them.
     pub fn is_hopeless(&self, goal: Goal) -> bool {
+        if self.is_void {
+            return true;
+        }
         let is_out_of_reach = |peer| self.has(peer, goal.seq) && !self.has_event(peer, goal);
         let (live, replicas) = (self.replicas.live(), &self.replicas);
         let has_answered = |peer| self.has(peer, goal.seq) && self.has_passed_openings(peer, goal);

@@ -153,6 +153,11 @@ impl Engine {
         !self.leave.unanswered.is_empty() || self.is_working_under_claims()
     }
 
+    /// Whether no handler or job is running, and no request waits for one.
+    pub fn is_application_idle(&self) -> bool {
+        self.leave.work == 0 && self.leave.unanswered.is_empty()
+    }
+
     /// Whether a handler or job is running while this node holds a lock.
     pub fn is_working_under_claims(&self) -> bool {
         self.leave.work > 0 && self.agreement.client.holds_any()

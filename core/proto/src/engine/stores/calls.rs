@@ -141,13 +141,15 @@ impl Engine {
     }
 
     /// Registers an opening, so that the stores create the item. `E_LIMIT` if the catalog is full.
-    pub fn note_item(&mut self, item: Item) -> Result<()> {
+    /// `has_files`: the opening has loaded earlier data, which is older than any deletion that this member has not applied.
+    pub fn note_item(&mut self, item: Item, has_files: bool) -> Result<()> {
         let (id, catalog) = (CollectionId(item.id), self.stores.catalog.as_deref());
         if catalog.is_some_and(|catalog| catalog.items.len() == ITEMS_MAX && catalog.item(id).is_none()) {
             let text = format!("the stores keep {ITEMS_MAX} collections and logs already; run `bruit stores delete`");
             return Err(Error::new(Code::Limit, text));
         }
-        let (since, mut opened) = (catalog.map(|catalog| catalog.version), core::mem::take(&mut self.stores.opened));
+        let since = catalog.map(|catalog| catalog.version).or(has_files.then_some(0));
+        let mut opened = core::mem::take(&mut self.stores.opened);
         if opened.len() >= 2 * ITEMS_MAX {
             opened.retain(|&id, _| self.has_open(id));
         }

@@ -245,11 +245,14 @@ impl Engine {
         let deleted_at = catalog.and_then(|catalog| catalog.deletions.last()).map_or(0, |&(_, version)| version);
         let (mut markers, mut stale) = (Vec::new(), SortedSet::new());
         for (_, entry) in self.members.iter().filter(|(_, entry)| entry.run != me) {
-            let Some(Ok(Some(marker))) = entry.metadata.stores().map(ack_messages::read::<Marker>) else { continue };
-            if marker.landmark < deleted_at && !self.stores.rules.lack(Mutant::HearsStaleMembers) {
+            let marker = entry.metadata.stores().and_then(|bytes| ack_messages::read::<Marker>(bytes).ok()?);
+            let may_write = self.role_in(entry) > Role::ReadOnly;
+            // A read-only member publishes no marker.
+            let landmark = marker.map_or(if may_write { 0 } else { u64::MAX }, |marker| marker.landmark);
+            if landmark < deleted_at && !self.stores.rules.lack(Mutant::HearsStaleMembers) {
                 stale.insert(entry.run);
             }
-            if entry.is_live() && self.role_in(entry) > Role::ReadOnly {
+            if let Some(marker) = marker.filter(|_| entry.is_live() && may_write) {
                 markers.push(Peer { name: entry.name.clone(), run: entry.run, marker });
             }
         }
