@@ -137,7 +137,7 @@ impl Trial {
         Ok(())
     }
 
-    fn kill_client(&mut self, at: usize) {
+    pub(super) fn kill_client(&mut self, at: usize) {
         let node = self.clients.remove(at).node;
         self.note("killed client", node);
         if self.rng.chance(1, 2) { self.world.kill(node) } else { self.world.power_off(node) }

@@ -171,14 +171,25 @@ impl Trial {
         self.watch(20, |_| false)
     }
 
-    /// All machines crash as soon as a change has ended.
+    /// All machines crash as soon as a change has ended, and sometimes all clients.
     fn crash_after_a_change(&mut self) -> Checked {
         self.recover()?;
         let before = self.catalog().map(|catalog| catalog.epoch);
-        self.change_stores(0);
-        self.watch(500, |trial| trial.catalog().is_some_and(|it| it.change.is_none() && Some(it.epoch) != before))?;
+        let stores = self.stores();
+        match (0..MACHINES).find(|i| !stores.contains(i) && !self.is_ordered).filter(|_| self.rng.chance(1, 2)) {
+            Some(newcomer) => self.set_stores(0, &[&format!("n{newcomer}")]),
+            None => self.change_stores(0),
+        }
+        let has_ended = |trial: &Trial, i| {
+            trial.world.engine(i).catalog().is_some_and(|it| it.change.is_none() && Some(it.epoch) != before)
+        };
+        let count = [1, MACHINES][self.rng.index(2)];
+        self.watch(500, |trial| (0..MACHINES).filter(|&i| has_ended(trial, i)).count() >= count)?;
         self.note("crash after a change", ());
         (0..MACHINES).for_each(|i| self.crash(i));
+        if self.rng.chance(1, 2) {
+            (0..self.clients.len()).for_each(|_| self.kill_client(0));
+        }
         Ok(())
     }
 
