@@ -183,7 +183,7 @@ impl Log {
         let is_client = |from| self.peers.acks.replicas.stores().is_some() && !self.peers.is_listed(from);
         let source = match from.filter(|_| heard.should_fetch) {
             // A client holds no events to fetch, but another store may have them.
-            Some(from) if is_client(from) => {
+            Some(from) if is_client(from) && !self.rules.lack(Mutant::FetchesFromClients) => {
                 self.repair.is_idle().then(|| self.peers.draw(&mut self.rng, &[])).flatten()
             }
             asker => asker.filter(|&from| self.repair.accept_urgent(from, &self.peers)),

@@ -21,6 +21,8 @@ mutants! {
     DeliversRevokedJobs,
     /// A change of the stores does not wait for the progress of the groups.
     LeavesProgressBehind,
+    /// A store that lacks a client's events tries to fetch them from that client.
+    FetchesFromClients,
     /// A store gives one writer ID to several clients.
     BequeathsTwice,
     /// A store sends a client the topics that it may not read.

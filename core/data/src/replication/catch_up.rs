@@ -403,3 +403,20 @@ impl CatchUp {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::version_vector::Writer;
+    use bruit_base::time::Duration;
+
+    #[test]
+    fn a_fetch_completes_no_replica_that_has_not_seen_the_member_table() {
+        let mut replicas = Enrollment::new(Writer::new(1).unwrap(), Duration::from_millis(200));
+        let (mut catch_up, known) = (CatchUp::default(), VersionVector::default());
+        catch_up.on_last_page(&NodeName::new("store").unwrap(), true, &[], &known);
+        assert!(!catch_up.may_complete(&replicas, &known));
+        replicas.set_peers(Instant::ZERO, Vec::new());
+        assert!(catch_up.may_complete(&replicas, &known));
+    }
+}

@@ -211,6 +211,7 @@ impl Mutant {
                     | Log::DeliversRevokedJobs
                     | Log::LeavesProgressBehind
                     | Log::BequeathsTwice
+                    | Log::FetchesFromClients
                     | Log::ServesForbiddenTopics,
             )
         )
