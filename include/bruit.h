@@ -3786,6 +3786,21 @@ int bruit_data_consume(bruit_data *data,
                        uint64_t *subscription);
 
 /**
+ * Like bruit_data_consume(), but a new group skips the events that were created before a time, by their writers'
+ * clocks. An existing group ignores that time.
+ *
+ * \param since_ms in Unix milliseconds.
+ */
+int bruit_data_consume_since(bruit_data *data,
+                             const char *group,
+                             const bruit_consumer *options,
+                             uint64_t since_ms,
+                             bruit_entry_fn callback,
+                             void *user,
+                             bruit_free_fn free_fn,
+                             uint64_t *subscription);
+
+/**
  * Acknowledges, retries, extends or rejects a job. It never blocks. To call it after the callback has returned, from
  * any thread, retain the job with bruit_entry_ref().
  *
