@@ -601,6 +601,9 @@ void test_null_pointers(void) {
     ROW(bruit_data_consume(NULL, "g", NULL, null_entry, NULL, NULL, &number), BRUIT_E_HANDLE);
     ROW(bruit_data_consume(log, NULL, NULL, null_entry, NULL, NULL, &number), BRUIT_E_INVALID);
     ROW(bruit_data_consume(log, "g", NULL, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_consume_since(NULL, "g", NULL, 1, null_entry, NULL, NULL, &number), BRUIT_E_HANDLE);
+    ROW(bruit_data_consume_since(log, NULL, NULL, 1, null_entry, NULL, NULL, &number), BRUIT_E_INVALID);
+    ROW(bruit_data_consume_since(log, "g", NULL, 1, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_settle(NULL, compared, BRUIT_JOB_ACK, 0), BRUIT_E_HANDLE);
     ROW(bruit_data_settle(log, NULL, BRUIT_JOB_ACK, 0), BRUIT_E_INVALID);
     ROW(bruit_data_write_once(NULL, "k", 1, NULL, 0, NULL), BRUIT_E_HANDLE);
@@ -621,7 +624,6 @@ void test_null_pointers(void) {
     ROW(bruit_data_purge(NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_delete_group(NULL, "g", NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_delete_group(log, NULL, NULL), BRUIT_E_INVALID);
-    ROW(bruit_data_consume_since(log, NULL, NULL, 1, NULL, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_redrive(NULL, "g", NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_redrive(log, NULL, NULL, &number), BRUIT_E_INVALID);
     ROW(bruit_data_done(NULL, "r", 1), BRUIT_E_HANDLE);
