@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 static FILE: Mutex<&str> = Mutex::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mutant_seeds.txt"));
 
 /// How many seeds a search tries. Chosen.
-const SEARCHED: u64 = 1000;
+const SEARCHED: u64 = 3000;
 
 #[track_caller]
 pub fn assert_caught(subject: &str, mutant: impl Debug, is_caught: impl Fn(u64) -> bool) {
