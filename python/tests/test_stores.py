@@ -235,6 +235,17 @@ def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_i
     assert data(shop.client().log("jobs")) == [b"new"]
 
 
+def test_a_log_that_is_created_after_a_deletion_is_like_a_new_one(shop):
+    options = {"one_order": True, "keep_events": 100, "rules": {"salary": ("hr*", "hr*")}}
+    for turn in range(2):
+        log = shop.client(name=f"hr-{turn}").log("staff", **options)
+        log.append_all([("salary", b"%d" % turn)] * 2)
+        assert [(it.position, it.missing, it.data) for it in log.read(timeout=LIMIT)] == [(n, 0, b"%d" % turn) for n in (1, 2)]
+        assert shop.stores[0].json("stores")["items"][0]["options"]["keep_events"] == "100"
+        shop.stores[0].run("stores", "delete", "log:staff")
+        until(lambda log=log: log._log.is_closed, LIMIT)
+
+
 @pytest.mark.slow
 def test_a_running_cluster_adopts_stores(fleet, tmp_path):
     shop = Shop(fleet, stores="")
@@ -242,12 +253,16 @@ def test_a_running_cluster_adopts_stores(fleet, tmp_path):
     former.wait_for(4, timeout=LIMIT)
     former.log("jobs").append(b"before").wait("majority", LIMIT)
     former.map("state").put("tea", "4").wait("majority", LIMIT)
+    diskless = shop.client(stores="").log("volatile")
+    diskless.append(b"its only copy").wait("majority", LIMIT)
     shop.stores[0].run("stores", "set", "a,b,c")
+    until(lambda: data(diskless) == [b"its only copy"], LIMIT)
     former.log("jobs").append(b"after").wait("majority", LIMIT)
     former.map("state").put("milk", "1").wait("majority", LIMIT)
     former.stop()
     client = shop.client()
     assert data(client.log("jobs")) == [b"before", b"after"]
+    until(lambda: data(client.log("volatile")) == [b"its only copy"], LIMIT)
     assert sorted(synchronized(client, "state")) == ["milk", "tea"]
 
 
@@ -296,8 +311,12 @@ def test_stores_hold_every_topic_and_apply_the_access_rules(shop):
     # These calls may come before the client knows the rules.
     with pytest.raises(bruit.RefusedError, match="do not let"):
         shop.client(stores="").log("staff").append(b"1", "salary").wait("majority", LIMIT)
+    with pytest.raises((bruit.StateError, bruit.RefusedError), match="other rules"):
+        shop.client(stores="").log("staff", rules={"salary": ("*", "*")}).append(b"1", "salary").wait("majority", LIMIT)
     with pytest.raises(bruit.RefusedError, match="may not read"):
         next(shop.client().log("staff").consume("all", timeout=LIMIT))
+    with pytest.raises(bruit.RefusedError, match="set dead_letter"):
+        next(shop.client(name="hr-3").log("staff").consume("leaky", "salary", timeout=LIMIT))
 
     other = shop.client(name="hr-2").log("staff")
     assert data(other) == [b"5000", b"party"]
@@ -336,6 +355,32 @@ def test_a_replica_that_misses_the_adoption_brings_restricted_events_but_no_dele
 
 
 @pytest.mark.slow
+def test_a_copy_without_the_restricted_topics_makes_no_store(fleet, tmp_path):
+    shop, rules = Shop(fleet, stores=""), {"salary": ("hr*", "hr*")}
+    options = {"name": "d", "stores": "", "data_dir": str(tmp_path / "copy")}
+    writer, outsider = shop.client(name="hr", stores=""), shop.client(**options)
+    writer.wait_for(5, timeout=LIMIT)
+    copy, log = outsider.log("staff", rules=rules), writer.log("staff", rules=rules)
+    log.append_all([("salary", b"5000"), ("news", b"party")])
+    until(lambda: data(copy), LIMIT)
+    shop.stores[0].run("stores", "set", "a,b,c")
+    outsider.leave()
+    outsider.stop()
+
+    shop.directories["d"] = tmp_path / "copy"
+    newcomer = shop.prepare("d").start()
+    shop.stores[0].sees(5)
+    assert shop.stores[0].attempt("stores", "add", "d", "--timeout", "3s")[0] != 0
+    until(lambda: "lacks the topics that this member may not read" in newcomer.findings("disk"), LIMIT)
+    newcomer.stop()
+    shutil.rmtree(next((tmp_path / "copy").glob("log-staff-*")))
+    newcomer.start()
+    shop.settle()
+    shop.stores[0].run("stores", "set", "d")
+    assert data(shop.client(name="hr-2").log("staff")) == [b"5000", b"party"]
+
+
+@pytest.mark.slow
 def test_a_reset_continues_with_the_only_store_that_is_left(fleet):
     shop = Shop(fleet, quorum="a", stores="a,b,c")
     log, a = shop.client().log("jobs"), shop.stores[0]
@@ -347,6 +392,28 @@ def test_a_reset_continues_with_the_only_store_that_is_left(fleet):
     a.run("stores", "reset", "a")
     log.append(b"new")
     assert data(log) == [b"kept", b"new"]
+
+
+@pytest.mark.slow
+def test_clients_continue_after_a_reset_that_has_lost_events_which_they_have_seen(fleet):
+    shop = Shop(fleet, quorum="a", stores="a,b,c")
+    writer, reader = (shop.client(store_timeout="1m").log("jobs") for _ in range(2))
+    writer.append(b"kept").wait("all", LIMIT)
+    a, *others = shop.stores
+    shop.settle()
+    a.kill()
+    writer.append(b"lost")
+    assert data(reader) == [b"kept", b"lost"]
+    for store in others:
+        store.kill()
+        shutil.rmtree(store.path / "data")
+    for store in shop.stores:
+        store.start()
+    until(lambda: a.attempt("stores", "reset", "a,b,c")[0] == 0, LIMIT)
+    reader.append(b"of the reader")
+    writer.append(b"of the writer")
+    events = [(event.data, event.missing) for event in shop.client().log("jobs").read(timeout=LIMIT)]
+    assert events == [(b"kept", 0), (b"of the reader", 1), (b"of the writer", 0)]
 
 
 def test_asyncio_appends_wait_for_the_stores(shop):

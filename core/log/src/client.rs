@@ -28,6 +28,7 @@ use self::calls::Calls;
 use self::messages::{Cursor, Reply, Request};
 use crate::batch::{Batch, What};
 use crate::consumer_groups::Room;
+use crate::messages::Message;
 use crate::mutants::Mutant;
 use crate::record::Record;
 use crate::replica::{Log, Outcome};
@@ -36,6 +37,7 @@ use bruit_base::id::RunId;
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant, Now, earliest};
 use bruit_data::replication::ack_messages;
+use bruit_data::replication::acks::Acks;
 use bruit_data::replication::peers::{Copies, Outgoing};
 use bruit_data::replication::version_vector::Dot;
 
@@ -45,6 +47,9 @@ const UNCONFIRMED_MAX: usize = 2 << 20;
 /// Unconfirmed events are sent again after this time without progress, in units of `patience`, and then ever less often.
 /// Not derived.
 const RESEND: u32 = 5;
+
+/// After this time without progress, also in units of `patience`, the predecessors of the events may be lost. Not derived.
+const DOUBT: u32 = 15;
 
 /// How long a client may use the room that a store has lent it. Not derived.
 const ROOM_LIFE: Duration = Duration::from_secs(2);
@@ -57,6 +62,8 @@ pub struct Client {
     calls: Calls,
     /// `None` once a store has sent the predecessors of the first event.
     opening: Option<CallId>,
+    /// The last [`Request::Require`].
+    requirement: Option<CallId>,
     unconfirmed: VecDeque<Unconfirmed>,
     unconfirmed_bytes: usize,
     confirmed: u64,
@@ -77,7 +84,8 @@ pub struct Client {
 #[derive(Debug)]
 struct Unconfirmed {
     last: u64,
-    wait: u64,
+    /// `None` until the stores are known, because a majority of the former replicas must not confirm it. 0 if it is over.
+    wait: Option<u64>,
     messages: Vec<Vec<u8>>,
 }
 
@@ -99,6 +107,7 @@ impl Log {
         let mut calls = Calls::new(self.writer().request_base());
         self.client = Some(Box::new(Client {
             opening: Some(calls.begin(now.mono, Request::Open)),
+            requirement: None,
             calls,
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
@@ -123,6 +132,11 @@ impl Log {
         })?;
         self.await_majority(now, 0, out);
         Ok(())
+    }
+
+    /// Whether the catalog of the stores lists it.
+    pub(crate) fn is_created(&self) -> bool {
+        self.peers.acks.replicas.stores().is_some_and(|stores| stores.is_created)
     }
 
     /// Whether a client knows what its first event follows.
@@ -179,13 +193,13 @@ impl Log {
         if messages.is_empty() {
             return;
         }
-        let wait = self.peers.acks.wait(now, last, Copies::Majority, &mut out.outgoing);
+        let wait = begin_wait(now, &mut self.peers.acks, last, out);
         let (Some(client), patience) = (&mut self.client, self.settings.patience) else { return };
         if client.unconfirmed.is_empty() {
             (client.progressed_at, client.resend_at) = (now.mono, Some(now.mono + patience * RESEND));
         }
         client.unconfirmed_bytes += messages.iter().map(Vec::len).sum::<usize>();
-        client.unconfirmed.push_back(Unconfirmed { last, wait: wait.unwrap_or(0), messages });
+        client.unconfirmed.push_back(Unconfirmed { last, wait, messages });
     }
 
     /// Starts a call to a store. Run the log's worker next.
@@ -245,25 +259,37 @@ impl Log {
 
     /// Runs after each input.
     pub(crate) fn step_client(&mut self, now: Now, out: &mut Outcome) {
-        let (id, patience) = (self.id(), self.settings.patience);
+        let (id, writer, patience) = (self.id(), self.writer(), self.settings.patience);
         let Some(client) = &mut self.client else { return };
         let stores = Vec::from_iter(self.peers.live().map(|peer| peer.run));
         let has_new_store = stores.iter().any(|run| !client.stores.contains(run));
         client.calls.step(now.mono, (id, patience), &stores, &mut out.outgoing);
         client.stores = stores;
+        for batch in client.unconfirmed.iter_mut().take_while(|batch| batch.wait.is_none()) {
+            batch.wait = begin_wait(now, &mut self.peers.acks, batch.last, out);
+        }
         // A store acknowledges a writer's events in order, so a later wait covers the earlier ones.
-        let done = client.unconfirmed.iter().rposition(|batch| batch.wait == 0 || out.confirmed.contains(&batch.wait));
+        let is_over = |wait| wait == 0 || out.confirmed.contains(&wait);
+        let done = client.unconfirmed.iter().rposition(|batch| batch.wait.is_some_and(is_over));
         for batch in client.unconfirmed.drain(..done.map_or(0, |at| at + 1)) {
             client.unconfirmed_bytes -= batch.messages.iter().map(Vec::len).sum::<usize>();
-            self.peers.acks.stop_waiting(batch.wait);
+            batch.wait.into_iter().for_each(|wait| self.peers.acks.stop_waiting(wait));
             (client.confirmed, client.progressed_at) = (batch.last, now.mono);
             client.resend_at = Some(now.mono + patience * RESEND);
         }
-        client.resend_at.take_if(|_| client.unconfirmed.is_empty());
+        if client.unconfirmed.is_empty() {
+            (client.resend_at, client.requirement) = (None, None);
+        }
         if client.resend_at.is_some_and(|at| at <= now.mono || has_new_store) {
             let pause = (now.mono.since(client.progressed_at) / 2).clamp(patience * RESEND, patience * RESEND * 8);
             client.resend_at = Some(now.mono + pause);
             let messages = Vec::from_iter(client.unconfirmed.iter().flat_map(|batch| batch.messages.iter().cloned()));
+            if now.mono.since(client.progressed_at) >= patience * DOUBT {
+                let own = Dot { writer, seq: client.confirmed };
+                let request =
+                    Request::Require(predecessors(&messages).chain([own]).filter(|dot| dot.seq > 0).collect());
+                client.requirement = Some(client.calls.begin(now.mono, request));
+            }
             if !self.rules.lack(Mutant::NeverResends) {
                 self.replace_outgoing(messages);
             }
@@ -283,7 +309,7 @@ impl Log {
 
     fn finish_opening(&mut self, now: Now, out: &mut Outcome) {
         // Its appends need the options in the catalog.
-        let is_created = self.peers.acks.replicas.stores().is_some_and(|stores| stores.is_created);
+        let is_created = self.is_created();
         let Some(call) = self.client.as_mut().and_then(|client| client.opening.take_if(|_| is_created)) else { return };
         let opening = match self.take_reply(&call) {
             Some((Reply::Opened { predecessors, bequest, .. }, _)) => {
@@ -308,4 +334,21 @@ impl Log {
             self.note_seen(dot);
         }
     }
+}
+
+fn begin_wait(now: Now, acks: &mut Acks, last: u64, out: &mut Outcome) -> Option<u64> {
+    acks.replicas.stores()?;
+    Some(acks.wait(now, last, Copies::Majority, &mut out.outgoing).unwrap_or(0))
+}
+
+/// The events of other writers that the events in these messages follow.
+fn predecessors(messages: &[Vec<u8>]) -> impl Iterator<Item = Dot> {
+    let records = messages.iter().filter_map(|bytes| match Message::read(bytes) {
+        Ok(Some(Message::Events(records))) => Some(crate::messages::records(records).flatten()),
+        _ => None,
+    });
+    records.flatten().flat_map(|record| match Record::read(record) {
+        Ok(Record::Event(event)) => event.seen,
+        _ => Vec::new(),
+    })
 }

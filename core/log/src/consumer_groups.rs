@@ -99,6 +99,7 @@ pub struct Groups {
     /// openings of the log do not match.
     joined: BTreeMap<u64, GroupKey>,
     consumers: u32,
+    refused: BTreeMap<u64, Error>,
     /// The last message serial number.
     serial: u64,
     /// This opening has had a consumer, or has purged.
@@ -364,15 +365,21 @@ impl Log {
         Ok(())
     }
 
+    /// Fails after [`Log::close_refused_consumers`] has closed it.
     pub fn check_consumer(&self, consumer: ConsumerId) -> Result<()> {
-        let key = self.groups.joined.get(&(consumer.0 >> 32));
-        key.map_or(Ok(()), |key| self.check_access(self.member(), key, true))
+        self.groups.refused.get(&consumer.0).cloned().map_or(Ok(()), Err)
     }
 
-    /// The errors of the groups whose consumers were created before the rules were known.
-    pub fn refused_groups(&self) -> impl Iterator<Item = Error> {
-        let consumed = self.groups.all.iter().filter(|(_, group)| group.consumers.is_any());
-        consumed.filter_map(|(key, _)| self.check_access(self.member(), key, true).err())
+    /// Closes the consumers that were created before the access rules were known, and break them. Returns why.
+    pub fn close_refused_consumers(&mut self) -> Vec<Error> {
+        let mut refused = BTreeMap::new();
+        for (key, Group { consumers, .. }) in &self.groups.all {
+            let error = self.check_access(self.member(), key, !consumers.options.dead_letter.is_empty()).err();
+            refused.extend(consumers.ids().filter_map(|id| Some((id, error.clone()?))));
+        }
+        refused.keys().for_each(|&id| self.groups.close(ConsumerId(id)));
+        self.groups.refused.extend(refused.clone());
+        refused.into_values().collect()
     }
 
     /// Purges, on all replicas, every event that this replica has stored.

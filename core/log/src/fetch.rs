@@ -41,6 +41,10 @@ const UNKNOWN: u64 = u64::MAX;
 /// How many times all members are asked for an event that some of them may not read.
 const ROUNDS: u32 = 3;
 
+/// How long a store seeks at least, in units of `patience`. During an adoption the only copy of an event may be at a
+/// writer that has just become a client, and is about to resend it. Not derived: many times its resend interval.
+const FOR_CLIENTS: u32 = 50;
+
 /// A transfer pauses while the write queue holds more than this many bytes.
 const AHEAD_MAX: usize = 2 << 20;
 
@@ -64,6 +68,8 @@ pub struct Fetches {
     sought: Option<Dot>,
     /// The number of rounds spent on such events since the last complete fetch.
     rounds: u32,
+    /// When this opening first sought such an event.
+    first_sought: Option<Instant>,
     /// Missing events that the sources so far have removed.
     cut_off: VersionVector,
     gaps: sources::Gaps,
@@ -573,7 +579,10 @@ impl Log {
         // With access rules, the writer may hold the only copy of the data, and would count this replica as another.
         let replicas = &self.peers.acks.replicas;
         let is_away = |member: &Listed| member.may_have_stored(replicas.store_key) && !self.peers.is_live(member.run);
-        let awaits_former = self.holds_all && replicas.census().is_some_and(|all| all.members.iter().any(is_away));
+        let sought_for = now.mono.since(*self.fetches.first_sought.get_or_insert(now.mono));
+        let awaits_former = self.holds_all
+            && (sought_for < self.settings.patience * FOR_CLIENTS
+                || replicas.census().is_some_and(|all| all.members.iter().any(is_away)));
         let awaits_replica = self.access.is_some() && !replicas.missing().is_empty() || awaits_former;
         if is_last && (self.fetches.rounds < ROUNDS || awaits_replica) {
             self.fetches.rounds += u32::from(!awaits_replica);

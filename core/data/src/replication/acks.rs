@@ -55,7 +55,7 @@ pub struct Acks {
     is_suspended: bool,
     /// The member may not write, and its replica never counts as a copy.
     pub is_read_only: bool,
-    /// The other replicas discard some local writes, so every wait fails.
+    /// The other replicas may discard local writes, so every wait fails.
     pub is_void: bool,
     disk: Option<Disk>,
     /// Set if a hand-over without another replica may park the data.

@@ -192,7 +192,11 @@ impl Catalog {
             Edit::Delete(id, _) => {
                 self.items.remove(position(id));
                 self.deletions.retain(|&(deleted, _)| deleted != id);
-                self.deletions.drain(..(self.deletions.len() + 1).saturating_sub(DELETIONS_MAX));
+                // The last deletion is part of the identity of an item that was created again.
+                let unused = self.deletions.iter().position(|&(id, _)| self.position(id).is_err());
+                if let Some(oldest) = unused.filter(|_| self.deletions.len() == DELETIONS_MAX) {
+                    self.deletions.remove(oldest);
+                }
                 self.deletions.push((id, version));
             }
             Edit::Propose(names) => (self.change, self.changed_at) = (Some(Change::Copying(names)), version),

@@ -45,6 +45,9 @@ pub enum Request {
     Redrive(GroupKey),
     /// The client appends nothing after this event, so another may continue its writer ID. It has no reply.
     Bequeath(Dot),
+    /// The client's events follow these, which a majority once had. A store that lacks them after a sync records a gap,
+    /// because a reset of the stores has lost them.
+    Require(Vec<Dot>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -113,8 +116,8 @@ pub struct Bookmark {
 
 impl Request {
     pub fn changes_log(&self) -> bool {
-        use Request::{Bequeath, Bookmarks, Commit, DeleteGroup, Purge, Redrive};
-        matches!(self, Commit(_) | Purge | Bookmarks(_) | DeleteGroup(_) | Redrive(_) | Bequeath(_))
+        use Request::{Bequeath, Bookmarks, Commit, DeleteGroup, Purge, Redrive, Require};
+        matches!(self, Commit(_) | Purge | Bookmarks(_) | DeleteGroup(_) | Redrive(_) | Bequeath(_) | Require(_))
     }
 }
 

@@ -229,6 +229,17 @@ impl Log {
         Reply::Opened { predecessors: self.client_predecessors(), events: self.events(), bequest: last }
     }
 
+    /// Handles [`Request::Require`]. A store that is down may yet bring the events, if another was rolled back.
+    pub fn require(&mut self, now: Now, events: &[Dot]) -> Reply {
+        let mut required = VersionVector::default();
+        events.iter().for_each(|&dot| required.raise(dot));
+        if self.peers.acks.replicas.missing().is_empty() && !self.taken.covers_all(&required) {
+            self.give_up_on(&required);
+            self.take_all_waiting(now);
+        }
+        Reply::Done
+    }
+
     /// The next call to run. [`Log::reply`] or [`Log::await_page`] must follow.
     pub fn next_call(&mut self) -> Option<(Caller, NodeName, Request)> {
         let synced = self.peers.survey.synced();

@@ -100,6 +100,10 @@ impl Consumers {
         !self.open.is_empty()
     }
 
+    pub fn ids(&self) -> impl Iterator<Item = u64> {
+        self.open.keys().copied()
+    }
+
     pub fn add(&mut self, id: u64, options: ConsumerOptions) {
         self.open.insert(
             id,

@@ -134,7 +134,6 @@ impl Election {
         } else if now.since(*self.vacant_since.get_or_insert(now)) > WARN_AFTER {
             let cause = match cx.log.obstacle() {
                 Some(obstacle) => obstacle,
-                None if let Err(refusal) = cx.log.check_access(cx.log.member(), cx.key, true) => refusal.text,
                 None if let Some(stores) = cx.log.peers.acks.replicas.stores() => {
                     let is_live = |seat: &Seat| cx.log.peers.live().any(|peer| peer.name == seat.name);
                     let is_up = |seat: &Seat| stores.is_own(seat) || is_live(seat);

@@ -352,7 +352,8 @@ impl Group {
             term: self.election.term,
             is_coordinator: self.election.role != Role::Following,
             is_following,
-            demand: self.consumers.demand(),
+            // A client learns the access rules from the catalog.
+            demand: self.consumers.demand().filter(|_| !cx.log.is_client() || cx.log.is_created()),
             consumers: others.map(|(&opening, _)| opening).collect(),
         };
         let role = |stance: &Stance| (stance.term.filter(|_| stance.is_coordinator), stance.demand.is_some());

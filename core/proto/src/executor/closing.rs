@@ -7,6 +7,7 @@
 //!
 //! The caller serializes [`close`], [`make_way`] and [`reap`] with the openings of the same kind.
 
+use alloc::format;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -211,7 +212,7 @@ fn bequeath<H: Host>(host: &H, open: &OpenAt<H>) {
 pub(super) fn end_deleted<H: Host>(host: &H, id: CollectionId) {
     let Some(open) = all(host).into_iter().find(|open| open.id() == id) else { return };
     open.session(|session| session.delete());
-    open.session(|session| session.check_exists()).unwrap_or_else(|error| host.warn(error.text));
+    host.warn(open.session(|session| format!("an operator has deleted the {}", session.label())));
     // Both stop all further writes to the files.
     let _ = match &open {
         Open::Collection(collection) => collections::flush(host, &**collection, true),

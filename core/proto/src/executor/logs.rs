@@ -210,7 +210,7 @@ fn is_open(log: &(impl LogLock + ?Sized)) -> bool {
 
 /// Returns whether the sequencer can take another step.
 fn step_sequencer(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
-    let (name, opening) = (&log.storage().name, log.lock(|log| log.log().opening()));
+    let (name, opening) = (&order_name(host, log), log.lock(|log| log.log().opening()));
     let status = host.peek(|engine| engine.sequencer_status(host.now(), opening, name)).unwrap_or_default();
     match step(host, log, |log, actions| log.step_sequencer(host.now(), &status, actions)) {
         Step::Waiting => return false,
@@ -222,6 +222,14 @@ fn step_sequencer(host: &impl Host, log: &(impl LogLock + ?Sized)) -> bool {
     write_queued(host, log);
     send_writes(host, log);
     true
+}
+
+/// Names a log's total order to the voters. A log that is created after a deletion begins a new one.
+fn order_name(host: &impl Host, log: &(impl LogLock + ?Sized)) -> String {
+    match host.peek(|engine| Some(engine.catalog()?.deleted_at(log.id()))).flatten() {
+        Some(version @ 1..) => format!("{}\r{version}", log.storage().name),
+        _ => log.storage().name.clone(),
+    }
 }
 
 /// Call it before a log is handed over or finalized, so that its rejected jobs do not run again.

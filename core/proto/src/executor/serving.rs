@@ -75,6 +75,7 @@ fn run(
             logs::read_keys(log).map_err(io)?;
             log.lock(|log| Reply::Key(log.keys.get(Key(key)).filter(|&dot| !log.log().groups.purged.covers(dot))))
         }
+        Request::Require(events) => log.lock(|log| log.session.replica.require(host.now(), &events)),
         Request::Place(name) => log.lock(|log| Reply::Place(log.log().serving.bookmark(&name).cloned())),
         Request::Commit(places) => commit(host, log, places)?,
         Request::Purge => logs::purge_for(host, log, name).map(|()| Reply::Done)?,

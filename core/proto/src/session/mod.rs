@@ -63,7 +63,7 @@ pub struct Session<R: ?Sized> {
     /// The last flush has failed, so the collection lives in memory.
     is_unsaved: bool,
     is_deleted: bool,
-    /// Why the stores discard writes that were made before their rules were known.
+    /// Why no write is confirmed: a client has opened the log or written against what the catalog records.
     discarded: Option<Error>,
     news: News,
     /// Set for a collection that may be parked.

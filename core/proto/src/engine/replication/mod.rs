@@ -255,7 +255,8 @@ impl Engine {
             if self.absorb_repetition(*to, bytes, out) {
                 continue;
             }
-            let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, bytes) };
+            let body = Body::read(DATA_TOPIC, &self.stores.with_generation(bytes));
+            let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body };
             let credit = self.messaging.credit(&self.config);
             let _ = self.messaging.lanes.push(cx!(self, now, out), route, lane_item, credit);
         }

@@ -44,7 +44,8 @@ impl Engine {
         };
         let lacks = |seat: &Seat| match seat.name == self.members.local().name {
             true => stores.synced < created,
-            false => stores.markers.iter().any(|peer| peer.name == seat.name && peer.marker.synced < created),
+            false if self.live_run(&seat.name).is_none() => created == u64::MAX,
+            false => self.marker_of(&seat.name).is_none_or(|marker| marker.synced < created),
         };
         !catalog.has_majority(|seat| !lacks(seat))
     }
@@ -116,7 +117,8 @@ impl Engine {
             }
         };
         let mut item = item.clone();
-        if self.members.iter().any(|(_, entry)| entry.run != self.run() && retains_more(entry)) {
+        let may_exist = self.stores.generation(id) == 0;
+        if may_exist && self.members.iter().any(|(_, entry)| entry.run != self.run() && retains_more(entry)) {
             item.options.retain(|(key, _)| !items::is_limit(key));
         }
         item

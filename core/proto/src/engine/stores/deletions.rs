@@ -15,7 +15,7 @@ use bruit_log::messages::EVENTS;
 
 impl Stores {
     /// The catalog's version at the last deletion under this ID, or 0.
-    fn generation(&self, id: CollectionId) -> u64 {
+    pub fn generation(&self, id: CollectionId) -> u64 {
         self.catalog.as_ref().map_or(0, |catalog| catalog.deleted_at(id))
     }
 
@@ -25,8 +25,11 @@ impl Stores {
         if self.catalog.is_none() { self.is_behind } else { self.stale.contains(&run) && self.generation(id) > 0 }
     }
 
+    /// Wraps writes, and leaves other data messages as they are.
+    #[inline]
     pub fn with_generation<'a>(&self, writes: &'a [u8]) -> Cow<'a, [u8]> {
-        match collection(writes).map(|id| (id, self.generation(id))) {
+        let is_write = self.is_active && matches!(writes.get(8), Some(&(DELTA | EVENTS)));
+        match collection(writes).filter(|_| is_write).map(|id| (id, self.generation(id))) {
             Some((id, generation @ 1..)) => {
                 [&start(id, GENERATION)[..], &generation.to_le_bytes(), writes].concat().into()
             }

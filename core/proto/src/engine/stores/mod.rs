@@ -225,17 +225,20 @@ impl Engine {
         self.stores.deadline = is_waiting.then(|| pending.unwrap_or(now.mono + self.config.gossip_interval * RETRY));
     }
 
-    /// Stores that have all restarted know no client, so the clients must call them. The turns of the probes suffice as
-    /// a timer.
+    /// Stores that have all restarted know no client, so the clients must call them, or their seeds if they have no
+    /// catalog yet. The turns of the probes suffice as a timer.
     fn redial_stores(&mut self, now: Now, out: &mut Outbox) {
         self.stores.redial_at = now.mono + self.config.gossip_interval * (2 * RETRY - 1);
         // While its own probes fail, this member takes long to suspect anybody.
         let (is_missing, is_cut_off) = (self.has_store_majority() == Some(false), self.health() > 0);
         let is_doubted =
             |it: &&Entry| if it.is_live() { is_cut_off || it.status == MemberState::Suspect } else { is_missing };
-        let names = self.stores.catalog.iter().flat_map(|catalog| catalog.names()).filter(|_| self.is_staying());
-        let entries = names.filter_map(|name| self.members.get(self.members.find_name(name)?));
-        for (addr, run) in Vec::from_iter(entries.filter(is_doubted).map(|it| (it.addr(), it.run))) {
+        let is_store = |it: &&Entry| match &self.stores.catalog {
+            Some(catalog) => catalog.has_name(&it.name),
+            None => self.joining.contacts.is_seed(it.addr()),
+        };
+        let others = self.members.iter().map(|(_, it)| it).filter(|it| it.run != self.run() && self.is_staying());
+        for (addr, run) in Vec::from_iter(others.filter(is_doubted).filter(is_store).map(|it| (it.addr(), it.run))) {
             self.joining.contacts.reconnect(cx!(self, now, out), &self.members, addr, run);
         }
     }

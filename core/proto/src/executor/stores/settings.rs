@@ -2,7 +2,6 @@
 
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use crate::executor::logs::{self, LogLock, Storage};
 use crate::executor::{Host, SessionLock, opening};
@@ -72,13 +71,12 @@ fn follow_rules(host: &impl Host, log: &(impl LogLock + ?Sized), item: &Item) ->
         let refused = log.lock(|log| {
             log.session.replica.holds_all = holds_all;
             log.session.replica.limit_access(rules);
-            Vec::from_iter(log.log().refused_groups())
+            log.session.replica.close_refused_consumers()
         });
         refused.into_iter().for_each(|error| host.warn(format!("log {:?}, {}", item.name, error.text)));
         if let Some(topic) = forbidden_topic(log).map_err(|error| Error::new(Code::Io, error.0))? {
             let cause = format!("the access rules do not let this member write {topic:?}");
             let text = format!("log {:?}: {cause}, so the stores discard those events; open it again", item.name);
-            log.session(|session| session.discard(Error::new(Code::Refused, text.clone())));
             return Err(Error::new(Code::Refused, text));
         }
     }
@@ -117,7 +115,13 @@ fn check_requested(host: &impl Host, log: &(impl LogLock + ?Sized), catalog: &Ca
 
 fn on_conflict(host: &impl Host, log: &(impl LogLock + ?Sized), error: Error) {
     host.warn(error.text.clone());
-    log.lock(|log| log.client.conflict = Some(error));
+    log.lock(|log| {
+        if log.log().is_client() {
+            // A wait takes E_STATE for a closed log.
+            log.session.discard(Error { code: Code::Refused, ..error.clone() });
+        }
+        log.client.conflict = Some(error);
+    });
 }
 
 fn check_options(name: &str, own: &Config, recorded: &Config) -> Result<()> {
