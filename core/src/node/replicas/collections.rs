@@ -199,6 +199,9 @@ impl Collections {
 
     pub(super) fn unlist(&self, node: &Shared, collection: &OpenCollection) {
         without_signals(|| self.open.lock().remove(&collection.id()));
+        if collection.lock(|session| session.is_deleted()) {
+            without_signals(|| self.arrived.lock().retain(|delivery| addressee(delivery) != Some(collection.id())));
+        }
         let (tally, counts) = (&node.tally, collection.read(Replica::counts));
         tally.collection_deltas.fetch_add(counts.deltas_in, Relaxed);
         tally.collection_deltas_dropped.fetch_add(counts.deltas_dropped, Relaxed);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bruit_os::lock::Mutex;
 use bruit_os::worker::Worker;
+use bruit_proto::crdt::messages::{CollectionId, collection};
 use bruit_proto::message::Delivery;
 
 /// How many bytes of messages may wait for the thread. Further ones are dropped, and the log fetches their events
@@ -28,6 +29,11 @@ impl LogWorker {
             arrived.push(delivery);
         }
         fits
+    }
+
+    /// Keeps the messages of a deleted log from its successor.
+    pub fn discard(&self, id: CollectionId) {
+        self.arrived.lock().0.retain(|delivery| collection(delivery.body.data()) != Some(id));
     }
 
     pub fn has_messages(&self) -> bool {

@@ -174,6 +174,9 @@ impl Logs {
 
     pub(super) fn unlist(&self, node: &Shared, log: &OpenLog) {
         self.open.lock().remove(&log.id());
+        if log.lock(|log| log.session.is_deleted()) {
+            log.worker.discard(log.id());
+        }
         self.workers.lock().retain(|(worker, is_shared)| {
             if !is_shared && Arc::ptr_eq(worker, &log.worker) {
                 worker.thread.stop();

@@ -119,6 +119,7 @@ impl Engine {
             stores.disk = Disk::Saved(identity);
         }
         if let Some(catalog) = catalog {
+            stores.drop_deleted(&mut out.data);
             stores.next.take_if(|next| Arc::ptr_eq(next, &catalog));
             stores.opened.retain(|&id, opened| !opened.is_deleted(id, &catalog));
             stores.opened.values_mut().for_each(|opened| _ = opened.since.get_or_insert(catalog.version));

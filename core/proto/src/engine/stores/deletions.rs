@@ -4,6 +4,7 @@
 //! carry their item's generation.
 
 use alloc::borrow::Cow;
+use alloc::vec::Vec;
 
 use super::Stores;
 use bruit_base::id::{CollectionId, RunId};
@@ -37,9 +38,22 @@ impl Stores {
         }
     }
 
+    /// Whether the catalog that is about to take effect deletes it.
+    fn is_being_deleted(&self, id: CollectionId) -> bool {
+        self.next.as_ref().is_some_and(|next| next.deleted_at(id) > self.generation(id))
+    }
+
+    /// Drops the messages that were admitted just before the next catalog arrived.
+    pub(super) fn drop_deleted(&self, admitted: &mut Vec<Delivery>) {
+        admitted.retain(|delivery| !collection(delivery.body.data()).is_some_and(|id| self.is_being_deleted(id)));
+    }
+
     /// Returns whether a data message is current, and unwraps it.
     pub fn admit(&self, delivery: &mut Delivery) -> bool {
         let Some(id) = collection(delivery.body.data()).filter(|_| self.is_active) else { return true };
+        if self.is_being_deleted(id) {
+            return false;
+        }
         let is_current = |generation| generation == self.generation(id) || self.rules.lack(Mutant::HearsStaleMembers);
         match delivery.body.data().get(8..) {
             Some([GENERATION, rest @ ..]) => match rest.split_first_chunk() {
