@@ -72,7 +72,10 @@ pub fn confirm(now: Instant, log: &Log, last: u64, election: &Election, links: &
     sort(&mut serials);
     if log.peers.acks.replicas.stores().is_some() && !log.rules.lack(Mutant::ConfirmsAttemptsAlone) {
         let of_own = if election.role == Role::Leading { u64::MAX } else { 0 };
-        let of_coordinator = election.coordinator(links).map_or(of_own, |link| link.confirmation.confirmed);
+        // A coordinator that no longer hears this member may have revoked the jobs since it confirmed them.
+        let is_in_touch = |link: &&mut Link| now.since(link.echoed_at) < HEARTBEAT * 4;
+        let coordinator = election.coordinator(links).filter(is_in_touch);
+        let of_coordinator = coordinator.map_or(of_own, |link| link.confirmation.confirmed);
         let is_stored = |&serial: &u64| {
             has_store_majority(log, links, |_, link| link.confirmation.confirmed >= serial) == Some(true)
         };

@@ -36,6 +36,8 @@ pub struct Link {
     pub missing: u64,
     /// The peer has all statuses up to this serial.
     pub echoed: u64,
+    /// When that last advanced.
+    pub echoed_at: Instant,
     pub confirmation: Confirmation,
     pub contributed: Contributed,
     received: u64,
@@ -88,6 +90,7 @@ impl Link {
             since: 0,
             missing: 0,
             echoed: 0,
+            echoed_at: now,
             confirmation: Confirmation::default(),
             contributed: Contributed::Nothing,
             received: 0,
@@ -252,7 +255,9 @@ impl Link {
             self.send_at = Some(now);
         }
         if sequence.is_synced {
-            self.echoed = echo;
+            if core::mem::replace(&mut self.echoed, echo) < echo {
+                self.echoed_at = now;
+            }
             self.unconfirmed.take_if(|&mut (serial, _)| serial <= echo);
         } else if echo >= self.based_on {
             self.push_all(now);
