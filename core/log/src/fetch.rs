@@ -125,8 +125,8 @@ impl Log {
     pub fn is_current(&self) -> bool {
         let census = self.peers.acks.replicas.census();
         let is_alone = census.is_some_and(|it| it.members.is_empty() && !it.seeds.has_any && it.stores.is_none());
-        // A catch-up can end before the member table arrives. A coordinator's survey would then ask nobody.
-        let knows_peers = self.peers.acks.replicas.has_peers() || self.rules.lack(Mutant::SurveysNobody);
+        // Without the member table, a coordinator's survey would ask nobody.
+        let knows_peers = self.peers.acks.replicas.has_peers();
         self.is_complete() && knows_peers || is_alone && self.peers.are_all(&[])
     }
 

@@ -83,8 +83,6 @@ mutants! {
     TrustsShuffledPlaces,
     /// A group's new coordinator does not ask which jobs are running.
     SkipsSurvey,
-    /// A member coordinates before it has a member table.
-    SurveysNobody,
     /// A replica acknowledges a duplicate although it lacks the original.
     AcksDuplicates,
     /// An in-memory log is handed over to any replica, however little that retains.

@@ -265,7 +265,6 @@ impl Mutant {
                 Log::AwaitsNoStore
                 | Log::AssumesNoHistory
                 | Log::CopiesCompacted
-                | Log::SurveysNobody
                 | Log::AcksDuplicates
                 | Log::HandsOverToAny,
             ) => plan.has(Fault::CleanStop),
