@@ -203,6 +203,20 @@ def test_an_emptied_store_copies_everything_and_the_stores_can_be_replaced(shop)
     assert (late.log("jobs").stats().events, synchronized(late, "state")["tea"]) == (3002, b"4")
 
 
+@pytest.mark.slow
+def test_a_total_order_continues_without_the_only_store_that_votes(shop):
+    log = shop.client().log("jobs", one_order=True)
+    log.append(b"before")
+    assert data(log) == [b"before"]
+    a, _, c = shop.stores
+    shop.stores += [shop.prepare(name, stores="").start() for name in "de"]
+    a.sees(6)
+    a.run("stores", "set", "c,d,e")
+    c.kill()
+    log.append(b"after")
+    assert [(event.position, event.data) for event in log.read(timeout=LIMIT)] == [(1, b"before"), (2, b"after")]
+
+
 def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_it(shop):
     client, (a, _, c) = shop.client(), shop.stores
     log = client.log("jobs", keep_events=5)

@@ -2,7 +2,7 @@
 //!
 //! The members that have such a log open compete for a lock. For each [`Cut`], its holder stores a proposal on a
 //! majority of the *anchors*, commits it at the voters with a compare-and-set, and announces it in the log. The anchors
-//! are the voters in the replica set, or all replicas if it has no voter.
+//! are the declared stores, or else the voters in the replica set, or all replicas if it has no voter.
 //!
 //! Volatile voters can forget the last cut. So, as in Paxos, a new holder first fences off its predecessors with a
 //! higher term, fetches from a majority of the anchors, and re-proposes the proposal with the highest term.
@@ -73,6 +73,7 @@ enum State {
     Syncing {
         agreed: Cut,
         since: Instant,
+        sync: u64,
         asked: Vec<RunId>,
     },
     Leading,
@@ -205,22 +206,24 @@ impl Sequencer {
                 return (State::Fencing(agreed), Step::Request(request));
             }
             State::Fencing(_) | State::Committing(_) if status.commit == Commit::Failed => return RESIGN,
-            State::Fencing(agreed) if is_written => State::Syncing { agreed, since: now.mono, asked: Vec::new() },
+            State::Fencing(agreed) if is_written => {
+                State::Syncing { agreed, since: now.mono, sync: log.peers.survey.request_sync(), asked: Vec::new() }
+            }
             State::Committing(cut) if is_written => {
                 if cut.list.is_some() && Anchors::new(log, &status.voters).are_durable() {
                     notify(&cut, log, out);
                 }
                 announce(now, cut, log)
             }
-            State::Syncing { agreed, since, mut asked } => {
+            State::Syncing { agreed, since, sync, mut asked } => {
                 let anchors = Anchors::new(log, &status.voters);
-                if anchors.may_resume(&agreed, since) {
+                if anchors.may_resume(&agreed, since, sync) {
                     return (self.resume(now, agreed, log), Step::Advanced);
                 }
                 if let Some(source) = anchors.next_source(since, &mut asked) {
                     log.fetch_from(now, source, out);
                 }
-                return (State::Syncing { agreed, since, asked }, Step::Waiting);
+                return (State::Syncing { agreed, since, sync, asked }, Step::Waiting);
             }
             State::Leading if self.has_work(log) => self.lead(now, log, out),
             State::Drafting(Some(Drafted { cut, resume_at, has_all, damaged })) => {

@@ -51,6 +51,9 @@ fn cause(status: &Status, log: &Log) -> Option<String> {
             Some(name) => format!("the log is stored in the data_dir of {name}; start or forget that member"),
             None => "the replica set is unknown; start the seeds".into(),
         },
+        None if !missing.is_empty() && log.peers.acks.replicas.stores().is_some() => {
+            format!("it needs the stores {}; start them, and check their disks and the network", missing.join(", "))
+        }
         None if !missing.is_empty() => {
             format!(
                 "it needs the copies of {}; bring them back, or forget those that are gone for good",

@@ -3,6 +3,7 @@
 //! - An opening shows every write that was confirmed before it, and nothing of a deleted map.
 //! - No write is confirmed in an epoch that a majority of the stores had left.
 //! - A reader gets each event once, after those that its writer had read or that were confirmed before it opened.
+//! - With `one_order`, all readers get the events in the same order.
 //! - An event that any client has seen is never lost, and an idempotency key is appended once.
 //! - No client gets an event that the access rules withhold from it.
 //! - Each confirmed event becomes a job, and no job is delivered twice with one attempt.
@@ -36,6 +37,8 @@ pub(super) struct Ledger {
     keys: BTreeMap<Number, u64>,
     /// The events that were confirmed to their writers, or shown to any client.
     events: BTreeSet<Number>,
+    /// With `one_order`, the longest sequence that a client has read.
+    order: Vec<Number>,
     /// The confirmed events that are their own idempotency keys.
     keyed: Vec<Number>,
     predecessors: BTreeMap<Number, Vec<Number>>,
@@ -294,6 +297,11 @@ impl Trial {
             let mut predecessors = self.ledger.predecessors.get(&number).into_iter().flatten();
             if let Some(before) = predecessors.find(|before| !client.read.contains(before)) {
                 return Err(format!("it reads event {number} before event {before}"));
+            }
+            match self.ledger.order.get(client.read.len()) {
+                Some(&other) if other != number => return Err(format!("it reads event {number} in place of {other}")),
+                None if self.is_ordered => self.ledger.order.push(number),
+                _ => {}
             }
             if !client.read.insert(number) {
                 return Err(format!("it reads event {number} twice"));

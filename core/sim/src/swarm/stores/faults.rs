@@ -144,10 +144,7 @@ impl Trial {
         for _ in 0..[0, 1, 2, 2, 2, 2, 3, 4][self.rng.index(8)] {
             names.swap_remove(self.rng.index(names.len()));
         }
-        // The anchors of a total order are the voters that have the log open.
-        if !self.is_ordered {
-            self.set_stores(operator, &Vec::from_iter(names.iter().map(|name| &**name)));
-        }
+        self.set_stores(operator, &Vec::from_iter(names.iter().map(|name| &**name)));
     }
 
     fn set_stores(&mut self, operator: NodeIndex, names: &[&str]) {
@@ -176,7 +173,7 @@ impl Trial {
         self.recover()?;
         let before = self.catalog().map(|catalog| catalog.epoch);
         let stores = self.stores();
-        match (0..MACHINES).find(|i| !stores.contains(i) && !self.is_ordered).filter(|_| self.rng.chance(1, 2)) {
+        match (0..MACHINES).find(|i| !stores.contains(i)).filter(|_| self.rng.chance(1, 2)) {
             Some(newcomer) => self.set_stores(0, &[&format!("n{newcomer}")]),
             None => self.change_stores(0),
         }
@@ -255,7 +252,6 @@ impl Trial {
 
     /// Two members that are not among the stores-to-be share data, and then the cluster adopts stores.
     pub(super) fn adopt(&mut self) -> Checked {
-        self.is_ordered = false;
         let (map, log, options) = (collection_id(MAP.0, MAP.2, MAP.1), log_id(NAME), self.log_options());
         for i in [3, 4] {
             self.world.open_named_collection(i, MAP, self.tuning, |_| {}).map_err(|error| error.text)?;
