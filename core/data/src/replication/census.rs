@@ -20,7 +20,7 @@ use bruit_base::view::MemberState;
 pub struct Census {
     pub taken_at: Instant,
     pub me: Listed,
-    /// All other members, sorted by name.
+    /// The other members, sorted by name. With declared stores, clients that have left are omitted.
     pub members: Vec<Listed>,
     /// Runs that an operator has forgotten.
     pub forgotten: Vec<RunId>,

@@ -125,7 +125,8 @@ impl Engine {
 
     pub fn census(&self, now: Now) -> Arc<Census> {
         let me = self.members.local();
-        let others = || self.members.iter().map(|(_, entry)| entry).filter(|entry| entry.run != me.run);
+        let matters = |entry: &&Entry| entry.run != me.run && !self.is_past_client(entry);
+        let others = || self.members.iter().map(|(_, entry)| entry).filter(matters);
         let mut members: Vec<Listed> = others().map(|entry| self.listed(entry)).collect();
         sort_by(&mut members, |a, b| a.name.cmp(&b.name));
         let mut live: Vec<&Entry> = others().filter(|entry| entry.is_live()).collect();
@@ -152,6 +153,14 @@ impl Engine {
             join_timeout: self.config.join_timeout,
             stores: self.catalog().map(|catalog| (catalog.clone(), self.stores.identity())),
         })
+    }
+
+    /// The member table can list thousands of these, and no replica depends on them.
+    fn is_past_client(&self, entry: &Entry) -> bool {
+        entry.has_left()
+            && self.catalog().is_some_and(|catalog| !catalog.has_name(&entry.name))
+            && entry.traits().flags & HAS_STORES == 0
+            && Holdings(entry.metadata.holdings()).stores().next().is_none()
     }
 
     fn listed(&self, entry: &Entry) -> Listed {

@@ -247,7 +247,7 @@ impl Engine {
         let (me, catalog) = (self.run(), self.stores.catalog.as_deref());
         let deleted_at = catalog.and_then(|catalog| catalog.deletions.last()).map_or(0, |&(_, version)| version);
         let (mut markers, mut stale) = (Vec::new(), SortedSet::new());
-        for (_, entry) in self.members.iter().filter(|(_, entry)| entry.run != me) {
+        for (_, entry) in self.members.iter().filter(|(_, it)| it.run != me && (it.is_live() || deleted_at > 0)) {
             let marker = entry.metadata.stores().and_then(|bytes| ack_messages::read::<Marker>(bytes).ok()?);
             let may_write = self.role_in(entry) > Role::ReadOnly;
             // A read-only member publishes no marker.
