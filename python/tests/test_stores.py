@@ -237,11 +237,14 @@ def test_the_catalog_keeps_a_logs_options_until_an_operator_changes_or_deletes_i
     for iterator in iterators:
         with pytest.raises(bruit.StateError, match="deleted"):
             list(iterator)
+        with pytest.raises(bruit.StateError, match="deleted"):
+            iterator.next(LIMIT)
     until(lambda: not list((a.path / "data").glob("log-*")), LIMIT)
     # An append that overlaps the deletion is canceled instead.
     until(lambda: log._log.is_closed, LIMIT)
-    with pytest.raises(bruit.StateError, match="deleted"):
-        log.append(b"too late")
+    for call in log.stats, log.readers, lambda: log.append(b"too late"):
+        with pytest.raises(bruit.StateError, match="deleted"):
+            call()
     client.log("jobs").append(b"new")
     c.start()
     shop.settle(2)
@@ -263,7 +266,7 @@ def test_a_log_that_is_created_after_a_deletion_is_like_a_new_one(shop):
 @pytest.mark.slow
 def test_a_running_cluster_adopts_stores(fleet, tmp_path):
     shop = Shop(fleet, stores="")
-    former = shop.client(name="former", stores="", data_dir=str(tmp_path / "former"))
+    former = shop.client(name="former", stores="", data_dir=str(tmp_path / "former"), sync_interval="1h")
     former.wait_for(4, timeout=LIMIT)
     former.log("jobs").append(b"before").wait("majority", LIMIT)
     former.map("state").put("tea", "4").wait("majority", LIMIT)
@@ -273,11 +276,32 @@ def test_a_running_cluster_adopts_stores(fleet, tmp_path):
     until(lambda: data(diskless) == [b"its only copy"], LIMIT)
     former.log("jobs").append(b"after").wait("majority", LIMIT)
     former.map("state").put("milk", "1").wait("majority", LIMIT)
+    expected, writer, follower = [b"before", b"after"], shop.client().log("jobs"), former.log("jobs").follow()
+    assert [follower.next(LIMIT).data for _ in expected] == expected
+    for event in b"x", b"y", b"z":
+        writer.append(event)
+        assert follower.next(LIMIT).data == event
     former.stop()
     client = shop.client()
-    assert data(client.log("jobs")) == [b"before", b"after"]
+    assert data(client.log("jobs")) == [*expected, b"x", b"y", b"z"]
     until(lambda: data(client.log("volatile")) == [b"its only copy"], LIMIT)
     assert sorted(synchronized(client, "state")) == ["milk", "tea"]
+
+
+@pytest.mark.slow
+def test_a_total_order_waits_for_a_former_replica_that_has_its_beginning(fleet, tmp_path):
+    shop, own = Shop(fleet, stores=""), {"name": "former", "quorum": "a,b,c", "data_dir": str(tmp_path / "former")}
+    former = shop.client(stores="", **own)
+    former.log("jobs", one_order=True).append(b"old")
+    assert data(former.log("jobs", one_order=True)) == [b"old"]
+    former.leave()
+    former.stop()
+    shop.stores[0].run("stores", "set", "a,b,c")
+    log = shop.client().log("jobs", one_order=True)
+    log.append(b"new")
+    until(lambda: any("in the data_dir of former" in store.read("log") for store in shop.stores), LIMIT)
+    with shop.client(**own).log("jobs", one_order=True):
+        assert [(event.position, event.data) for event in log.read(timeout=LIMIT)] == [(1, b"old"), (2, b"new")]
 
 
 @pytest.mark.slow
@@ -474,3 +498,27 @@ def test_clients_are_refused_by_a_full_queue_and_manage_its_groups(shop):
     log.delete_group("mail")
     with pytest.raises(bruit.NotFoundError, match="no such group"):
         log.redrive("mail")
+
+
+def test_a_store_that_has_missed_events_lends_no_room(shop):
+    (a, b, c), log = shop.stores, shop.client(store_timeout="3s").log("jobs", keep_events=3, keep_unacked=True)
+    assert data(log) == []
+    until(lambda: list((c.path / "data").glob("log-*")), LIMIT)
+    c.kill()
+    log.append_all([("", b"job")] * 3)
+    a.kill()
+    b.kill()
+    c.start()
+    with pytest.raises(bruit.TimeoutError, match="nothing was added"):
+        log.append(b"surplus")
+
+
+def test_the_records_of_a_total_order_take_no_room_in_a_queue(shop):
+    log = shop.client().log("jobs", keep_events=6, keep_unacked=True, one_order=True)
+    log.append(b"first")
+    with log.consume("mail") as worker:
+        worker.next(LIMIT).ack()
+        until(lambda: not any(group.lag for group in log.readers()), LIMIT)
+    for number in range(5):
+        log.append(b"%d" % number)
+        assert data(log, last=1) == [b"%d" % number]

@@ -95,6 +95,8 @@ pub struct Groups {
     /// What [`Log::reserve`] may hand out without measuring again.
     pub(super) room: Option<Room>,
     pub purged: Arc<VersionVector>,
+    /// The internal events that have arrived in this opening. They are no jobs, but only a coordinator finishes them.
+    notes: DotSet,
     /// The groups that have had a consumer, keyed by the high half of its ID. That half is random, so IDs from other
     /// openings of the log do not match.
     joined: BTreeMap<u64, GroupKey>,

@@ -157,7 +157,11 @@ impl Log {
         if let Some(from) = round.source {
             self.fetch_from(now, from, out);
         }
-        out.outgoing.extend(round.partner.map(|to| self.repair.probe(to, (&self.stored, NO_ENTRIES))));
+        // Clients write only to the stores, so those tell the other full copies.
+        let stores = self.peers.acks.replicas.stores().filter(|stores| stores.is_store());
+        let copies = self.peers.live().filter(|peer| stores.is_some_and(|it| !it.catalog.has_name(&peer.name)));
+        let partners = round.partner.into_iter().chain(copies.map(|peer| peer.run));
+        out.outgoing.extend(partners.map(|to| self.repair.probe(to, (&self.stored, NO_ENTRIES))));
     }
 
     pub(super) fn follow_survey(&mut self, now: Now, out: &mut Outcome) {

@@ -439,6 +439,7 @@ impl Log {
                     self.index.add(position, is_note, Some(created.unwrap_or(u64::MAX).min(now.wall.0)), record.len());
                     if is_note && let Ok(Record::Event(note)) = Record::read(record) {
                         self.order.on_note(&note, position, &mut self.index);
+                        self.exclude_from_lag(dot);
                     } else if self.settings.is_ordered {
                         self.order.on_event(dot);
                     }

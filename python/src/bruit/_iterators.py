@@ -120,7 +120,11 @@ class Stream(Generic[T]):
             if item is not None:
                 return self._made(item)
             if queue is self._queue:
+                self._check_source()
                 return None
+
+    def _check_source(self) -> None:
+        """Raise if a failure explains why there is no item."""
 
     # asyncio interface.
 
@@ -149,6 +153,7 @@ class Stream(Generic[T]):
             if item is not None:
                 return self._made(item)
             if queue is self._queue and (ended or not await self._readable(loop, until)):
+                self._check_source()
                 return None
 
     def _ready(self) -> Optional[T]:

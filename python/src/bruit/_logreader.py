@@ -134,12 +134,15 @@ class LogReader(Stream[LogEvent]):
             raise StopAsyncIteration
         return event
 
+    def _check_source(self) -> None:
+        if not self._is_closed:
+            self._log.check_catalog()
+
     def _check_end(self) -> None:
         """Raise if ending the iteration here would hide events from the caller."""
         native, log = self._native, f"log {self._log.name!r}"
         if self._is_closed:
             return
-        self._log.check_catalog()
         if native.ended and not self._to_end:
             return
         if not native.is_finished:

@@ -93,6 +93,9 @@ class Consumer(Stream[Job]):
             yield RETRY if was_stalled else timeout
             if not was_stalled and not self._native.is_stalled:
                 break
+        self._check_source()
+
+    def _check_source(self) -> None:
         self._log.check_catalog()
 
     def _open(self, native: _native.Node) -> Any:

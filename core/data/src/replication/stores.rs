@@ -73,6 +73,6 @@ impl Stores {
             return ("the stores do not answer in time".into(), "run `bruit doctor`");
         }
         let cause = format!("{} of {} stores are missing: {}", silent.len(), all.len(), list(&Vec::from_iter(silent)));
-        (cause, "start them, and check their disks and the network")
+        (cause, "start them, or run `bruit doctor` if they are running")
     }
 }

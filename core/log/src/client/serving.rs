@@ -216,7 +216,7 @@ impl Log {
                 Some((_, reader)) if reader.place() == place => self.await_page(0, caller, reader),
                 _ => self.reply(caller, &Reply::Unknown, &[], 0, out),
             },
-            Request::Commit(_) | Request::Reserve(_) => serving.syncing.push_front(queued(0, request)),
+            Request::Commit(_) => serving.syncing.push_front(queued(0, request)),
             _ if self.rules.lack(Mutant::ServesWithoutSync) => serving.syncing.push_back(queued(0, request)),
             _ => serving.syncing.push_back(queued(self.peers.survey.request_sync(), request)),
         }

@@ -28,6 +28,9 @@ const INTRODUCTION: Duration = Duration::from_secs(1);
 /// A store lends a client this fraction of the log's room, so that few appends have to ask. Not derived.
 const SHARES: u64 = 16;
 
+/// The maximum number of runs of internal events that are remembered. The others count as jobs. Not derived.
+const NOTES_MAX: usize = 512;
+
 /// The typical size of a record without its author, topic and payload.
 const HEADER: usize = 24;
 
@@ -228,8 +231,17 @@ impl Log {
     fn lag(&self, done: &DotSet) -> Option<Lag> {
         let unfinished = |dot| done.lacks(self.retained_up_to(dot));
         let suffix = self.index.unfinished_suffix(|dot| unfinished(dot) == 0)?;
-        let events = suffix.last.iter().map(unfinished).fold(0, u64::saturating_add).min(suffix.events);
-        Some(Lag { suffix, events })
+        let notes = self.retained_runs(&self.groups.notes).map(|run| done.lacks(run)).sum();
+        let events = suffix.last.iter().map(unfinished).fold(0, u64::saturating_add);
+        Some(Lag { events: events.saturating_sub(notes).min(suffix.events), suffix })
+    }
+
+    pub(crate) fn exclude_from_lag(&mut self, note: Dot) {
+        if self.groups.notes.runs().len() >= NOTES_MAX {
+            let later = self.groups.notes.runs().skip(NOTES_MAX / 2).collect();
+            self.groups.notes = later;
+        }
+        self.groups.notes.insert(note);
     }
 
     /// The writer's events up to this one that neither retention nor a purge has removed.
@@ -239,7 +251,11 @@ impl Log {
     }
 
     fn retained(&self, events: &DotSet) -> DotSet {
-        events.runs().map(|(first, last)| (first.max(self.retained_up_to(first).0), last)).collect()
+        self.retained_runs(events).collect()
+    }
+
+    fn retained_runs(&self, events: &DotSet) -> impl Iterator<Item = Run> {
+        events.runs().map(|(first, last)| (first.max(self.retained_up_to(first).0), last))
     }
 }
 

@@ -30,6 +30,15 @@ impl<'a> Anchors<'a> {
         self.log.peers.acks.replicas.missing().iter().filter(|name| self.has(name))
     }
 
+    /// A member that may have the order's beginning from before the stores were adopted, and does not have the log open.
+    pub fn absent_founder(&self) -> Option<&NodeName> {
+        let (replicas, stores) = (&self.log.peers.acks.replicas, self.stores?);
+        let (census, key) = (replicas.census().filter(|_| self.log.order.last().number == 0)?, replicas.store_key);
+        let listed = census.members.iter().filter(|member| member.holdings.state_of(key).is_some());
+        let mut holders = listed.map(|member| &member.name).chain(census.holders_of(key).map(|(name, _)| name));
+        holders.find(|&name| !stores.catalog.has_name(name) && replicas.live().all(|peer| peer.name != *name))
+    }
+
     /// Whether the live peers that pass the test form a majority, together with this replica.
     fn is_majority(&self, test: impl Fn(&ReplicaPeer) -> bool) -> bool {
         let (replicas, own) = (&self.log.peers.acks.replicas, usize::from(self.has(&self.log.settings.name)));
@@ -71,7 +80,7 @@ impl<'a> Anchors<'a> {
             || log.is_complete()
                 && has_majority
                 && (!needs_all || log.peers.live().all(has_fetched))
-                && (!is_short || self.missing().next().is_none())
+                && (!is_short || self.missing().next().is_none() && self.absent_founder().is_none())
     }
 
     /// The replica to fetch from now: each in turn, anchors first.

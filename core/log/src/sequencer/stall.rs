@@ -52,7 +52,7 @@ fn cause(status: &Status, log: &Log) -> Option<String> {
             None => "the replica set is unknown; start the seeds".into(),
         },
         None if !missing.is_empty() && log.peers.acks.replicas.stores().is_some() => {
-            format!("it needs the stores {}; start them, and check their disks and the network", missing.join(", "))
+            format!("it needs the stores {}; start them, or run `bruit doctor` if they are running", missing.join(", "))
         }
         None if !missing.is_empty() => {
             format!(
@@ -60,6 +60,9 @@ fn cause(status: &Status, log: &Log) -> Option<String> {
                 missing.join(", ")
             )
         }
-        None => return None,
+        None => format!(
+            "its first events are in the data_dir of {}; open the log there, or forget that member",
+            anchors.absent_founder()?
+        ),
     })
 }

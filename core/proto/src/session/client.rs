@@ -50,6 +50,9 @@ impl LogSession {
 
     /// The error of a call that has timed out. `outcome` says what became of it.
     pub fn lacks_stores(&self, outcome: &str) -> Error {
+        if let Err(deleted) = self.session.check_exists() {
+            return deleted;
+        }
         let (cause, remedy) = self.session.store_obstacle();
         Error::new(Code::Timeout, format!("{}: {cause}; {outcome}. Remedy: {remedy}", self.session.label()))
     }
