@@ -9,7 +9,7 @@ use super::super::peers::Outgoing;
 use super::super::version_vector::{Dot, VersionVector, Writer};
 use super::Acks;
 use bruit_base::id::RunId;
-use bruit_base::time::Now;
+use bruit_base::time::{Instant, Now};
 
 /// The maximum number of questions that wait for their writes. Beyond it all are dropped, and live writers retry.
 const ASKED_MAX: usize = 4096;
@@ -20,6 +20,8 @@ pub(super) struct Asker {
     /// The digest of the asker's replica set. `None` for an earlier release.
     digest: Option<u64>,
     is_durable: bool,
+    /// When it first asked.
+    since: Instant,
 }
 
 /// What a collection's journal has made durable.
@@ -90,7 +92,7 @@ impl Acks {
     ) -> bool {
         let digest = question.as_ref().map(|question| question.digest);
         let Question { set, vector, is_urgent, is_durable, .. } = question.unwrap_or_default();
-        let asker = Asker { run, digest, is_durable: is_durable && self.disk.is_some() };
+        let asker = Asker { run, digest, is_durable: is_durable && self.disk.is_some(), since: now.mono };
         set.into_iter().for_each(|set| self.replicas.merge(now.mono, set));
         self.disk.iter_mut().filter(|_| is_durable).for_each(Disk::request_sync);
         let held = self.synced_for(asker).unwrap_or(known);
@@ -125,9 +127,11 @@ impl Acks {
             .find(|(seq, other)| (*seq, other.run, other.is_durable) == (dot.seq, run, asker.is_durable))
         {
             Some((_, other)) => {
-                *other = asker;
+                *other = Asker { since: other.since, ..asker };
+                // A busy writer's retry timer also repeats questions about writes that are still on their way.
+                let is_overdue = now.mono >= other.since + self.patience / 2;
                 // No other store may have that write, and a client's copy does not last.
-                return self.replicas.stores().is_some() && !known.covers(dot) && !self.is_leaving();
+                return is_overdue && self.replicas.stores().is_some() && !known.covers(dot) && !self.is_leaving();
             }
             None => {
                 asked.push((dot.seq, asker));
@@ -168,7 +172,7 @@ impl Acks {
 
     fn have(
         &self,
-        Asker { run: to, digest: theirs, is_durable }: Asker,
+        Asker { run: to, digest: theirs, is_durable, .. }: Asker,
         known: Dot,
         covers: Option<u64>,
     ) -> Option<Outgoing> {
