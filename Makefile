@@ -77,7 +77,7 @@ help:
 	@echo '                   bench-memory, bench-consensus, bench-queues, bench-web'
 	@echo 'make bench-stores  declared stores and their clients, beside JetStream; ARGS=--help lists the rows and sizes'
 	@echo 'make bench-network bruit, etcd and NATS on slow and lossy links, a quarter of an hour, as root; ARGS=--help lists the options'
-	@echo 'make bench-scaling maps, logs and locks among 10 to 1,000 simulated members, about four minutes'
+	@echo 'make bench-scaling maps, logs, stores and locks among 10 to 1,000 simulated members, about 25 minutes'
 	@echo 'make figures       regenerates the published figures from bench/results'
 	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above docs/design/performance.md'
 	@echo 'make papers        the experiments of the papers, scaled down; make papers-full runs them at full size'

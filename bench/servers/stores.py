@@ -20,7 +20,7 @@ from running import leave_nobody_behind
 from samples import Trouble, number
 from stores_members import BATCH, WARNINGS, Bruit, JetStream, Process
 
-# The size of a job in the large log. The clients or producers of a baseline, which is also how many clients visit at once.
+# The size of a job in the large log. The clients of a baseline, which is also how many clients visit at once.
 LARGE_JOB, FEW = 1000, 10
 
 # Seconds for the gossip about arrivals and departures to end. Chosen.
@@ -179,47 +179,17 @@ def beside_jetstream(options: argparse.Namespace, stack: contextlib.ExitStack) -
         yield ratio(f"{label}; JetStream", values["bruit"], values["nats"], goal)
 
 
-def producers(options: argparse.Namespace, stack: contextlib.ExitStack) -> Iterator[str]:
-    def costs(count: int) -> list[tuple[float, ...]]:
-        with Cluster() as cluster:
-            cluster.start()
-            hosts, found = [cluster.enter_context(Process(Bruit)) for _ in range(FEW)], []
-            for _ in range(count // FEW):
-                together(hosts, "start", cluster.options)
-            together(hosts, "open")
-            together(hosts, "take_turns", count // FEW)
-            everyone, store = [*cluster.stores, *hosts], cluster.stores[0]
-            together(everyone, "sees", count + 3)
-            time.sleep(SETTLE)
-            for _ in range(options.rounds):
-                stored, sent, began = store.call("stored"), usage(everyone)[1], time.monotonic()
-                together(hosts, "take_turns", events // FEW)
-                seconds, busy = time.monotonic() - began, usage(everyone)[1]
-                time.sleep(seconds)
-                totals = busy - sent, usage(everyone)[1] - busy, store.call("stored") - stored
-                found.append([total / events for total in totals])
-            return list(zip(*found))
-
-    many = options.producers // FEW * FEW
-    events = max(many, options.appends // FEW * FEW)
-    labels = {"Bytes sent per event": "≤ 2", "The same, idle for as long": "", "Bytes stored per event": "≤ 2"}
-    for (label, goal), base, ours in zip(labels.items(), costs(FEW), costs(many)):
-        yield ratio(f"{label}, {many:,} producers; {FEW}", ours, base, goal)
-
-
 # Rows that share a cluster.
 GROUPS = {
     ("first-job", "memory"): large_log,
     ("clients",): past_clients,
     ("throughput", "append"): beside_jetstream,
-    ("producers",): producers,
 }
 
 # The default, the minimum and the meaning of each option.
 SIZES = {
     "megabytes": (1000, 1, "finished jobs in the large log"),
     "clients": (10_000, 2 * FEW, "clients that append one job each"),
-    "producers": (1000, FEW, f"producers, in {FEW} processes"),
     "jobs": (50_000, 1, "jobs per trial of throughput"),
     "appends": (1000, 1, "single appends per trial"),
     "rounds": (5, 1, "trials per figure"),

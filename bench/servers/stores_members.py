@@ -119,57 +119,52 @@ class Queue:
 
 
 class Bruit(Queue):
-    """A store, a client, or several clients that only produce."""
+    """A store or a client."""
 
-    def __init__(self) -> None:
-        self.nodes: list[bruit.aio.Node] = []
-        self.logs: list[bruit.aio.EventLog] = []
-        self.jobs: Any = None
+    jobs: Any = None
 
     async def start(self, options: dict[str, Any]) -> None:
-        self.nodes.append(bruit.aio.Node(**options))
-        await self.nodes[-1].start()
+        self.node = bruit.aio.Node(**options)
+        await self.node.start()
 
     async def open(self) -> None:
-        self.logs = [node.log("jobs") for node in self.nodes]
+        self.log = self.node.log("jobs")
 
     async def stop(self) -> float:
         began = time.monotonic()
-        await self.nodes[0].leave()
-        await self.nodes[0].stop()
+        await self.node.leave()
+        await self.node.stop()
         return time.monotonic() - began
 
     async def sees(self, count: int) -> None:
-        while len(self.nodes[0].members().alive) != count:
-            await asyncio.sleep(0.1)
+        """Also waits until the failure detector has stopped probing the members that were killed."""
+        refused = -1
+        while len(self.node.members().alive) != count or refused < (refused := self.node.stats()["unreachable"]) - 1:
+            await asyncio.sleep(5)
 
     async def append(self, data: bytes) -> None:
-        await self.logs[0].append(data)
+        await self.log.append(data)
 
     async def pipeline(self, jobs: list[bytes]) -> None:
-        await asyncio.gather(*map(self.logs[0].append, jobs))
+        await asyncio.gather(*map(self.log.append, jobs))
 
     async def append_all(self, jobs: list[bytes]) -> None:
-        await self.logs[0].append_all([("", job) for job in jobs])
-
-    async def take_turns(self, count: int) -> None:
-        for number in range(count):
-            await self.logs[number % len(self.logs)].append(random.randbytes(SIZE))
+        await self.log.append_all([("", job) for job in jobs])
 
     async def take(self, count: int) -> None:
-        self.jobs = self.jobs or self.logs[0].consume("workers")
+        self.jobs = self.jobs or self.log.consume("workers")
         for _ in range(count):
             (await self.jobs.__anext__()).ack()
 
     async def consume(self, count: int) -> None:
         """Returns when the stores have the acknowledgements."""
         await self.take(count)
-        while any(group.lag for group in self.logs[0].readers()):
+        while any(group.lag for group in self.log.readers()):
             await asyncio.sleep(0.005)
 
     async def read(self, count: int) -> None:
         found = 0
-        async for _ in self.logs[0].read():
+        async for _ in self.log.read():
             found += 1
         if found != count:
             raise Trouble(f"read {found} of {count} events")
@@ -186,12 +181,9 @@ class Bruit(Queue):
         """CPU seconds, and bytes sent."""
         return time.process_time(), self.traffic("out")
 
-    async def stored(self) -> int:
-        return self.nodes[0].stats()["event_log_bytes"]
-
     def traffic(self, way: str) -> int:
-        every = (node.stats() for node in self.nodes)
-        return sum(stats[f"datagram_bytes_{way}"] + stats[f"record_bytes_{way}"] for stats in every)
+        stats = self.node.stats()
+        return stats[f"datagram_bytes_{way}"] + stats[f"record_bytes_{way}"]
 
 
 class JetStream(Queue):

@@ -1,6 +1,6 @@
-//! Traffic and convergence of maps, logs and locks as a simulated cluster grows.
+//! Traffic and convergence of maps, logs, stores and locks as a simulated cluster grows.
 //!
-//!     cargo bench --package bruit-sim --bench scaling -- [membership|map|log|lock…] [members…]
+//!     cargo bench --package bruit-sim --bench scaling -- [membership|map|log|stores|lock…] [members…]
 //!
 //! Time is virtual and the seed is fixed, so every machine gets the same figures. `BRUIT_UPDATE=1` writes those of a full run into
 //! docs/design/performance.md.
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
         } else if let Some(workload) = WORKLOADS.iter().find(|(name, _)| name.eq_ignore_ascii_case(arg)) {
             workloads.push(*workload);
         } else {
-            eprintln!("{arg}: expected membership, map, log, lock, or a cluster size of at least 4");
+            eprintln!("{arg}: expected membership, map, log, stores, lock, or a cluster size of at least 4");
             return ExitCode::FAILURE;
         }
     }

@@ -4,6 +4,7 @@
 
 mod data;
 mod locks;
+mod stores;
 
 use bruit_proto::config::Config;
 use bruit_sim::{Duration, Topology, World};
@@ -14,8 +15,13 @@ pub type Figure = (&'static str, Vec<f64>);
 /// Takes the number of members. It returns the same labels for every size.
 type Workload = fn(usize) -> Vec<Figure>;
 
-pub const WORKLOADS: [(&str, Workload); 4] =
-    [("Membership", membership), ("Map", data::map), ("Log", data::log), ("Lock", locks::lock)];
+pub const WORKLOADS: [(&str, Workload); 5] = [
+    ("Membership", membership),
+    ("Map", data::map),
+    ("Log", data::log),
+    ("Stores", stores::queue),
+    ("Lock", locks::lock),
+];
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -50,9 +56,16 @@ struct Sent(Vec<f64>);
 
 impl Sent {
     fn during<T>(world: &mut World, work: impl FnOnce(&mut World) -> T) -> (T, Sent) {
-        let before = Vec::from_iter((0..world.len()).map(|i| world.sent_by(i).1));
-        let result = work(world);
-        (result, Sent(before.iter().enumerate().map(|(i, before)| (world.sent_by(i).1 - before) as f64).collect()))
+        let before = Sent::so_far(world);
+        (work(world), Sent::so_far(world).since(&before))
+    }
+
+    fn so_far(world: &World) -> Sent {
+        Sent((0..world.len()).map(|i| world.sent_by(i).1 as f64).collect())
+    }
+
+    fn since(self, before: &Sent) -> Sent {
+        Sent(self.0.iter().zip(&before.0).map(|(now, before)| now - before).collect())
     }
 
     fn per(self, divisor: f64) -> Sent {
