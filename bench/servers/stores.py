@@ -82,7 +82,7 @@ def ratio(label: str, ours: Sequence[float], base: Sequence[float], goal: str = 
 def large_log(options: argparse.Namespace, stack: contextlib.ExitStack) -> Iterator[str]:
     def first_jobs() -> list[tuple[float, ...]]:
         found = []
-        for _ in range(options.rounds + 1):
+        for _ in range(visits):
             producer.call("produce", 1)
             with Process(Bruit) as client:
                 found.append(client.call("visit", cluster.options, "take"))
@@ -92,9 +92,11 @@ def large_log(options: argparse.Namespace, stack: contextlib.ExitStack) -> Itera
 
     cluster, count = stack.enter_context(Cluster()).start(), options.megabytes * 1_000_000 // LARGE_JOB
     producer, size = cluster.client(), f"{options.megabytes:,} MB"
+    # The time varies too much for a median of few trials. The first visit is discarded.
+    visits = 12 * options.rounds + 2
     before = first_jobs()
     producer.call("produce", count, "append_all", LARGE_JOB)
-    works = {"read": count + options.rounds + 1} if "memory" in options.rows else {}
+    works = {"read": count + visits} if "memory" in options.rows else {}
     for method, amount in (works | {"consume": count}).items():
         with Process(Bruit) as client:
             client.call("start", cluster.options)
