@@ -104,13 +104,23 @@ impl Trial {
         let backup = self.disks[restored].synced();
         self.crash(absent);
         self.work_on(10)?;
+        // The guarantee needs a running store that has those writes. The absent one may have confirmed some before its crash.
+        let is_copied = |trial: &mut Trial| trial.is_copied_from(restored, stores[1]);
+        self.await_condition("a store never gets the writes of another", is_copied)?;
         self.crash(restored);
         self.disks[restored] = backup;
-        // The guarantee needs a running store that has those writes.
         self.restart(restored);
         self.await_condition("a restored store does not rejoin", |trial| trial.world.live(restored) >= MACHINES - 1)?;
         self.restart(absent);
         self.recover()
+    }
+
+    fn is_copied_from(&self, from: NodeIndex, to: NodeIndex) -> bool {
+        let log = |i| self.world.event_log(i, log_id(NAME)).map(Log::known);
+        let map = |i| self.world.replica(i, collection_id(MAP.0, MAP.2, MAP.1)).map(|map| map.known().common());
+        [(log(from), log(to)), (map(from), map(to))]
+            .into_iter()
+            .all(|(all, copy)| all.is_none_or(|all| copy.is_some_and(|copy| copy.covers_all(all))))
     }
 
     /// Two stores confirm writes that the third misses. One of them loses its directory while the other is down.
