@@ -5,7 +5,8 @@
 - A ```console block is a transcript. `$ COMMAND` runs in a shell. If it ends in `NAME ADDRESS`, it starts the shop NAME, and
   `NAME> COMMAND` types at that shop's prompt. The lines below a command are its exact output.
 
-Free ports replace those on the page, and any fencing token matches any other.
+Free ports replace those on the page, and any fencing token matches any other. The first shop's warning that it is alone is
+ignored, because it depends on how soon the others start.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class Reader:
         deadline = time.monotonic() + LIMIT
         while True:
             output = self.shell(command) if prompt == "$" else self.type(prompt.removesuffix(">"), command)
-            if without_tokens(output) == without_tokens(expected):
+            if normalized(output) == normalized(expected):
                 return
             if not command.startswith(READS) or time.monotonic() > deadline:
                 raise Failure(f"`{prompt} {command}` printed\n{output}\ninstead of\n{expected}")
@@ -131,7 +132,8 @@ class Reader:
         return output.removesuffix(prompt)
 
 
-def without_tokens(output: str) -> str:
+def normalized(output: str) -> str:
+    output = re.sub(r"(?m)^.*this node is alone: .*\n?", "", output)
     return re.sub(r"fencing token \d+", "fencing token", output).strip()
 
 
