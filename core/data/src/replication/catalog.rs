@@ -84,6 +84,7 @@ pub enum Edit {
     Delete(u64, u64),
     /// Starts a change to these stores, or redirects one that is still copying.
     Propose(Vec<NodeName>),
+    /// Begins a joint epoch, or begins it again after the new stores have lost their directories.
     Join(Vec<Seat>),
     Finish,
     /// Replaces the stores without the consent of the old ones.
@@ -166,6 +167,9 @@ impl Catalog {
                 !names.is_empty() && (self.change.is_none() || *names != self.target())
             }
             (Edit::Join(seats), Some(Change::Copying(names))) => seats.iter().map(|seat| &seat.name).eq(names),
+            (Edit::Join(seats), Some(Change::Joint(old))) => {
+                seats != old && seats.iter().map(|seat| &seat.name).eq(old.iter().map(|seat| &seat.name))
+            }
             (Edit::Finish, Some(Change::Joint(_))) => true,
             (Edit::Reset(seats), change) => !seats.is_empty() && (*seats != self.stores || change.is_some()),
             _ => false,

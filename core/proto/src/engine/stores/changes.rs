@@ -77,17 +77,19 @@ impl Engine {
         let seat = |name: &NodeName| {
             self.seat_of(name).or_else(|| catalog.stores.iter().find(|seat| seat.name == *name).cloned())
         };
+        let is_emptied = |old: &Seat| self.seat_of(&old.name).is_some_and(|seat| seat != *old);
         match catalog.has_name(me).then_some(&catalog.change)? {
-            None => {
-                let is_emptied = |old: &Seat| self.seat_of(&old.name).is_some_and(|seat| seat != *old);
-                catalog.stores.iter().any(is_emptied).then(|| Edit::Propose(catalog.target()))
-            }
+            None => catalog.stores.iter().any(is_emptied).then(|| Edit::Propose(catalog.target())),
             Some(Change::Copying(names)) => {
                 let seats: Vec<Seat> = names.iter().map(seat).collect::<Option<_>>()?;
                 let is_ready = |seat: &Seat| catalog.epoch == 0 || catalog.stores.contains(seat) || has_synced(seat);
                 let is_up = |seat: &Seat| self.seat_of(&seat.name).is_some();
                 (seats.iter().all(is_ready) && is_majority(&seats, is_up)).then_some(Edit::Join(seats))
             }
+            // This change could never end. A majority of the old stores still has every confirmed write.
+            Some(Change::Joint(seats)) if !is_majority(seats, |seat| !is_emptied(seat)) => Some(Edit::Join(
+                seats.iter().map(|old| self.seat_of(&old.name).unwrap_or_else(|| old.clone())).collect(),
+            )),
             // The old stores count too, because they pass on the progress of the consumer groups. A store that is
             // emptied during the change is replaced by the next one.
             Some(Change::Joint(_)) => catalog.has_majority(has_synced).then_some(Edit::Finish),

@@ -11,7 +11,7 @@ use bruit_base::outbox::{Agreed, Outbox};
 use bruit_base::time::{Instant, Now};
 use bruit_base::wire::agreement::{Answer, Found, Lookup, Write};
 use bruit_data::replication::ack_messages;
-use bruit_data::replication::catalog::{Catalog, Edit, Seat};
+use bruit_data::replication::catalog::{Catalog, Edit, Seat, is_majority};
 
 const KEY: &[u8] = b"\x0cbruit/storesedits";
 
@@ -97,7 +97,10 @@ impl Engine {
     fn may_propose(&self, edits: &[Edit]) -> bool {
         let stores = &self.stores;
         let is_up = |seat: &Seat| self.seat_of(&seat.name).as_ref() == Some(seat);
-        let has_majority = stores.declared().is_none_or(|catalog| catalog.has_majority(is_up));
+        let has_majority = stores.declared().is_none_or(|catalog| {
+            let joins_again = catalog.is_joint() && edits.iter().any(|edit| matches!(edit, Edit::Join(_)));
+            if joins_again { is_majority(&catalog.stores, is_up) } else { catalog.has_majority(is_up) }
+        });
         let is_current = stores.next.is_none() && stores.markers.iter().all(|peer| peer.marker.rank <= stores.rank);
         is_current && (has_majority || is_forced(edits)) && self.has_first_view()
     }
