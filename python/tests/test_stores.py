@@ -204,6 +204,33 @@ def test_an_emptied_store_copies_everything_and_the_stores_can_be_replaced(shop)
 
 
 @pytest.mark.slow
+def test_a_change_ends_although_a_new_store_loses_its_directory_meanwhile(shop):
+    log, a = shop.client(store_timeout="1m").log("jobs"), shop.stores[0]
+    log.append(b"before")
+    shop.stores += [shop.prepare(name, stores="").start() for name in "de"]
+    d, e = shop.stores[3:]
+    a.sees(6)
+
+    def status(name):
+        return next((store for store in a.json("stores")["stores"] if store["name"] == name), {})
+
+    # The change waits for e until d has its copy. Then d cannot store the joint epoch, which therefore cannot end.
+    e.set_disk_full(True)
+    a.spawn("stores", "set", "d,e")
+    until(lambda: status("d").get("is_synced"), LIMIT)
+    d.set_disk_full(True)
+    e.set_disk_full(False)
+    until(lambda: status("e").get("counts"), LIMIT)
+    d.kill()
+    shutil.rmtree(d.path / "data")
+    d.start()
+    log.append(b"after")
+    shop.settle(3)
+    assert [store["name"] for store in d.json("stores")["stores"]] == ["d", "e"]
+    assert data(shop.client().log("jobs")) == [b"before", b"after"]
+
+
+@pytest.mark.slow
 def test_a_total_order_continues_without_the_only_store_that_votes(shop):
     log = shop.client().log("jobs", one_order=True)
     log.append(b"before")

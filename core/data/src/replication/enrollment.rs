@@ -139,6 +139,8 @@ mutants! {
     CountsClients,
     /// A change of the stores does not wait for the copies.
     ChangesStoresAtOnce,
+    /// A joint epoch keeps waiting for new stores that have lost their directories.
+    NeverJoinsAgain,
     /// Members that have missed a deletion still share that item.
     HearsStaleMembers,
 }

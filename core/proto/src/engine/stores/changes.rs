@@ -87,9 +87,14 @@ impl Engine {
                 (seats.iter().all(is_ready) && is_majority(&seats, is_up)).then_some(Edit::Join(seats))
             }
             // This change could never end. A majority of the old stores still has every confirmed write.
-            Some(Change::Joint(seats)) if !is_majority(seats, |seat| !is_emptied(seat)) => Some(Edit::Join(
-                seats.iter().map(|old| self.seat_of(&old.name).unwrap_or_else(|| old.clone())).collect(),
-            )),
+            Some(Change::Joint(seats))
+                if !is_majority(seats, |seat| !is_emptied(seat))
+                    && !self.stores.rules.lack(Mutant::NeverJoinsAgain) =>
+            {
+                Some(Edit::Join(
+                    seats.iter().map(|old| self.seat_of(&old.name).unwrap_or_else(|| old.clone())).collect(),
+                ))
+            }
             // The old stores count too, because they pass on the progress of the consumer groups. A store that is
             // emptied during the change is replaced by the next one.
             Some(Change::Joint(_)) => catalog.has_majority(has_synced).then_some(Edit::Finish),

@@ -199,6 +199,7 @@ impl Mutant {
                     | Set::SyncsWithFewest
                     | Set::CountsClients
                     | Set::ChangesStoresAtOnce
+                    | Set::NeverJoinsAgain
                     | Set::HearsStaleMembers,
             ) | Mutant::Log(
                 Log::ConfirmsUnsent

@@ -200,6 +200,32 @@ impl Trial {
         Ok(())
     }
 
+    /// The new stores lose their majority to an emptied directory, just after the joint epoch has begun.
+    pub(super) fn empty_during_a_change(&mut self) -> Checked {
+        self.recover()?;
+        let stores = self.stores();
+        let Some(newcomer) = (1..MACHINES).rfind(|i| !stores.contains(i)) else { return Ok(()) };
+        let names = [newcomer, stores[0]].map(|i| format!("n{i}"));
+        let count = 1 + self.rng.index(2);
+        self.set_stores(0, &[&*names[0], &*names[1]][..count]);
+        let is_joint = |trial: &Trial| trial.catalog().is_some_and(|catalog| catalog.is_joint());
+        self.watch(2000, is_joint)?;
+        // Once the newcomer has synchronized, the change can end, and its directory is then one that must not be lost.
+        let joint = self.catalog().filter(|_| is_joint(self)).map(|catalog| catalog.epoch);
+        let own = self.world.engine(newcomer).store_statuses();
+        let has_synced = own.iter().any(|store| store.name == *self.world.name(newcomer) && store.is_synced);
+        let is_behind = self.world.engine(newcomer).catalog().map(|catalog| catalog.epoch) < joint;
+        if joint.is_some() && (is_behind || !has_synced) {
+            self.note("store emptied during a change", newcomer);
+            self.world.kill(newcomer);
+            self.disks[newcomer] = Disk::new(self.rng.next_u64());
+            self.work_on(10)?;
+            self.restart(newcomer);
+            self.work_on(20)?;
+        }
+        self.recover()
+    }
+
     /// A consumer is cut off between the grant of a job and the confirmation of its attempt.
     fn isolate_a_consumer(&mut self) -> Checked {
         if self.clients.len() < 2 {

@@ -120,6 +120,10 @@ impl Trial {
             self.retire_removed_stores();
             self.check_everything()?;
         }
+        if self.rng.chance(1, 4) {
+            self.empty_during_a_change()?;
+            self.check_everything()?;
+        }
         Ok(())
     }
 
