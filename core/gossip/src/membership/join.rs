@@ -649,6 +649,11 @@ impl Contacts {
         }
         let i = self.calls.iter().position(|c| c.again <= now)?;
         let call = &mut self.calls[i];
+        // Both transports have failed, and the contact has died. A new run at its address would ignore the pull.
+        let is_live = |run| members.find(run).and_then(|peer| members.get(peer)).is_some_and(|entry| entry.is_live());
+        if call.tries > 1 && matches!(call.stage, Stage::Pull { run, .. } if !is_live(run)) {
+            (call.stage, call.tries) = (Stage::Hello, 0);
+        }
         call.tries += 1;
         // Retry after one probe timeout, then after two: each stage must survive a loss rate of one third.
         call.again = now + cx.config.probe_timeout * call.tries.min(2);

@@ -47,7 +47,7 @@ fn queues_count_attempts_keep_order_and_retain_unfinished_jobs() {
 #[test]
 #[ignore = "slow"]
 fn stores_keep_what_their_clients_have_confirmed() {
-    for seed in crate::seeds(4).chain([1_203_447, 1_206_425]) {
+    for seed in crate::seeds(4).chain([1_203_447, 1_206_425, 1_309_912]) {
         assert_eq!(bruit_sim::swarm::stores::run(seed, None).failure, None, "seed {seed}");
     }
 }
