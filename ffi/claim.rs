@@ -4,6 +4,7 @@ use std::ffi::{c_char, c_int, c_void};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bruit_core::runtime::fence_text;
 use bruit_core::runtime::task::block_on;
 use bruit_core::view::{Filter, Member};
 
@@ -56,6 +57,21 @@ pub unsafe extern "C" fn bruit_data_claim(
         fence.put(with_agreed(data, |keys| keys.claim(key, 1, 0, wait(timeout_ms)?))?);
         Ok(0)
     })
+}
+
+/// The buffer size for bruit_fence_text(), including the NUL.
+pub const BRUIT_FENCE_TEXT_SIZE: usize = 21;
+
+/// Formats a fencing token as 20 decimal digits with leading zeros. These strings sort like the tokens, and parse back
+/// to them in base 10.
+///
+/// Tokens exceed 2^53, so Lua, JavaScript and many JSON parsers round neighbours to the same number. Give those the text.
+///
+/// \return BRUIT_OK, or BRUIT_E_BUFFER if `cap` is less than BRUIT_FENCE_TEXT_SIZE.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_fence_text(fence: u64, buf: *mut c_char, cap: usize, len: *mut usize) -> c_int {
+    // SAFETY: NULL or `cap` bytes, and NULL or valid, as the caller promises.
+    guard(|| unsafe { put_text(&fence_text(fence), buf, cap, len) })
 }
 
 /// Like bruit_data_claim(), for a semaphore or with a priority.

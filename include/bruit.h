@@ -3999,6 +3999,9 @@ int bruit_data_on_activity(bruit_data *data,
  * "quorum" names, grant them. See docs/guides/locks.md.
  * ================================================================================================================== */
 
+/** The buffer size for bruit_fence_text(), including the NUL. */
+#define BRUIT_FENCE_TEXT_SIZE 21
+
 /**
  * Decides whether this member is eligible to lead: return 1 for yes and anything else for no. `member` is valid
  * only during the call. The rules of bruit_event_fn apply.
@@ -4052,6 +4055,19 @@ typedef int (*bruit_once_fn)(uint64_t fence, void *user);
  *         - BRUIT_E_CANCELED: the node stopped or the handle was closed during the call.
  */
 int bruit_data_claim(bruit_data *data, const void *key, size_t key_len, int timeout_ms, uint64_t *fence);
+
+/**
+ * Formats a fencing token as 20 decimal digits with leading zeros. These strings sort like the tokens, and parse back
+ * to them in base 10.
+ *
+ * Tokens exceed 2^53, so Lua, JavaScript and many JSON parsers round neighbours to the same number. Give those the text.
+ *
+ * \return BRUIT_OK, or BRUIT_E_BUFFER if `cap` is less than BRUIT_FENCE_TEXT_SIZE.
+ */
+int bruit_fence_text(uint64_t fence,
+                     char *buf,
+                     size_t cap,
+                     size_t *len);
 
 /**
  * Like bruit_data_claim(), for a semaphore or with a priority.

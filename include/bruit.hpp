@@ -3576,6 +3576,13 @@ private:
     static void candidate_freed(void *user) noexcept { delete static_cast<candidate *>(static_cast<watcher *>(user)); }
 };
 
+/// Returns a fencing token as 20 digits that sort correctly as a string, for Lua and JSON. See bruit_fence_text().
+inline std::string fence_text(std::uint64_t fence) {
+    return detail::text([&](char *buffer, std::size_t cap, std::size_t *len) {
+        return bruit_fence_text(fence, buffer, cap, len);
+    });
+}
+
 /// A lease-based distributed lock with a fencing token. The destructor releases it. It must not outlive `keys`.
 ///
 ///     bruit::agreed jobs(node, "jobs");

@@ -19,6 +19,7 @@ use std::io::ErrorKind;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
+use bruit_core::runtime::fence_text;
 use bruit_os::clock::uptime;
 use bruit_os::job::{Job, JobEvent, KILL, TERMINATE, TICK};
 use bruit_os::terminal;
@@ -48,6 +49,7 @@ pub fn lock(args: &Args) -> Result<u8> {
 
     let mut command = Command::new(name_of_command);
     command.args(words).env("BRUIT_LOCK", name).env("BRUIT_FENCE", lease.fence().to_string());
+    command.env("BRUIT_FENCE_TEXT", fence_text(lease.fence()));
     let job = match Job::start(&mut command, lease.deadlines(grace), grace) {
         Ok(job) => job,
         Err(e) => {

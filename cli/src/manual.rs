@@ -33,7 +33,7 @@ fn page() -> String {
          killed or loses the lock, the group receives SIGTERM, then SIGKILL after the grace period. If the lease is not \
          renewed, the group receives SIGKILL before the lease expires, regardless of the grace period. Processes that \
          leave the group are not supervised.\n.PP\nThe command's environment has the lock name in BRUIT_LOCK and the \
-         fencing token in BRUIT_FENCE.\n",
+         fencing token in BRUIT_FENCE. BRUIT_FENCE_TEXT has the token as 20 digits, which sort correctly as a string.\n",
     );
     text.push_str(
         ".SH EXIT STATUS\n.TP\n.B 0\nSuccess.\n.TP\n.B 1\nA check failed, or the node refused the request.\n.TP\n\

@@ -1,5 +1,6 @@
 //! `kv`, `leader`: replicated maps and elections.
 
+use bruit_core::runtime::fence_text;
 use bruit_core::runtime::tools::{Request, with_bytes};
 use serde_json::{Value, json};
 
@@ -103,6 +104,7 @@ pub fn leader(args: &Args) -> Result<u8> {
             "name": name,
             "leader": holder.map(|(member, _)| member),
             "fence": holder.map(|(_, fence)| fence),
+            "fence_text": holder.and_then(|(_, fence)| fence.as_u64()).map(fence_text),
         }))?;
     } else if let Some((member, _)) = holder {
         output::line(&output::plain(member))?;

@@ -260,11 +260,14 @@ fn a_command_runs_while_no_other_member_has_the_lock() {
     let cluster = Cluster::new(2, &VOTER);
     let lock = cluster.run("lock nightly -- sh -c env");
     assert!(lock.contains("BRUIT_LOCK=nightly\n") && lock.contains("BRUIT_FENCE="), "{lock}");
+    let fence = lock.lines().find_map(|line| line.strip_prefix("BRUIT_FENCE=")).unwrap();
+    assert!(lock.contains(&format!("BRUIT_FENCE_TEXT={fence:0>20}\n")), "{lock}");
     assert_eq!(cluster.fails("lock nightly -- false").0, 1);
     assert_eq!(cluster.fails("leader nightly").0, 1, "it was given back");
 
     let held = cluster.nodes[1].agreed("nightly").unwrap().lock(b"", PATIENCE).unwrap();
     assert_eq!(cluster.run("leader nightly"), "b\n");
+    assert_eq!(cluster.json("leader nightly")["fence_text"], format!("{:020}", held.check().unwrap()));
     let (code, text) = cluster.fails("lock nightly --timeout 300ms -- true");
     assert_eq!(code, 1, "{text}");
     held.release(PATIENCE).unwrap();

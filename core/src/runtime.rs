@@ -5,7 +5,7 @@ pub use crate::admin::tools;
 pub use crate::api::agreed::candidacy::Candidacy;
 pub use crate::api::agreed::election::{AgreedChange, Leader};
 pub use crate::api::agreed::history::{AgreedHistory, HistoryEvent};
-pub use crate::api::agreed::locks::Claimed;
+pub use crate::api::agreed::locks::{Claimed, fence_text};
 pub use crate::api::agreed::lookups::ClaimedKey;
 pub use crate::api::agreed::transaction::{Lifetime, Transaction};
 pub use crate::api::agreed::watch::AgreedWatch;

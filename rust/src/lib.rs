@@ -127,7 +127,7 @@ pub use bruit_core::runtime::{
 // Raft-backed locks, elections and keys.
 pub use bruit_core::runtime::{
     AgreedChange, AgreedEntry, AgreedHistory, AgreedKeys, AgreedWatch, AgreedWrite, Claim, Claimed, ClaimedKey,
-    Compare, HistoryEvent, Leader, Lifetime, Transaction, Work,
+    Compare, HistoryEvent, Leader, Lifetime, Transaction, Work, fence_text,
 };
 
 // The partitioned cache.

@@ -165,6 +165,13 @@ void test_locks(void) {
     uint64_t fence = claimed(one, "nightly"), next = 7;
     OK(bruit_data_check(one, "nightly", T, fence));
 
+    char digits[BRUIT_FENCE_TEXT_SIZE];
+    OK(bruit_fence_text(fence, digits, sizeof digits, NULL));
+    CHECK(strlen(digits) == 20 && strtoull(digits, NULL, 10) == fence);
+    OK(bruit_fence_text(UINT64_MAX, digits, sizeof digits, NULL));
+    STREQ(digits, "18446744073709551615");
+    EQ(bruit_fence_text(1, digits, sizeof digits - 1, NULL), BRUIT_E_BUFFER);
+
     /* Everybody sees who holds it. Others do not get it, and neither does a second claim of the same member. */
     const bruit_entry *held = current(two, "nightly"), *own = current(one, "nightly");
     CHECK(held != NULL && held->flags == BRUIT_IS_HELD && held->number == (int64_t)fence && held->len == 0);

@@ -437,6 +437,7 @@ void test_null_pointers(void) {
     ROW(bruit_register_get(NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_flag_set(NULL, 1), BRUIT_E_HANDLE);
     ROW(bruit_flag_get(NULL), BRUIT_E_HANDLE);
+    ROW(bruit_fence_text(1, NULL, BRUIT_FENCE_TEXT_SIZE, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_run_once(NULL, "k", 1, 0, NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_run_once(data, NULL, 1, 0, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_run_once(data, "k", 1, 0, NULL, NULL), BRUIT_E_INVALID);

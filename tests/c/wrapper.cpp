@@ -1099,6 +1099,7 @@ static void locks_are_given_back_by_their_destructor() {
     {
         bruit::lock first(jobs, "pool", 60s, 2), second(there, "pool", 60s, 2, 7);
         CHECK(first.fence() != second.fence());
+        CHECK(bruit::fence_text(9) == "00000000000000000009" && std::stoull(bruit::fence_text(first.fence())) == first.fence());
     }
 
     std::uint64_t first = 0;

@@ -1,5 +1,6 @@
 //! `locks`: lists the cluster's locks, semaphores and elections, with their holders and waiters.
 
+use bruit_core::runtime::fence_text;
 use bruit_core::runtime::tools::ConsensusCall;
 use serde_json::Value;
 
@@ -15,6 +16,11 @@ pub fn locks(args: &Args) -> Result<u8> {
     let mut locks: Vec<Value> = locks.into_iter().map(|piece| piece.value).collect();
     locks.sort_by(|a, b| (a["name"].as_str(), a["key"].as_str()).cmp(&(b["name"].as_str(), b["key"].as_str())));
     if args.is_json()? {
+        for holder in locks.iter_mut().filter_map(|lock| lock.get_mut("holders")?.as_array_mut()).flatten() {
+            if let Some(fence) = holder["fence"].as_u64() {
+                holder["fence_text"] = fence_text(fence).into();
+            }
+        }
         output::json(&Value::Array(locks))?;
     } else if !locks.is_empty() {
         let mut rows = vec![["NAME", "KEY", "PERMITS", "HOLDERS", "WAITERS"].map(str::to_owned).to_vec()];

@@ -97,9 +97,9 @@ fn locks_are_listed_with_holders_and_waiters() {
     let _waiting = cluster.nodes[0].agreed("nightly").unwrap().claim(b"", Claim::default()).unwrap();
     let _other = cluster.nodes[0].agreed("pool").unwrap().lock(b"db", PATIENCE).unwrap();
     let fence = held.check().unwrap();
+    let holder = json!({ "member": "b", "fence": fence, "fence_text": format!("{fence:020}") });
     let expected = json!([{
-        "name": "nightly", "key": "", "permits": 1, "holders": [{ "member": "b", "fence": fence }], "waiters": ["a"],
-        "waiting": 1, "delayed": 0,
+        "name": "nightly", "key": "", "permits": 1, "holders": [holder], "waiters": ["a"], "waiting": 1, "delayed": 0,
     }]);
     eventually("the waiter is listed", || cluster.json("locks nightly") == expected);
     let table = cluster.run("locks");

@@ -34,7 +34,7 @@ from bruit._agreement import AgreedChange, AgreedEntry, AgreedHistory, AgreedKey
 from bruit._bytestream import ByteStream
 from bruit._cache import Cache, CacheEntry, CacheStats
 from bruit._callbacks import Subscription
-from bruit._claims import Grant
+from bruit._claims import Grant, fence_text
 from bruit._collections import Counter, Entry, Flag, Map, Register, Set, Watch, Write
 from bruit._convert import Duration, Key, Option, OptionValue, from_meta, generate_key, options, to_meta
 from bruit._elections import Election, Leadership
@@ -274,6 +274,7 @@ __all__ = [
     "certify",
     "errors",
     "events",
+    "fence_text",
     "from_meta",
     "generate_key",
     "identity",

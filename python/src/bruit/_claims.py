@@ -24,6 +24,22 @@ _claimants: dict[Claimant, None] = {}
 _PRUNE_MIN = 4096
 
 
+def fence_text(fence: int) -> str:
+    """Return a fencing token as 20 decimal digits with leading zeros. These strings sort like the tokens, and `int` parses them.
+
+    Tokens exceed 2**53, so Lua, JavaScript and many JSON parsers round neighbours to the same number. Give those the text.
+    """
+    return f"{_token(fence):020}"
+
+
+def _token(fence: object) -> int:
+    if isinstance(fence, bool) or not isinstance(fence, int):
+        raise TypeError(f"fence: expected a fencing token, not {fence!r}")
+    if not 0 <= fence < 1 << 64:
+        raise InvalidError(f"fence = {fence}: expected a fencing token")
+    return fence
+
+
 def delayed(keys: _native.Agreed, delay: Duration) -> _native.Agreed:
     """Return a handle whose claims have this lock delay."""
     time = seconds(delay, "delay")
@@ -89,11 +105,7 @@ class Claimant:
 
     def grant(self, fence: int) -> Grant:
         """Refer to the grant with this fencing token, for `while_holding`. It can be another member's."""
-        if isinstance(fence, bool) or not isinstance(fence, int):
-            raise TypeError(f"fence: expected a fencing token, not {fence!r}")
-        if not 0 <= fence < 1 << 64:
-            raise InvalidError(f"fence = {fence}: expected a fencing token")
-        return Grant(self, fence)
+        return Grant(self, _token(fence))
 
     def _guard(self, transaction: _native.Transaction) -> None:
         """Make `transaction` depend on the current grant."""

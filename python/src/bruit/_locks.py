@@ -148,7 +148,7 @@ class LockBase(Claimant):
     def fence(self) -> int:
         """The fencing token of this grant. Every later grant of the lock has a higher token.
 
-        Raises `StateError` if this object does not hold the lock.
+        For Lua or JSON, format it with `bruit.fence_text`. Raises `StateError` if this object does not hold the lock.
         """
         fence = self._current().fence
         if fence == 0:

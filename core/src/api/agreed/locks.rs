@@ -31,6 +31,14 @@ pub struct Claimed {
     notifier: Arc<Notifier>,
 }
 
+/// Returns a fencing token as 20 decimal digits with leading zeros. These strings sort like the tokens, and parse back
+/// to them.
+///
+/// Tokens exceed 2^53, so Lua, JavaScript and many JSON parsers round neighbours to the same number. Give those the text.
+pub fn fence_text(fence: u64) -> String {
+    format!("{fence:020}")
+}
+
 impl Node {
     /// Marks the start of work that depends on this node's locks. The work ends when you drop the guard.
     ///
