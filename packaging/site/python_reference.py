@@ -19,7 +19,7 @@ PAGES = {
     "Shared collections": ["_collections", "_mapof", "_text", "Rate"],
     "Caches": ["_cache"],
     "Event logs": ["_eventlog", "_logstore", "_exchange", "HybridClock", "VectorClock"],
-    "Locks, elections and agreed keys": ["_agreement", "_transactions", "_locks", "_elections"],
+    "Locks, elections and agreed keys": ["_agreement", "_transactions", "_claims", "_locks", "_elections"],
     "Events": ["events"],
     "Errors": ["errors"],
     "Options and values": [""],

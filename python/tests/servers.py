@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
+import glob
 import os
+import pathlib
+import secrets
 import shutil
 import signal
 import socket
 import subprocess
+import tempfile
 
 import pytest
 from conftest import until
+
+PASSWORD = secrets.token_hex()
 
 
 def program(name, *directories):
@@ -59,3 +66,47 @@ class Server:
     def is_ready(self):
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+
+class Postgres(Server):
+    @property
+    def stop_signal(self):
+        """An immediate shutdown: the next start recovers from the write-ahead log."""
+        return signal.SIGQUIT
+
+    @property
+    def url(self):
+        return f"postgresql://bruit:{PASSWORD}@127.0.0.1:{self.port}/postgres"
+
+    def connect(self, **options):
+        return pytest.importorskip("psycopg").connect(self.url, **options)
+
+    def is_ready(self):
+        with contextlib.suppress(pytest.importorskip("psycopg").OperationalError), self.connect():
+            return True
+        return False
+
+    def count(self, schema, content):
+        with self.connect() as db:
+            return sum(content in data for (data,) in db.execute(f"SELECT data FROM {schema}.records"))
+
+
+@contextlib.contextmanager
+def running_postgres():
+    initdb, server = (program(name, *glob.glob("/usr/lib/postgresql/*/bin")) for name in ("initdb", "postgres"))
+    import pwd
+
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
+        options, password = {"cwd": directory}, pathlib.Path(directory, "password")
+        password.write_text(PASSWORD)
+        if os.geteuid() == 0:  # PostgreSQL refuses to run as root.
+            nobody = pwd.getpwnam("nobody")
+            options.update(user=nobody.pw_uid, group=nobody.pw_gid, extra_groups=[])
+            for path in (password, directory):
+                os.chown(path, nobody.pw_uid, nobody.pw_gid)
+        create = "-D data -U bruit -E UTF8 --no-locale --no-sync --auth=scram-sha-256 --pwfile=password"
+        subprocess.run([initdb, *create.split()], check=True, **options)
+        port = reserved_port(stack)
+        # -F turns fsync off, which matters only if the machine crashes.
+        with Postgres(port, [server, "-D", "data", "-F", "-h", "127.0.0.1", "-p", str(port), "-k", ""], **options) as running:
+            yield running

@@ -3,64 +3,24 @@
 from __future__ import annotations
 
 import contextlib
-import glob
-import os
 import pathlib
 import runpy
-import secrets
-import signal
-import subprocess
-import tempfile
 import time
 
 import bruit
 import pytest
 from conftest import alone, until
-from servers import Server, program, reserved_port
-
-pwd = pytest.importorskip("pwd", reason="starts PostgreSQL as on Unix")
+from servers import running_postgres
 
 psycopg = pytest.importorskip("psycopg", reason="psycopg is not installed")
 EXAMPLE = runpy.run_path(str(pathlib.Path(__file__).parents[2] / "examples" / "python" / "postgres_log.py"))
 PostgresStore = EXAMPLE["PostgresStore"]
-PASSWORD = secrets.token_hex()
-
-
-class Postgres(Server):
-    # An immediate shutdown: the next start recovers from the write-ahead log.
-    stop_signal = signal.SIGQUIT
-
-    @property
-    def url(self):
-        return f"postgresql://bruit:{PASSWORD}@127.0.0.1:{self.port}/postgres"
-
-    def is_ready(self):
-        with contextlib.suppress(psycopg.OperationalError), psycopg.connect(self.url):
-            return True
-        return False
-
-    def count(self, schema, content):
-        with psycopg.connect(self.url) as db:
-            return sum(content in data for (data,) in db.execute(f"SELECT data FROM {schema}.records"))
 
 
 @pytest.fixture(scope="module")
 def postgres():
-    initdb, server = (program(name, *glob.glob("/usr/lib/postgresql/*/bin")) for name in ("initdb", "postgres"))
-    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
-        options, password = {"cwd": directory}, pathlib.Path(directory, "password")
-        password.write_text(PASSWORD)
-        if os.geteuid() == 0:  # PostgreSQL refuses to run as root.
-            nobody = pwd.getpwnam("nobody")
-            options.update(user=nobody.pw_uid, group=nobody.pw_gid, extra_groups=[])
-            for path in (password, directory):
-                os.chown(path, nobody.pw_uid, nobody.pw_gid)
-        create = "-D data -U bruit -E UTF8 --no-locale --no-sync --auth=scram-sha-256 --pwfile=password"
-        subprocess.run([initdb, *create.split()], check=True, **options)
-        port = reserved_port(stack)
-        # -F turns fsync off, which matters only if the machine crashes.
-        with Postgres(port, [server, "-D", "data", "-F", "-h", "127.0.0.1", "-p", str(port), "-k", ""], **options) as running:
-            yield running
+    with running_postgres() as running:
+        yield running
 
 
 def read(log, **selection):
