@@ -33,6 +33,21 @@ def test_members_with_identities_and_an_authority(tmp_path: Path) -> None:
 
 
 @pytest.mark.unix("file modes")
+def test_a_group_may_write_the_file_only_if_it_could_replace_it(tmp_path: Path) -> None:
+    file = tmp_path / "a"
+    public = bruit.identity(file)
+    for directory_mode, mode in (0o750, 0o660), (0o1770, 0o660), (0o2770, 0o664):
+        tmp_path.chmod(directory_mode)
+        file.chmod(mode)
+        with pytest.raises(bruit.AuthError, match="chmod 600"):
+            bruit.identity(file)
+    # As Kubernetes' fsGroup leaves it at each mount.
+    file.chmod(0o660)
+    with bruit.Node("a", bind="127.0.0.1:0", keys=[bruit.generate_key()], identity=file):
+        assert (bruit.identity(file), file.stat().st_mode & 0o777) == (public, 0o600)
+
+
+@pytest.mark.unix("file modes")
 def test_a_file_that_others_can_read_is_refused(tmp_path: Path) -> None:
     bruit.identity(tmp_path / "a")
     os.chmod(tmp_path / "a", 0o644)

@@ -8,7 +8,7 @@ use std::path::Path;
 pub use bruit_secrets::open_to_others;
 
 use crate::sys::fs;
-pub use crate::sys::fs::{copy_access, create_private_dir as create_dir, is_provisioned};
+pub use crate::sys::fs::{copy_access, create_private_dir as create_dir, is_in_group_volume, is_provisioned};
 
 /// Truncates an existing file.
 pub fn create(path: &Path) -> io::Result<File> {

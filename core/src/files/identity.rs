@@ -90,7 +90,9 @@ impl IdentityFile {
     pub fn open_existing(path: &Path) -> Result<IdentityFile> {
         let failed = |e| Error::io(format!("cannot read identity {}", path.display()), &e);
         let file = fs::File::open(path).map_err(failed)?;
-        if let Some(finding) = private::open_to_others(&file).map_err(failed)? {
+        if let Some(finding) = private::open_to_others(&file).map_err(failed)?
+            && !private::is_in_group_volume(path, &file.metadata().map_err(failed)?)
+        {
             let text = format!("identity {}: other users may read or change it {finding}", path.display());
             return Err(Error::new(Code::Auth, text));
         }

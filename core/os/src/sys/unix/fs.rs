@@ -43,6 +43,15 @@ pub fn is_provisioned(file: &Metadata) -> bool {
     file.mode() & 0o240 == 0o040
 }
 
+/// Whether a secret is private apart from a group that may also write its directory, and so could replace it anyway.
+/// Kubernetes' `fsGroup` makes every file of a volume so at each mount.
+pub fn is_in_group_volume(path: &Path, file: &Metadata) -> bool {
+    const STICKY_OR_GROUP_WRITE: u32 = 0o1020;
+    let directory = path.canonicalize().ok().and_then(|path| path.parent()?.metadata().ok());
+    file.mode() & 0o017 == 0
+        && directory.is_some_and(|it| it.gid() == file.gid() && it.mode() & STICKY_OR_GROUP_WRITE == 0o020)
+}
+
 pub fn copy_symlink(from: &Path, to: &Path) -> io::Result<()> {
     symlink(fs::read_link(from)?, to)
 }

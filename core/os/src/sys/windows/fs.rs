@@ -111,6 +111,11 @@ pub fn is_provisioned(file: &Metadata) -> bool {
     file.permissions().readonly()
 }
 
+/// Kubernetes' `fsGroup` does not exist on Windows.
+pub fn is_in_group_volume(_: &Path, _: &Metadata) -> bool {
+    false
+}
+
 pub fn copy_symlink(from: &Path, to: &Path) -> io::Result<()> {
     let target = fs::read_link(from)?;
     if from.symlink_metadata()?.file_type().is_symlink_dir() {
