@@ -151,8 +151,8 @@ fn await_change(program: &mut Program, timeout: Duration) -> Result<()> {
         if progressed_at.elapsed() >= timeout {
             let pending =
                 Vec::from_iter(pending.iter().map(|it| format!("{} is {}", output::text(it, "name"), state(it))));
-            let remedy =
-                "each new store needs a data_dir; run `bruit doctor`, or cancel it by setting the present stores again";
+            let remedy = "each new store needs a data_dir, and a restart if it has opened data as a client; run `bruit \
+                          doctor`, or cancel the change by setting the present stores again";
             return Err(Failure::new(NO, format!("the change is pending ({}): {remedy}", pending.join(", "))));
         }
         std::thread::sleep(POLL);
