@@ -171,9 +171,15 @@ impl AgentConfig {
         let file = &self.node.keyring_file;
         if self.node.keys.is_empty() && !file.is_empty() {
             let saved = SavedKeys::read(file.as_ref())?.filter(|saved| !saved.ring.keys.is_empty());
-            let missing =
-                || Failure::new(WRONG, format!("keyring_file {file} is missing or empty, and no key is configured"));
-            (self.node.keys, self.has_keys_from_keyring) = (saved.ok_or_else(missing)?.ring.keys.to_vec(), true);
+            // The edition names this file even in a cluster without keys.
+            let is_default =
+                self.node.edition >= 2 && Path::new(file) == Path::new(&self.node.data_dir).join("keyring");
+            if let Some(saved) = saved {
+                (self.node.keys, self.has_keys_from_keyring) = (saved.ring.keys.to_vec(), true);
+            } else if !is_default {
+                let text = format!("keyring_file {file} is missing or empty, and no key is configured");
+                return Err(Failure::new(WRONG, text));
+            }
         }
         self.node.keyring_file = keyring_file(&self.node);
         Ok(())
