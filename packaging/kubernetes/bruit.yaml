@@ -4,6 +4,8 @@
 #     kubectl apply --filename packaging/kubernetes/bruit.yaml
 #     kubectl exec bruit-0 -- bruit lock nightly -- echo hello
 #
+# After a change of the ConfigMap, run `kubectl rollout restart statefulset bruit`.
+#
 # To embed bruit instead, use the service as the seed and the secret as the key, and set `http` for the readiness probe.
 
 apiVersion: v1
@@ -27,10 +29,10 @@ metadata:
   labels: {app: bruit}
 data:
   agent.conf: |
+    edition = 2
     seeds = bruit
     http = 0.0.0.0:9100
     quorum = bruit-0, bruit-1, bruit-2
-    quorum_recovery = manual
     data_dir = /var/lib/bruit/data
     readiness = quorum
     map = config
@@ -55,7 +57,7 @@ metadata:
 spec:
   serviceName: bruit
   replicas: 3
-  # No pod is ready without a quorum, so they must start together.
+  # The first start needs every voter, and no pod is ready without a quorum, so they must start together.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: bruit}
@@ -65,6 +67,8 @@ spec:
     spec:
       # The service's variables would begin with BRUIT_.
       enableServiceLinks: false
+      # The agent allows 10 s for leaving, and 10 s for stopping.
+      terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -76,6 +80,8 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        # By default, every mount makes all files group-writable again, including keys and identities.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: bruit
@@ -95,6 +101,7 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
+            timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /livez, port: http}
             timeoutSeconds: 5
@@ -102,6 +109,7 @@ spec:
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2
+            timeoutSeconds: 2
             failureThreshold: 150
           resources:
             requests: {cpu: 10m, memory: 64Mi}

@@ -713,7 +713,8 @@ def the_services_of_compose_find_each_other() -> None:
     compose_spec.ComposeSpecification.model_validate(yaml.safe_load(text))  # type: ignore[attr-defined,unused-ignore]
     services = list(yaml.safe_load(text)["services"].values())
     service, config = services[0], (ROOT / "packaging/docker/agent.conf").read_text()
-    assert f"/run/secrets/{service['secrets'][0]}" == service["environment"]["BRUIT_KEY_FILE"]
+    assert all("./:/etc/bruit:ro" in own["volumes"] for own in services)
+    assert service["environment"] == {"BRUIT_CONFIG": "/etc/bruit/agent.conf", "BRUIT_KEY_FILE": "/etc/bruit/bruit.key"}
     image, secret, replicas = image_of_the_dockerfile(), key(), range(len(services))
     with Network() as network:
         members = [Container(network, image, f"compose{host}", host, secret, service["environment"], config) for host in replicas]
