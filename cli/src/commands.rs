@@ -406,7 +406,7 @@ pub const COMMANDS: &[Command] = &[
             opt("log", "NAME", "Replicate this event log (repeatable)"),
             opt("cache", "NAME", "Hold a share of this cache (repeatable)"),
             opt("profile", "lan|wan|local", "Select the defaults for this kind of network"),
-            opt("set", "OPTION=VALUE", "Set any configuration option (repeatable)"),
+            opt("set", "OPTION=VALUE", "Set anything that a configuration file can (repeatable)"),
             opt("log-level", "LEVEL", "Log level: err, warn, info, debug or trace (default: info)"),
             opt("log-format", "text|json", "Log format (default: text)"),
             opt("keyring-file", "FILE", "Save changed keys here (default: keyring in data_dir)"),

@@ -233,6 +233,20 @@ def test_service_records_supply_the_host_and_the_port(site, scheme):
     echo(a, site.client(f"srv+{scheme}://_shop._tcp.localhost./bruit", resolver=lambda _: [], **dns))
 
 
+@pytest.mark.unix("dnsmasq")
+def test_a_seed_may_name_a_host_and_a_port(site):
+    a = site.member(websocket_cert=CERT, websocket_key=KEY)
+    dns = site.name_server("localhost", "web.shop.test", site.port)
+    with site.client("srv+https://localhost.:1/bruit", **dns) as b:
+        echo(a, b)
+
+
+@pytest.mark.unix("dnsmasq")
+def test_the_port_of_a_seed_applies_without_records(site):
+    dns = site.name_server("other.test", "web.shop.test", 1)
+    echo(site.member(), site.client(f"srv+http://localhost:{site.port}/bruit", **dns))
+
+
 def test_a_forged_service_record_does_not_get_the_token(site):
     # The target has a valid certificate for its own name.
     dns = site.name_server("_shop._tcp.shop.test", "localhost", site.nginx("https").port)

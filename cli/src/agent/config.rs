@@ -138,10 +138,17 @@ impl AgentConfig {
     }
 
     fn apply_flags(&mut self, args: &Args) -> Result<()> {
+        // As `--key-file` does, these replace the file's keys: the first one encrypts.
+        let sets_keys = |setting: &str| {
+            setting.split_once('=').is_some_and(|(key, _)| matches!(&*key.trim().to_ascii_lowercase(), "key" | "keys"))
+        };
+        if args.all("set").any(sets_keys) {
+            self.node.keys.clear();
+        }
         for setting in args.all("set") {
             let (key, value) =
                 setting.split_once('=').ok_or_else(|| Failure::new(WRONG, "--set: expected option=value"))?;
-            self.set(key, value)?;
+            self.set(key.trim(), value)?;
         }
         FLAGS.iter().try_for_each(|(flag, key)| args.all(flag).try_for_each(|value| self.set(key, value)))?;
         args.get("bind").map(|bind| self.set("bind", &serf::with_port(args, bind))).transpose()?;
@@ -215,6 +222,7 @@ impl AgentConfig {
             }
             "log_format" if matches!(value, "text" | "json") => self.log.is_json = value == "json",
             "log_format" => return Err(expected("text or json")),
+            _ if is_listed_in_files(key) => self.node.load_value(key, value)?,
             _ => self.node.set(key, value)?,
         }
         Ok(())
@@ -255,6 +263,12 @@ impl Data {
             (_, options) => Box::new(node.cache_with(&self.name, options)?),
         })
     }
+}
+
+/// The keys that a file accepts although they are not options.
+fn is_listed_in_files(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    matches!(&*key, "seed" | "seeds" | "key" | "keys") || key.starts_with("meta.")
 }
 
 /// The option, with the agent's default.

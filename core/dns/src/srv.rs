@@ -1,7 +1,7 @@
 //! DNS SRV lookups (RFC 2782). The system resolver does not support them, so this queries a name server directly.
 //!
-//! The `domain` crate encodes and parses the messages. Target names go to the system resolver, unless the response
-//! includes their addresses.
+//! The `domain` crate encodes and parses the messages. A response need not include the addresses of its targets. The
+//! caller then has [`add_addresses`] ask a chosen server for them, or uses the system resolver.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -26,6 +26,9 @@ const SERVERS_MAX: usize = 3;
 
 /// How soon a look-up ends after its node.
 const MOMENT: Duration = Duration::from_millis(100);
+
+/// For how many services [`add_addresses`] asks. Not derived.
+const ASKED_MAX: usize = 256;
 
 /// The longest message by UDP (RFC 1035 §4.2.1). A longer answer comes by TCP.
 const DATAGRAM_MAX: usize = 512;
@@ -63,6 +66,44 @@ pub fn look_up(name: &str, server: Option<SocketAddr>, has_ended: impl Fn() -> b
         });
     let servers: Vec<SocketAddr> = server.map_or_else(|| known.take(SERVERS_MAX).collect(), |server| vec![server]);
     search(name, &system, |name| ask(name, &servers, &has_ended), &has_ended)
+}
+
+/// Asks `server` for the addresses that an answer lacks, for the targets that are `wanted`. Targets are complete names.
+/// Those that the server does not know stay without an address.
+pub fn add_addresses(
+    answer: &mut Answer,
+    server: SocketAddr,
+    wanted: impl Fn(&str) -> bool,
+    has_ended: impl Fn() -> bool,
+) {
+    let (mut kinds, mut known) = (vec![Rtype::A, Rtype::AAAA], SortedMap::<String, Vec<IpAddr>>::new());
+    let lacking = answer.services.iter_mut().filter(|service| service.ips.is_empty() && wanted(&service.host));
+    for Service { host, ips, .. } in lacking.take(ASKED_MAX) {
+        if let Some(found) = known.get(host) {
+            ips.clone_from(found);
+            continue;
+        }
+        // A server that ignores one kind of question must not cost a timeout for each target.
+        kinds.retain(|&kind| {
+            let Ok(question) = question(host, kind) else { return true };
+            let mut tries = (0..TRIES).take_while(|_| !has_ended());
+            let Some(response) = tries.find_map(|_| exchange(&question, server, &has_ended).ok()) else { return false };
+            for (ip, ttl) in addresses(&response) {
+                ips.push(ip);
+                answer.lifetime = answer.lifetime.min(ttl);
+            }
+            true
+        });
+        known.insert(host.clone(), ips.clone());
+    }
+}
+
+/// The addresses in an answer, whatever their owner: that may be the end of a CNAME chain.
+fn addresses(response: &Message<Vec<u8>>) -> Vec<(IpAddr, Duration)> {
+    let Ok(records) = response.answer() else { return Vec::new() };
+    let v4 = records.limit_to_in::<A>().flatten().map(|record| (record.data().addr().into(), record.ttl()));
+    let v6 = records.limit_to_in::<Aaaa>().flatten().map(|record| (record.data().addr().into(), record.ttl()));
+    v4.chain(v6).map(|(ip, ttl)| (ip, Duration::from_secs(ttl.as_secs().into()))).collect()
 }
 
 /// Why a name has no services.
@@ -121,7 +162,7 @@ fn names(name: &str, system: &resolv_conf::Config) -> Vec<String> {
 
 /// Asks the servers in turn until one has a valid answer.
 fn ask(name: &str, servers: &[SocketAddr], has_ended: &impl Fn() -> bool) -> Result<Answer, Miss> {
-    let question = question(name).map_err(Miss::Unknown)?;
+    let question = question(name, Rtype::SRV).map_err(Miss::Unknown)?;
     let mut problem = None;
     for server in servers.iter().cycle().take(servers.len() * TRIES) {
         let unknown = || Miss::Unknown(format!("the name server {server} knows no such service"));
@@ -150,7 +191,7 @@ fn ask(name: &str, servers: &[SocketAddr], has_ended: &impl Fn() -> bool) -> Res
     Err(problem.unwrap_or_else(|| Miss::ServersFailed("no name server is configured; set dns_server".into())))
 }
 
-fn question(name: &str) -> Result<Message<Vec<u8>>, String> {
+fn question(name: &str, kind: Rtype) -> Result<Message<Vec<u8>>, String> {
     let name: Name<Vec<u8>> = name.parse().map_err(|e| format!("{name} is not a valid DNS name: {e}"))?;
     let mut id = [0; 2];
     getrandom::fill(&mut id).map_err(|e| format!("cannot get random bytes from the system: {e}"))?;
@@ -158,7 +199,7 @@ fn question(name: &str) -> Result<Message<Vec<u8>>, String> {
     message.header_mut().set_id(u16::from_ne_bytes(id));
     message.header_mut().set_rd(true);
     let mut message = message.question();
-    message.push((name, Rtype::SRV)).map_err(|e| e.to_string())?;
+    message.push((name, kind)).map_err(|e| e.to_string())?;
     Ok(message.into_message())
 }
 

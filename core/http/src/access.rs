@@ -35,6 +35,24 @@ pub fn credentials<'a>(headers: &[Header<'a>], scheme: &str) -> Option<&'a [u8]>
     rest.strip_prefix(b" ").filter(|_| used.eq_ignore_ascii_case(scheme.as_bytes()))
 }
 
+/// Splits a request target into its host, if it is in absolute form (RFC 9112 §3.2.2), and its path without the query.
+/// That host overrides the Host field.
+pub fn split_target(target: &str) -> Option<(Option<&str>, &str)> {
+    let target = target.split(['?', '#']).next()?;
+    if target.starts_with('/') {
+        return Some((None, target));
+    }
+    let is_web = |scheme: &str| ["http", "https", "ws", "wss"].iter().any(|known| known.eq_ignore_ascii_case(scheme));
+    let (_, rest) = target.split_once("://").filter(|(scheme, _)| is_web(scheme))?;
+    let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+    (!host.is_empty() && is_authority(host)).then_some((Some(host), path))
+}
+
+/// Whether it has only the characters of a host and a port (RFC 3986 §3.2).
+pub fn is_authority(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(&byte))
+}
+
 /// Whether a Host field has an IP address, or a name that never leaves this machine (RFC 6761 §6.3).
 /// DNS rebinding cannot produce such a field.
 pub fn is_local(host: &str) -> bool {

@@ -35,8 +35,11 @@ impl NameServer {
         dnsmasq.arg(format!("--port={}", address.port()));
         // A name that exists, and has no service.
         dnsmasq.arg("--txt-record=_empty._tcp.shop.test,nothing");
+        // dnsmasq adds no address to a record whose target is an alias.
+        dnsmasq.args(["--host-record=here.shop.test,127.0.0.1", "--cname=alias.shop.test,here.shop.test"]);
         for (name, port, priority) in records {
-            dnsmasq.arg(format!("--srv-host={name},localhost,{port},{priority}"));
+            let target = if name.starts_with('_') { "localhost" } else { "alias.shop.test" };
+            dnsmasq.arg(format!("--srv-host={name},{target},{port},{priority}"));
         }
         let Ok(process) = dnsmasq.stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
             crate::support::skipped("this machine has no dnsmasq");
@@ -156,6 +159,15 @@ fn an_answer_that_is_too_long_for_a_datagram_comes_by_stream() {
     let Some(server) = NameServer::start(free_address(), &records) else { return };
     let a = Witness::start(&seeker("a", server.address, ":1"));
     assert_eq!(a.node.join(&["srv+_many._tcp.shop.test"], LONG), Ok(1));
+}
+
+#[test]
+fn the_server_that_names_a_target_resolves_it() {
+    let host = Witness::start(&config("host", &[]));
+    let record = ("service.shop.test", host.node.address().unwrap().port(), 0);
+    let Some(server) = NameServer::start(free_address(), &[record]) else { return };
+    let a = Witness::start(&seeker("a", server.address, ":1"));
+    assert_eq!(a.node.join(&["srv+service.shop.test"], LONG), Ok(1));
 }
 
 /// A folder that is deleted at the end of its test.

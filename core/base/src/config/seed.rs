@@ -3,11 +3,11 @@
 //! | seed | resolves to |
 //! |---|---|
 //! | `host[:port]`, `:port` | this address, or all addresses of this name |
-//! | `srv+_name._proto.domain` | the targets of these SRV records |
+//! | `srv+_name._proto.domain`, `srv+host.domain` | the targets of these SRV records |
 //! | `mdns+name` | the addresses that answer multicast DNS |
 //! | `wss://host[:port][/path]`, `ws://…` | the member that accepts WebSockets there |
 //! | `https://host[:port][/path]`, `http://…` | the same, by POST requests if the path allows no WebSocket |
-//! | `srv+https://_name._proto.domain[/path]`, or another of these schemes | that URL at each target of the SRV records |
+//! | `srv+https://name[:port][/path]`, or another of these schemes | that URL at each target of the SRV records |
 //! | `file:PATH` | the seeds in a file, one per line |
 //! | `exec:COMMAND` | the seeds that a command prints, one per line |
 
@@ -46,16 +46,15 @@ impl<'a> Seed<'a> {
             |expected: &str| Err(Error::new(Code::Address, format!("seed {:?}: expected {expected}", redact(text))));
         if let Some(name) = after(text, "srv+") {
             if websocket::is_url(name) {
-                // The records supply the ports, so the whole authority must be the name.
-                if websocket::split(name).is_none() || !name.split('/').nth(2).is_some_and(is_service) {
+                if !websocket::split(name).is_some_and(|url| is_service(url.host)) || name.contains("://:") {
                     return refuse(
-                        "srv+https://_name._proto.domain[/path] without a port, or the same with http, wss or ws",
+                        "srv+https://_name._proto.domain[/path] or srv+https://host[:port][/path] with a DNS name, or the same with http, wss or ws",
                     );
                 }
                 if !cfg!(feature = "websocket") {
                     return Err(websocket::unsupported(&format!("seed {:?}", redact(text))));
                 }
-            } else if !is_service(name) {
+            } else if !is_service(name) || !name.trim_end_matches('.').contains('.') {
                 return refuse("srv+_name._proto.domain, such as srv+_shop._tcp.example.com");
             }
             return discovered(text, Seed::Service(name));
@@ -115,7 +114,7 @@ fn after<'a>(text: &'a str, scheme: &str) -> Option<&'a str> {
     start.eq_ignore_ascii_case(scheme).then(|| line::trim(&text[scheme.len()..]))
 }
 
-/// RFC 2782: `_service._proto.name`.
+/// RFC 2782's `_service._proto.name`, or a host name, under which Consul and Kubernetes also publish SRV records.
 fn is_service(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len()) && label.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
@@ -123,9 +122,10 @@ fn is_service(name: &str) -> bool {
     let mut labels = name.strip_suffix('.').unwrap_or(name).split('.');
     let mut is_marked =
         || labels.next().is_some_and(|label| label.len() > 1 && label.starts_with('_') && is_label(label));
-    let is_marked = is_marked() && is_marked();
+    let has_prefix = !name.starts_with('_') || is_marked() && is_marked();
+    let is_address = name.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     let mut domain = labels.peekable();
-    is_marked && name.len() <= DOMAIN_MAX && domain.peek().is_some() && domain.all(is_label)
+    has_prefix && !is_address && name.len() <= DOMAIN_MAX && domain.peek().is_some() && domain.all(is_label)
 }
 
 /// RFC 6335 §5.1, the name of a service.
@@ -167,6 +167,9 @@ mod tests {
             ("srv+_shop._tcp.example.com", Seed::Service("_shop._tcp.example.com")),
             ("SRV+_shop._udp.pods.", Seed::Service("_shop._udp.pods.")),
             ("srv+wss://_shop._tcp.example.com/a", Seed::Service("wss://_shop._tcp.example.com/a")),
+            ("srv+https://example.com:443/a", Seed::Service("https://example.com:443/a")),
+            ("srv+http://gossip", Seed::Service("http://gossip")),
+            ("srv+shop.service.consul", Seed::Service("shop.service.consul")),
             ("https://example.com/a", Seed::WebSocket("https://example.com/a")),
             ("mdns+my-shop2", Seed::Link("my-shop2")),
             ("file:/etc/shop/seeds, old", Seed::File("/etc/shop/seeds, old")),
@@ -185,13 +188,14 @@ mod tests {
     fn a_malformed_seed_gets_the_right_form() {
         for (text, expected) in [
             ("srv+", "srv+_name._proto.domain"),
-            ("srv+example.com", "srv+_name._proto.domain"),
+            ("srv+shop", "srv+_name._proto.domain"),
             ("srv+_shop._tcp", "srv+_name._proto.domain"),
             ("srv+_shop.tcp.example.com", "srv+_name._proto.domain"),
             ("srv+_shop._tcp.example..com", "srv+_name._proto.domain"),
             ("srv+_shop._tcp.example.com:7000", "srv+_name._proto.domain"),
-            ("srv+https://example.com/a", "srv+https://_name._proto.domain"),
-            ("srv+https://_shop._tcp.example.com:443/a", "without a port"),
+            ("srv+https://10.0.0.7/a", "a DNS name"),
+            ("srv+https://[::1]:443/a", "a DNS name"),
+            ("srv+https://:443/a", "a DNS name"),
             ("mdns+", "mdns+name"),
             ("mdns+a.b", "mdns+name"),
             ("mdns+a-name-that-is-too-long", "mdns+name"),

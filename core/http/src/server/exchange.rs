@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use httparse::Header;
 
-use crate::access::{Token, credentials, is_local};
+use crate::access::{Token, credentials, is_authority, is_local, split_target};
 
 /// The largest head of a request. Chosen: twice what browsers send.
 pub(super) const HEAD_MAX: usize = 8 << 10;
@@ -75,22 +75,9 @@ fn locate<'a>(request: &httparse::Request<'_, 'a>) -> Result<(Option<&'a str>, &
         (Some(Ok(host)), None) if is_authority(host) => Some(host),
         _ => return Err("the request needs exactly one valid Host header"),
     };
-    let target = request.path.unwrap_or("/").split(['?', '#']).next().unwrap_or("/");
-    if target.starts_with('/') {
-        return Ok((host, target));
-    }
-    // §3.2.2: the host of an absolute target overrides the header.
-    let is_http = |scheme: &str| scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
-    let rest = target.split_once("://").filter(|(scheme, _)| is_http(scheme)).map_or("", |(_, rest)| rest);
-    match rest.find('/').map_or((rest, "/"), |at| rest.split_at(at)) {
-        (host, path) if !host.is_empty() && is_authority(host) => Ok((Some(host), path)),
-        _ => Err("the request target must be a path or an http URL"),
-    }
-}
-
-/// Whether it has only the characters of a host and a port (RFC 3986 §3.2).
-fn is_authority(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(&byte))
+    let (named, path) =
+        request.path.and_then(split_target).ok_or("the request target must be a path or an http URL")?;
+    Ok((named.or(host), path))
 }
 
 /// The password of Basic authentication (RFC 7617), which is how a browser's user supplies the token.

@@ -11,7 +11,7 @@ use httparse::{EMPTY_HEADER, Header, Request, Response, Status};
 use ring::digest;
 
 use super::body::{Body, BodyError};
-use crate::access::{Token, is_local};
+use crate::access::{Token, is_local, split_target};
 use bruit_base::config::redact;
 use bruit_base::config::websocket::WebSocketUrl;
 
@@ -94,7 +94,7 @@ impl Door {
             Err(_) => return refuse("400 Bad Request", "", "this is not an HTTP request"),
         };
         let (method, headers) = (request.method.unwrap_or(""), &*request.headers);
-        let path = request.path.unwrap_or("").split('?').next().unwrap_or("");
+        let (host, path) = request.path.and_then(split_target).unwrap_or_default();
         let is_post = method == "POST" && lists(headers, "Content-Type", TUNNEL_TYPE);
         if method != "GET" && method != "HEAD" && !is_post {
             return refuse("405 Method Not Allowed", "Allow: GET, HEAD\r\n", "only members may use other methods");
@@ -112,7 +112,7 @@ impl Door {
         if !wants_websocket && !is_post {
             return refuse("426 Upgrade Required", "Upgrade: websocket\r\n", "only WebSockets are supported");
         }
-        if !self.allows_origin(headers) {
+        if !self.allows_origin(headers, host.map(str::as_bytes).or_else(|| value(headers, "Host"))) {
             return refuse("403 Forbidden", "", "the Origin is not in websocket_origins");
         }
         if self.token.as_ref().is_some_and(|token| !token.is_in(headers)) {
@@ -140,8 +140,8 @@ impl Door {
 
     /// RFC 6455 §10.2: a browser connects for any web page, even to loopback, and names the page in `Origin`. Members
     /// send none, and some client libraries send the listener's own address.
-    fn allows_origin(&self, headers: &[Header<'_>]) -> bool {
-        let is_own = |host: &str| is_local(host) && value(headers, "Host") == Some(host.as_bytes());
+    fn allows_origin(&self, headers: &[Header<'_>], requested: Option<&[u8]>) -> bool {
+        let is_own = |host: &str| is_local(host) && requested == Some(host.as_bytes());
         let is_allowed = |origin: &str| {
             let is_listed = self.origins.split(',').any(|listed| listed.trim().eq_ignore_ascii_case(origin));
             origin.split_once("://").is_some_and(|(_, host)| is_listed || is_own(host))
@@ -380,6 +380,18 @@ mod tests {
         assert_eq!(status(&door.answer(request.as_bytes())), "426");
         request = asked("ws://a/", "").request.replace("Connection: Upgrade", "Connection: close");
         assert_eq!(status(&Door::new("/", "").answer(request.as_bytes())), "426");
+    }
+
+    #[test]
+    fn an_absolute_target_is_treated_like_its_path() {
+        let (door, request) = (Door::new("/bruit", ""), asked("ws://localhost/bruit", "").request);
+        let ask = |target: &str| status(&door.answer(request.replacen("/bruit", target, 1).as_bytes())).to_owned();
+        let targets = ["http://a/bruit", "WSS://a:1/bruit?x=/", "http://a?/bruit", "http:///bruit", "ftp://a/bruit"];
+        assert_eq!(targets.map(ask), ["101", "101", "404", "404", "404"]);
+        // The target's host overrides the Host field.
+        let from_page = request.replace("\r\n\r\n", "\r\nOrigin: http://localhost\r\n\r\n");
+        assert_eq!(status(&door.answer(from_page.as_bytes())), "101");
+        assert_eq!(status(&door.answer(from_page.replacen("/bruit", "http://a/bruit", 1).as_bytes())), "403");
     }
 
     #[test]

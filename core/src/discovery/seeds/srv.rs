@@ -2,6 +2,7 @@
 //!
 //! A response is cached for its TTL. Targets with the lowest priority value are contacted first, and those with the
 //! next value only if the node is still alone. In a seed with a URL, each target replaces the URL's host and port.
+//! That port is used only while the name has no records.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -53,13 +54,23 @@ impl Services {
             known => {
                 let server = node.config().name_server();
                 match srv::look_up(name, server, || node.seeds().has_ended()) {
-                    Ok(answer) => {
+                    Ok(mut answer) => {
+                        if let Some(server) = server {
+                            // The application's resolver and the hosts file take precedence.
+                            let is_for_dns = |host: &str| node.absolute(host) != host;
+                            srv::add_addresses(&mut answer, server, is_for_dns, || node.seeds().has_ended());
+                        }
                         self.store(name, &answer);
                         answer
                     }
                     Err(_) if node.seeds().has_ended() => return,
                     Err(why) => {
-                        let Some((_, old)) = known else { return search.failed(&why) };
+                        let Some((_, old)) = known else {
+                            return match url.filter(|url| is_also_plain(url)) {
+                                Some(url) => search.found(vec![node.dialer().urls.address_of_url(url)]),
+                                None => search.failed(&why),
+                            };
+                        };
                         search.failed(&format!("{why}; the node keeps using the last good answer"));
                         old
                     }
@@ -105,16 +116,25 @@ impl Services {
     }
 }
 
+/// Whether a seed's URL names a host and a port, and so works without records.
+fn is_also_plain(url: &str) -> bool {
+    url.split('/').nth(2).is_some_and(|place| !place.starts_with('_') && place.contains(':'))
+}
+
 /// Returns the URL of a target and the name that its certificate must have, or `None` if `host` is not a host name.
 ///
 /// DNS is not authenticated, so a record must not be able to name an arbitrary server as the recipient of the token. A
 /// target outside the seed's domain must therefore have a certificate for that domain. A single label may be a
-/// top-level domain, so no target counts as inside it.
+/// top-level domain, so no target counts as inside it. If the seed names a host instead of a service, every target
+/// stands in for that host, as in paularlott/gossip.
 fn target_url<'a>(seed: &'a str, host: &'a str, port: u16) -> Option<(String, &'a str)> {
     let (service, (scheme, _)) = (split(seed)?, seed.split_once("://")?);
     let host = host.trim_end_matches('.');
     let url = format!("{scheme}://{host}:{port}{}", service.path);
     split(&url).filter(|target| target.host == host)?;
+    if !service.host.starts_with('_') {
+        return Some((url, service.host.trim_end_matches('.')));
+    }
     let domain = service.host.splitn(3, '.').nth(2)?.trim_end_matches('.');
     let suffix = format!(".{}", domain.to_ascii_lowercase());
     let is_inside = domain.contains('.') && host.to_ascii_lowercase().ends_with(&suffix);
@@ -133,6 +153,8 @@ mod tests {
             ("wss://_a._tcp.shop.test/x", "shop.test.evil.test", Some("shop.test")),
             ("https://_a._tcp.test/x", "evil.test", Some("test")),
             ("http://_a._tcp.shop.test/x", "other.test", Some("other.test")),
+            ("https://a.shop.test:443/x", "web.a.shop.test", Some("a.shop.test")),
+            ("http://shop./x", "other.test", Some("shop")),
             ("https://_a._tcp.shop.test/x", "evil.test/.shop.test", None),
         ] {
             assert_eq!(target_url(seed, host, 7).map(|(_, name)| name), name, "{host}");
