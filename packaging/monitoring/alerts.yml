@@ -18,6 +18,14 @@ groups:
           summary: '{{ $labels.instance }} fails the health check {{ $labels.check }}'
           description: 'Its /health response and `bruit doctor` give the cause and a remedy.'
 
+      - alert: BruitCertificateExpires
+        expr: bruit_certificate_expiry_timestamp_seconds - time() < 3 * 86400 and on (job, instance) bruit_problem{check="certificate"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The certificate in the option {{ $labels.option }} of {{ $labels.instance }} has less than three days left'
+          description: 'Renew it. A renewed identity applies after a restart, and a TLS certificate from the next connection.'
+
       - alert: BruitMemberDead
         expr: max by (job) (bruit_members{state="dead"}) > 0
         for: 10m

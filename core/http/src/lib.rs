@@ -7,6 +7,7 @@
 //! | `proxy` | the handshakes with HTTP and SOCKS proxies |
 //! | `access` | bearer tokens and host checks for both listeners |
 //! | `tls` | certificates, and the bytes of a connection with or without TLS |
+//! | `x509` | the dates in a certificate |
 
 #![deny(unsafe_code)]
 
@@ -20,3 +21,5 @@ pub mod server;
 pub mod tls;
 #[cfg(feature = "websocket")]
 pub mod websocket;
+#[cfg(feature = "websocket")]
+mod x509;

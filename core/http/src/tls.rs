@@ -16,6 +16,7 @@ use rustls::{
 use socket2::Socket;
 use zeroize::Zeroizing;
 
+use bruit_base::time::Wall;
 use bruit_os::anchor::Anchor;
 
 /// The maximum size of a PEM file. Not derived: many times a system's whole trust store.
@@ -58,6 +59,12 @@ impl Certificate {
     }
 }
 
+/// The start and the end of the validity of the first certificate in a PEM file. The listener reports a file that
+/// cannot be read.
+pub fn validity(file: &Path) -> Option<(Wall, Wall)> {
+    crate::x509::validity(certificates("", file.to_str().filter(|_| file.is_file())?).ok()?.first()?)
+}
+
 pub fn current_path(file: &Anchor) -> String {
     file.resolve_or_name().to_string_lossy().into()
 }
@@ -75,7 +82,11 @@ fn server(listener: &str, chain: &str, key: &str) -> Result<Arc<ServerConfig>, S
         .with_safe_default_protocol_versions()
         .expect("ring has ciphers for all versions");
     let config = versions.with_no_client_auth().with_single_cert(certificates, secret);
-    let mut config = config.map_err(|e| format!("{listener}_key = {key:?} does not match {listener}_cert: {e}"))?;
+    let mut config = config.map_err(|e| match e {
+        rustls::Error::InvalidCertificate(e) => format!("{listener}_cert = {chain:?}: the certificate {}", flaw(&e)),
+        rustls::Error::InconsistentKeys(_) => format!("{listener}_key = {key:?} does not match {listener}_cert"),
+        e => format!("{listener}_key = {key:?} does not match {listener}_cert: {}", in_words(&e)),
+    })?;
     config.alpn_protocols = vec![HTTP_1.to_vec()];
     Ok(Arc::new(config))
 }
@@ -92,7 +103,7 @@ pub fn client(ca: &str) -> Result<Arc<ClientConfig>, String> {
         }
     } else {
         for certificate in certificates("websocket_ca", ca)? {
-            roots.add(certificate).map_err(|e| format!("websocket_ca = {ca:?}: {e}"))?;
+            roots.add(certificate).map_err(|e| format!("websocket_ca = {ca:?}: {}", in_words(&e)))?;
         }
     }
     let versions = ClientConfig::builder_with_provider(provider())
@@ -256,7 +267,7 @@ pub fn cause(e: &io::Error) -> String {
             "the TLS handshake was refused; the server needs TLS 1.2 or 1.3 with a modern cipher, and no client certificate".into()
         }
         Some(rustls::Error::InvalidMessage(_)) => "it does not speak TLS; write ws:// if that is intended".into(),
-        Some(e) => format!("TLS failed: {e}"),
+        Some(e) => format!("TLS failed: {}", in_words(e)),
         None => e.to_string(),
     }
 }
@@ -270,8 +281,11 @@ fn flaw(e: &CertificateError) -> String {
         BadSignature => "is not signed by the authority that it names; check whether websocket_ca is outdated",
         Expired | ExpiredContext { .. } => "has expired; renew it, or check this machine's clock",
         NotValidYet | NotValidYetContext { .. } => "is not valid yet; check this machine's clock",
-        NotValidForName | NotValidForNameContext { .. } => {
-            return format!("is not accepted: {e}; its subjectAltName must list the URL's host");
+        NotValidForName => "is not accepted: its subjectAltName must list the URL's host",
+        NotValidForNameContext { expected, presented } => {
+            let names = presented.iter().map(|name| name.rsplit('(').next().unwrap_or(name).trim_matches(['"', ')']));
+            let (names, host) = (Vec::from_iter(names.take(4)).join(", "), expected.to_str());
+            return format!("is not accepted: its subjectAltName must list the URL's host {host}, and has [{names}]");
         }
         _ if is("CaUsedAsEndEntity") => {
             "is marked as an authority; create it with `openssl req -addext basicConstraints=critical,CA:FALSE`"
@@ -283,7 +297,46 @@ fn flaw(e: &CertificateError) -> String {
         _ if is("UnsupportedSignatureAlgorithm") => {
             "has an unsupported signature; use SHA-256 or stronger with RSA or ECDSA"
         }
-        _ => return format!("is not accepted: {e}"),
+        _ => return format!("is not accepted: {}", in_words(e)),
     };
     text.into()
+}
+
+/// rustls displays many errors as the names of their variants, such as `Other(OtherError(BadDer))`. This keeps the
+/// innermost name, as words.
+fn in_words(e: &impl ToString) -> String {
+    let text = e.to_string();
+    let (start, last) = text.split_at(text.rfind(": ").map_or(0, |at| at + 2));
+    if !last.starts_with(|c: char| c.is_ascii_uppercase()) || last.contains(' ') {
+        return text;
+    }
+    let name = last.trim_end_matches(')').rsplit('(').next().unwrap_or(last);
+    let mut words = String::from(start);
+    for c in name.chars() {
+        words.extend((c.is_ascii_uppercase() && words.len() > start.len()).then_some(' '));
+        words.push(c.to_ascii_lowercase());
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_rustls_are_put_in_words() {
+        let cause = |e: rustls::Error| cause(&io::Error::other(e));
+        let alert = cause(rustls::Error::AlertReceived(Alert::InternalError));
+        assert_eq!(alert, "TLS failed: received fatal alert: internal error");
+        let (expected, presented) = ("a.test".try_into().unwrap(), vec![r#"DnsName("b.test")"#.into()]);
+        let name = cause(CertificateError::NotValidForNameContext { expected, presented }.into());
+        assert!(name.ends_with("host a.test, and has [b.test]"), "{name}");
+    }
+
+    #[test]
+    fn the_validity_of_the_sample_certificate_is_read() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/samples/certificates/cert.pem");
+        // A UTCTime and a GeneralizedTime.
+        assert_eq!(validity(file.as_ref()), Some((Wall(1_797_793_155_000), Wall(4_951_393_155_000))));
+    }
 }

@@ -2,13 +2,15 @@
 //! report.
 //!
 //! A *finding* is a problem that exists now. A node is *live* unless only a restart helps, and *ready* unless a finding
-//! blocks the required level of readiness. The checks read local state, and send nothing.
+//! blocks the required level of readiness. The checks read local state, and never wait for the network.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Serialize;
 
+use super::expiry::Expiry;
+use super::watch::quorum_silence;
 use crate::net::driven::Driven;
 use crate::node::replicas::Member;
 use crate::node::{Node, Shared};
@@ -21,7 +23,7 @@ use bruit_proto::executor::collections::CollectionLock;
 use bruit_proto::executor::logs::LogLock;
 use bruit_proto::replication::enrollment::Enrollment;
 use bruit_proto::session::Phase;
-use bruit_proto::time::Instant;
+use bruit_proto::time::{Duration, Instant, Wall};
 use bruit_proto::view::Overview;
 
 /// A lag of this many writes is reported without waiting for `health_patience`. Not derived.
@@ -63,6 +65,7 @@ checks! {
     NoMajority = "no_majority",
     StoreDown = "store_down",
     StoreBehind = "store_behind",
+    Certificate = "certificate",
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -81,6 +84,9 @@ pub struct Health {
     /// At the level of the option `readiness`, and at least `joined`.
     pub ready: bool,
     pub findings: Vec<Finding>,
+    /// When each certificate expires, by the option that names it.
+    #[serde(skip)]
+    pub(super) expiries: Vec<(&'static str, Wall)>,
 }
 
 impl Health {
@@ -89,7 +95,9 @@ impl Health {
         let config = node.config.lock().clone();
         match node.state() {
             NodeState::Running if health.check_engine(node, &config).is_some() => {
+                health.check_quorum(node, &config);
                 health.check_files(node, &config);
+                health.check_certificates(node, &config);
                 health.check_replicas(node, &config);
                 health.check_handlers(node, &config);
             }
@@ -131,7 +139,7 @@ impl Health {
         let (now, connected, name) = (clock::now(), *node.io().last_connected.lock(), node.name());
         let is_due = node.peek(|live| {
             let (engine, overview) = (&live.engine, live.engine.overview(now));
-            self.check_membership(engine, config, &overview, connected);
+            self.check_membership(engine, config, &name, connected);
             self.check_voters(engine, config, &overview, &name);
             self.check_stores(engine, &name);
             engine.deadline(now.mono).is_some_and(|at| at <= now.mono)
@@ -146,10 +154,9 @@ impl Health {
         &mut self,
         engine: &Engine,
         config: &Config,
-        overview: &Overview,
+        own: &str,
         connected: Option<std::net::SocketAddr>,
     ) {
-        let [_, _, dead, _] = overview.members;
         match (engine.settled(), engine.join_failure(), connected) {
             (None, ..) => {
                 let cause = "the node is joining: its initial member list is incomplete";
@@ -183,13 +190,18 @@ impl Health {
                 let remedy = "start a seed or correct its address; the first member of a cluster needs no seeds, or itself among them";
                 self.add(Check::NeverJoined, Readiness::Joined, format!("the node has never joined: {seeds}"), remedy);
             }
-            _ if engine.live() == 1 && dead > 0 => {
+            _ if engine.is_isolated() => {
                 let remedy = "check its network and keys, and start the others; `bruit forget` only those that are gone for good";
-                self.add(Check::Isolated, None, "the node has lost contact with all other members", remedy);
+                // A sole voter needs nobody. With `started`, the last survivor keeps its traffic.
+                let is_sole_voter = matches!(&*engine.voter_attendance(), [(name, _)] if **name == *own);
+                let blocks = (config.readiness != Readiness::Started && !is_sole_voter).then_some(Readiness::Joined);
+                self.add(Check::Isolated, blocks, "the node has lost contact with all other members", remedy);
             }
             _ => {}
         }
-        if (1..=engine.health() as usize).contains(&config.local_health_max) && engine.live() > 1 {
+        // Short pauses, as under a CPU limit, also raise the score. That only lengthens the timeouts.
+        let is_at_worst = (1..=engine.health() as usize).contains(&config.local_health_max);
+        if is_at_worst && engine.live() > 1 && engine.are_probes_unanswered() {
             let cause = format!("no member answers in time (health score is {})", engine.health());
             self.add(Check::LocalHealth, Readiness::Started, cause, "check this node's network and CPU");
         }
@@ -198,13 +210,26 @@ impl Health {
     fn check_voters(&mut self, engine: &Engine, config: &Config, overview: &Overview, own: &str) {
         let voters = engine.voter_attendance();
         if voters.is_empty() || config.membership == Membership::Partial {
+            if config.readiness == Readiness::Quorum {
+                let (cause, remedy) = match config.membership {
+                    Membership::Partial => ("membership is partial", "set membership = full, or readiness = joined"),
+                    Membership::Full => {
+                        ("this node knows no voters", "start members with the option quorum, or set readiness = joined")
+                    }
+                };
+                let cause = format!("readiness is quorum, but locks and agreed keys are unavailable: {cause}");
+                self.add(Check::NoQuorum, Readiness::Quorum, cause, remedy);
+            }
             return;
         }
         let down = Vec::from_iter(voters.iter().filter(|(_, is_live)| !is_live).map(|(name, _)| &**name));
         let absence =
             format!("{} of {} voters are up (down: {})", voters.len() - down.len(), voters.len(), down.join(", "));
         let is_voter = voters.iter().any(|(name, _)| **name == *own);
-        let lacks_leader = is_voter && overview.voting.as_ref().is_none_or(|voting| voting.leader.is_none());
+        let lacks_leader = match is_voter {
+            true => overview.voting.as_ref().is_none_or(|voting| voting.leader.is_none()),
+            false => config.readiness == Readiness::Quorum && engine.roster().seats.is_empty(),
+        };
         if engine.is_voter_store_failing() {
             self.add(
                 Check::Disk,
@@ -261,6 +286,33 @@ impl Health {
         if is_voter && !engine.is_ready_voter() && !engine.is_voter_store_failing() {
             let cause = "this voter has not caught up with the Raft leader";
             self.add(Check::VoterBehind, Readiness::Quorum, cause, "wait before you stop another voter");
+        }
+    }
+
+    /// A voter knows whether it has a leader. Any other node has to ask.
+    fn check_quorum(&mut self, node: &Arc<Shared>, config: &Config) {
+        if config.readiness != Readiness::Quorum || self.has(Check::NoQuorum) {
+            return;
+        }
+        let cause = match quorum_silence(node, config) {
+            Some(Duration::MAX) => "no Raft leader has answered it yet",
+            Some(silence) if silence >= config.quorum_lease / 2 => "the voters are up, but no Raft leader answers it",
+            _ => return,
+        };
+        self.add(
+            Check::NoQuorum,
+            Readiness::Quorum,
+            format!("locks and agreed keys are unavailable to this node: {cause}"),
+            "if this lasts, check the voters' health, and the network between them and this node",
+        );
+    }
+
+    fn check_certificates(&mut self, node: &Arc<Shared>, config: &Config) {
+        for expiry in Expiry::all(node, config) {
+            if let Some((cause, remedy)) = expiry.problem(clock::wall()) {
+                self.add(Check::Certificate, None, cause, remedy);
+            }
+            self.expiries.push((expiry.option, expiry.at));
         }
     }
 

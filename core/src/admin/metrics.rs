@@ -314,6 +314,15 @@ pub(crate) fn text(of: &Snapshot) -> String {
     for &(check, name) in Check::ALL {
         text.sample("bruit_problem", &[("check", name)], u8::from(of.health.has(check)));
     }
+    let expiry = "bruit_certificate_expiry_timestamp_seconds";
+    if !of.health.expiries.is_empty() {
+        text.family(
+            expiry,
+            "gauge",
+            "When the certificate in the option identity, websocket_cert or http_cert expires.",
+        );
+    }
+    of.health.expiries.iter().for_each(|(option, at)| text.sample(expiry, &[("option", option)], at.0 / 1000));
     of.overview.iter().for_each(|overview| text.cluster(overview));
     if !of.groups.is_empty() {
         text.groups(&of.groups);

@@ -3,6 +3,7 @@
 //! | file | |
 //! |---|---|
 //! | `health` | the health model |
+//! | `expiry`, `watch` | the expiry of certificates; the checks that the node's timer runs |
 //! | `catalog` | lists and reads shared data of every kind |
 //! | `background` | HTTP responses that may wait for the disk or the voters |
 //! | `metrics` | the Prometheus text format |
@@ -13,6 +14,7 @@
 #[cfg(feature = "http")]
 mod background;
 mod catalog;
+mod expiry;
 mod health;
 pub(crate) mod metrics;
 pub(crate) mod refusal;
@@ -21,6 +23,7 @@ mod site;
 #[cfg(feature = "http")]
 mod status;
 pub mod tools;
+mod watch;
 
 use std::sync::Arc;
 use std::time::Instant as Clock;
@@ -33,6 +36,7 @@ use bruit_proto::outbox::ToolNews;
 #[derive(Default)]
 pub(crate) struct AdminService {
     tools: Arc<CommandServer>,
+    watch: Arc<watch::Watch>,
     #[cfg(feature = "http")]
     http: bruit_http::server::Server,
 }
@@ -45,6 +49,10 @@ impl Admin for AdminService {
 
     fn on_tool_input(&self, node: &Arc<Shared>, input: Vec<ToolNews>) {
         self.tools.on_input(node, input);
+    }
+
+    fn on_tick(&self, node: &Arc<Shared>) {
+        self.watch.on_tick(node);
     }
 
     fn close(&self) {

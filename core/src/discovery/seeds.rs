@@ -5,6 +5,7 @@
 pub(crate) mod lists;
 #[cfg(feature = "discovery")]
 mod local_link;
+pub(crate) mod own_address;
 mod search;
 #[cfg(feature = "discovery")]
 mod srv;
@@ -36,6 +37,9 @@ pub(crate) trait SeedHost: DialHost {
 
     /// Fails if the seed needs a service that this node lacks.
     fn check_seed(&self, seed: &str) -> Result<()>;
+
+    /// Replaces those of a seed's addresses that lead to this node with the one that it advertises.
+    fn recognize_own(self: &Arc<Self>, seed: &str, addrs: &mut Vec<SocketAddr>);
 
     /// Returns the sockets through which other nodes can join, or `None` if this node is leaving or not running.
     #[cfg(feature = "discovery")]
@@ -116,6 +120,7 @@ impl Seeds {
                 }
             }
         }
+        known.iter_mut().for_each(|(seed, addrs)| node.recognize_own(seed, addrs));
         known
     }
 

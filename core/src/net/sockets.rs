@@ -139,6 +139,11 @@ impl Sockets {
         }
     }
 
+    /// The address that the sockets are bound to, if other members connect to them.
+    pub(crate) fn listening(&self) -> Option<SocketAddr> {
+        local(self.listener.as_ref().filter(|_| self.is_reachable && self.carrier.get().is_none())?).ok()
+    }
+
     /// The addresses of this machine at which the sockets can be reached.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
         let Some(listener) = &self.listener else { return Vec::new() };

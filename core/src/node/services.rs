@@ -115,6 +115,9 @@ pub(crate) trait Admin: Send + Sync {
     /// Handles the input from tools that a turn has produced. Runs without the engine's lock.
     fn on_tool_input(&self, node: &Arc<Shared>, input: Vec<ToolNews>);
 
+    /// Runs on the network thread after the node's timer has fired, without the engine's lock.
+    fn on_tick(&self, _: &Arc<Shared>) {}
+
     /// Refuses new requests and cancels those in progress. Never blocks.
     fn close(&self) {}
 

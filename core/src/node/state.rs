@@ -85,7 +85,9 @@ impl Shared {
             NodeState::New => Error::new(Code::State, "the node is not started"),
             NodeState::Stopped => Error::new(Code::State, "the node is stopped"),
             _ if !self.delivery.callbacks.is_open() => Error::new(Code::State, "the node is stopping"),
-            state => Error::new(Code::State, format!("not possible while the node is {state:?}")),
+            NodeState::Leaving => Error::new(Code::State, "not possible while the node is leaving"),
+            NodeState::Left => Error::new(Code::State, "not possible after the node has left"),
+            _ => Error::new(Code::State, "not possible while the node is running"),
         }
     }
 
@@ -109,7 +111,8 @@ impl Shared {
             Ok(Seed::File(path)) => Some(path),
             _ => None,
         });
-        let paths = [".", &config.data_dir, &config.identity, &config.websocket_ca].into_iter().chain(seeds);
+        let certificates = [&*config.websocket_ca, &config.websocket_cert, &config.http_cert];
+        let paths = [".", &config.data_dir, &config.identity].into_iter().chain(certificates).chain(seeds);
         *self.anchors.lock() =
             paths.filter(|path| !path.is_empty()).map(|path| (path.into(), Anchor::new(path))).collect();
     }

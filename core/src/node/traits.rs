@@ -10,7 +10,7 @@ use crate::context::{Context, ResolvedFn};
 use crate::delivery::callbacks::Callbacks;
 use crate::delivery::host::{Host, StreamCall};
 use crate::discovery::names;
-use crate::discovery::seeds::{DnsDiscovery, SeedHost, Seeds};
+use crate::discovery::seeds::{DnsDiscovery, SeedHost, Seeds, own_address};
 use crate::net::dial::{Attempt, Dialing};
 use crate::net::dialer::{DialHost, Dialer, UrlTransport};
 use crate::net::driven::{Driven, IoState};
@@ -104,6 +104,14 @@ impl SeedHost for Shared {
 
     fn check_seed(&self, seed: &str) -> Result<()> {
         self.optional.check_seed(seed)
+    }
+
+    fn recognize_own(self: &Arc<Self>, seed: &str, addrs: &mut Vec<SocketAddr>) {
+        if let Some((sockets, own)) = self.peek(|live| (live.sockets.clone(), live.engine.address()))
+            && let Some(listening) = sockets.listening().filter(|at| addrs.iter().any(|addr| addr.port() == at.port()))
+        {
+            own_address::substitute(seed, addrs, own, listening, &sockets.addresses());
+        }
     }
 
     #[cfg(feature = "discovery")]
@@ -202,6 +210,7 @@ impl Driven for Shared {
     fn measure(self: &Arc<Self>) {
         self.services.throughput.measure(self);
         self.services.vitals.on_tick(bruit_os::clock::mono);
+        self.optional.admin.on_tick(self);
         self.save_keys();
     }
 

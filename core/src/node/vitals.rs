@@ -16,6 +16,8 @@ pub(crate) struct Vitals {
     handlers: Standstill,
     /// For each replica that was behind at the last check: its lowest lag, and when that was first seen.
     pub lags: Mutex<SortedMap<String, (u64, Instant)>>,
+    /// When the health checks last asked for a quorum's confirmation.
+    pub quorum_asked: Mutex<Option<Instant>>,
     /// The agent's longest-running script, and when it started.
     pub script: Mutex<Option<(String, std::time::Instant)>>,
 }

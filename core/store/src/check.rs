@@ -252,7 +252,8 @@ impl Trial<'_> {
         }
         match self.store.get("never set") {
             Ok(None) => Ok(()),
-            other => Err(format!("{when} get gives {other:?} for a name that was never set: expected None")),
+            Ok(Some(_)) => Err(format!("{when} get gives a value for a name that was never set: expected none")),
+            Err(e) => Err(format!("{when} get fails for a name that was never set: {e}")),
         }
     }
 }

@@ -65,6 +65,10 @@ fn parse(text: &str) -> Vec<Family> {
 fn pair() -> [Witness; 2] {
     let mut first = config("a", &[]);
     set(&mut first, "quorum", "a");
+    set(&mut first, "http", "0");
+    for (option, file) in [("http_cert", "cert"), ("http_key", "key")] {
+        set(&mut first, option, &format!("{}/tests/samples/certificates/{file}.pem", env!("CARGO_MANIFEST_DIR")));
+    }
     calm(&mut first);
     let a = Witness::start(&first);
     let mut second = config("b", &[&a.address()]);
@@ -122,8 +126,8 @@ fn metrics_tell_of_members_round_trips_and_the_voters() {
 fn every_counter_is_a_metric() {
     let [a, _b] = pair();
     let samples: usize = families(&a).iter().map(|family| family.samples.len()).sum();
-    // The sum of the rejected packets is no metric. These are no counters: 2 infos, healthy, 21 checks, 4 states, 17 of the histogram, 3 of voters.
-    assert_eq!(samples, Stats::all().len() - 1 + 2 + 1 + 21 + 4 + 17 + 3);
+    // The sum of the rejected packets is no metric. These are no counters: 2 infos, healthy, 22 checks, a certificate, 4 states, 17 of the histogram, 3 of voters.
+    assert_eq!(samples, Stats::all().len() - 1 + 2 + 1 + 22 + 1 + 4 + 17 + 3);
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn the_page_lists_all_metrics_and_no_name_disappears() {
             }
         }
         let has_any_values = name == "bruit_info" || name.starts_with("bruit_group_");
-        let shown = labels.iter().map(|(label, values)| match has_any_values || label == "le" {
+        let shown = labels.iter().map(|(label, values)| match has_any_values || label == "le" || label == "option" {
             true => format!("`{label}`"),
             false => format!("`{label}`: {}", values.join(", ")),
         });

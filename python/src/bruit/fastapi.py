@@ -88,13 +88,15 @@ async def _metrics(request: Request) -> Response:
 
 async def _healthz(request: Request) -> Response:
     here = node(request)
-    if "\nbruit_healthy 1\n" in here.metrics():
+    metrics = here.metrics()
+    if "\nbruit_healthy 1\n" in metrics:
         return PlainTextResponse("ok\n")
     try:
         await here.settled(timeout=0)
     except BruitError as error:
         return PlainTextResponse(f"{error}\n", 503)
-    return PlainTextResponse("no member answers this node in time\n", 503)
+    checks = [line.split('"')[1] for line in metrics.splitlines() if line.startswith("bruit_problem{") and line.endswith(" 1")]
+    return PlainTextResponse(f"failing health checks: {', '.join(checks)}; `bruit health` gives the causes\n", 503)
 
 
 pages = Router([Route("/members", _members), Route("/healthz", _healthz), Route("/metrics", _metrics)])

@@ -59,7 +59,7 @@ pub fn refused(answer: Answer) -> Error {
             "the voters grant nothing until the leases of an earlier Raft group have expired; try again".to_owned(),
         ),
         Answer::Granted(_) | Answer::Waits | Answer::Ended | Answer::Written(_) => {
-            (Code::Remote, format!("unexpected response from the voters: {answer:?}"))
+            (Code::Remote, "the voters' response does not match the request; report this as a bug".to_owned())
         }
     };
     Error::new(code, text)

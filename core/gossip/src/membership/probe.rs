@@ -229,6 +229,11 @@ impl Probe {
         self.health
     }
 
+    /// Whether the last probe ended without a packet from any member, and none has answered since.
+    pub fn is_unanswered(&self) -> bool {
+        self.unanswered > 0
+    }
+
     /// Whether at least two of the last three probes got no direct answer, which suggests a bad local link. Old probes
     /// do not count.
     pub fn is_failing(&self, now: Instant, config: &Config) -> bool {

@@ -205,7 +205,8 @@ impl CommandServer {
         if request.changes() {
             let verb = if permitted.is_ok() { "requests" } else { "was refused" };
             shared.log(level::INFO, "bruit::node", || {
-                format!("{} {verb} {}", job.caller, cut(&format!("{request:?}"), AUDIT_MAX))
+                let request = serde_json::to_string(&request).expect("a request has only texts as keys");
+                format!("{} {verb} {}", job.caller, cut(&request, AUDIT_MAX))
             });
         }
         permitted?;

@@ -137,7 +137,8 @@ impl<N: SeedHost> Search<N> {
         self.result.lock().cause.get_or_insert(cause);
     }
 
-    fn report(&self, node: &Arc<N>, addrs: Vec<SocketAddr>) {
+    fn report(&self, node: &Arc<N>, mut addrs: Vec<SocketAddr>) {
+        node.recognize_own(&self.name, &mut addrs);
         node.command(Command::Resolved { node: node.clone(), seed: self.name.clone(), addrs });
     }
 }

@@ -360,6 +360,24 @@ impl Engine {
         self.agreement.client.reaches_quorum(now)
     }
 
+    /// Whether this node could send requests to a group of voters, and is not one of them.
+    pub fn is_quorum_client(&self) -> bool {
+        let seats = &self.roster().seats;
+        !seats.is_empty() && !seats.contains(&self.members.local().name) && self.must_be_able_to_agree().is_ok()
+    }
+
+    /// Sends requests until a quorum confirms one. [`Engine::quorum_heard`] then reaches `now`.
+    pub fn probe_quorum(&mut self, now: Now, out: &mut Outbox) {
+        if self.is_quorum_client() {
+            self.agree(now, out, |agreement, cx, _| agreement.client.probe(cx.now));
+        }
+    }
+
+    /// When this node sent the last request that a quorum has confirmed.
+    pub fn quorum_heard(&self) -> Option<Instant> {
+        self.agreement.client.heard()
+    }
+
     /// Call it after a timeout. Returns whether the quorum is unreachable, and counts that case.
     pub fn lacks_quorum(&mut self, now: Instant) -> bool {
         let is_missing = !self.reaches_quorum(now);

@@ -5,10 +5,11 @@ use alloc::vec::Vec;
 
 use crate::engine::Engine;
 use bruit_base::id::NodeName;
-use bruit_base::time::Now;
+use bruit_base::time::{Now, Wall};
 use bruit_base::view::MemberState;
 use bruit_base::view::overview::{Overview, Voting};
 use bruit_base::wire::agreement::Entry;
+use bruit_base::wire::identity::certificate;
 
 impl Engine {
     /// A summary for metrics and status pages. Takes time linear in the number of dead and departed members.
@@ -37,6 +38,26 @@ impl Engine {
         }
         let cause = contacts.describe_seeds(&self.members, seeds).unwrap_or_else(|| "no seed has answered".into());
         Some((cause, contacts.has_mute_seed()))
+    }
+
+    /// Whether this node is alone, and has lost members that may still run.
+    pub fn is_isolated(&self) -> bool {
+        let contacts = &self.joining.contacts;
+        // Once the dead are forgotten, it is judged like a node that starts.
+        let misses_seeds = || contacts.has_mute_seed() || !contacts.is_first(&self.members, &self.config.seeds);
+        self.members.live_len() == 1
+            && (self.members.gone().any(|(_, entry)| entry.status == MemberState::Dead)
+                || contacts.load().1 > 0 && misses_seeds())
+    }
+
+    /// Whether no member has answered since this node's last probe failed.
+    pub fn are_probes_unanswered(&self) -> bool {
+        self.detection.probe.is_unanswered()
+    }
+
+    /// When the certificate of this run's identity expires.
+    pub fn certificate_expiry(&self) -> Option<Wall> {
+        certificate(&self.members.local().traits())?.expiry()
     }
 
     /// The voters, or the configured ones before their group exists, and whether each is a live member.
