@@ -7,6 +7,7 @@
 #[doc(hidden)]
 pub mod address;
 mod builder;
+mod edition;
 mod expansion;
 mod file;
 #[doc(hidden)]
@@ -25,6 +26,8 @@ mod units;
 pub mod websocket;
 
 pub use builder::ConfigBuilder;
+#[doc(hidden)]
+pub use edition::{Behaviour, LATEST_EDITION};
 pub use file::decode;
 #[cfg(feature = "std")]
 pub use file::{exposure, in_file, read};
@@ -419,6 +422,9 @@ impl Config {
     /// Returns a copy with the live options, seeds, keys and metadata of `new`, and the names of the changed options that
     /// need a restart. Validates both `new` and the result.
     pub fn reload(&self, new: &Config) -> Result<(Config, Vec<&'static str>)> {
+        let mut new = WipedConfig(new.clone());
+        new.imply_edition(self.edition);
+        let new = &*new;
         new.validate().map_err(unchanged)?;
         let mut changed = self.clone();
         let mut later = Vec::new();
@@ -673,6 +679,7 @@ impl Config {
         if (self.profile, self.resources) != old {
             self.follow_profile(old);
         }
+        self.follow_edition();
         Ok(())
     }
 

@@ -190,6 +190,7 @@ impl Shared {
         {
             config.bind = at.to_string();
         }
+        config.follow_edition();
         config.validate()?;
         optional.check(&config)?;
         fork::install();

@@ -102,6 +102,7 @@ impl ConfigBuilder {
         if before != self.defaults {
             self.config.follow_profile(before);
         }
+        self.config.follow_edition();
         self
     }
 }

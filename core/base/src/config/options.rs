@@ -9,6 +9,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::edition::Supplied;
 use super::file::Exposure;
 use super::open_list::OpenList;
 use super::proxy::ProxyUrl;
@@ -56,6 +57,7 @@ macro_rules! options {
             /// Which options were set explicitly.
             pub(super) explicit: [bool; DESCS.len()],
             pub(super) exposure: Exposure,
+            pub(super) supplied: Supplied,
         }
 
         impl Config {
@@ -68,6 +70,7 @@ macro_rules! options {
                     meta: Vec::new(),
                     explicit: [false; DESCS.len()],
                     exposure: Exposure::default(),
+                    supplied: Supplied::default(),
                 }
             }
         }
@@ -145,7 +148,7 @@ macro_rules! live {
 
 options! {
 group "Identity and addresses" {
-    /// The node's name, unique in the cluster. Empty generates one from the host name, the process ID and a random suffix.
+    /// The node's name, unique in the cluster. Empty generates one from the host name, the process ID and a random suffix, which edition 2 keeps in `data_dir`.
     name: String as Name = "", from "unlike memberlist's host name, unique across forks and restarts";
     /// The UDP and TCP listen address. Port 0 picks a port free for both; `:18946` means all IPv4 addresses.
     bind: String as Listen = "0.0.0.0:18946", from "unassigned by IANA, below Linux's ephemeral range";
@@ -157,6 +160,8 @@ group "Identity and addresses" {
     cluster: String as Name = "", from "memberlist's Label";
     /// `full` lists every member. `partial` lists only overlay neighbours, for clusters above about 10,000 members. Must match on all members. See docs/design/overlay.md.
     membership: Membership as Membership = "full", from "SWIM; `partial` is HyParView (Leitão et al. 2007)";
+    /// The set of defaults. Edition 2, which `join` implies, has the safe ones, and edition 1 keeps older programs unchanged. Members may differ. See docs/reference/editions.md.
+    edition: u32 as Number = 1, in 1 to 2, from "released programs must run unchanged";
     /// Selects the defaults of all unset options.
     profile: Profile as Profile = "lan" / "wan" / "local", from "memberlist's three configurations";
     /// Overrides some profile defaults: `high` trades memory for throughput, and `low` saves memory and packets on small devices.
@@ -171,7 +176,7 @@ group "Identity and addresses" {
     proxy_from_env: bool as Bool = false, from "release 0.1.1 ignores them";
     /// Let a node without keys bind beyond loopback. Anyone who can reach the port can then join, and read and forge packets.
     insecure_plaintext: bool as Bool = false, from "unlike memberlist and Serf, which default to plaintext";
-    /// A file that saves keys changed at run time. At the next start they replace the configured keys, unless those have changed too. The agent defaults to `keyring` in `data_dir`.
+    /// A file that saves keys changed at run time. At the next start they replace the configured keys, unless those have changed too. Edition 2 and the agent default to `keyring` in `data_dir`.
     keyring_file: String as Path = "", from "Serf's KeyringFile";
     /// The node's identity file, created if missing. An identity binds the node's name to a key pair, against impersonation by other holders of the cluster key. See docs/operations/security.md#limits-of-identities.
     identity: String as Path = "", from "opt-in";
@@ -348,7 +353,7 @@ group "Messages" {
     /// The maximum message size, excluding the topic.
     max_message: usize as Size = "4MiB", in "1KiB" to "1GiB", from "gRPC's default";
     /// In Python, accept `str` as the data of messages and replies, and encode it as UTF-8, as maps and logs do. Receivers get `bytes`.
-    str_payloads: bool as Bool = false, from "release 0.1.1 raises TypeError";
+    str_payloads: bool as Bool = false, from "`true` in edition 2";
     /// Compress packets of at least this size, if that shrinks them and the receiver also enables compression. 0 disables it. See docs/guides/messaging.md.
     compress_min: usize as Size = "0", in "0" to "1MiB", from "costs CPU, and leaks information through packet sizes";
     /// The algorithm for `compress_min`: `lz4`, `snappy`, or the name of your own. Packets are compressed only between members with the same name.
@@ -379,8 +384,8 @@ group "Shared collections" {
     /// The directory that persists collections, logs and a voter's Raft state, created if missing. Each node needs its own, and locks it while running. Empty keeps them in memory only.
     data_dir: String as Path = "", from "most shared state is ephemeral";
     /// The members that store all collections and logs in their `data_dir`: a list of names, or `voters`. All other members are clients. It needs `quorum`, and applies only until the cluster has stores; change them with `bruit stores`. Empty: whoever opens something is its replica, unless other members have stores. See docs/guides/stores.md.
-    stores: String as Names = "", from "equal peers need no stores";
-    /// How long a client's append, purge or lookup waits for a majority of the stores.
+    stores: String as Names = "", from "in edition 2, the durable voters of a new cluster become its stores";
+    /// How long a client's append, purge or lookup waits for a majority of the stores. In edition 2, also how long opening waits for the first synchronization while that makes no progress.
     store_timeout: Duration as Time = "10s" / "30s" / "10s", in "10ms" to "1h", from "outlasts the restart of a store";
     /// The memory quota of one map, set or counter. Beyond it, local writes of new keys or larger values fail with E_LIMIT; remote writes are still applied.
     collection_bytes: usize as Size = "1GiB", in "1MiB" to "1024GiB", from "heuristic: about 4 million 100-byte values";
@@ -389,7 +394,7 @@ group "Shared collections" {
     /// The collections and logs that a node opens when it starts and keeps open, with the node's options: `map:flags, log:orders, rate:1s:api`. The start fails if one cannot be opened.
     open: String as OpenList = "", from "most programs open what they use";
     /// Whether a watch callback that resumes from a position skips the change at that position. Watches that you iterate always do.
-    exact_resume: bool as Bool = false, from "release 0.1.1 repeats that change";
+    exact_resume: bool as Bool = false, from "`true` in edition 2";
     /// The memory that this node gives to one cache, including backup copies. Beyond it, the least recently used entries are evicted.
     cache_bytes: usize as Size = "64MiB", in "64KiB" to "1024GiB", from "memcached's default";
     /// How many members hold each cache entry. With 2, a crash causes no misses, and a write waits for the backup.
@@ -433,7 +438,7 @@ group "Consensus" {
     /// The Raft heartbeat interval. The election timeout is five to ten times as long.
     quorum_heartbeat: Duration as Time = "100ms" / "300ms" / "50ms", in "5ms" to "10s", from "etcd (lan)";
     /// What happens after a majority of the voters has lost its state. `auto` starts over from the most complete log once all voters are up. `manual` waits for `reset_voters`: use it if a scheduler can replace voters that are only partitioned.
-    quorum_recovery: Recovery as Recovery = "auto", from "needs no operator";
+    quorum_recovery: Recovery as Recovery = "auto", from "needs no operator; `manual` in edition 2 with `data_dir`";
     /// The maximum number of agreed keys with a value. Writes that would exceed it fail with E_LIMIT. The Raft leader's value applies.
     quorum_max_keys: usize as Count = 1048576, in 1 to 4194304, unit "keys", from "heuristic: a few hundred MB per voter with small values";
     /// The maximum total size of these keys and their values. Every voter keeps them in memory. The Raft leader's value applies.
@@ -441,7 +446,7 @@ group "Consensus" {
     /// The size of the latest changes to agreed keys that the voters retain for watches from a revision. A write counts its keys and values, and about 128 bytes. The Raft leader's value applies.
     quorum_history: usize as Size = "16MiB", in "1KiB" to "1GiB", from "heuristic: about 65,000 small writes";
     /// The maximum size of the keys and values in one write of agreed keys by this member. Above 16 KiB, the first key does not count, and all members must speak protocol 3.
-    quorum_max_write: usize as Size = "16KiB", in "16KiB" to "256KiB", from "the limit of protocol 2";
+    quorum_max_write: usize as Size = "16KiB", in "16KiB" to "256KiB", from "the limit of protocol 2; `256KiB` in edition 2";
 }
 
 group "WebSocket links" {
@@ -495,7 +500,7 @@ group "Limits and resources" {
     /// The PEM private key file for `http_cert`.
     http_key: String as Path = "", from "opt-in";
     /// What `/healthz`, `bruit_healthy` and the agent's sd_notify require: that the first join attempt has ended, that it has succeeded, or also a quorum. See docs/operations/monitoring.md#health-checks.
-    readiness: Readiness as Readiness = "started", from "a node may start before its seeds", live;
+    readiness: Readiness as Readiness = "started", from "a node may start before its seeds; `joined` in edition 2", live;
     /// How long a handler may run, a replica may lag or the event loop may stand still before the health checks report it.
     health_patience: Duration as Time = "30s", in "100ms" to "24h", from "heuristic", live;
     /// The number of events queued for the application. Beyond this, membership events are coalesced, and others are dropped and reported.

@@ -736,3 +736,21 @@ fn a_sole_voter_may_have_a_space_in_its_name() {
     config.load("name = node a\nquorum = node a").unwrap();
     assert!(config.seats().eq(NodeName::new("node a")));
 }
+
+#[test]
+fn an_edition_changes_only_unset_options_and_can_be_taken_back() {
+    let mut config = local();
+    config.exact_resume = true;
+    let before = config.clone();
+    config.load("edition = 2\ndata_dir = one\nreadiness = started\ndata_dir = two").unwrap();
+    assert_eq!((&*config.keyring_file, config.quorum_recovery), ("two/keyring", Recovery::Manual));
+    assert_eq!((config.readiness, config.str_payloads), (Readiness::Started, true));
+    assert!(config.behaviour().offers_stores);
+    config.set("stores", "").unwrap();
+    assert!(!config.behaviour().offers_stores);
+
+    config.load("edition = 1\ndata_dir = ''").unwrap();
+    config.imply_edition(LATEST_EDITION);
+    assert!(ACCESS.iter().all(|row| !(row.differs)(&config, &before)), "{config:?}");
+    assert_eq!(config.behaviour(), Behaviour::default());
+}
