@@ -98,44 +98,36 @@ static void obey(bruit_node *node, const char *line)
     }
 }
 
-static void parse_key(const char *hex, unsigned char key[32])
+/* Joins with the options of the command line, in the syntax of a configuration file. */
+static bruit_node *join(int argc, char **argv)
 {
-    for (int i = 0; i < 32; i++) {
-        unsigned int byte;
-        if (sscanf(hex + 2 * i, "%2x", &byte) != 1) {
-            fprintf(stderr, "KEY: expected 64 hexadecimal digits\n");
-            exit(2);
-        }
-        key[i] = (unsigned char)byte;
-    }
+    bruit_node *node;
+    char options[4096];
+    size_t len = (size_t)snprintf(options, sizeof options,
+                                  "name = %s\n key = %s\n bind = 127.0.0.1:0\n cluster = demo\n dispatch = manual\n",
+                                  argv[1], argv[2]);
+    for (int i = 3; i < argc && len < sizeof options; i++)
+        len += (size_t)snprintf(options + len, sizeof options - len, "%s%s\n", strchr(argv[i], '=') ? "" : "seed = ", argv[i]);
+    TRY(bruit_join(options, 30000, &node));
+    return node;
 }
 
-static bruit_config *configured(int argc, char **argv)
+/* Reports the members that were there first, and subscribes to the events that follow. */
+static void report_members(bruit_node *node)
 {
-    bruit_config *config;
-    unsigned char key[32];
-    parse_key(argv[2], key);
-    TRY(bruit_config_new(&config));
-    TRY(bruit_config_set(config, "name", argv[1]));
-    TRY(bruit_config_set(config, "bind", "127.0.0.1:0"));
-    TRY(bruit_config_set(config, "cluster", "demo"));
-    TRY(bruit_config_set(config, "dispatch", "manual"));
-    TRY(bruit_config_add_key(config, key, sizeof key));
-    for (int i = 3; i < argc; i++) {
-        char *value = strchr(argv[i], '=');
-        if (value) {
-            *value++ = '\0';
-            TRY(bruit_config_set(config, argv[i], value));
-        } else {
-            TRY(bruit_config_add_seed(config, argv[i]));
-        }
+    bruit_members *members;
+    TRY(bruit_node_on_event(node, BRUIT_EVENT_ALL, on_event, NULL, NULL, NULL));
+    TRY(bruit_node_members(node, &members));
+    for (size_t i = 0; i < bruit_members_len(members); i++) {
+        const bruit_member *member = bruit_members_at(members, i);
+        if (member->state == BRUIT_MEMBER_ALIVE && !(member->flags & BRUIT_MEMBER_LOCAL))
+            printf("event JOIN %s %s %llu\n", member->name, member->address, (unsigned long long)member->epoch);
     }
-    return config;
+    bruit_members_free(members);
 }
 
 int main(int argc, char **argv)
 {
-    bruit_node *node;
     char address[64], line[256];
 
     if (argc < 3) {
@@ -148,11 +140,8 @@ int main(int argc, char **argv)
         return 1;
     signal(SIGTERM, on_sigterm);
 
-    bruit_config *config = configured(argc, argv);
-    TRY(bruit_node_new(config, &node));
-    bruit_config_free(config);
-    TRY(bruit_node_on_event(node, BRUIT_EVENT_ALL, on_event, NULL, NULL, NULL));
-    TRY(bruit_node_start(node)); /* from now on the node tries its seeds until one answers */
+    bruit_node *node = join(argc, argv);
+    report_members(node);
     TRY(bruit_node_address(node, address, sizeof address, NULL));
     printf("ready %s %s\n", argv[1], address);
 

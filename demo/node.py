@@ -19,12 +19,17 @@ def say(*words) -> None:
     sys.stdout.flush()
 
 
-def on_event(event) -> None:
-    if isinstance(event, bruit.MemberEvent):
-        member = event.member
-        say("event", event.kind, member.name, member.address, member.epoch)
-    else:
-        say("event", event.kind)
+def report_members(events, members) -> None:
+    """Report the members that were there first, and then each event."""
+    for member in members:
+        if member.state == "alive" and not member.is_local:
+            say("event", "JOIN", member.name, member.address, member.epoch)
+    for event in events:
+        if isinstance(event, bruit.MemberEvent):
+            member = event.member
+            say("event", event.kind, member.name, member.address, member.epoch)
+        else:
+            say("event", event.kind)
 
 
 class Shared:
@@ -48,7 +53,7 @@ class Shared:
         self.flags[key] = value
 
     def order(self, text) -> None:
-        self.orders.append(text.encode())
+        self.orders.append(text)
 
     def stand(self) -> None:
         """Stand for election."""
@@ -74,11 +79,10 @@ def main() -> None:
 
     seeds = [word for word in rest if "=" not in word]
     options = dict(word.split("=", 1) for word in rest if "=" in word)
-    node = bruit.Node(name, bind="127.0.0.1:0", cluster="demo", keys=[bytes.fromhex(key)], seeds=seeds, **options)
-    node.on_event(on_event)  # registered before the start, so that it misses no event
     try:
-        with node:
+        with bruit.join(name, bind="127.0.0.1:0", cluster="demo", keys=[key], seeds=seeds, **options) as node:
             say("ready", name, node.address)
+            threading.Thread(target=report_members, args=(node.events(), node.members()), daemon=True).start()
             shared = Shared(node)
             for line in sys.stdin:
                 what, *words = line.split()

@@ -473,12 +473,19 @@ fn the_thread_sanitizer_suppressions_hide_false_races_and_keep_real_ones() {
 }
 
 #[test]
+fn example_quickstart_is_the_short_program_of_the_readme() {
+    let [program, readme] =
+        ["examples/c/quickstart.c", "README.md"].map(|path| fs::read_to_string(root().join(path)).unwrap());
+    assert!(program.lines().count() <= 25 && readme.contains(&program));
+    assert!(run(c::example("quickstart.c"), &[]).passed().starts_with("fencing token "));
+}
+
+#[test]
 fn example_hello() {
     let hello = c::example("hello.c");
     let mut first = Process::start(&hello, &["first", "127.0.0.1:0"]);
     let address = first.line_after("first is at ");
     let mut second = Process::start(&hello, &["second", "127.0.0.1:0", &address]);
-    second.line_after("1 of 1 seeds responded");
     second.line_after("  first ");
     second.end_input();
     second.passed();

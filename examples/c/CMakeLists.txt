@@ -8,7 +8,7 @@ find_package(Threads REQUIRED)
 set(CMAKE_C_STANDARD 11)
 set(CMAKE_CXX_STANDARD 17)
 
-set(sources hello.c minimal.c thread_callbacks.c request_reply.c rate_limit.c in_memory.c orders.c page_cache.c chat.cpp)
+set(sources quickstart.c hello.c minimal.c thread_callbacks.c request_reply.c rate_limit.c in_memory.c orders.c page_cache.c chat.cpp)
 if(UNIX)
   # These use poll() or sigaction().
   list(APPEND sources wait_loop.c primary.c worker.c watch.cpp presence.cpp)

@@ -6,7 +6,7 @@ CFLAGS ?= -O2 -Wall -Wextra -Wpedantic
 CXXFLAGS ?= -O2 -Wall -Wextra -Wpedantic
 BRUIT_CFLAGS = $(shell PKG_CONFIG_PATH='$(PKG_CONFIG_PATH)' pkg-config --cflags bruit)
 BRUIT_LIBS = $(shell PKG_CONFIG_PATH='$(PKG_CONFIG_PATH)' pkg-config --libs bruit)
-PROGRAMS := hello minimal wait_loop thread_callbacks request_reply rate_limit in_memory primary orders worker page_cache watch chat presence
+PROGRAMS := quickstart hello minimal wait_loop thread_callbacks request_reply rate_limit in_memory primary orders worker page_cache watch chat presence
 PROGRAMS += $(if $(filter Linux,$(shell uname -s)),epoll_service)
 
 all: $(PROGRAMS)

@@ -43,13 +43,15 @@ static void say(bruit::node &node, const std::string &line) {
 
 static void chat(const std::string &name, const std::string &bind, const std::vector<std::string> &seeds) {
     bruit::config config;
-    config.set("name", name).set("bind", bind);
+    config.set("edition", "2").set("name", name).set("bind", bind);
     for (const std::string &seed : seeds)
         config.seed(seed);
+    // These are the steps of bruit::join(), with the handlers in place before the first event.
     bruit::node node(config);
     node.on_message("chat", hear);
     node.on_event(BRUIT_EVENT_JOIN | BRUIT_EVENT_LEFT | BRUIT_EVENT_DEAD, come_and_go);
     node.start();
+    node.settled(std::chrono::seconds(10));
     print(name + " is at " + node.address());
     for (std::string line; std::getline(std::cin, line);) {
         try {

@@ -13,8 +13,9 @@
  *     key = 64 hexadecimal digits, the same on every member; required for non-loopback addresses
  *     meta.role = db
  *
- * A daemon calls bruit_node_new() first, so that configuration errors reach the terminal. That call opens no sockets
- * and starts no threads, so daemon() and setuid() can follow. bruit_node_start() comes last. */
+ * A daemon takes the steps of bruit_join() itself. It calls bruit_node_new() first, so that configuration errors reach
+ * the terminal. That call opens no sockets and starts no threads, so daemon() and setuid() can follow.
+ * bruit_node_start() comes last, and the node joins in the background. */
 #define _GNU_SOURCE
 #include <bruit.h>
 
@@ -61,6 +62,7 @@ static size_t alive(const bruit_node *node) {
 static bruit_config *configuration(const char *file) {
     bruit_config *config;
     check(bruit_config_new(&config), "config");
+    check(bruit_config_set(config, "edition", "2"), "edition"); /* the defaults of bruit_join() */
     if (bruit_config_load(config, file) < 0 || bruit_config_set(config, "dispatch", "manual") < 0) {
         fprintf(stderr, "epoll_service: %s\n", bruit_last_error());
         bruit_config_free(config);

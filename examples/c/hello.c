@@ -29,30 +29,17 @@ static void print_members(const bruit_node *node) {
 }
 
 int main(int argc, char **argv) {
-    bruit_config *config;
     bruit_node *node;
-    char address[64];
-    if (argc < 3) {
-        fprintf(stderr, "usage: hello NAME HOST:PORT [SEED...]\n");
+    char options[1024], address[64];
+    if (argc != 3 && argc != 4) {
+        fprintf(stderr, "usage: hello NAME HOST:PORT [SEED,...]\n");
         return 2;
     }
 
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "name", argv[1]), "name");
-    check(bruit_config_set(config, "bind", argv[2]), "bind");
-    check(bruit_node_new(config, &node), "new"); /* copies the configuration */
-    check(bruit_config_free(config), "config");
-    check(bruit_node_start(node), "start");
+    snprintf(options, sizeof options, "name = %s\n bind = %s\n seeds = [%s]", argv[1], argv[2], argc == 4 ? argv[3] : "");
+    check(bruit_join(options, 10000, &node), "join");
     check(bruit_node_address(node, address, sizeof address, NULL), "address");
     printf("%s is at %s\n", argv[1], address);
-
-    if (argc > 3) {
-        /* Configured seeds are retried indefinitely. This makes one attempt and returns how many responded. */
-        int answered = bruit_node_join(node, (const char *const *)(argv + 3), (size_t)(argc - 3), 5000);
-        check(answered, "join");
-        printf("%d of %d seeds responded\n", answered, argc - 3);
-    }
-    check(bruit_node_settled(node, 10000), "settled"); /* waits for the full member list */
     print_members(node);
     fflush(stdout);
 

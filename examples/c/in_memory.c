@@ -60,6 +60,7 @@ int main(void) {
     for (int i = 0; i < 2; i++) {
         bruit_config *config;
         check(bruit_config_new(&config), "config");
+        check(bruit_config_set(config, "edition", "2"), "edition"); /* the defaults of bruit_join() */
         check(bruit_config_set(config, "profile", "local"), "profile");
         check(bruit_config_set(config, "name", i == 0 ? "a" : "b"), "name");
         check(bruit_config_set(config, "bind", "127.0.0.1:0"), "bind");

@@ -39,6 +39,7 @@ int main(int argc, char **argv) {
     }
 
     check(bruit_config_new(&config), "config");
+    check(bruit_config_set(config, "edition", "2"), "edition"); /* the defaults of bruit_join() */
     check(bruit_config_set(config, "name", argv[1]), "name");
     check(bruit_config_set(config, "bind", argv[2]), "bind");
     for (int n = 3; n < argc; n++)
@@ -50,6 +51,7 @@ int main(int argc, char **argv) {
     check(bruit_node_on_event(node, changes, on_event, NULL, NULL, NULL), "events");
     check(bruit_node_on_message(node, "line", on_line, NULL, NULL, NULL), "listen");
     check(bruit_node_start(node), "start");
+    check(bruit_node_settled(node, 10000), "join");
     check(bruit_node_address(node, text, sizeof text, NULL), "address");
     printf("%s is at %s\n", argv[1], text);
     fflush(stdout);

@@ -24,22 +24,6 @@ static void check(int rc, const char *what) {
     }
 }
 
-static bruit_node *start(const char *name, const char *bind, const char *dir, const char *seed) {
-    bruit_config *config;
-    bruit_node *node;
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "name", name), "name");
-    check(bruit_config_set(config, "bind", bind), "bind");
-    check(bruit_config_set(config, "data_dir", dir), "data_dir");
-    check(bruit_config_set(config, "profile", "local"), "profile");
-    if (seed != NULL)
-        check(bruit_config_add_seed(config, seed), "seed");
-    check(bruit_node_new(config, &node), "new");
-    check(bruit_config_free(config), "config");
-    check(bruit_node_start(node), "start");
-    return node;
-}
-
 static void on_order(const bruit_entry *order, void *user) {
     struct service *service = user;
     if (order->kind == BRUIT_ENTRY_GAP) {
@@ -52,15 +36,17 @@ static void on_order(const bruit_entry *order, void *user) {
 }
 
 int main(int argc, char **argv) {
-    char line[256], address[64];
+    bruit_node *node;
+    char options[8192], line[256], address[64];
     if (argc != 4 && argc != 5) {
         fprintf(stderr, "usage: orders NAME HOST:PORT DIR [SEED]\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
     struct service service = {argv[1], NULL};
-    bruit_node *node = start(argv[1], argv[2], argv[3], argv[4]); /* argv[argc] is NULL */
-    check(bruit_node_settled(node, 10000), "settled");
+    snprintf(options, sizeof options, "name = %s\n bind = %s\n data_dir = '%s'\n seeds = [%s]\n profile = local", argv[1],
+             argv[2], argv[3], argc == 5 ? argv[4] : "");
+    check(bruit_join(options, 10000, &node), "join");
     check(bruit_data_open(node, BRUIT_DATA_LOG, "orders", NULL, &service.orders), "open");
     if (strcmp(service.name, "shop") != 0)
         check(bruit_data_follow(service.orders, service.name, "order", BRUIT_TEXT, on_order, &service, NULL, NULL), "follow");

@@ -43,24 +43,18 @@ static void serve(bruit_data *pages, const char *path, const char *server) {
 }
 
 int main(int argc, char **argv) {
-    bruit_config *config;
     bruit_node *node;
     bruit_data *pages, *limits;
-    char address[64], path[128];
+    char options[1024], address[64], path[128];
     if (argc != 3 && argc != 4) {
         fprintf(stderr, "usage: page_cache NAME HOST:PORT [SEED]\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "name", argv[1]), "name");
-    check(bruit_config_set(config, "bind", argv[2]), "bind");
-    check(bruit_config_set(config, "cache_copies", "2"), "cache_copies"); /* entries survive a crash */
-    if (argc == 4)
-        check(bruit_config_add_seed(config, argv[3]), "seed");
-    check(bruit_node_new(config, &node), "new");
-    check(bruit_config_free(config), "config");
-    check(bruit_node_start(node), "start");
+    /* With two copies, entries survive a crash. */
+    snprintf(options, sizeof options, "name = %s\n bind = %s\n seeds = [%s]\n cache_copies = 2", argv[1], argv[2],
+             argc == 4 ? argv[3] : "");
+    check(bruit_join(options, 10000, &node), "join");
     /* Two caches, so that pages cannot evict the counts of the rate limit. */
     check(bruit_data_open(node, BRUIT_DATA_CACHE, "pages", NULL, &pages), "open");
     check(bruit_data_open(node, BRUIT_DATA_CACHE, "limits", NULL, &limits), "open");

@@ -14,13 +14,9 @@
 
 using namespace std::chrono_literals;
 
-static void stay_online(const std::string &name, const std::string &bind, const std::vector<std::string> &seeds) {
-    bruit::config config;
-    config.set("name", name).set("bind", bind).set("dispatch", "manual");
-    for (const std::string &seed : seeds)
-        config.seed(seed);
-    bruit::node node(config);
-    node.start();
+static void stay_online(const std::string &name, const std::string &bind, const std::string &seeds) {
+    const std::string options = "name = " + name + "\n bind = " + bind + "\n seeds = [" + seeds + "]\n dispatch = manual";
+    bruit::node node = bruit::join(options, 10s);
     std::cout << name << " is at " << node.address() << std::endl;
 
     bruit::set online(node, "online");
@@ -59,12 +55,12 @@ static void stay_online(const std::string &name, const std::string &bind, const 
 }
 
 int main(int argc, char **argv) {
-    if (argc < 3) {
-        std::cerr << "usage: presence NAME HOST:PORT [SEED...]\n";
+    if (argc != 3 && argc != 4) {
+        std::cerr << "usage: presence NAME HOST:PORT [SEED,...]\n";
         return 2;
     }
     try {
-        stay_online(argv[1], argv[2], {argv + 3, argv + argc});
+        stay_online(argv[1], argv[2], argc == 4 ? argv[3] : "");
     } catch (const bruit::error &e) {
         std::cerr << e.what() << '\n';
         return 1;

@@ -39,20 +39,13 @@ static void pause_briefly(void) {
     nanosleep(&time, NULL);
 }
 
-static bruit_node *start(const char *name, const char *bind, bruit_message_fn on_write, void *user) {
-    bruit_config *config;
+static bruit_node *join(const char *name, const char *bind, const char *seed) {
+    char options[1024];
     bruit_node *node;
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "name", name), "name");
-    check(bruit_config_set(config, "bind", bind), "bind");
-    check(bruit_config_set(config, "profile", "local"), "profile");
-    check(bruit_config_set(config, "quorum", "store"), "quorum");
-    check(bruit_config_set(config, "quorum_lease", "2s"), "lease"); /* how long a silent primary keeps the lock */
-    check(bruit_node_new(config, &node), "new");
-    check(bruit_config_free(config), "config");
-    if (on_write != NULL)
-        check(bruit_node_on_message(node, "write", on_write, user, NULL, NULL), "listen");
-    check(bruit_node_start(node), "start");
+    /* The lease is how long a silent primary keeps the lock. */
+    snprintf(options, sizeof options,
+             "name = %s\n bind = %s\n seeds = [%s]\n quorum = store\n quorum_lease = 2s\n profile = local", name, bind, seed);
+    check(bruit_join(options, 10000, &node), "join");
     return node;
 }
 
@@ -93,7 +86,8 @@ static int run_store(const char *bind, const char *path) {
     }
     while (fgets(line, sizeof line, store.file) != NULL)
         store.fence = strtoull(line, NULL, 10);
-    bruit_node *node = start("store", bind, on_write, &store);
+    bruit_node *node = join("store", bind, "");
+    check(bruit_node_on_message(node, "write", on_write, &store, NULL, NULL), "listen");
     check(bruit_node_address(node, address, sizeof address, NULL), "address");
     printf("store is at %s\n", address);
     while (!ends)
@@ -125,10 +119,9 @@ static void lead(bruit_node *node, bruit_data *locks, const char *name, uint64_t
 }
 
 static int run_writer(const char *name, const char *seed) {
-    bruit_node *node = start(name, "127.0.0.1:0", NULL, NULL);
+    bruit_node *node = join(name, "127.0.0.1:0", seed);
     bruit_data *locks;
     uint64_t fence;
-    check(bruit_node_join(node, &seed, 1, 5000), "join");
     check(bruit_data_open(node, BRUIT_DATA_AGREED, "locks", NULL, &locks), "open");
     printf("%s is on standby\n", name);
     while (!ends) {

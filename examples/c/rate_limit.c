@@ -68,19 +68,10 @@ static void *serve(void *user) {
 }
 
 static void start(struct replica *r, int number, const char *seed) {
-    char name[16];
+    char options[256];
     bruit_config *config;
-    snprintf(name, sizeof name, "replica%d", number);
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "name", name), "name");
-    check(bruit_config_set(config, "bind", "127.0.0.1:0"), "bind");
-    check(bruit_config_set(config, "profile", "local"), "profile");
-    if (seed != NULL)
-        check(bruit_config_add_seed(config, seed), "seed");
-    check(bruit_node_new(config, &r->node), "new");
-    check(bruit_config_free(config), "config");
-    check(bruit_node_start(r->node), "start");
-    check(bruit_node_settled(r->node, 10000), "settled"); /* waits for the full member list */
+    snprintf(options, sizeof options, "name = replica%d\n bind = 127.0.0.1:0\n seeds = [%s]\n profile = local", number, seed);
+    check(bruit_join(options, 10000, &r->node), "join");
 
     /* A sliding-window counter includes only recent increments. */
     check(bruit_config_new(&config), "config");
@@ -92,7 +83,7 @@ static void start(struct replica *r, int number, const char *seed) {
 int main(int argc, char **argv) {
     struct replica replicas[REPLICAS];
     pthread_t threads[REPLICAS];
-    char seed[64];
+    char seed[64] = "";
     double seconds = argc > 1 ? atof(argv[1]) : 5;
     if (seconds <= 0) {
         fprintf(stderr, "usage: rate_limit [SECONDS]\n");
@@ -100,7 +91,7 @@ int main(int argc, char **argv) {
     }
     memset(replicas, 0, sizeof replicas);
     for (int n = 0; n < REPLICAS; n++) {
-        start(&replicas[n], n + 1, n > 0 ? seed : NULL);
+        start(&replicas[n], n + 1, seed);
         if (n == 0)
             check(bruit_node_address(replicas[0].node, seed, sizeof seed, NULL), "address");
     }

@@ -64,23 +64,19 @@ static void on_get(const bruit_message *message, void *user) {
         bruit_message_reply(message, e->value, strlen(e->value));
 }
 
-static bruit_node *make(const char *name, const char *bind) {
-    bruit_config *config;
+static bruit_node *join(const char *name, const char *bind, const char *seed) {
+    char options[1024];
     bruit_node *node;
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "name", name), "name");
-    check(bruit_config_set(config, "bind", bind), "bind");
-    check(bruit_node_new(config, &node), "new");
-    check(bruit_config_free(config), "config");
+    snprintf(options, sizeof options, "name = %s\n bind = %s\n seeds = [%s]", name, bind, seed);
+    check(bruit_join(options, 10000, &node), "join");
     return node;
 }
 
 static int store(const char *bind) {
     char address[64];
-    bruit_node *node = make("store", bind);
+    bruit_node *node = join("store", bind, "");
     check(bruit_node_on_message(node, "set", on_set, NULL, NULL, NULL), "listen");
     check(bruit_node_on_message(node, "get", on_get, NULL, NULL, NULL), "listen");
-    check(bruit_node_start(node), "start");
     check(bruit_node_address(node, address, sizeof address, NULL), "address");
     printf("store is at %s\n", address);
     fflush(stdout);
@@ -92,9 +88,7 @@ static int store(const char *bind) {
 
 static int ask(const char *seed, const char *topic, const char *words) {
     bruit_message *reply;
-    bruit_node *node = make("", "127.0.0.1:0"); /* with a generated name */
-    check(bruit_node_start(node), "start");
-    check(bruit_node_join(node, &seed, 1, 5000), "join");
+    bruit_node *node = join("", "127.0.0.1:0", seed); /* with a generated name */
     int rc = bruit_node_request(node, "store", topic, words, strlen(words), 5000, &reply);
     if (rc < 0) {
         fprintf(stderr, "%s: %s\n", bruit_err_name(rc), bruit_last_error());

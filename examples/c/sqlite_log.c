@@ -244,7 +244,6 @@ static void on_event(const bruit_entry *event, void *user) {
 }
 
 int main(int argc, char **argv) {
-    bruit_config *config;
     bruit_node *node;
     struct printer printer = {NULL, 0};
     if (argc != 3) {
@@ -256,12 +255,8 @@ int main(int argc, char **argv) {
         puts("the store passed all checks");
         return 0;
     }
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "bind", "127.0.0.1:0"), "bind");
-    check(bruit_config_set(config, "dispatch", "manual"), "dispatch"); /* callbacks run in bruit_node_dispatch() */
-    check(bruit_node_new(config, &node), "new");
-    check(bruit_config_free(config), "config");
-    check(bruit_node_start(node), "start");
+    /* Callbacks run in bruit_node_dispatch(). */
+    check(bruit_join("bind = 127.0.0.1:0\n dispatch = manual", 10000, &node), "join");
 
     const bruit_store store = table_of(open_store(argv[1]));
     check(bruit_data_open_in(node, BRUIT_DATA_LOG, "events", NULL, &store, &printer.log), "open");

@@ -100,6 +100,7 @@ int main(int argc, char **argv) {
     pthread_cond_init(&state->changed, NULL);
 
     check(bruit_config_new(&config), "config");
+    check(bruit_config_set(config, "edition", "2"), "edition"); /* the defaults of bruit_join() */
     check(bruit_config_set(config, "name", argv[1]), "name");
     check(bruit_config_set(config, "bind", argv[2]), "bind");
     check(bruit_config_set(config, "dispatch", "thread"), "dispatch"); /* the default */
@@ -113,6 +114,7 @@ int main(int argc, char **argv) {
                                 BRUIT_EVENT_DEAD | BRUIT_EVENT_LEFT | BRUIT_EVENT_FORGOTTEN;
     check(bruit_node_on_event(node, membership, on_event, state, free_state, NULL), "on_event");
     check(bruit_node_start(node), "start");
+    check(bruit_node_settled(node, 10000), "join");
     check(bruit_node_address(node, address, sizeof address, NULL), "address");
     printf("%s is at %s\n", argv[1], address);
     fflush(stdout);

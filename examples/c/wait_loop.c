@@ -41,6 +41,7 @@ static void on_event(const bruit_event *event, void *user) {
 }
 
 static int read_file(bruit_config *config, const char *path) {
+    check(bruit_config_set(config, "edition", "2"), "edition"); /* the defaults of bruit_join() */
     int rc = bruit_config_load(config, path);
     return rc < 0 ? rc : bruit_config_set(config, "dispatch", "manual");
 }

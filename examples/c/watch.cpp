@@ -27,16 +27,18 @@ static bool input_ended() {
 
 static void watch(const std::string &bind, const std::vector<std::string> &seeds) {
     bruit::config config;
-    config.set("bind", bind).set("dispatch", "manual").meta("role", "watcher");
+    config.set("edition", "2").set("bind", bind).set("dispatch", "manual").meta("role", "watcher");
     for (const std::string &seed : seeds)
         config.seed(seed);
     config.on_log(BRUIT_LEVEL_WARNING, [](int, std::string_view target, std::string_view text) {
         std::cerr << target << ": " << text << '\n';
     });
 
+    // These are the steps of bruit::join(), with the callbacks in place before the first event.
     bruit::node node(config);
     node.on_event(BRUIT_EVENT_ALL, print);
     node.start();
+    node.settled(std::chrono::seconds(10));
     std::cout << node.name() << " is at " << node.address() << std::endl;
 
     pollfd fds[] = {{STDIN_FILENO, POLLIN, 0}, {node.event_fd(), POLLIN, 0}};

@@ -69,28 +69,20 @@ static int read_input(struct worker *worker) {
 }
 
 int main(int argc, char **argv) {
-    const bruit_consumer options = {.size = sizeof options, .max_attempts = 5, .concurrency = 1};
+    const bruit_consumer consumer = {.size = sizeof consumer, .max_attempts = 5, .concurrency = 1};
     struct worker worker = {0};
-    bruit_config *config;
     bruit_node *node;
-    char address[64];
+    char options[1024], address[64];
     if (argc != 3 && argc != 4) {
         fprintf(stderr, "usage: worker NAME HOST:PORT [SEED]\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
-    check(bruit_config_new(&config), "config");
-    check(bruit_config_set(config, "name", argv[1]), "name");
-    check(bruit_config_set(config, "bind", argv[2]), "bind");
-    check(bruit_config_set(config, "profile", "local"), "profile");
-    check(bruit_config_set(config, "dispatch", "manual"), "dispatch");
-    if (argc == 4)
-        check(bruit_config_add_seed(config, argv[3]), "seed");
-    check(bruit_node_new(config, &node), "new");
-    check(bruit_config_free(config), "config");
-    check(bruit_node_start(node), "start");
+    snprintf(options, sizeof options, "name = %s\n bind = %s\n seeds = [%s]\n profile = local\n dispatch = manual", argv[1],
+             argv[2], argc == 4 ? argv[3] : "");
+    check(bruit_join(options, 10000, &node), "join");
     check(bruit_data_open(node, BRUIT_DATA_LOG, "jobs", NULL, &worker.jobs), "open");
-    check(bruit_data_consume(worker.jobs, "workers", &options, on_job, &worker, NULL, NULL), "consume");
+    check(bruit_data_consume(worker.jobs, "workers", &consumer, on_job, &worker, NULL, NULL), "consume");
     check(bruit_node_address(node, address, sizeof address, NULL), "address");
     printf("%s is at %s\n", argv[1], address);
 

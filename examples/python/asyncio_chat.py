@@ -31,7 +31,7 @@ async def lines():
 async def say(node, text):
     """Broadcast a line, and report it if some members have not received it after 5 seconds."""
     try:
-        reach = await node.broadcast(text.encode(), topic="chat", receipt=True, timeout=5)
+        reach = await node.broadcast(text, topic="chat", receipt=True, timeout=5)
         if reach.reached < reach.listed:
             print(f"* {reach.reached} of {reach.listed} have it", flush=True)
     except bruit.BruitError as error:
@@ -50,7 +50,8 @@ async def ping(node, name):
 
 async def main(name, bind, *seeds):
     received = 0
-    node = bruit.aio.Node(name, bind=bind, seeds=seeds)
+    # These are the steps of bruit.aio.join, with the handlers in place before the first event.
+    node = bruit.aio.Node(name, edition=2, bind=bind, seeds=seeds)
 
     @node.on_message("chat")
     def show(message):
@@ -60,14 +61,14 @@ async def main(name, bind, *seeds):
 
     @node.on_message("ping")
     async def answer(message):
-        return f"is here and has received {received} messages".encode()
+        return f"is here and has received {received} messages"
 
-    # Register before starting, so that the handler also reports the existing members.
     @node.on_event(kinds=(bruit.MemberJoined, bruit.MemberDead, bruit.MemberLeft))
     def report(event):
         print(f"* {event.member.name} is {event.member.state}", flush=True)
 
     async with node:
+        await node.settled(timeout=10)
         print(f"* {name} at {node.address}", flush=True)
         async for line in lines():
             if line.startswith("/ping "):

@@ -27,14 +27,13 @@ async def lines():
 
 
 async def main(name, bind, *seeds):
-    async with bruit.aio.Node(name, bind=bind, seeds=seeds) as node:
-        await node.settled(timeout=10)
+    async with bruit.aio.join(name, bind=bind, seeds=seeds) as node:
         print(f"* {name} at {node.address}", flush=True)
-        chat = node.log("chat")
+        chat = await node.log("chat").settled(timeout=10)
         # Replays the history, then follows new lines.
         chat.on_event(show)
         async for line in lines():
-            await chat.append(line.encode())
+            await chat.append(line)
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ def keep(folder, bind):
             stream.write_message(b"kept")
             print(f"{target.name} from {stream.peer}", flush=True)
 
-    with bruit.Node("keeper", bind=bind) as node:
+    with bruit.join("keeper", bind=bind) as node:
         # Use one thread per file, so that a slow sender does not block the others.
         node.on_stream("file", lambda stream: threading.Thread(target=take, args=(stream,)).start())
         print(f"keeper at {node.address}", flush=True)
@@ -35,8 +35,7 @@ def keep(folder, bind):
 
 
 def send(keeper, *files):
-    with bruit.Node(bind="127.0.0.1:0", seeds=[keeper]) as node:
-        node.settled(timeout=10)
+    with bruit.join(bind="127.0.0.1:0", seeds=[keeper]) as node:
         for path in files:
             # An exception in this block reaches the receiver as an error, so a partial file never looks complete.
             with node.open_stream("keeper", "file", timeout=30) as stream, open(path, "rb") as file:

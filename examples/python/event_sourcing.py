@@ -28,8 +28,7 @@ def book(balances, event, accounts):
 
 
 def main(name, bind, path, *seeds):
-    with bruit.Node(name, bind=bind, seeds=seeds) as node:
-        node.settled(timeout=10)
+    with bruit.join(name, bind=bind, seeds=seeds) as node:
         accounts = TypedLog(node.log("accounts"), Booked)
         balances = Projection(accounts.log, dict, lambda state, event: book(state, event, accounts), path=path)
         print(f"{name} at {node.address}, balances: {balances.catch_up(timeout=10).state}", flush=True)

@@ -15,7 +15,7 @@ import sys
 import bruit
 from bruit.aio import testing
 
-OPTIONS = {"quorum": "n0,n1,n2", "quorum_lease": "1s", "probe_interval": "1s"}
+OPTIONS = {"edition": 2, "quorum": "n0,n1,n2", "quorum_lease": "1s", "probe_interval": "1s"}
 
 
 class Database:

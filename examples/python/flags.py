@@ -39,9 +39,8 @@ def change(flags, line):
 
 
 def main(bind, *seeds):
-    with bruit.Node(bind=bind, seeds=seeds) as node:
-        # Catch up with the other workers before doing any work.
-        flags = node.map("flags").settled(timeout=10)
+    with bruit.join(bind=bind, seeds=seeds) as node:
+        flags = node.map("flags")
         print(f"{node.name} at {node.address}, flags: {sorted(flags)}", flush=True)
         threading.Thread(target=follow, args=(flags,)).start()
         for line in sys.stdin:

@@ -18,7 +18,7 @@ class Memory:
         self.nodes = {}
         self.is_cut = False
 
-    def node(self, name, **options):
+    def node(self, name):
         address = f"127.1.0.{len(self.nodes) + 1}:1"
 
         def send(to, packet):
@@ -27,9 +27,8 @@ class Memory:
                 with contextlib.suppress(bruit.StateError):  # The receiver has left, so drop the packet.
                     receiver.deliver(address, packet)
 
-        node = bruit.Node(
-            name, bind="127.0.0.1:0", advertise=address, seeds="127.1.0.1:1", profile="local", send=send, **options
-        )
+        # Not bruit.join: the node must be in `nodes` before it starts, or it would miss the seed's answer.
+        node = bruit.Node(name, edition=2, bind="127.0.0.1:0", advertise=address, seeds="127.1.0.1:1", profile="local", send=send)
         self.nodes[address] = node
         return node
 

@@ -26,13 +26,13 @@ def work(orders: bruit.EventLog) -> None:
 
 
 def main(name: str, bind: str, data_dir: str, *seeds: str) -> None:
-    with bruit.Node(name, bind=bind, data_dir=data_dir, seeds=list(seeds), profile="local") as node:
+    with bruit.join(name, bind=bind, data_dir=data_dir, seeds=list(seeds), profile="local") as node:
         orders = node.log("orders")
         orders.on_event(lambda letter: print(f"* gave up on {letter.data!r}", flush=True), topic="failed")
         threading.Thread(target=work, args=[orders], daemon=True).start()
         print(f"* {name} at {node.address}", flush=True)
         for line in filter(None, map(str.strip, sys.stdin)):
-            appended = orders.append(line.encode(), topic="paid", idempotency_key=line.split()[0])
+            appended = orders.append(line, topic="paid", idempotency_key=line.split()[0])
             appended.wait("majority", timeout=30)
             if appended.is_duplicate:
                 print("* that order is already known", flush=True)

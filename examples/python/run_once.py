@@ -1,7 +1,7 @@
 """Runs a nightly job on only one of several workers. The others wait for the lock, then find the recorded result.
 
-The lock needs a majority of the workers a, b and c, so start at least two of them. If the worker that is running the job dies,
-another one starts it again.
+The lock needs a majority of the workers a, b and c, and all three at the first start. If the worker that is running the job
+dies, another one starts it again.
 
 python run_once.py a 127.0.0.1:7001
 python run_once.py b 127.0.0.1:7002 127.0.0.1:7001
@@ -24,18 +24,17 @@ def run_once(node, day):
     """Run the job unless another worker already has. Returns the result and the worker that ran it."""
     done = node.agreed("done")
     with node.lock("nightly", timeout=60) as lock:
-        # Refresh, because the previous lock holder may have just recorded a result.
-        entry = done.refresh(timeout=10).entry(day)
+        entry = done.entry(day)
         if entry is None:
             result = report(day, lock.fence)
             # Compare-and-swap: raises ChangedError if this worker was paused and another one ran the job meanwhile.
             done.put(day, result, if_version=0)
-            entry = done.refresh(timeout=10).entry(day)
+            entry = done.entry(day)
     return entry.value.decode(), entry.member
 
 
 def main(name, bind, *seeds):
-    with bruit.Node(name, bind=bind, seeds=seeds, quorum="a,b,c") as node:
+    with bruit.join(name, bind=bind, seeds=seeds, quorum="a,b,c") as node:
         print(f"{node.name} at {node.address}", flush=True)
         for line in sys.stdin:
             try:

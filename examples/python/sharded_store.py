@@ -21,8 +21,6 @@ class Store:
         node.on_message("put", self.take)
         node.on_message("move", self.take)
         node.on_message("get", lambda message: self.items.get(message.data, b""))
-        # Rebalance whenever a member joins or leaves.
-        node.group("store", joined=self.share, left=self.share)
 
     def owners(self, key):
         return [member.name for member in self.node.ring("store").owners(key, COPIES)]
@@ -62,8 +60,13 @@ class Store:
 
 
 def main(name, bind, *seeds):
-    with bruit.Node(name, bind=bind, seeds=seeds, profile="local", meta={"store": ""}) as node:
-        store = Store(node)
+    # Register the handlers before the start, because the others send a newcomer its keys as soon as they see it.
+    node = bruit.Node(name, edition=2, bind=bind, seeds=seeds, profile="local", meta={"store": ""})
+    store = Store(node)
+    with node:
+        node.settled(timeout=10)
+        # Rebalance whenever a member joins or leaves.
+        node.group("store", joined=store.share, left=store.share)
         print(name, "at", node.address, flush=True)
         for line in sys.stdin:
             key, equals, value = line.strip().encode().partition(b"=")

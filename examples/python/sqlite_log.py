@@ -80,9 +80,9 @@ class SqliteStore(bruit.LogStore):
 
 
 def main(path, text):
-    with bruit.Node("a", bind="127.0.0.1:0") as node:
+    with bruit.join("a", bind="127.0.0.1:0") as node:
         notes = node.log("notes", store=SqliteStore(path))
-        notes.append(text.encode())
+        notes.append(text)
         for event in notes.follow("reader", timeout=0.5):
             print(event.data.decode())
             event.done()

@@ -7,8 +7,9 @@
 
 use std::io;
 use std::process::exit;
+use std::time::Duration;
 
-use bruit::{Config, EventKind, Node, Profile, Result, Wait};
+use bruit::{Config, EventKind, Profile, Result, Wait};
 
 fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
@@ -18,17 +19,15 @@ fn main() -> Result<()> {
     };
     let config = Config::builder(Profile::Lan).name(name).bind(bind).seeds(args).build()?;
 
-    let node = Node::new(&config, None)?;
+    let node = bruit::join(&config, Wait::For(Duration::from_secs(10)))?;
     let print = |event: &bruit::Event| {
         if let Some(member) = &event.member {
             println!("{} {}", event.kind.name(), member.name);
         }
     };
     node.on_event(EventKind::Join | EventKind::Dead | EventKind::Left, Box::new(print))?;
-    node.start()?;
     println!("{} is at {}", node.name(), node.address()?);
 
-    node.settled(Wait::Forever)?;
     for member in node.members()?.live() {
         println!("  {:20} {}", member.name, member.address);
     }

@@ -13,7 +13,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 use std::{io, thread};
 
-use bruit::{Config, Leader, Node, Profile, Result, Wait};
+use bruit::{Config, Leader, Profile, Result, Wait};
 
 fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
@@ -22,8 +22,7 @@ fn main() -> Result<()> {
         exit(2);
     };
     let config = Config::builder(Profile::Lan).name(&name).quorum(voters).bind(bind).seeds(args).build()?;
-    let node = Node::new(&config, None)?;
-    node.start()?;
+    let node = bruit::join(&config, Wait::For(Duration::from_secs(10)))?;
     println!("{name} is at {}", node.address()?);
 
     let (to_worker, leaders) = channel();

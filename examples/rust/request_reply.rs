@@ -28,7 +28,7 @@ fn main() -> Result<()> {
 }
 
 fn store(bind: &str) -> Result<()> {
-    let node = node("store", bind)?;
+    let node = join("store", bind, None)?;
     let texts = Arc::new(Mutex::new(BTreeMap::new()));
     let written = texts.clone();
     node.on_message(
@@ -53,22 +53,20 @@ fn store(bind: &str) -> Result<()> {
             };
         }),
     )?;
-    node.start()?;
     println!("store is at {}", node.address()?);
     let _ = io::copy(&mut io::stdin(), &mut io::sink());
     node.leave(Wait::Forever)
 }
 
 fn ask(address: &str, topic: &str, text: &str) -> Result<()> {
-    let node = node("", "127.0.0.1:0")?;
-    node.start()?;
-    node.join(&[address], Wait::For(Duration::from_secs(10)))?;
+    let node = join("", "127.0.0.1:0", Some(address))?;
     let reply = node.request("store", topic, text.as_bytes(), Wait::For(Duration::from_secs(10)));
     node.leave(Wait::Forever)?;
     println!("{}", String::from_utf8_lossy(reply?.data()));
     Ok(())
 }
 
-fn node(name: &str, bind: &str) -> Result<Node> {
-    Node::new(&Config::builder(Profile::Lan).name(name).bind(bind).build()?, None)
+fn join(name: &str, bind: &str, seed: Option<&str>) -> Result<Node> {
+    let config = Config::builder(Profile::Lan).name(name).bind(bind).seeds(seed).build()?;
+    bruit::join(&config, Wait::For(Duration::from_secs(10)))
 }

@@ -9,8 +9,9 @@
 
 use std::io;
 use std::process::exit;
+use std::time::Duration;
 
-use bruit::{Change, CollectionKind, Config, Node, Profile, Result, Wait};
+use bruit::{Change, CollectionKind, Config, Profile, Result, Wait};
 
 fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
@@ -19,8 +20,7 @@ fn main() -> Result<()> {
         exit(2);
     };
     let config = Config::builder(Profile::Lan).bind(bind).seeds(args).build()?;
-    let node = Node::new(&config, None)?;
-    node.start()?;
+    let node = bruit::join(&config, Wait::For(Duration::from_secs(10)))?;
     println!("listening at {}", node.address()?);
 
     let flags = node.collection(CollectionKind::Map, "flags")?;

@@ -8,14 +8,12 @@
 #include <limits>
 
 int main(int argc, char **argv) {
-    if (argc < 2) {
-        std::cerr << "usage: greeter HOST:PORT [SEED...]\n";
+    if (argc != 2 && argc != 3) {
+        std::cerr << "usage: greeter HOST:PORT [SEED,...]\n";
         return 2;
     }
     try {
-        bruit::node node = make_service(argv[1], {argv + 2, argv + argc});
-        node.start();
-        node.settled(std::chrono::seconds(10)); // the first list of members is complete
+        bruit::node node = join_service(argv[1], argc == 3 ? argv[2] : "");
         std::cout << node.name() << " is at " << node.address() << std::endl;
         for (const std::string &answer : greet_all(node))
             std::cout << answer << std::endl;

@@ -2,12 +2,8 @@
 
 using namespace std::chrono_literals;
 
-bruit::node make_service(const std::string &bind, const std::vector<std::string> &seeds) {
-    bruit::config config;
-    config.set("bind", bind);
-    for (const std::string &seed : seeds)
-        config.seed(seed);
-    bruit::node node(config);
+bruit::node join_service(const std::string &bind, const std::string &seeds) {
+    bruit::node node = bruit::join("bind = " + bind + "\n seeds = [" + seeds + "]", 10s);
     // Runs on a thread of bruit, one call at a time.
     node.on_message("greeting", [](const bruit::message &message) {
         if (message.is_request())

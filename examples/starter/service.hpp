@@ -5,8 +5,8 @@
 #include <string>
 #include <vector>
 
-// A node that is ready to start: it answers greetings from other members.
-bruit::node make_service(const std::string &bind, const std::vector<std::string> &seeds);
+// Joins through the comma-separated seeds, and answers greetings from other members.
+bruit::node join_service(const std::string &bind, const std::string &seeds);
 
 // Greets each other member, and returns their answers.
 std::vector<std::string> greet_all(bruit::node &node);

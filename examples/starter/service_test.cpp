@@ -4,11 +4,8 @@
 #include <iostream>
 
 int main() {
-    bruit::node first = make_service("127.0.0.1:0", {});
-    first.start();
-    bruit::node second = make_service("127.0.0.1:0", {first.address()});
-    second.start();
-    second.settled(std::chrono::seconds(10));
+    bruit::node first = join_service("127.0.0.1:0", "");
+    bruit::node second = join_service("127.0.0.1:0", first.address());
 
     std::vector<std::string> answers = greet_all(second);
     if (answers != std::vector<std::string>{"hello, " + second.name()}) {

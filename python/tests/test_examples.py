@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import pathlib
+import random
+import re
 import subprocess
 import sys
 
@@ -45,6 +47,27 @@ def example():
     for one in started:
         one.process.kill()
         one.process.communicate()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="it needs several loopback addresses")
+def test_the_service_of_the_readme_runs_on_three_machines(example, tmp_path):
+    service, call = re.findall(r"```python\n(.*?)```", (EXAMPLES.parents[1] / "README.md").read_text("utf-8"), re.DOTALL)
+    program = "import os, sys\n" + re.sub(r"bruit\.join\(.*\)", call.strip(), service)
+    # Each stays a member, because the others need a majority.
+    program += '    print("done", flush=True)\n    sys.stdin.read()\n'
+    program = program.replace("10.0.0.", f"127.{random.randrange(2, 255)}.{random.randrange(255)}.")
+    program = program.replace('os.environ["BRUIT_KEY"]', repr("07" * 32))
+    machines = []
+    for number, name in enumerate("abc", 1):
+        own = re.sub(r'"a", bind="([\d.]+)1"', rf'"{name}", bind="\g<1>{number}"', program)
+        (path := tmp_path / f"{name}.py").write_text(own.replace("/var/lib/shop", str(tmp_path / name)))
+        machines.append(example(str(path)))
+    assert len({machine.expect("fencing token ", 50) for machine in machines}) == 3
+    for machine in machines:
+        machine.expect("done")
+    assert all("b'4'\n" in machine.lines for machine in machines)
+    assert any("b'2 tea'\n" in machine.lines for machine in machines)
 
 
 def test_asyncio_chat(example):

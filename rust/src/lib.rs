@@ -3,17 +3,15 @@
 //! tokens. There is no server to run.
 //!
 //! ```
-//! use bruit::{Config, Node, Profile, Result, ToAll, Wait};
+//! use bruit::{Config, Profile, Result, ToAll, Wait};
 //!
 //! fn main() -> Result<()> {
 //!     let config = Config::builder(Profile::Lan)
 //!         .bind("127.0.0.1:0") // any other address also requires a key
 //!         .seeds(std::env::args().skip(1)) // any one member is enough
 //!         .build()?;
-//!     let node = Node::new(&config, None)?;
+//!     let node = bruit::join(&config, Wait::Forever)?;
 //!     node.on_message("news", Box::new(|message| println!("{}: {:?}", message.sender(), message.data())))?;
-//!     node.start()?;
-//!     node.settled(Wait::Forever)?; // wait for the initial member list
 //!     println!("{} is at {}", node.name(), node.address()?);
 //!     for member in node.members()?.live() {
 //!         println!("{} is {}", member.name, member.state.name());
@@ -25,7 +23,7 @@
 //!
 //! | To | Start with |
 //! |---|---|
-//! | configure a node | [`Config::builder`] |
+//! | configure a node and join a cluster | [`Config::builder`], [`join`] |
 //! | list members and watch membership events | [`Node::members`], [`View`], [`Node::wait_for`], [`Node::on_event`], [`Event`] |
 //! | send messages, requests, broadcasts and scatter-gather queries | [`Node::send`], [`Node::request`], [`Node::broadcast`], [`Node::query`], [`Message`] |
 //! | stream bytes with flow control | [`Node::open_stream`], [`Stream`] |
@@ -43,12 +41,11 @@
 //! Any member can open a map, a lock or a log by name:
 //!
 //! ```
-//! # use bruit::{CollectionKind, Config, LogNews, Node, Profile, Result, Wait};
+//! # use bruit::{CollectionKind, Config, LogNews, Profile, Result, Wait};
 //! # use std::time::Duration;
 //! # fn main() -> Result<()> {
 //! # let config = Config::builder(Profile::Local).name("a").bind("127.0.0.1:0").quorum("a");
-//! # let node = Node::new(&config.quorum_lease(Duration::from_millis(100)).build()?, None)?;
-//! # node.start()?;
+//! # let node = bruit::join(&config.quorum_lease(Duration::from_millis(100)).build()?, Wait::Forever)?;
 //! // Map reads and writes are local. Changes replicate in the background.
 //! let prices = node.collection(CollectionKind::Map, "prices")?;
 //! prices.put(b"apple", b"3", None)?;

@@ -3,7 +3,8 @@
 - `<!-- file: NAME -->` above a block saves it as that file.
 - `<!-- insert: NAME, above TEXT -->` inserts the block above the one line of that file that contains TEXT.
 - A ```console block is a transcript. `$ COMMAND` runs in a shell. If it ends in `NAME ADDRESS`, it starts the shop NAME, and
-  `NAME> COMMAND` types at that shop's prompt. The lines below a command are its exact output.
+  `NAME> COMMAND` types at that shop's prompt. The lines below a command are its exact output. Shops on adjacent lines start
+  together, as in separate terminals.
 
 Free ports replace those on the page, and any fencing token matches any other. The first shop's warning that it is alone is
 ignored, because it depends on how soon the others start.
@@ -12,6 +13,7 @@ ignored, because it depends on how soon the others start.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import pathlib
 import random
@@ -71,8 +73,13 @@ class Reader:
             pass
         elif block.language == "console":
             _, *steps = re.split(r"^(\$|\w+>) (.*)\n", text, flags=re.MULTILINE)
-            for prompt, command, output in zip(steps[::3], steps[1::3], steps[2::3]):
-                self.expect(prompt, command, output)
+            transcript = zip(steps[::3], steps[1::3], steps[2::3])
+            for starts, group in itertools.groupby(transcript, lambda step: bool(shop_of(step[1]))):
+                adjacent = list(group)
+                for _, command, _ in adjacent if starts else []:
+                    self.shops[shop_of(command)] = self.spawn(f"exec {command}")
+                for prompt, command, output in adjacent:
+                    self.expect(prompt, command, output)
         else:
             raise Failure("the block is neither a file, an insertion nor a transcript")
 
@@ -94,19 +101,20 @@ class Reader:
                 raise Failure(f"`{prompt} {command}` printed\n{output}\ninstead of\n{expected}")
             time.sleep(0.2)
 
-    def shell(self, command: str) -> str:
-        start = re.search(r" (\w+) [\d.]+:\d+$", command)
-        process = subprocess.Popen(
-            ["sh", "-c", f"exec {command}" if start else command],
+    def spawn(self, command: str) -> subprocess.Popen[bytes]:
+        return subprocess.Popen(
+            ["sh", "-c", command],
             cwd=self.directory,
             env=INSTALLED,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
         )
-        if start:
-            self.shops[start[1]] = process
-            return self.read_until_prompt(start[1])
+
+    def shell(self, command: str) -> str:
+        if name := shop_of(command):
+            return self.read_until_prompt(name)
+        process = self.spawn(command)
         output = process.communicate(timeout=LIMIT)[0].decode()
         return output + (f"exit code {process.returncode}" if process.returncode else "")
 
@@ -130,6 +138,12 @@ class Reader:
                 return output + (f"exit code {shop.returncode}" if shop.returncode and not may_fail else "")
             output += more.decode()
         return output.removesuffix(prompt)
+
+
+def shop_of(command: str) -> str:
+    """The name of the shop that the command starts, or an empty string."""
+    start = re.search(r" (\w+) [\d.]+:\d+$", command)
+    return start[1] if start else ""
 
 
 def normalized(output: str) -> str:
