@@ -3413,12 +3413,11 @@ private:
 };
 
 /// Consensus-backed keys, replicated with Raft among the voters of the "quorum" option. A write is committed when the
-/// call returns, and throws BRUIT_E_NO_QUORUM if no majority is reachable. Reads are local and may be stale, or empty
-/// at first; for a linearizable read, use get_consistent() or call refresh() first. The keys survive a restart of all
+/// call returns, and throws BRUIT_E_NO_QUORUM if no majority is reachable. Reads are linearizable in edition 2. In
+/// edition 1 they are local, and may be stale or empty until you call refresh(). The keys survive a restart of all
 /// voters if each has a "data_dir".
 ///
 ///     bruit::agreed settings(node, "settings");
-///     settings.refresh(1s);
 ///     auto size = settings.get("size");
 ///     settings.write({bruit::change::put("size", "10").if_version(size ? size->version() : 0)});
 class agreed : public collection {

@@ -84,7 +84,7 @@ class _Made(NamedTuple):
 
 def _check_options(given: Mapping[str, object]) -> None:
     if "dispatch" in given:
-        raise InvalidError("dispatch: not an option in Python; use events(), aevents() or on_event()")
+        raise InvalidError("dispatch: not an option in Python; use events() or on_event()")
 
 
 def _profile_first(given: dict[str, Any]) -> list[tuple[str, Any]]:
@@ -617,7 +617,7 @@ class NodeBase:
         self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Union[type[E], Iterable[type[E]]]
     ) -> EventStream[E]: ...
     def aevents(self, *, timeout: Optional[Duration] = None, buffer: int = 1024, kinds: Kinds = None) -> EventStream[Any]:
-        """An alias of `events`, for ``async for``."""
+        """An alias of `events`."""
         return self.events(timeout=timeout, buffer=buffer, kinds=kinds)
 
     # Messages.
@@ -720,7 +720,7 @@ class NodeBase:
         return {member: Sent(number, error) for member, number, error in sent}  # type: ignore[arg-type]
 
     def amessages(self, topic: str = ALL_TOPICS, *, timeout: Optional[Duration] = None, history: bool = False) -> MessageStream:
-        """An alias of `messages`, for ``async for``."""
+        """An alias of `messages`."""
         return self.messages(topic, timeout=timeout, history=history)
 
     # Collections.

@@ -41,7 +41,7 @@ class Job(LogEvent):
         self._log.settle(self._handle, "ack", None)
 
     def done(self) -> None:
-        """The same as `ack`."""
+        """An alias of `ack`."""
         self.ack()
 
     def retry(self, after: Duration = 0) -> None:
