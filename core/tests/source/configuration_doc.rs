@@ -5,6 +5,32 @@ use bruit_core::runtime::Stats;
 use std::fmt::Write;
 use std::path::PathBuf;
 
+/// The options that the page leads with, and when to set each.
+const DEPLOYMENT: [(&str, &str); 13] = [
+    ("name", "on voters, and wherever others address the node. It must be unique; the default is generated"),
+    ("bind", "to listen on another address than `0.0.0.0:18946`"),
+    ("advertise", "behind NAT or a container's port mapping: the address that peers send to"),
+    ("seed", "always: the addresses of a few members. All members can share one list"),
+    ("key", "beyond loopback: the cluster's secret, from `openssl rand -base64 32`"),
+    ("cluster", "to keep clusters with the same key apart"),
+    ("quorum", "for locks, agreed keys and [stores](../guides/stores.md): the names of three or five voters"),
+    ("data_dir", "on voters, and wherever else data must survive a restart"),
+    ("profile", "to `wan` for distant members, or to `local` in tests"),
+    ("http", "to serve [metrics, health checks and the status page](../operations/monitoring.md)"),
+    ("readiness", "to `quorum` if the node is useless without the voters"),
+    ("identity", "so that other holders of the key cannot [impersonate](../operations/security.md) the node"),
+    ("edition", "to 2 in an agent, and in a node that does not come from `join`. See [Editions](editions.md)"),
+];
+
+/// Options that turn a feature on, or belong to one. A name that ends in `*` is a prefix.
+const FEATURE: &str = "prefer_ipv6 membership transport reachable proxy insecure_plaintext keyring_file identity_* \
+                       authorship* plaintext app_version* remember dns_server join_commands compress* stores open \
+                       cache_* window keep_time keep_bytes keep_events keep_of_* keep_unacked one_order \
+                       quorum_recovery websocket* dispatch log_stats tools http_*";
+
+/// Options that exist because an earlier release behaves differently.
+const COMPATIBILITY: &str = "exact_resume str_payloads proxy_from_env quorum_max_write";
+
 #[test]
 fn the_page_shows_the_table() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
@@ -17,6 +43,14 @@ fn the_page_shows_the_table() {
         found == page,
         "docs/reference/configuration.md differs from the table of options: run this test with BRUIT_UPDATE=1"
     );
+}
+
+#[test]
+fn the_kinds_name_only_options() {
+    let deployment = DEPLOYMENT.iter().map(|(key, _)| *key).filter(|key| !["seed", "key"].contains(key));
+    for name in deployment.chain(FEATURE.split(' ')).chain(COMPATIBILITY.split(' ')) {
+        assert!(Config::descs().iter().any(|desc| lists(name, desc.key)), "no option {name}");
+    }
 }
 
 /// The tables in `docs/design/threat-model.md` name a limit, its default, its counters and its tests.
@@ -102,14 +136,15 @@ to get the full receive buffer.
 /// The page shows no real key, because readers would copy it.
 const KEY: &str = "<output of openssl rand -base64 32>";
 
-const HEAD: &str = "| Option | lan | wan | local | Values | Live | Description | Basis of the default |\n\
-                    |---|---|---|---|---|---|---|---|\n";
+const HEAD: &str = "| Option | Kind | lan | wan | local | Values | Live | Description | Basis of the default |\n\
+                    |---|---|---|---|---|---|---|---|---|\n";
 
 fn row(desc: &OptionDesc) -> String {
     let OptionDesc { key, lan, wan, local, doc, source, .. } = desc;
     let live = if desc.live { "yes" } else { "" };
     format!(
-        "| `{key}` | {} | {} | {} | {} | {live} | {} | {} |\n",
+        "| `{key}` | {} | {} | {} | {} | {} | {live} | {} | {} |\n",
+        kind(key),
         value(lan),
         value(wan),
         value(local),
@@ -117,6 +152,22 @@ fn row(desc: &OptionDesc) -> String {
         cell(doc),
         cell(source)
     )
+}
+
+fn kind(key: &str) -> &'static str {
+    if DEPLOYMENT.iter().any(|(name, _)| *name == key) {
+        "**deployment**"
+    } else if lists(COMPATIBILITY, key) {
+        "compatibility"
+    } else if lists(FEATURE, key) {
+        "feature"
+    } else {
+        "tuning"
+    }
+}
+
+fn lists(names: &str, key: &str) -> bool {
+    names.split(' ').any(|name| name.strip_suffix('*').map_or(name == key, |prefix| key.starts_with(prefix)))
 }
 
 fn value(text: &str) -> String {
@@ -142,22 +193,38 @@ fn cell(text: &str) -> String {
 
 fn introduction() -> String {
     let live = Config::descs().iter().filter(|desc| desc.live).count();
+    let deployment = DEPLOYMENT.map(|(key, when)| format!("| `{key}` | {when} |")).join("\n");
     format!(
         r#"# Configuration
 
 <!-- Generated from core/base/src/config/options.rs by core/tests/source/configuration_doc.rs. Edit those files. -->
 
-A node needs only a key and a seed. Set any other option by name:
+Most deployments set only some of these options:
 
-- C: `bruit_config_set(config, "probe_interval", "2s")`
-- Python: `bruit.Node(probe_interval="2s")`
-- Rust: `config.set("probe_interval", "2s")`, the field `config.probe_interval`, or `Config::builder(Profile::Lan).probe_interval(…)`
-- File: `probe_interval = 2s`, read by `bruit_config_load`, `bruit.Node(config_file=…)`, `Config::load_file` or `--config`
+| Option | Set it |
+|---|---|
+{deployment}
+
+You can ignore the others at first. The tables below give each one's kind:
+
+| Kind | Set it |
+|---|---|
+| feature | when you use that feature, as its guide describes |
+| tuning | when a measurement or an error calls for it |
+| compatibility | rarely: it exists because an earlier release behaves differently |
+
+## Setting options
+
+- C and C++: a line `profile = wan` in the text for `bruit_join`, or `bruit_config_set(config, "profile", "wan")`
+- Python: `bruit.join(profile="wan")`
+- Rust: the method of that name on `Config::builder`, or `config.set("profile", "wan")`
+- File: `profile = wan`, read by `bruit_config_load`, `bruit.join(config_file=…)`, `Config::load_file` or `--config`
 
 ## Profiles and defaults
 
 `profile` selects a column of defaults: `lan` for one data centre, `wan` for distant members or lossy links, and `local` for one
 machine. [`resources`](#resources) overrides some of them. An option that you set always keeps its value.
+The columns show edition 1; the last one says where [edition 2](editions.md) differs.
 
 In the tables' last column, *tuned* refers to the parameter sweeps in [Tuning](../operations/tuning.md), and *heuristic* marks a
 value that was not derived. Three values are another library's LAN, WAN and local defaults. SWIM is Das, Gupta and
@@ -206,6 +273,7 @@ These are repeatable, and have their own calls: `bruit_config_add_seed`, `_add_k
 <!-- not run: its seeds are other machines, and its key is a placeholder -->
 ```
 # node1.conf: blank lines and comments are ignored. A later line overrides an earlier one.
+edition        = 2
 name           = node1
 bind           = 0.0.0.0:{DEFAULT_PORT}
 cluster        = "shop, north"          # quotes are optional
