@@ -16,12 +16,9 @@ use bruit_core::sorted::SortedMap;
 use bruit_core::view::Member;
 
 use crate::entry::{
-    BRUIT_ENTRY_FAILED, BRUIT_ENTRY_GAP, BRUIT_ENTRY_GONE, BRUIT_ENTRY_PUT, BRUIT_ENTRY_READY, BRUIT_IS_HELD,
-    BRUIT_IS_LAST, BRUIT_IS_OLD, BRUIT_IS_OWN, Entry, Parts,
+    BRUIT_ENTRY_FAILED, BRUIT_ENTRY_GAP, BRUIT_ENTRY_GONE, BRUIT_ENTRY_PUT, BRUIT_ENTRY_READY, BRUIT_ENTRY_STALE,
+    BRUIT_IS_HELD, BRUIT_IS_LAST, BRUIT_IS_OLD, BRUIT_IS_OWN, Entry, Parts,
 };
-
-/// How long a try-lock waits for the voters to respond.
-const ASKING: Wait = Wait::For(Duration::from_secs(5));
 
 /// Decides whether this member may lead.
 pub type MayLead = Box<dyn FnMut(&Member) -> bool + Send>;
@@ -165,6 +162,7 @@ impl Agreed {
                 // An error says that this is a forked child, where nothing is reported.
                 AgreedChange::Put(entry) => claims.show(&entry).ok(),
                 AgreedChange::Gone(key) => Some(Entry::bare(BRUIT_ENTRY_GONE, &key, 0)),
+                AgreedChange::Stale => Some(Entry::bare(BRUIT_ENTRY_STALE, &[], 0)),
                 _ => Some(Entry::bare(BRUIT_ENTRY_READY, &[], 0)),
             };
             entry.into_iter().for_each(&report);
@@ -176,10 +174,10 @@ impl Agreed {
     pub fn watch_since(&self, prefix: &[u8], since: u64, report: Box<dyn Fn(Entry) + Send>) -> Result<u64> {
         let (me, mark, mut position) = (self.claims.me.clone(), Arc::new(()), since);
         let runs = Arc::downgrade(&mark);
-        let f = move |event: Result<HistoryEvent>| {
+        let f = move |event: Result<Option<HistoryEvent>>| {
             let _ = &mark;
             match event {
-                Ok(HistoryEvent::Change { entry, ends_transaction }) => {
+                Ok(Some(HistoryEvent::Change { entry, ends_transaction })) => {
                     if ends_transaction {
                         position = entry.version;
                     }
@@ -195,7 +193,7 @@ impl Agreed {
                         ..Parts::default()
                     }));
                 }
-                Ok(HistoryEvent::Gap { revision }) => {
+                Ok(Some(HistoryEvent::Gap { revision })) => {
                     position = revision;
                     report(Entry::new(&Parts {
                         kind: BRUIT_ENTRY_GAP,
@@ -204,7 +202,9 @@ impl Agreed {
                         ..Parts::default()
                     }));
                 }
-                Ok(_) => {}
+                Ok(Some(_)) => {}
+                Ok(None) => report(Entry::bare(BRUIT_ENTRY_READY, &[], position)),
+                Err(error) if error.code == Code::NoQuorum => report(Entry::bare(BRUIT_ENTRY_STALE, &[], position)),
                 Err(error) => report(Entry::new(&Parts {
                     kind: BRUIT_ENTRY_FAILED,
                     status: error.code as i32,

@@ -26,6 +26,9 @@ pub const BRUIT_ENTRY_READY: u32 = 3;
 pub const BRUIT_ENTRY_GAP: u32 = 4;
 /// bruit_data_watch_since(): the watch has ended with the error in `status`, which `value` describes. It has no key.
 pub const BRUIT_ENTRY_FAILED: u32 = 5;
+/// BRUIT_DATA_AGREED, with "edition" 2: no majority of the voters has answered for a lease, so the watch may be behind.
+/// It continues, and reports BRUIT_ENTRY_READY when contact has returned. It has no key.
+pub const BRUIT_ENTRY_STALE: u32 = 6;
 
 /// bruit_entry.flags: this node wrote the value. With BRUIT_IS_HELD: this handle holds the lock.
 pub const BRUIT_IS_OWN: u32 = 1;

@@ -154,6 +154,17 @@ pub unsafe extern "C" fn bruit_data_revision(data: *const bruit_data, timeout_ms
     })
 }
 
+/// Tells whether the local replica and the watches and elections of agreed keys may be out of date: no majority of the
+/// voters has answered for a lease, or the replica has not caught up yet. The call is local.
+///
+/// \return 1 if so, 0 if not, or:
+///         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+///         - BRUIT_E_STATE: the node is not running.
+#[unsafe(no_mangle)]
+pub extern "C" fn bruit_data_is_stale(data: *const bruit_data) -> c_int {
+    guard(|| with_agreed(data, |agreed| agreed.keys.is_stale()).map(c_int::from))
+}
+
 /// Reports every put (BRUIT_ENTRY_PUT) and every deletion or expiry (BRUIT_ENTRY_GONE) after a revision, in order, with
 /// its revision in `version`. Unlike bruit_data_on_entry(), it coalesces nothing, and reports neither the existing
 /// keys, BRUIT_ENTRY_READY nor locks. BRUIT_IS_LAST marks the end of each transaction.
@@ -161,6 +172,7 @@ pub unsafe extern "C" fn bruit_data_revision(data: *const bruit_data, timeout_ms
 /// BRUIT_ENTRY_GAP means that the voters have compacted (option "quorum_history") or lost changes up to the revision in
 /// `version`, after which the watch continues. Read the keys again, with bruit_data_wait() and bruit_data_list().
 /// BRUIT_ENTRY_FAILED ends the watch, for example because a voter runs a release that keeps no history.
+/// With "edition" 2, BRUIT_ENTRY_STALE reports an outage, and BRUIT_ENTRY_READY its end.
 ///
 /// \param prefix, prefix_len, callback, user, free_fn, subscription as for bruit_data_on_entry().
 /// \param revision a revision, or 0 for the beginning. To resume on any member, pass an entry's `position`; an

@@ -2711,6 +2711,12 @@ int bruit_node_revoke(bruit_node *node, const char *revocation);
 /** bruit_data_watch_since(): the watch has ended with the error in `status`, which `value` describes. It has no key. */
 #define BRUIT_ENTRY_FAILED 5
 
+/**
+ * BRUIT_DATA_AGREED, with "edition" 2: no majority of the voters has answered for a lease, so the watch may be behind.
+ * It continues, and reports BRUIT_ENTRY_READY when contact has returned. It has no key.
+ */
+#define BRUIT_ENTRY_STALE 6
+
 /** bruit_entry.flags: this node wrote the value. With BRUIT_IS_HELD: this handle holds the lock. */
 #define BRUIT_IS_OWN 1
 
@@ -4418,6 +4424,7 @@ int bruit_data_revision(const bruit_data *data, int timeout_ms, uint64_t *revisi
  * BRUIT_ENTRY_GAP means that the voters have compacted (option "quorum_history") or lost changes up to the revision in
  * `version`, after which the watch continues. Read the keys again, with bruit_data_wait() and bruit_data_list().
  * BRUIT_ENTRY_FAILED ends the watch, for example because a voter runs a release that keeps no history.
+ * With "edition" 2, BRUIT_ENTRY_STALE reports an outage, and BRUIT_ENTRY_READY its end.
  *
  * \param prefix, prefix_len, callback, user, free_fn, subscription as for bruit_data_on_entry().
  * \param revision a revision, or 0 for the beginning. To resume on any member, pass an entry's `position`; an
@@ -4443,6 +4450,16 @@ int bruit_data_watch_since(bruit_data *data,
  * Non-blocking forms of the calls that wait for the disk or for other members. Use them in an event loop.
  * bruit_done_fn states the rules that they share.
  * ================================================================================================================== */
+
+/**
+ * Tells whether the local replica and the watches and elections of agreed keys may be out of date: no majority of the
+ * voters has answered for a lease, or the replica has not caught up yet. The call is local.
+ *
+ * \return 1 if so, 0 if not, or:
+ *         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+ *         - BRUIT_E_STATE: the node is not running.
+ */
+int bruit_data_is_stale(const bruit_data *data);
 
 /**
  * Receives the outcome of a call whose name ends in _async. `status` is BRUIT_OK or an error of the blocking form,

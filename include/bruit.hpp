@@ -3432,6 +3432,8 @@ public:
     }
     /// Deletes a key and returns whether it had a value.
     bool erase(std::string_view key) { return erase_key(key); }
+    /// Whether the local replica and the watches may be out of date. See bruit_data_is_stale().
+    bool is_stale() const { return detail::check(bruit_data_is_stale(raw_)) == 1; }
     /// Calls `job` with a fencing token under the lock `key`, unless a member has completed it, and returns whether it
     /// did. If `job` throws, so does this call, and the next caller runs the job again. See bruit_data_run_once().
     bool run_once(std::string_view key, any_duration timeout, const std::function<void(std::uint64_t)> &job) {
@@ -3736,6 +3738,10 @@ public:
     bool check(std::uint64_t fence) const noexcept { return keys_.check({}, fence); }
     /// A condition for agreed::transact(): the leadership with this fencing token still lasts when the voters commit.
     condition while_leading(std::uint64_t fence) const { return condition::held({}, fence, keys_.raw()); }
+    /// Whether the last reported leader may be out of date. See bruit_data_is_stale().
+    bool is_stale() const { return keys_.is_stale(); }
+    /// Steps down and leaves the election, as the destructor does.
+    void close() noexcept { keys_.close(); }
 
 private:
     agreed keys_;

@@ -33,7 +33,7 @@ suite! {
     any_calls
     agreed_keys locks handed_over closed_claims elections candidates agreed_watches no_quorum stopped_holder forked_holder
     async_locks async_writes async_voters async_endings async_limit async_lifecycle canceled_calls hopeless_try_lock
-    conditions guarded_writes lifetimes revision_watches async_transactions async_cluster_calls
+    conditions guarded_writes lifetimes revision_watches stale_watches async_transactions async_cluster_calls
     forked_child daemons manners pid_namespaces faults_in_callbacks closed_descriptors no_descriptors foreign_files exit_flushes
     free_flushes
     free_reports_loss async_stop_sends_writes

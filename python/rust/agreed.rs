@@ -61,6 +61,26 @@ impl Agreed {
         Ok(Agreed(Owned::new(keys, &self.0.owner)))
     }
 
+    fn reopen(&self) -> PyResult<Agreed> {
+        Ok(Agreed(Owned::new(self.0.get()?.reopen(), &self.0.owner)))
+    }
+
+    fn close(&self, py: Python<'_>) {
+        if let Some(keys) = self.0.here() {
+            py.detach(|| keys.close());
+        }
+    }
+
+    fn is_stale(&self, py: Python<'_>) -> PyResult<bool> {
+        let keys = self.0.get()?;
+        py.detach(|| keys.is_stale()).or_raise()
+    }
+
+    fn other_leader(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<String>> {
+        let keys = self.0.get()?;
+        Ok(py.detach(|| keys.other_leader(key)).or_raise()?.map(|(name, _)| name.to_string()))
+    }
+
     fn revision(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.0.act()?.clone(), wait(timeout)?);
         Ok(Pending::begin(py, &self.0.owner, async move { keys.revision_task(wait).await }))
@@ -275,9 +295,16 @@ impl Source for AgreedWatch {
         if let Some(entry) = existing {
             return converted(py, Some(raw(entry)));
         }
-        // An error means that the node has stopped.
-        let next = || self.watch.try_next().inspect_err(|_| self.watch.close()).unwrap_or(None);
-        let change = py.detach(|| std::iter::from_fn(next).find(|(key, _)| key.starts_with(&self.prefix)));
+        let is_wanted =
+            |next: &Result<(Vec<u8>, _)>| next.as_ref().map_or(true, |(key, _)| key.starts_with(&self.prefix));
+        let change = match py.detach(|| std::iter::from_fn(|| self.watch.try_next().transpose()).find(is_wanted)) {
+            // The node has stopped.
+            Some(Err(error)) if error.code != Code::NoQuorum => {
+                py.detach(|| self.watch.close());
+                None
+            }
+            change => change.transpose().or_raise()?,
+        };
         let shown = |(key, entry): (Vec<u8>, Option<AgreedEntry>)| match entry {
             Some(entry) => raw(entry),
             None => (key, None, 0, None, Vec::new(), false),

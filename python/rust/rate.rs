@@ -39,6 +39,21 @@ impl Rate {
         Ok(this)
     }
 
+    /// Close the rate for the whole node, which has at most 1,024 open collections and rates. Other members keep theirs.
+    fn close(&self, py: Python<'_>) -> PyResult<()> {
+        protect_thread();
+        self.0.bind(py).call_method0("_close").map(drop)
+    }
+
+    fn __enter__(this: Bound<'_, Self>) -> Bound<'_, Self> {
+        this
+    }
+
+    #[pyo3(signature = (*_args))]
+    fn __exit__(&self, py: Python<'_>, _args: &Bound<'_, PyAny>) -> PyResult<()> {
+        self.close(py)
+    }
+
     /// Count a request only if it fits under `limit`, and return a `RateVerdict`. The call is local and never waits.
     ///
     /// cost: how much the request counts.

@@ -144,6 +144,7 @@
     X(guarded_writes) \
     X(lifetimes) \
     X(revision_watches) \
+    X(stale_watches) \
     X(async_transactions) \
     X(async_cluster_calls) \
     X(no_quorum) \

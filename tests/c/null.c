@@ -532,6 +532,7 @@ void test_null_pointers(void) {
     ROW(bruit_data_get_consistent_async(NULL, "k", 1, -1, null_read, NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_get_consistent_async(agreed, NULL, 1, -1, null_read, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_get_consistent_async(agreed, "k", 1, -1, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_data_is_stale(NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_revision(NULL, 1, &number), BRUIT_E_HANDLE);
     ROW(bruit_data_revision(agreed, 1, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_revision_async(NULL, -1, null_done, NULL, NULL), BRUIT_E_HANDLE);

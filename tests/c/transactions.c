@@ -9,9 +9,16 @@ struct pair {
     bruit_data *theirs, *ours;
 };
 
-static bruit_node *member(const char *name, bruit_data **keys) {
+/* Keeps the warnings of edition 2 off standard error. */
+static void discard(int level, const char *target, const char *text, void *user) {
+    (void)level, (void)target, (void)text, (void)user;
+}
+
+static bruit_node *member(const char *name, const char *edition, bruit_data **keys) {
     bruit_node *node = NULL;
     bruit_config *config = test_config(name, "manual");
+    OK(bruit_config_set(config, "edition", edition));
+    OK(bruit_config_on_log(config, BRUIT_LEVEL_ERROR, discard, NULL, NULL));
     OK(bruit_config_set(config, "quorum", "voter"));
     OK(bruit_config_set(config, "quorum_lease", test_few ? "10s" : "2s"));
     OK(bruit_config_set(config, "quorum_history", "64KiB"));
@@ -22,12 +29,16 @@ static bruit_node *member(const char *name, bruit_data **keys) {
     return node;
 }
 
-static struct pair begin(void) {
+static struct pair begin_edition(const char *edition) {
     struct pair p;
-    p.voter = member("voter", &p.theirs);
-    p.client = member("client", &p.ours);
+    p.voter = member("voter", "1", &p.theirs);
+    p.client = member("client", edition, &p.ours);
     test_join(p.client, p.voter);
     return p;
+}
+
+static struct pair begin(void) {
+    return begin_edition("1");
 }
 
 static void end(struct pair p) {
@@ -179,5 +190,41 @@ void test_revision_watches(void) {
     dispatch_up_to(p.client, &late, commit(p.theirs, put("k3", "")));
     CHECK(late.text[0] == '?' && strstr(late.text, "+k3;") != NULL);
     STREQ(seen.text, "-k0,+k1;+k1;+k1;");
+    end(p);
+}
+
+static void note_kind(const bruit_entry *entry, void *kind) {
+    *(uint32_t *)kind = entry->kind;
+}
+
+static void dispatch_until(bruit_node *node, const uint32_t *kind, uint32_t wanted) {
+    while (*kind != wanted) {
+        EQ(bruit_node_wait(node, PATIENCE_MS), 1);
+        CHECK(bruit_node_dispatch(node, 0) >= 0);
+    }
+}
+
+void test_stale_watches(void) {
+    struct pair p = begin_edition("2");
+    uint32_t plain = 0, since = 0, leader = 0;
+    uint64_t fence;
+    OK(bruit_data_claim(p.theirs, "boss", T, PATIENCE_MS, &fence));
+    OK(bruit_data_on_entry(p.ours, "k", T, 0, note_kind, &plain, NULL, NULL));
+    OK(bruit_data_watch_since(p.ours, "k", T, fence, note_kind, &since, NULL, NULL));
+    OK(bruit_data_stand(p.ours, "boss", T, note_kind, &leader, NULL, NULL));
+    dispatch_until(p.client, &plain, BRUIT_ENTRY_READY);
+    dispatch_until(p.client, &leader, BRUIT_ENTRY_PUT);
+
+    OK(bruit_node_cut(p.client, p.voter, 0));
+    dispatch_until(p.client, &plain, BRUIT_ENTRY_STALE);
+    dispatch_until(p.client, &since, BRUIT_ENTRY_STALE);
+    dispatch_until(p.client, &leader, BRUIT_ENTRY_GONE);
+    EQ(bruit_data_is_stale(p.ours), 1);
+
+    OK(bruit_node_heal(p.client, p.voter));
+    dispatch_until(p.client, &plain, BRUIT_ENTRY_READY);
+    dispatch_until(p.client, &since, BRUIT_ENTRY_READY);
+    dispatch_until(p.client, &leader, BRUIT_ENTRY_PUT);
+    EVENTUALLY(bruit_data_is_stale(p.ours) == 0);
     end(p);
 }

@@ -94,6 +94,8 @@ fn watch(args: &Args) -> Result<u8> {
         let (version, key) = (output::text(&piece.value, "version"), output::text(&piece.value, "key"));
         if piece.value["gap"] == true {
             format!("{version}  gap: changes up to this revision are no longer available")
+        } else if piece.value["stale"] == true {
+            "stale: the member is cut off from the voters; the watch continues when contact returns".into()
         } else if piece.value["gone"] == true {
             format!("{version}  {key} is gone")
         } else {

@@ -11,7 +11,7 @@ use core::net::SocketAddr;
 use crate::error::Error;
 use crate::id::{NodeName, RunId};
 use crate::message::{Answer, Body, Chunk, Delivery, Gathered, StreamId};
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use crate::view::member_stats::GossipEvent;
 use crate::view::{Event, Member};
 use crate::wire::announcement::Process;
@@ -137,6 +137,10 @@ pub enum Agreed {
     Found { number: u64, found: Option<agreement::Found> },
     /// This node's session has expired, and its ephemeral values with it.
     EphemeralsLost,
+    /// The watches are cut off from the voters (`true`), or have caught up again.
+    Stale(bool),
+    /// A new group grants nothing for about this long. `is_first` unless that was reported before.
+    Resting { left: Duration, is_first: bool },
     /// The set of voters has changed or become known, or a reset was refused.
     Voters,
     /// If that run's process is on this machine, the driver reports its exit with `Engine::on_exit`.

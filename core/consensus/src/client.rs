@@ -26,6 +26,7 @@
 //! A client with nothing to hold, request or watch sends nothing, and its session expires.
 
 mod coalescer;
+mod ephemerals;
 mod lookups;
 mod pipeline;
 mod replica;
@@ -34,6 +35,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use self::coalescer::Coalescer;
+use self::ephemerals::Ephemerals;
 use self::lookups::Lookups;
 use self::pipeline::Pipeline;
 pub use self::pipeline::QUEUED_MAX;
@@ -47,8 +49,8 @@ use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::SLOW_LINKS;
 use bruit_base::wire::agreement::{
-    ANY_FENCE, Act, Answer, Bytes, Condition, Entry, Expiry, LARGE_STORE, LIST_MAX, Lookup, Refusal, Reply, Request,
-    Standing, Write,
+    ANY_FENCE, Act, Answer, Bytes, Condition, Entry, Expiry, Found, LARGE_STORE, LIST_MAX, Lookup, Refusal, Reply,
+    Request, Standing, Write,
 };
 use bruit_base::wire::announcement::Grants;
 
@@ -92,6 +94,8 @@ pub struct Client {
     coalescer: Coalescer,
     /// The latest revision in a reply, and whether the session owned ephemeral values at that revision.
     ephemerals: (u64, bool),
+    /// The values to write again in the next session. `None` if this client does not restore them.
+    restorable: Option<Ephemerals>,
     claims: SortedMap<u64, Holding>,
     /// The waiting claims. May include stale entries.
     waiting: VecDeque<u64>,
@@ -193,6 +197,7 @@ impl Client {
             lookups: Lookups::default(),
             coalescer: Coalescer::default(),
             ephemerals: (0, false),
+            restorable: None,
             claims: SortedMap::new(),
             waiting: VecDeque::new(),
             lingering: SortedMap::new(),
@@ -216,6 +221,11 @@ impl Client {
             renewed: Instant::ZERO,
             dirty_since: None,
         }
+    }
+
+    /// Decides whether the client writes its ephemeral values again after its session has ended.
+    pub fn restoring_ephemerals(self, restores: bool) -> Client {
+        Client { restorable: restores.then(Ephemerals::default), ..self }
     }
 
     /// Sets the known voters. Any of them can take requests.
@@ -382,6 +392,7 @@ impl Client {
     /// Ends all claims, because this member is leaving. The events invalidate them before any message can release them.
     /// Without `releases`, held claims are left to expire. The call is complete once [`Client::is_idle`].
     pub fn end_all(&mut self, now: Instant, releases: bool, events: &mut Vec<Agreed>) {
+        self.stop_restoring();
         let lease_end = self.valid_until().filter(|_| !releases);
         for (claim, holding) in core::mem::take(&mut self.claims) {
             events.push(Agreed::Withdrawn { claim });
@@ -406,6 +417,13 @@ impl Client {
         (self.in_flight, self.dirty_since, self.has_ended) = (0, None, true);
         // Claims may have gone out with the request that opens the session.
         if has_sent_acts && keeps_writes { self.probe(now) } else { self.renew_soon(now) }
+    }
+
+    /// Forgets the values that would be restored.
+    fn stop_restoring(&mut self) {
+        if let Some(restorable) = &mut self.restorable {
+            core::mem::take(restorable).abort(&mut self.acts, &mut self.lookups);
+        }
     }
 
     /// Transfers the claim's key to a member that is waiting for it. Returns `None` if the claim holds nothing. Until
@@ -447,7 +465,9 @@ impl Client {
 
     /// Stops waiting for an act, which may still take effect, though not after a later one.
     pub fn forget(&mut self, number: u64) {
-        self.acts.cancel_write(number);
+        if let (Some(write), Some(restorable)) = (self.acts.cancel_write(number), &mut self.restorable) {
+            restorable.on_canceled(&write);
+        }
     }
 
     /// Whether the backlog of unanswered writes is full, so that further writes must be refused.
@@ -510,6 +530,37 @@ impl Client {
         self.watches.get(prefix)?.current()
     }
 
+    /// The earliest [`Client::current`] of all copies that have one.
+    pub fn oldest_copy(&self) -> Option<Instant> {
+        self.watches.values().filter_map(Replica::current).min()
+    }
+
+    /// Whether there is a copy or a feed to keep current.
+    pub fn is_watching(&self) -> bool {
+        !self.watches.is_empty() || self.feeds() > 0
+    }
+
+    /// The lease that the voters last named.
+    pub fn lease(&self) -> Option<Duration> {
+        Some(self.lease).filter(|lease| !lease.is_zero())
+    }
+
+    /// The rest of the embargo, if there is one.
+    pub fn embargo(&self, now: Instant) -> Option<Duration> {
+        (now < self.embargo).then(|| self.embargo.since(now))
+    }
+
+    /// Whether a claim waits for a key that no member is known to hold.
+    pub fn awaits_free_key(&self) -> bool {
+        let is_unblocked = |holding: &Holding| holding.standing == Some(Standing::Waits) && holding.blocker.is_none();
+        self.waiting.back().and_then(|claim| self.claims.get(claim)).is_some_and(is_unblocked)
+    }
+
+    /// The number of ephemeral values that this client would restore.
+    pub fn restorable(&self) -> usize {
+        self.restorable.as_ref().map_or(0, Ephemerals::len)
+    }
+
     /// Sends a request immediately, so that [`Client::current`] reaches `now`.
     pub fn refresh(&mut self, now: Instant) {
         (self.news, self.lists_since) = (Some(now), now);
@@ -537,7 +588,7 @@ impl Client {
 
     /// Whether there is nothing to hold, request or watch.
     pub fn is_idle(&self) -> bool {
-        let owns_values = self.ephemerals.1 && !self.rules.lack(Mutant::AbandonsEphemerals);
+        let owns_values = (self.ephemerals.1 || self.restorable() > 0) && !self.rules.lack(Mutant::AbandonsEphemerals);
         let is_attached = (owns_values || !self.watches.is_empty() || !self.lookups.is_empty()) && !self.has_ended;
         self.acts.is_empty() && self.claims.is_empty() && !is_attached && self.dirty_since.is_none()
     }
@@ -614,7 +665,7 @@ impl Client {
             _ => {}
         }
         let (pending, has_results) = (self.pending(), !reply.found.is_empty());
-        reply.found.into_iter().for_each(|(number, found)| self.lookups.on_found(number, found, events));
+        reply.found.into_iter().for_each(|(number, found)| self.on_found(number, found, reply.ticket, events));
         if reply.stamp > 0 && self.lookups.retry(stamp) {
             self.news = if has_results { Some(now) } else { self.news.or(Some(now + RESULTS_DELAY)) };
         }
@@ -622,6 +673,7 @@ impl Client {
             self.ephemerals = self.ephemerals.max((reply.ticket, reply.has_ephemerals));
             // A new group has its settings before its first session.
             if reply.commands < LARGE_STORE {
+                self.stop_restoring();
                 self.lookups.refuse(events);
             }
             for (claim, holder) in reply.blockers {
@@ -649,8 +701,20 @@ impl Client {
         }
     }
 
+    fn on_found(&mut self, number: u64, found: Found, revision: u64, events: &mut Vec<Agreed>) {
+        let found = match &mut self.restorable {
+            _ if !self.lookups.on_found(number, &found) => None,
+            Some(restorable) => restorable.on_found(&self.name, (number, found), revision, &mut self.lookups),
+            None => Some(found),
+        };
+        events.extend(found.map(|found| Agreed::Found { number, found: Some(found) }));
+    }
+
     fn on_answer(&mut self, now: Instant, number: u64, answer: Answer, events: &mut Vec<Agreed>) {
         let Some(act) = self.acts.remove(number) else { return };
+        if let Some(restorable) = self.restorable.as_mut().filter(|_| !self.has_ended) {
+            restorable.on_outcome(number, &act, Some(answer), self.ephemerals.0);
+        }
         if self.acts.has_unsent() {
             self.news = Some(now);
         }
@@ -739,14 +803,20 @@ impl Client {
     /// Handles the end of the session.
     fn lose(&mut self, now: Instant, events: &mut Vec<Agreed>) {
         (self.session, self.needs_new_session) = (Session::None { ticket: 0 }, false);
-        if core::mem::take(&mut self.ephemerals).1 && !self.has_ended {
+        let (revision, had_ephemerals) = core::mem::take(&mut self.ephemerals);
+        if had_ephemerals && !self.has_ended {
             events.push(Agreed::EphemeralsLost);
         }
         self.lingering.clear();
         self.waiting.clear();
         // The next session may be with another group, whose versions are unrelated.
         self.watches.values_mut().for_each(Replica::restart);
-        let unknown = self.acts.end_session(self.rules).into_iter().filter(|number| !self.claims.contains_key(number));
+        let unknown = self.acts.end_session(self.rules);
+        if let Some(restorable) = self.restorable.as_mut().filter(|_| !self.has_ended) {
+            unknown.iter().for_each(|(number, act)| restorable.on_outcome(*number, act, None, revision));
+            restorable.on_session_end(&mut self.acts, &mut self.lookups);
+        }
+        let unknown = unknown.into_iter().map(|(number, _)| number).filter(|number| !self.claims.contains_key(number));
         let unknown: Vec<Agreed> = unknown.map(|number| Agreed::Done { number, answer: None }).collect();
         for (number, holding) in core::mem::take(&mut self.claims) {
             match holding.standing {
@@ -812,6 +882,11 @@ impl Client {
                 });
                 self.news = Some(cx.now);
             }
+            if let Some(restorable) = &mut self.restorable
+                && restorable.advance(self.ephemerals.0, &mut self.acts, &mut self.lookups)
+            {
+                self.news = Some(cx.now);
+            }
         }
         self.coalescer.update(cx.now, self.pending());
         if let Some(gateway) = self.gateway
@@ -866,6 +941,11 @@ impl Client {
             Session::None { ticket } => (ticket, false),
             Session::Open { ticket, .. } => (ticket, true),
         };
+        let is_renewal = self.has_ended || self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;
+        if let Some(restorable) = self.restorable.as_mut().filter(|_| is_renewal && is_open) {
+            restorable.on_renewal();
+            restorable.advance(self.ephemerals.0, &mut self.acts, &mut self.lookups);
+        }
         self.is_reviving |= self.sent + self.lease / 2 <= now;
         // Only a claim can be submitted again if the session turns out to have ended. Protocol 2 could not withdraw it.
         let only_claims = !is_open || self.is_reviving && !self.has_ended;
@@ -877,7 +957,6 @@ impl Client {
             };
         // A leaving member keeps its locks until its last writes are sent.
         let lists_claims = is_open && !(self.has_ended && (is_polling || self.acts.has_unsent()));
-        let is_renewal = self.has_ended || self.dirty_since.is_some() || self.renewed + self.pause(heartbeat) <= now;
         if is_renewal {
             self.renewed = now;
         }

@@ -9,22 +9,27 @@ mod history_handler;
 pub(crate) mod locks;
 pub(crate) mod lookups;
 mod operation;
+mod outages;
 mod run_once;
 pub(crate) mod transaction;
 mod voters;
 pub(crate) mod watch;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use self::operation::await_decision;
 pub use self::transaction::AgreedWrite;
 use crate::delivery::oneshot;
+use crate::delivery::watch::WatchQueue;
 use crate::node::{Live, Node, Shared};
 use crate::types::Wait;
+use bruit_os::clock;
+use bruit_os::lock::Mutex;
 use bruit_proto::consensus::calls::errors::read_timed_out;
 use bruit_proto::consensus::calls::prefix;
-use bruit_proto::error::Result;
+use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::id::NodeName;
 use bruit_proto::wire::agreement::{Bytes, Entry, WATCHED_PREFIX_MAX};
 
@@ -50,12 +55,55 @@ struct Keys {
     is_namespace: bool,
     /// This node keeps a copy from the first read on.
     is_copied: OnceLock<()>,
+    is_closed: AtomicBool,
+    /// Each watch has a handle of its own, which holds its queue.
+    queue: Option<Arc<WatchQueue>>,
+    /// The handles of the watches that close with this one.
+    watches: Mutex<Vec<Weak<Keys>>>,
+}
+
+impl Keys {
+    fn new(node: Arc<Shared>, prefix: Bytes, is_namespace: bool, queue: Option<Arc<WatchQueue>>) -> Arc<Keys> {
+        let (is_copied, is_closed, watches) = Default::default();
+        Arc::new(Keys { node, prefix, is_namespace, is_copied, is_closed, queue, watches })
+    }
+
+    fn close(&self) {
+        if self.node.is_forked() {
+            return;
+        }
+        self.release();
+        self.queue.iter().for_each(|queue| queue.close());
+        let watches = std::mem::take(&mut *self.watches.lock());
+        watches.iter().filter_map(Weak::upgrade).for_each(|watch| watch.close());
+    }
+
+    /// Gives up what counts against the node's limits.
+    fn release(&self) {
+        self.node.peek(|Live { engine, pending, .. }| {
+            if let Some(queue) = &self.queue {
+                pending.agreements.remove_watch(&self.prefix, queue);
+                pending.agreements.forget_feed(engine, queue);
+            }
+            if !self.is_closed.swap(true, Relaxed) && self.is_copied.get().is_some() {
+                pending.agreements.end_copy(engine, &self.prefix);
+            }
+        });
+    }
+
+    fn check_open(&self) -> Result<()> {
+        if !self.is_closed.load(Relaxed) {
+            return Ok(());
+        }
+        let name = String::from_utf8_lossy(&self.prefix[1..]);
+        Err(Error::new(Code::State, format!("the agreed keys {name:?} are closed; open them again")))
+    }
 }
 
 impl Drop for Keys {
     fn drop(&mut self) {
-        if self.is_copied.get().is_some() && !self.node.is_forked() {
-            self.node.peek(|live| live.pending.agreements.end_copy(&mut live.engine, &self.prefix));
+        if (self.is_copied.get().is_some() || self.queue.is_some()) && !self.node.is_forked() {
+            self.release();
         }
     }
 }
@@ -85,8 +133,7 @@ impl Node {
         let shared = self.shared();
         shared.check()?;
         shared.optional.require(bruit_proto::engine::CONSENSUS)?;
-        let keys = Keys { node: shared.clone(), prefix: prefix(name)?, is_namespace: true, is_copied: OnceLock::new() };
-        Ok(AgreedKeys(Arc::new(keys), LockDelay::default()))
+        Ok(AgreedKeys(Keys::new(shared.clone(), prefix(name)?, true, None), LockDelay::default()))
     }
 }
 
@@ -142,10 +189,7 @@ impl AgreedKeys {
             if self.0.is_copied.get().is_some() { 0 } else { WATCHED_PREFIX_MAX.saturating_sub(self.0.prefix.len()) };
         let (head, tail) = prefix.split_at(prefix.len().min(room));
         let (node, is_namespace) = (self.node().clone(), head.is_empty());
-        let part = AgreedKeys(
-            Arc::new(Keys { node, prefix: self.key(head), is_namespace, is_copied: OnceLock::new() }),
-            self.1,
-        );
+        let part = AgreedKeys(Keys::new(node, self.key(head), is_namespace, None), self.1);
         part.refresh_task(wait).await?;
         let mut entries = part.list(tail)?;
         entries.iter_mut().for_each(|entry| entry.key = [head, &entry.key].concat());
@@ -167,6 +211,44 @@ impl AgreedKeys {
         await_decision(node, rx, wait.deadline(), read_timed_out).await
     }
 
+    /// Returns whether this node's local copy and watches may be out of date: no majority of the voters has answered
+    /// for a lease, or the copy has not caught up yet. The call is local.
+    pub fn is_stale(&self) -> Result<bool> {
+        let Keys { node, prefix, is_copied, .. } = &*self.0;
+        node.check()?;
+        self.0.check_open()?;
+        let is_stale = |live: &mut Live| live.engine.is_agreed_stale(clock::mono(), is_copied.get().map(|()| prefix));
+        node.peek(is_stale).ok_or_else(|| node.state_error())
+    }
+
+    /// Drops the local copy of this handle and its clones, and closes their watches. Local reads and new watches then
+    /// return `E_STATE`. Keys, claims and handlers are not affected.
+    ///
+    /// A node keeps at most 1,024 copies. Dropping the last clone frees one too.
+    pub fn close(&self) {
+        self.0.close();
+    }
+
+    /// Returns a handle of the same keys that closes independently.
+    #[doc(hidden)]
+    pub fn reopen(&self) -> AgreedKeys {
+        self.with_queue(None)
+    }
+
+    fn with_queue(&self, queue: Option<Arc<WatchQueue>>) -> AgreedKeys {
+        AgreedKeys(Keys::new(self.node().clone(), self.0.prefix.clone(), self.0.is_namespace, queue), self.1)
+    }
+
+    /// Makes [`AgreedKeys::close`] close the handle of a watch too.
+    fn adopt(&self, watch: &AgreedKeys) -> Result<()> {
+        let mut watches = self.0.watches.lock();
+        if watches.len() == watches.capacity() {
+            watches.retain(|watch| watch.strong_count() > 0);
+        }
+        watches.push(Arc::downgrade(&watch.0));
+        self.0.check_open()
+    }
+
     fn key(&self, key: &[u8]) -> Bytes {
         [&self.0.prefix, key].concat().into()
     }
@@ -184,16 +266,19 @@ impl AgreedKeys {
             live.engine.agreed_from(prefix, &first).take_while(|e| matches(&e.key, &first)).cloned().collect()
         };
         let found: Vec<Entry> = node.peek(read).ok_or_else(|| node.state_error())?;
+        self.0.check_open()?;
         // The values are copied outside the engine's lock.
         Ok(found.iter().map(|found| entry(found, prefix.len())).collect())
     }
 
     /// Starts replicating the namespace to this node, unless this handle already has.
     fn copy(&self) -> Result<()> {
-        let Keys { node, prefix, is_namespace, is_copied } = &*self.0;
+        let Keys { node, prefix, is_namespace, is_copied, .. } = &*self.0;
         node.check()?;
+        self.0.check_open()?;
         if is_copied.get().is_none() {
             node.call(|live, out, now| {
+                self.0.check_open()?;
                 live.pending.agreements.begin_copy(&mut live.engine, now, (prefix, *is_namespace), is_copied, out)
             })??;
         }

@@ -7,11 +7,13 @@ use super::services::Work;
 use super::{Live, Shared};
 use crate::delivery::answer::{Progress, Reply};
 use crate::delivery::host::downgrade;
+use crate::delivery::logging::level;
 use crate::net::handoff::Awaited;
 use crate::net::key_rotation;
 use crate::pending::membership::JoinResult;
 use crate::pending::{Pending, Wake};
 use crate::types::NodeState;
+use bruit_proto::consensus::calls::errors::describe_rest;
 use bruit_proto::engine::Engine;
 use bruit_proto::id::RunId;
 use bruit_proto::link::is_stand_in;
@@ -150,6 +152,9 @@ impl Shared {
                 Wake::Reader(inbox) => inbox.announce(),
                 Wake::Gathered(gatherer) => drop(gatherer),
                 Wake::Claim(notifier) => notifier.notify(),
+                Wake::FirstLease(left) => self.log(level::INFO, "bruit::node", || {
+                    format!("a lock or an election waits: {}", describe_rest(left))
+                }),
                 Wake::Watch(queue) => queue.announce(),
                 Wake::Stream(pipe) => pipe.announce(),
                 Wake::VoterStore => self.run(Work::VoterStore),

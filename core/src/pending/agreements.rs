@@ -1,5 +1,6 @@
 //! The claims, operations, read barriers and watches that wait for decisions of the Raft voters.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use super::Wake;
@@ -24,6 +25,9 @@ pub(crate) struct Agreements {
     lookups: SortedMap<u64, Reader>,
     /// The local copies, by namespace prefix.
     copies: SortedMap<Bytes, LocalCopy>,
+    /// The number of outages so far, and for the watches, the number of the current one or 0.
+    outages: u64,
+    outage: Arc<AtomicU64>,
     /// Callers that wait for a change of the voters.
     voter_waiters: Vec<Sender<()>>,
     /// `stop` calls that wait for the application's work under a claim.
@@ -74,6 +78,17 @@ impl Agreements {
     pub fn forget_lookup(&mut self, engine: &mut Engine, number: u64) {
         self.lookups.remove(&number);
         engine.forget_lookup(number);
+    }
+
+    /// Ends the long poll that feeds `queue`.
+    pub fn forget_feed(&mut self, engine: &mut Engine, queue: &Arc<WatchQueue>) {
+        let feeds = |reader: &Reader| reader.queue.as_ref().is_some_and(|other| Arc::ptr_eq(other, queue));
+        let number = self.lookups.iter().find(|(_, reader)| feeds(reader)).map(|(&number, _)| number);
+        number.into_iter().for_each(|number| self.forget_lookup(engine, number));
+    }
+
+    pub fn outage(&self) -> Arc<AtomicU64> {
+        self.outage.clone()
     }
 
     /// Starts replicating a namespace, and counts one more handle of it unless `is_counted` is set already.
@@ -182,6 +197,17 @@ impl Agreements {
             }
             // The engine has warned.
             Agreed::EphemeralsLost => {}
+            Agreed::Stale(is_stale) => {
+                self.outages += u64::from(is_stale);
+                self.outage.store(if is_stale { self.outages } else { 0 }, Relaxed);
+                let feeds = self.lookups.values().flat_map(|reader| &reader.queue);
+                let queues = self.copies.values().flat_map(|copy| &copy.watches).chain(feeds);
+                wakes.extend(queues.filter(|queue| queue.note_news()).cloned().map(Wake::Watch));
+            }
+            Agreed::Resting { left, is_first } => {
+                self.claims.on_agreed(&agreed);
+                wakes.extend(is_first.then_some(Wake::FirstLease(left)));
+            }
             Agreed::Flush => wakes.push(Wake::VoterStore),
             Agreed::Witness { run, process } => wakes.push(Wake::Witness(run, process)),
             Agreed::SetAside { generation, entries } => wakes.push(Wake::SetAside(generation, entries)),

@@ -78,6 +78,8 @@ pub(crate) enum Wake {
     Agreed(oneshot::Sender<()>),
     /// A claim was granted or has ended.
     Claim(Arc<Notifier>),
+    /// Log that a claim waits about this long for a new group's first lease.
+    FirstLease(std::time::Duration),
     /// Wake the reader of a watch.
     Watch(Arc<WatchQueue>),
     /// Open a handle on this process before the grant that it waits for is sent.

@@ -73,6 +73,9 @@ class AgreedWatch(KeyChanges[AgreedEntry]):
 
     It yields the existing keys first, then changes. A slow reader may skip intermediate states, but gets the latest state of
     every key. Iteration ends when the watch is closed, the node stops, or `timeout` passes without a change.
+
+    Under edition 2, iteration raises `NoQuorumError` once when no majority of the voters has answered for a lease. Iterate again
+    to continue: the watch catches up when contact returns.
     """
 
     def _made(self, item: Any) -> AgreedEntry:
@@ -83,7 +86,8 @@ class AgreedHistory(KeyChanges[AgreedChange]):
     """An iterator (``for`` or ``async for``) that yields an `AgreedChange` for every put and deletion after a revision, in order.
 
     To resume in a later watch, on any member, pass the `version` of the last change with `ends_transaction` as `since`.
-    Iteration ends like that of an `AgreedWatch`. It raises `UnsupportedError` if a voter's release keeps no history.
+    Iteration ends, and reports an outage, like that of an `AgreedWatch`. It raises `UnsupportedError` if a voter's release keeps
+    no history.
 
     At a gap, iteration raises `LostError`: the voters have compacted those changes (option `quorum_history`), or lost their
     state. Read the keys again after a `refresh`. If you then iterate again, the watch continues after the revision in the
@@ -124,6 +128,30 @@ class Agreed(Mapping[str, bytes]):
     def name(self) -> str:
         """The cluster-wide name of these keys."""
         return self._name
+
+    @property
+    def is_stale(self) -> bool:
+        """True if the local replica and the watches may be out of date.
+
+        That is so once no majority of the voters has answered for a lease, and until the replica has caught up.
+        """
+        return self._native.is_stale()
+
+    def close(self) -> None:
+        """Drop the local replica and end the watches, for all objects of this name on this node.
+
+        A node keeps replicas under at most 1,024 names. The keys, locks and elections are not affected. Local reads and watches
+        raise `StateError` until you open the name again.
+        """
+        if self._node._agreed.get(self._name) is self._native:
+            self._node._agreed.pop(self._name, None)
+        self._native.close()
+
+    def __enter__(self: A) -> A:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     def entry(self, key: Key) -> Optional[AgreedEntry]:
         """Return a key's value, version, writer and holders, or None if it has neither a value nor a holder."""
@@ -246,7 +274,8 @@ class AgreedKeys(Agreed):
         if_version: compare-and-swap: write only if the key still has this `AgreedEntry.version`. 0 requires that the key has
             neither a value nor a holder.
         ttl: delete the value after this time, unless it is written again. Time without a Raft leader does not count.
-        ephemeral: delete the value when this member leaves, exits or loses its lease, unless it is written again.
+        ephemeral: delete the value when this member leaves, exits or loses its lease, unless it is written again. Under
+            edition 2, a member that outlives its lease restores the value, unless it was changed meanwhile.
         while_holding: a lock or an election. The voters apply the write only if its current grant is still valid, so a paused
             holder cannot overwrite its successor's work. A `Grant` ties the write to one fencing token.
         timeout: None waits forever. 0 returns 0 without waiting, and does not report the voters' refusal. This member's writes

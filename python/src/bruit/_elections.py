@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import os
 import time
@@ -16,7 +17,7 @@ from bruit._convert import Duration, Tags, seconds
 from bruit._metadata import OwnMeta
 from bruit._native import Member, Members
 from bruit._states import NodeState
-from bruit.errors import BusyError, CanceledError, LostError, StateError
+from bruit.errors import BusyError, CanceledError, ForkedError, LostError, NoQuorumError, StateError
 
 if TYPE_CHECKING:
     from bruit._node import Node
@@ -36,7 +37,8 @@ class Leadership:
     is_me: bool
     """True if this node is the leader."""
     leader: Optional[str]
-    """The leader's name. None if there is no leader, or this node does not know of one."""
+    """The leader's name. None if there is no leader, or this node does not know of one. Under edition 2 that includes a node
+    that has been cut off from the voters for a lease."""
     fence: int
     """The fencing token if this node is the leader, otherwise 0. Every later leadership has a higher token."""
 
@@ -89,6 +91,8 @@ class ElectionBase(Claimant):
     ) -> None:
         super().__init__(node, name, keys, key, priority)
         self._candidacy: Optional[_native.Candidacy] = None
+        # Holds the local replica that names the leader, until `withdraw`.
+        self._view = keys.reopen()
         # The fencing token under which the program believes that it leads, or 0.
         self._reported = 0
         # Validates the tags early.
@@ -193,9 +197,15 @@ class ElectionBase(Claimant):
             return Leadership(True, self._node.name, self._fence())
         except (BusyError, LostError):
             pass
-        entry = None if self._node.state in (NodeState.LEAVING, NodeState.LEFT) else self._native.entry(self._key)
-        holders = [] if entry is None else [member for member, _ in entry[4] if member != self._node.name]
-        return Leadership(False, holders[0] if holders else None, 0)
+        has_left = self._node.state in (NodeState.LEAVING, NodeState.LEFT)
+        return Leadership(False, None if has_left else self._view.other_leader(self._key), 0)
+
+    @property
+    def is_stale(self) -> bool:
+        """True if `state` may be out of date about other members. See `AgreedKeys.is_stale`."""
+        # Starts the local replica.
+        self._view.other_leader(self._key)
+        return self._view.is_stale()
 
     @property
     def is_leader(self) -> bool:
@@ -210,6 +220,9 @@ class ElectionBase(Claimant):
         if following is not None and self._pid == os.getpid():
             following.cancel()
         self._step_down()
+        with contextlib.suppress(ForkedError):
+            view, self._view = self._view, self._native.reopen()
+            view.close()
 
     def _looked(self) -> Optional[Leadership]:
         """Return the state, or None if watches should end."""
@@ -255,7 +268,7 @@ class Election(ElectionBase):
         Iteration ends when the ``with`` block ends, the node stops, or `timeout` passes without a change.
         """
         patience = seconds(timeout, "timeout")
-        with KeyChanges[object](self._node, self._native.watch(self._key), None) as news:
+        with KeyChanges[object](self._node, self._view.watch(self._key), None) as news:
             last, since = None, time.monotonic()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:
@@ -266,7 +279,9 @@ class Election(ElectionBase):
                 left = LOOK if patience is None else since + patience - time.monotonic()
                 if left <= 0:
                     return
-                news.next(min(left, LOOK))
+                # The state reports an outage.
+                with contextlib.suppress(NoQuorumError):
+                    news.next(min(left, LOOK))
 
     def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
         """Transfer leadership to the candidate `to`, ahead of all others, and withdraw from the election.

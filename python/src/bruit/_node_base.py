@@ -182,7 +182,7 @@ class NodeBase:
         self._streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
         # Keeps collections open, by kind, name and window.
         self._opened: dict[tuple[int, str, Optional[float]], _native.Collection] = {}
-        self._rates: dict[tuple[str, float], Rate] = {}
+        self._rates: dict[tuple[str, float], tuple[_native.Collection, Rate]] = {}
         self._agreed: dict[str, _native.Agreed] = {}
         self._jobs = JobTable()
         self._logs: dict[str, _native.EventLog] = {}
@@ -752,7 +752,10 @@ class NodeBase:
         if not span:
             raise InvalidError(f"window = {window!r}: expected more than 0")
         opened = self._collection(_collections.COUNTER, name, span)
-        return self._rates.get((name, span)) or self._rates.setdefault((name, span), kind(opened))
+        found = self._rates.get((name, span))
+        if found is None or found[0] is not opened:
+            found = self._rates[name, span] = opened, kind(opened)
+        return found[1]
 
     def _event_log(
         self,
@@ -799,7 +802,7 @@ class NodeBase:
     # Consensus.
 
     def _agreed_keys(self, name: str, keep: bool = False) -> _native.Agreed:
-        """Open the agreed keys with this name. With `keep`, the node retains them and their replica until it stops."""
+        """Open the agreed keys with this name. With `keep`, the node retains them and their replica until they are closed."""
         if not isinstance(name, str):
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()

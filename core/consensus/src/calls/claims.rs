@@ -15,12 +15,12 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
 
 use once_cell::race::OnceBox;
 
-use super::errors::{describe_lock, refused, released};
+use super::errors::{describe_lock, describe_rest, refused, released};
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::NodeName;
 use bruit_base::outbox::Agreed;
 use bruit_base::sorted::SortedMap;
-use bruit_base::time::Instant;
+use bruit_base::time::{Duration, Instant};
 use bruit_base::wire::agreement::{Answer, Bytes, Refusal};
 
 const PENDING: &str = "the claim is pending: it has not been granted yet";
@@ -36,6 +36,8 @@ pub struct Claims<W = ()> {
     entries: SortedMap<u64, Entry<W>>,
     /// The lease's expiry in nanoseconds, or 0 without a session.
     lease: Arc<AtomicU64>,
+    /// The last report of how long a new group still grants nothing.
+    rest: Duration,
 }
 
 struct Entry<W> {
@@ -83,7 +85,7 @@ pub enum OnExpiry<'a> {
 
 impl<W> Default for Claims<W> {
     fn default() -> Claims<W> {
-        Claims { entries: SortedMap::new(), lease: Arc::default() }
+        Claims { entries: SortedMap::new(), lease: Arc::default(), rest: Duration::ZERO }
     }
 }
 
@@ -111,12 +113,15 @@ impl<W> Claims<W> {
         state.withdrawal().map_or_else(|| state.check(now, on_expiry), Err)
     }
 
-    /// Returns the error for a wait that has timed out.
-    pub fn timed_out(&self, state: &ClaimState, has_quorum: bool) -> Error {
+    /// Returns the error for a wait that has timed out. `rest` is how long a new group still grants nothing.
+    pub fn timed_out(&self, state: &ClaimState, has_quorum: bool, rest: Option<Duration>) -> Error {
         let lock = describe_lock(&state.key);
         let text = match self.entries.get(&state.id).and_then(|entry| entry.blocker.as_ref()) {
             _ if !has_quorum => format!("{lock} was not granted: no majority of the voters (quorum) has answered"),
             Some(holder) => format!("{lock} is held by {holder}; wait longer or try again"),
+            None if let Some(rest) = rest => {
+                format!("{lock} was not granted in time: {}, so wait longer", describe_rest(rest))
+            }
             None => format!(
                 "{lock} was not granted in time: the voters are slow or less than a lease old, others hold it, or a \
                  lock delay runs"
@@ -127,6 +132,9 @@ impl<W> Claims<W> {
 
     /// Applies one of the engine's reports.
     pub fn on_agreed(&mut self, agreed: &Agreed) -> Option<Update<'_, W>> {
+        if let Agreed::Resting { left, .. } = *agreed {
+            self.rest = left;
+        }
         let (Agreed::Granted { claim, .. }
         | Agreed::Blocked { claim, .. }
         | Agreed::Kept { claim }
@@ -147,10 +155,13 @@ impl<W> Claims<W> {
             Agreed::Kept { .. } => state.is_moving.store(false, Release),
             Agreed::Refused { answer, .. } => {
                 let mut error = refused(*answer);
-                if let Some(holder) = blocker.as_ref().filter(|_| error.code == Code::Busy) {
+                let is_premature = *answer == Answer::Refused(Refusal::Resting);
+                if is_premature {
+                    error.text = format!("{}, so try again then", describe_rest(self.rest));
+                } else if let Some(holder) = blocker.as_ref().filter(|_| error.code == Code::Busy) {
                     error.text = format!("{} ({holder})", error.text);
                 }
-                state.is_premature.store(*answer == Answer::Refused(Refusal::Resting), Release);
+                state.is_premature.store(is_premature, Release);
                 state.end(error);
             }
             Agreed::Withdrawn { .. } => state.withdraw(),

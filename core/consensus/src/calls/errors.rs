@@ -6,6 +6,7 @@ use alloc::string::String;
 
 use super::split_key;
 use bruit_base::error::{Code, Error};
+use bruit_base::time::Duration;
 use bruit_base::wire::agreement::{Answer, Refusal};
 
 /// The error for a write, release or hand-over that has timed out.
@@ -63,6 +64,15 @@ pub fn refused(answer: Answer) -> Error {
         }
     };
     Error::new(code, text)
+}
+
+/// Says why a new group grants nothing, and for how long.
+pub fn describe_rest(left: Duration) -> String {
+    format!(
+        "the voters have just started, and grant no lock for one quorum_lease, because older leases may still run; about \
+         {:.1} s of this first lease remain",
+        left.as_secs_f64().max(0.1)
+    )
 }
 
 /// Names a lock in an error.

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bruit_base::outbox::Agreed;
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::Instant;
-use bruit_base::wire::agreement::{Found, Lookup};
+use bruit_base::wire::agreement::{FEEDS_MAX, Found, Lookup};
 
 /// The number of reads in flight, not counting feeds. With the longest keys, a request still fits in an envelope.
 const WINDOW: usize = 128;
@@ -24,12 +24,22 @@ pub struct Lookups {
 impl Lookups {
     /// Queues a read, and returns its number.
     pub fn push(&mut self, lookup: Lookup) -> u64 {
-        self.last += 1;
-        if lookup.is_feed() {
-            self.feeds.insert(self.last, lookup);
-        } else {
-            self.once.insert(self.last, (lookup, None));
+        if !lookup.is_feed() {
+            return self.push_once(lookup);
         }
+        self.last += 1;
+        self.feeds.insert(self.last, lookup);
+        self.last
+    }
+
+    /// Like [`Lookups::push`], but a feed completes even if there are no changes.
+    pub fn push_once(&mut self, lookup: Lookup) -> u64 {
+        self.last += 1;
+        self.once.insert(self.last, (lookup, None));
+        self.last
+    }
+
+    pub fn last(&self) -> u64 {
         self.last
     }
 
@@ -45,16 +55,19 @@ impl Lookups {
             *sent = Some(stamp);
             batch.push((number, lookup.clone()));
         }
-        batch.extend(self.feeds.iter().map(|(&number, feed)| (number, feed.clone())));
+        let room = FEEDS_MAX - batch.iter().filter(|(_, lookup)| lookup.is_feed()).count();
+        batch.extend(self.feeds.iter().take(room).map(|(&number, feed)| (number, feed.clone())));
         batch
     }
 
-    pub fn on_found(&mut self, number: u64, found: Found, events: &mut Vec<Agreed>) {
-        let lookup = self.once.get_mut(&number).map(|(lookup, _)| lookup).or(self.feeds.get_mut(&number));
-        if lookup.is_some_and(|lookup| lookup.admits(&found) && !lookup.skip(&found)) {
+    /// Returns whether the result completes a pending read.
+    pub fn on_found(&mut self, number: u64, found: &Found) -> bool {
+        let is_complete = self.once.get(&number).is_some_and(|(lookup, _)| lookup.admits(found))
+            || self.feeds.get_mut(&number).is_some_and(|feed| feed.admits(found) && !feed.skip(found));
+        if is_complete {
             self.remove(number);
-            events.push(Agreed::Found { number, found: Some(found) });
         }
+        is_complete
     }
 
     /// Marks the reads sent up to that stamp for retry. Returns whether any read needs sending.

@@ -53,10 +53,10 @@ impl Pipeline {
         number > self.sent && self.remove(number).is_some()
     }
 
-    pub fn cancel_write(&mut self, number: u64) {
-        if matches!(self.acts.get(&number), Some(Act::Write { .. })) {
-            self.cancel(number);
-        }
+    /// Like [`Pipeline::cancel`], for a write. Returns it.
+    pub fn cancel_write(&mut self, number: u64) -> Option<Act> {
+        let is_write = matches!(self.acts.get(&number), Some(Act::Write { .. }));
+        if is_write && number > self.sent { self.remove(number) } else { None }
     }
 
     /// Drops the oldest act if it needs a newer protocol than `commands`. Returns its number, and whether it was sent.
@@ -72,12 +72,11 @@ impl Pipeline {
         self.weight = self.acts.values().map(Act::weight).sum();
     }
 
-    /// Drops the acts that the session may have applied, and returns their numbers.
-    pub fn end_session(&mut self, rules: Rules) -> Vec<u64> {
+    /// Drops the acts that the session may have applied, and returns them.
+    pub fn end_session(&mut self, rules: Rules) -> Vec<(u64, Act)> {
         let sent = self.acts.range(..=core::mem::take(&mut self.sent)).map(|(&number, _)| number);
         let unknown: Vec<u64> = sent.filter(|_| !rules.lack(Mutant::Repeats)).collect();
-        unknown.iter().for_each(|&number| _ = self.remove(number));
-        unknown
+        unknown.into_iter().filter_map(|number| Some((number, self.remove(number)?))).collect()
     }
 
     /// The acts for the next request. With `only_claims`, it ends before the first act of another kind.

@@ -53,10 +53,13 @@ struct Run {
 }
 
 impl Swarm {
-    fn new(seed: u64, mutant: Option<Mutant>) -> Result<Swarm, String> {
+    fn new(seed: u64, edition: &str, mutant: Option<Mutant>) -> Result<Swarm, String> {
         let mut rng = Rng::new(seed);
         let (voters, is_mixed) = if rng.chance(1, 8) { ("n0", false) } else { ("n0,n1,n2", rng.chance(1, 6)) };
-        let config = config_with(voters, "quorum_history", ["1KiB", "64KiB"][rng.index(2)]);
+        let mut config = config_with(voters, "quorum_history", ["1KiB", "64KiB"][rng.index(2)]);
+        config.set("edition", edition).unwrap();
+        // The workload expects no reads but its own.
+        config.set("stores", "").unwrap();
         let cluster = Cluster::with_disks(seed, SIZE, &config, if is_mixed { 2 } else { OBSERVER }, mutant)?;
         Ok(Swarm {
             cluster,
@@ -67,7 +70,7 @@ impl Swarm {
             keys: 0,
             acknowledged: Vec::new(),
             fence: 0,
-            workload: Workload::default(),
+            workload: Workload::new(config.behaviour().restores_ephemerals),
         })
     }
 
@@ -243,7 +246,11 @@ impl Swarm {
 }
 
 fn run(seed: u64, mutant: Option<Mutant>) -> Check {
-    let mut swarm = Swarm::new(seed, mutant)?;
+    run_edition(seed, "1", mutant)
+}
+
+fn run_edition(seed: u64, edition: &str, mutant: Option<Mutant>) -> Check {
+    let mut swarm = Swarm::new(seed, edition, mutant)?;
     (0..40).try_for_each(|_| swarm.step())?;
     swarm.settle()?;
     swarm.run(LEASE * 2, false)?;
@@ -257,6 +264,12 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Check {
 #[ignore = "slow"]
 fn durable_voters_lose_nothing() {
     each_seed(40, |seed| run(seed, None));
+}
+
+#[test]
+#[ignore = "slow"]
+fn live_members_keep_their_ephemeral_keys() {
+    each_seed(5, |seed| run_edition(seed, "2", None));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod cluster;
 mod degraded;
 mod distant;
 mod durable;
+mod ephemerals;
 mod large_state;
 mod machine;
 mod one_group;

@@ -6,7 +6,7 @@
 //! | `guarded_writes` | no grant comes between a guarded write and its own grant |
 //! | `complete_watch` | a watch yields every acknowledged write once and in order, or a gap that covers it |
 //! | `timely_expiry` | a key with a TTL ends, and never early |
-//! | `live_ephemerals` | an ephemeral key exists exactly as long as its member's lease |
+//! | `live_ephemerals` | an ephemeral key exists exactly as long as its member's lease, or if it is restored and unguarded, its run |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -36,8 +36,9 @@ pub struct Workload {
     grants: BTreeMap<u64, RunId>,
     /// The fencing token and the version of each guarded write.
     guarded: Vec<(u64, u64)>,
-    /// The ephemeral keys whose member has not reported their loss.
-    ephemerals: BTreeMap<Bytes, RunId>,
+    /// The ephemeral keys that are not lost for good, each with whether its member restores it.
+    ephemerals: BTreeMap<Bytes, (RunId, bool)>,
+    restores_ephemerals: bool,
     watch: Watch,
 }
 
@@ -50,6 +51,10 @@ struct Watch {
 }
 
 impl Workload {
+    pub fn new(restores_ephemerals: bool) -> Workload {
+        Workload { restores_ephemerals, ..Workload::default() }
+    }
+
     /// One read and one write by that member.
     pub fn work(&mut self, cluster: &mut Cluster, rng: &mut Rng, i: NodeIndex) {
         let run = cluster.world.engine(i).local().run;
@@ -81,12 +86,12 @@ impl Workload {
     pub fn on_event(&mut self, now: Instant, run: RunId, event: &Agreed) -> Check {
         match event {
             Agreed::Granted { fence, .. } => _ = self.grants.insert(*fence, run),
-            Agreed::EphemeralsLost => self.ephemerals.retain(|_, owner| *owner != run),
+            Agreed::EphemeralsLost => self.ephemerals.retain(|_, (owner, is_restored)| *owner != run || *is_restored),
             Agreed::Done { number, answer: Some(Answer::Written(version)) } => {
                 let Some((write, fence)) = self.writes.remove(&(run, *number)) else { return Ok(()) };
                 self.guarded.extend(fence.map(|fence| (fence, *version)));
                 if write.expiry == Some(Expiry::Session) {
-                    self.ephemerals.insert(write.key.clone(), run);
+                    self.ephemerals.insert(write.key.clone(), (run, self.restores_ephemerals && fence.is_none()));
                 }
                 self.acknowledged.insert(*version, write);
             }
@@ -146,7 +151,8 @@ impl Workload {
 
     fn live_ephemerals(&self, cluster: &mut Cluster, observer: NodeIndex) -> Check {
         let found = cluster.read(observer, PREFIX)?;
-        let is_alive = |run: &RunId| cluster.nodes.iter().any(|&i| cluster.world.engine(i).local().run == *run);
+        let is_alive =
+            |(run, _): &(RunId, bool)| cluster.nodes.iter().any(|&i| cluster.world.engine(i).local().run == *run);
         self.acknowledged.values().try_for_each(|Write { key, expiry, .. }| {
             let (name, must_exist) =
                 (String::from_utf8_lossy(key), expiry.is_none() || self.ephemerals.get(key).is_some_and(is_alive));

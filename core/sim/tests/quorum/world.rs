@@ -527,7 +527,11 @@ impl World {
             | Agreed::Voters
             | Agreed::Changed(_)
             | Agreed::Current { .. } => {}
-            Agreed::Flush | Agreed::Witness { .. } | Agreed::SetAside { .. } => {
+            Agreed::Flush
+            | Agreed::Witness { .. }
+            | Agreed::SetAside { .. }
+            | Agreed::Stale(_)
+            | Agreed::Resting { .. } => {
                 unreachable!("only the engine reports these")
             }
         }

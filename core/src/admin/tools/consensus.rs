@@ -108,7 +108,14 @@ fn watch(job: &mut Job, keys: &AgreedKeys, prefix: &str, since: u64) -> Result<(
     let history = keys.watch_since(prefix.as_bytes(), since)?;
     history.on_ready(job.waker());
     while !history.is_closed() {
-        match history.try_next()? {
+        let event = match history.try_next() {
+            Err(error) if error.code == Code::NoQuorum => {
+                job.item(&json!({ "stale": true }))?;
+                continue;
+            }
+            event => event?,
+        };
+        match event {
             Some(HistoryEvent::Change { entry, ends_transaction }) => {
                 let mut item = describe(&entry.key, entry.version, entry.writer.as_deref(), entry.is_old);
                 item["gone"] = entry.value.is_none().into();

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::candidacy::State;
 use super::locks::Claimed;
+use super::outages::Outages;
 use super::watch::KeyChanges;
 use super::{AgreedEntry, AgreedKeys};
 use crate::api::handlers::WatchHandler;
@@ -37,8 +38,10 @@ pub enum AgreedChange {
     Put(AgreedEntry),
     /// The key has neither a value nor a holder.
     Gone(Vec<u8>),
-    /// The initial snapshot is complete.
+    /// The initial snapshot is complete, or the handler has caught up after [`AgreedChange::Stale`].
     Ready,
+    /// No majority of the voters has answered for a lease, so changes may be missing. Only edition 2 reports this.
+    Stale,
 }
 
 /// The leader of an election, as far as this node knows.
@@ -49,6 +52,7 @@ pub enum Leader {
     Me(Arc<Claimed>, u64),
     /// Another member, with its fencing token.
     Other(NodeName, u64),
+    /// There is no leader, or under edition 2, this node is cut off from the voters.
     Nobody,
 }
 
@@ -60,15 +64,23 @@ impl AgreedKeys {
     /// handler gets only the latest state of each key. [`Node::unsubscribe`](crate::Node::unsubscribe) removes it.
     pub fn on_change(&self, prefix: &[u8], mut f: Box<dyn FnMut(AgreedChange) + Send>) -> Result<u64> {
         self.handle(prefix, |queue| {
-            let (keys, watch) = (self.clone(), self.watch_with(queue.clone(), true)?);
+            let (watch, mut is_ready) = (self.watch_with(queue.clone(), true)?, false);
+            // An outage may have begun already.
+            queue.note_news();
             Ok(Box::new(move || {
                 let change = match watch.pop() {
-                    Some(Note::Key(key)) => match keys.get(&key) {
+                    Some(Note::Key(key)) => match watch.keys.get(&key) {
                         Ok(entry) => entry.map_or_else(|| AgreedChange::Gone(key.to_vec()), AgreedChange::Put),
                         // The node is stopping.
                         Err(_) => return,
                     },
-                    Some(Note::Ready) => AgreedChange::Ready,
+                    Some(Note::Ready) => {
+                        watch.outages.take_recovery();
+                        is_ready = true;
+                        AgreedChange::Ready
+                    }
+                    Some(_) if watch.outages.check().is_err() => AgreedChange::Stale,
+                    Some(_) if is_ready && watch.outages.take_recovery() => AgreedChange::Ready,
                     _ => return,
                 };
                 f(change);
@@ -135,11 +147,20 @@ impl AgreedKeys {
             let watch = self.watch_with(queue.clone(), false)?;
             // Another member may lead already, and then nothing changes.
             queue.push(0, Note::Key(Blob::new(key)));
-            let (keys, queue, state) = (self.clone(), queue.clone(), State::new(claim));
+            let (keys, queue, state) = (watch.keys.clone(), queue.clone(), State::new(claim));
             let mut candidate =
                 Candidate { keys, how, condition, watch, queue, state, retry: None, last: (None, 0), f };
             Ok(Box::new(move || candidate.next()))
         })
+    }
+
+    /// Returns the member that leads according to the local copy, unless an outage is being reported. The copy may
+    /// still name this node after its claim has ended, so that name is skipped.
+    #[doc(hidden)]
+    pub fn other_leader(&self, key: &[u8]) -> Result<Option<(NodeName, u64)>> {
+        let (entry, me) = (self.read(key, |found, wanted| found == wanted)?.pop(), self.node().name());
+        let other = entry.and_then(|entry| entry.holders.into_iter().find(|(name, _)| *name != me));
+        Ok(other.filter(|_| Outages::of(self.node()).check().is_ok()))
     }
 
     /// Registers a handler that is called for each note in a queue.
@@ -200,10 +221,9 @@ impl Candidate {
         if self.watch.pop().is_none() {
             return;
         }
-        let me = self.keys.node().name();
         if self.condition.as_mut().is_some_and(|condition| !condition.holds(self.keys.node())) {
             let claim = self.state.withdraw();
-            self.report(self.other(&me));
+            self.report(self.other());
             // The application has stopped leading, so another member may begin.
             if let Some(claim) = claim {
                 // An error means that the node is stopping.
@@ -220,7 +240,7 @@ impl Candidate {
         self.retry = if let Step::Sleep(time) = step { self.schedule_retry(time) } else { None };
         self.report(match (step, self.state.claim()) {
             (Step::Lead(fence), Ok(claim)) => Leader::Me(claim.clone(), fence),
-            _ => self.other(&me),
+            _ => self.other(),
         });
     }
 
@@ -256,10 +276,8 @@ impl Candidate {
         }
     }
 
-    /// The copy may still name this node, though its claim has ended.
-    fn other(&self, me: &NodeName) -> Leader {
-        let entry = self.keys.get(self.queue.prefix()).ok().flatten();
-        let other = entry.and_then(|entry| entry.holders.into_iter().find(|(name, _)| name != me));
+    fn other(&self) -> Leader {
+        let other = self.keys.other_leader(self.queue.prefix()).ok().flatten();
         other.map_or(Leader::Nobody, |(name, fence)| Leader::Other(name, fence))
     }
 }

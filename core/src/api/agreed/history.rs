@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use super::outages::Outages;
 use super::{AgreedEntry, AgreedKeys, lookups};
 use crate::delivery::oneshot::{self, Receiver};
 use crate::delivery::subscription::{Source, Subscription};
@@ -42,8 +42,7 @@ struct Pages {
     keys: AgreedKeys,
     queue: Arc<WatchQueue>,
     state: Mutex<State>,
-    /// The number of the latest poll.
-    poll: AtomicU64,
+    outages: Outages,
 }
 
 #[derive(Default)]
@@ -61,12 +60,11 @@ impl AgreedKeys {
     /// no history.
     pub fn watch_since(&self, prefix: &[u8], revision: u64) -> Result<AgreedHistory> {
         self.node().check()?;
-        let subscription = Subscription::new(self.node().clone(), |ready| Pages {
-            keys: self.clone(),
-            queue: Arc::new(WatchQueue::new(prefix, ready)),
-            state: Mutex::default(),
-            poll: AtomicU64::new(0),
+        let subscription = Subscription::new(self.node().clone(), |ready| {
+            let (queue, outages) = (Arc::new(WatchQueue::new(prefix, ready)), Outages::of(self.node()));
+            Pages { keys: self.with_queue(Some(queue.clone())), queue, state: Mutex::default(), outages }
         });
+        self.adopt(&subscription.source.keys)?;
         subscription.source.poll_after(revision)?;
         Ok(AgreedHistory(subscription))
     }
@@ -79,7 +77,7 @@ impl AgreedHistory {
     }
 
     /// Returns the next event. Returns `Ok(None)` if `wait` expires, and `E_CANCELED` if the watch was closed or the
-    /// node has stopped.
+    /// node has stopped. It reports an outage like [`AgreedWatch::next`](super::watch::AgreedWatch::next).
     pub fn next(&self, wait: Wait) -> Result<Option<HistoryEvent>> {
         self.0.next(wait)
     }
@@ -96,8 +94,11 @@ impl AgreedHistory {
 
     /// Closes the watch and wakes its reader.
     pub fn close(&self) {
-        self.0.close();
-        self.0.source.end_poll();
+        self.0.source.keys.close();
+    }
+
+    pub(super) fn take_recovery(&self) -> bool {
+        self.0.source.outages.take_recovery()
     }
 
     /// Returns whether the watch is closed or the node has stopped.
@@ -112,13 +113,7 @@ impl Pages {
         let (result, rx) = oneshot::channel();
         self.state.lock().next = Some(Ok(rx));
         let lookup = Lookup::Changes { prefix: self.keys.key(self.queue.prefix()), after };
-        let number = lookups::begin(self.keys.node(), lookup, Reader { result, queue: Some(self.queue.clone()) })?;
-        self.poll.fetch_max(number, Relaxed);
-        Ok(())
-    }
-
-    fn end_poll(&self) {
-        lookups::forget(self.keys.node(), self.poll.load(Relaxed));
+        lookups::begin(self.keys.node(), lookup, Reader { result, queue: Some(self.queue.clone()) }).map(drop)
     }
 
     /// Takes the next page if the last one has been read. Returns the revision at its end.
@@ -161,13 +156,11 @@ impl Source for Pages {
             Some(Err(_)) => self.queue.close(),
             _ => {}
         }
-        Ok(self.state.lock().unread.pop_front())
-    }
-}
-
-impl Drop for Pages {
-    fn drop(&mut self) {
-        self.end_poll();
+        let event = self.state.lock().unread.pop_front();
+        if event.is_none() {
+            self.outages.check()?;
+        }
+        Ok(event)
     }
 }
 

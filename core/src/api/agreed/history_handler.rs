@@ -6,16 +6,16 @@ use super::history::{AgreedHistory, HistoryEvent};
 use crate::api::handlers::WatchHandler;
 use crate::delivery::watch::WatchQueue;
 use crate::node::Node;
-use bruit_proto::error::Result;
+use bruit_proto::error::{Code, Result};
 
 impl Node {
-    /// Calls a handler with each event of `history`. An error is the last call. [`Node::unsubscribe`] removes the
-    /// handler.
+    /// Calls a handler with each event of `history`. `E_NO_QUORUM` reports an outage, and `None` its end. Any other
+    /// error is the last call. [`Node::unsubscribe`] removes the handler.
     #[doc(hidden)]
     pub fn on_history(
         &self,
         history: AgreedHistory,
-        mut f: Box<dyn FnMut(Result<HistoryEvent>) + Send>,
+        mut f: Box<dyn FnMut(Result<Option<HistoryEvent>>) + Send>,
     ) -> Result<u64> {
         let node = self.shared();
         node.check()?;
@@ -30,11 +30,15 @@ impl Node {
         });
         let next = move || {
             notes.pop();
-            if let Some(event) = history.try_next().inspect_err(|_| history.close()).transpose() {
-                // The history announces nothing more until it has been found empty.
-                notes.note_news();
-                f(event);
+            let event = history.try_next();
+            match &event {
+                Ok(None) if !history.take_recovery() => return,
+                Err(error) if error.code != Code::NoQuorum => history.close(),
+                _ => {}
             }
+            // The history announces nothing more until it has been found empty.
+            notes.note_news();
+            f(event);
         };
         let id = handler.register(0, &queue, Box::new(next))?;
         queue.announce();

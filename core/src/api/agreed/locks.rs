@@ -183,7 +183,8 @@ impl Claimed {
     /// - `E_LOST`: the claim has ended.
     pub fn wait(&self, wait: Wait) -> Result<u64> {
         let timed_out = |live: &mut Live| {
-            live.pending.agreements.claims.timed_out(&self.state, !live.engine.lacks_quorum(clock::mono()))
+            let (has_quorum, rest) = (!live.engine.lacks_quorum(clock::mono()), live.engine.grant_delay(clock::now()));
+            live.pending.agreements.claims.timed_out(&self.state, has_quorum, rest)
         };
         let granted = self.notifier.block(wait, || self.grant())?;
         granted.ok_or_else(|| self.node.peek(timed_out).unwrap_or_else(|| self.node.interrupted()))

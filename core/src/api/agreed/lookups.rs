@@ -109,7 +109,7 @@ pub(super) fn begin(node: &Arc<Shared>, lookup: Lookup, reader: Reader) -> Resul
     })?
 }
 
-pub(super) fn forget(node: &Arc<Shared>, number: u64) {
+fn forget(node: &Arc<Shared>, number: u64) {
     if !node.is_forked() {
         node.peek(|live| live.pending.agreements.forget_lookup(&mut live.engine, number));
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::outages::Outages;
 use super::{AgreedEntry, AgreedKeys, Keys};
 use crate::delivery::subscription::{Source, Subscription};
 use crate::delivery::watch::{Note, WatchQueue};
@@ -14,16 +15,19 @@ type KeyChange = (Vec<u8>, Option<AgreedEntry>);
 impl AgreedKeys {
     /// Watches all future changes. A slow reader gets only the latest state of each key.
     pub fn watch(&self) -> Result<AgreedWatch> {
-        let open = |ready| KeyChanges { keys: self.clone(), queue: Arc::new(WatchQueue::new(b"", ready)) };
+        self.copy()?;
+        let open = |ready| KeyChanges::new(self, Arc::new(WatchQueue::new(b"", ready)));
         let subscription = Subscription::new(self.0.node.clone(), open);
         subscription.source.register(false)?;
+        self.adopt(&subscription.source.keys)?;
         Ok(AgreedWatch(subscription))
     }
 
     /// Feeds `queue` with the changed keys that start with its prefix. With `from_start`, the existing keys and
     /// [`Note::Ready`] come first.
     pub(super) fn watch_with(&self, queue: Arc<WatchQueue>, from_start: bool) -> Result<KeyChanges> {
-        let changes = KeyChanges { keys: self.clone(), queue };
+        self.copy()?;
+        let changes = KeyChanges::new(self, queue);
         changes.register(from_start)?;
         Ok(changes)
     }
@@ -40,6 +44,9 @@ impl AgreedWatch {
 
     /// Returns the next changed key and its entry, which is `None` if the key is gone. Returns `Ok(None)` if `wait`
     /// expires, and `E_CANCELED` if the watch was closed or the node has stopped.
+    ///
+    /// Under edition 2 it returns `E_NO_QUORUM` once when no majority of the voters has answered for a lease. The watch
+    /// continues, and catches up when contact returns.
     pub fn next(&self, wait: Wait) -> Result<Option<KeyChange>> {
         self.0.next(wait)
     }
@@ -57,7 +64,7 @@ impl AgreedWatch {
 
     /// Closes the watch and wakes its reader.
     pub fn close(&self) {
-        self.0.close();
+        self.0.source.keys.close();
     }
 
     /// Returns whether the watch is closed or the node has stopped.
@@ -68,11 +75,16 @@ impl AgreedWatch {
 
 /// The source of an [`AgreedWatch`], or of a handler. Dropping it unregisters the queue.
 pub(super) struct KeyChanges {
-    keys: AgreedKeys,
+    pub keys: AgreedKeys,
     queue: Arc<WatchQueue>,
+    pub outages: Outages,
 }
 
 impl KeyChanges {
+    fn new(keys: &AgreedKeys, queue: Arc<WatchQueue>) -> KeyChanges {
+        KeyChanges { keys: keys.with_queue(Some(queue.clone())), queue, outages: Outages::of(keys.node()) }
+    }
+
     pub fn pop(&self) -> Option<Note> {
         self.queue.pop().map(|(_, note)| note)
     }
@@ -97,17 +109,13 @@ impl Source for KeyChanges {
     }
 
     fn try_next(&self) -> Result<Option<KeyChange>> {
-        // Only a handler's queue gets other notes.
-        let Some(Note::Key(key)) = self.pop() else { return Ok(None) };
-        Ok(Some((key.to_vec(), self.keys.get(&key)?)))
-    }
-}
-
-impl Drop for KeyChanges {
-    fn drop(&mut self) {
-        let Keys { node, prefix, .. } = &*self.keys.0;
-        if !node.is_forked() {
-            node.peek(|live| live.pending.agreements.remove_watch(prefix, &self.queue));
+        while let Some(note) = self.pop() {
+            let Note::Key(key) = note else { continue };
+            return match self.keys.get(&key) {
+                Err(_) if self.keys.0.check_open().is_err() => Ok(None),
+                entry => Ok(Some((key.to_vec(), entry?))),
+            };
         }
+        if self.queue.is_closed() { Ok(None) } else { self.outages.check().map(|()| None) }
     }
 }

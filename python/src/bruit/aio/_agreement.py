@@ -23,7 +23,7 @@ from bruit._loop_waker import TIMER_MAX, finished
 from bruit._metadata import OwnMeta
 from bruit._transactions import Comparison, Delete, Put, as_bytes, native_transaction, writes_of
 from bruit.aio._handlers import Subscription
-from bruit.errors import BusyError, TimeoutError
+from bruit.errors import BusyError, NoQuorumError, TimeoutError
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec
@@ -334,7 +334,7 @@ class Election(ElectionBase):
     async def watch(self, *, timeout: Optional[Duration] = None) -> AsyncIterator[Leadership]:
         """See `bruit.Election.watch`."""
         patience, now = seconds(timeout, "timeout"), asyncio.get_running_loop().time
-        with KeyChanges[object](self._node, self._native.watch(self._key), None) as news:
+        with KeyChanges[object](self._node, self._view.watch(self._key), None) as news:
             last, since = None, now()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:
@@ -345,7 +345,9 @@ class Election(ElectionBase):
                 left = LOOK if patience is None else since + patience - now()
                 if left <= 0:
                     return
-                await news.anext(min(left, LOOK))
+                # The state reports an outage.
+                with contextlib.suppress(NoQuorumError):
+                    await news.anext(min(left, LOOK))
 
     async def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
         """See `bruit.Election.hand_over`. After cancellation this node has withdrawn, and `to` may be the leader."""

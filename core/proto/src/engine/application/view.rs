@@ -42,6 +42,8 @@ pub(in crate::engine) enum Warning {
     Claims,
     /// Ephemeral keys have expired with the lease.
     Ephemerals,
+    /// The watches of agreed keys are cut off from the voters.
+    Stale,
     /// The voters have started a new generation.
     Recovered,
     /// A voter's release is too old for the replicated state.

@@ -81,6 +81,11 @@ impl Engine {
         self.agreement.client.forget(number);
     }
 
+    /// The number of ephemeral values that this node would write again after losing its lease.
+    pub fn restorable_ephemerals(&self) -> usize {
+        self.agreement.client.restorable()
+    }
+
     /// Starts a linearizable read. Returns the ID of the `Agreed::Found` that follows, or `E_LIMIT` for too many feeds.
     pub fn look_up(&mut self, now: Now, lookup: Lookup, out: &mut Outbox) -> Result<u64> {
         self.must_agree(&[lookup.key()])?;
@@ -95,6 +100,7 @@ impl Engine {
 
     pub fn forget_lookup(&mut self, number: u64) {
         self.agreement.client.forget_lookup(number);
+        self.note_unwatch();
     }
 
     /// Keeps a local copy of all keys with this prefix, and reports each change as an `Agreed::Changed`. Returns
@@ -119,6 +125,7 @@ impl Engine {
 
     pub fn unwatch_agreed(&mut self, prefix: &Bytes) {
         self.agreement.client.unwatch(prefix);
+        self.note_unwatch();
     }
 
     /// Refreshes the watched keys. An `Agreed::Current` follows once they reflect everything committed before `now`.

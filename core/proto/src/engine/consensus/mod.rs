@@ -15,6 +15,7 @@
 //! | `store` | the driver's interface to a durable voter |
 //! | `transport` | datagrams, the link, and the fallback from one to the other |
 //! | `voters` | the Raft configuration, and how the application changes it |
+//! | `waits` | reports of stale watches, and of a new group's first lease |
 
 mod exits;
 mod groups;
@@ -26,6 +27,7 @@ mod sequencers;
 mod store;
 mod transport;
 mod voters;
+mod waits;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -40,6 +42,7 @@ use self::sequencers::Sequencers;
 use self::store::Abstention;
 use self::transport::Transport;
 use self::voters::Reset;
+use self::waits::Waits;
 use super::application::view::Warning;
 use super::frames::Sender;
 use super::services::{CONSENSUS, Incoming, Service};
@@ -81,6 +84,7 @@ pub(super) struct Agreement {
     /// The local voter. Present only if this node has a seat, had one, or is about to get one.
     pub group: Option<Box<Group>>,
     pub client: Client,
+    waits: Waits,
     sequencers: Sequencers,
     pub transport: Transport,
     /// The runs that hold the seats, and their addresses. They outlive their entries in the member table.
@@ -138,7 +142,9 @@ impl Agreement {
             reset: Reset::default(),
             outage: None,
             group: None,
-            client: Client::new(me.run, me.name.clone(), Rules::default()),
+            client: Client::new(me.run, me.name.clone(), Rules::default())
+                .restoring_ephemerals(config.behaviour().restores_ephemerals),
+            waits: Waits::default(),
             sequencers: Sequencers::default(),
             transport: Transport::default(),
             holders: Vec::new(),
@@ -250,6 +256,8 @@ impl Service for ConsensusService {
     fn on_tick(&self, engine: &mut Engine, now: Now, out: &mut Outbox) {
         if engine.agreement.deadline(&engine.config).is_some_and(|at| at <= now.mono) {
             engine.agree(now, out, |agreement, cx, _| agreement.group.iter_mut().for_each(|group| group.tick(cx)));
+        } else {
+            engine.review_watches(now, out);
         }
     }
 
@@ -572,15 +580,21 @@ impl Engine {
         }
         if events.contains(&Agreed::EphemeralsLost) {
             self.counters.ephemerals_lost += 1;
-            let text = "this node's lease has ended, so the voters delete its ephemeral keys: write them again";
-            self.views.warn(now, Warning::Ephemerals, || text.into(), out);
+            let remedy = match self.restorable_ephemerals() {
+                0 => "write them again",
+                _ => "it writes them again when a quorum answers, unless they were changed or their lock is lost",
+            };
+            let text = || format!("this node's lease has ended, so the voters delete its ephemeral keys: {remedy}");
+            self.views.warn(now, Warning::Ephemerals, text, out);
         }
+        self.explain_delay(now, &mut events);
         self.count_agreed(now, &events);
         events.iter().for_each(|event| out.wake |= self.agreement.sequencers.observe(event));
         self.stores.observe(&events);
         to_others.into_iter().for_each(|(to, say)| self.tell_voter(now.mono, to, say, out));
         self.repeat_parts(now.mono, out);
         out.completions.extend(events.into_iter().map(Completion::Agreed));
+        self.review_watches(now, out);
     }
 
     fn count_agreed(&mut self, now: Now, events: &[Agreed]) {
