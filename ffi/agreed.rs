@@ -28,6 +28,7 @@ pub struct Agreed {
     pub keys: AgreedKeys,
     /// The timeout of calls that take none: the option `quorum_lease`.
     patience: Wait,
+    reads_consistently: bool,
     claims: Arc<Claims>,
 }
 
@@ -64,16 +65,17 @@ struct Held {
 }
 
 impl Agreed {
-    pub fn open(node: Node, name: &str) -> Result<Agreed> {
+    pub fn open(node: Node, name: &str, options: Option<&Config>) -> Result<Agreed> {
         let keys = node.agreed(name)?;
         // The first read creates the local replica, so any failure to do so surfaces here.
-        keys.get(b"")?;
+        keys.get_local(b"")?;
+        let reads_consistently = node.behaviour(options).reads_consistently;
         let mut config = Config::new();
         config.set("quorum_lease", &node.get("quorum_lease")?)?;
         let (me, patience) = (node.name(), Wait::For(config.quorum_lease));
         let claims = Arc::new(Claims { me, born: Born::default(), open: Mutex::new(Some(Open::default())) });
         claims.born.here();
-        Ok(Agreed { node, keys, patience, claims })
+        Ok(Agreed { node, keys, patience, reads_consistently, claims })
     }
 
     /// Releases this handle's locks and cancels its waits.
@@ -95,7 +97,7 @@ impl Agreed {
     pub fn delete(&self, key: &[u8]) -> Result<bool> {
         loop {
             self.refresh(self.patience)?;
-            let Some(there) = self.keys.get(key)?.filter(|entry| entry.value.is_some()) else { return Ok(false) };
+            let Some(there) = self.keys.get_local(key)?.filter(|entry| entry.value.is_some()) else { return Ok(false) };
             match self.write(&[AgreedWrite::new(key, None).if_version(Some(there.version))]) {
                 // Lost the race to another writer, which may have deleted the key.
                 Err(e) if e.code == Code::Changed => {}
@@ -145,11 +147,17 @@ impl Agreed {
     }
 
     pub fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
-        self.keys.get(key)?.map(|entry| self.claims.show(&entry)).transpose()
+        if self.reads_consistently {
+            return block_on(self.get_consistent_task(key, self.patience));
+        }
+        self.keys.get_local(key)?.map(|entry| self.claims.show(&entry)).transpose()
     }
 
     pub fn list(&self, prefix: &[u8]) -> Result<Vec<Entry>> {
-        self.keys.list(prefix)?.iter().map(|entry| self.claims.show(entry)).collect()
+        if self.reads_consistently {
+            self.refresh(self.patience)?;
+        }
+        self.keys.list_local(prefix)?.iter().map(|entry| self.claims.show(entry)).collect()
     }
 
     /// Reports what is there, and then every change. Returns the subscription.
@@ -246,13 +254,14 @@ impl Agreed {
 
     pub async fn claim_task(&self, key: &[u8], permits: u32, priority: u32, wait: Wait) -> Result<u64> {
         let waits = wait != Wait::Now;
-        if !waits {
-            self.node.check_quorum()?;
-        }
+        let wait = match waits {
+            true => wait,
+            false => Wait::For(self.node.check_quorum().and_then(|()| self.keys.try_lock_timeout())?),
+        };
         let claimed = Arc::new(self.delayed_keys()?.claim(key, Claim { permits, priority, waits })?);
         let call = self.begin_call(|open, call| _ = open.waiting.insert(call, claimed.clone()))?;
         let end = Finally(|| self.end_call(call));
-        let granted = claimed.wait_task(if waits { wait } else { ASKING }).await;
+        let granted = claimed.wait_task(wait).await;
         drop(end);
         let mut claims = self.claims.lock()?;
         let open = claims.as_mut().ok_or_else(closed)?;

@@ -31,8 +31,9 @@ use crate::sized_structs::{Filled, filled, up_to};
 ///
 /// \param data a BRUIT_DATA_AGREED collection.
 /// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
-/// \param timeout_ms 0 is a try-lock: it does not wait for other holders, but blocks up to 5 seconds for the voters.
-///         It fails immediately if too many of them are known to be down. bruit_data_claim_async() never blocks.
+/// \param timeout_ms 0 is a try-lock: it waits only for the voters' answer, for at most five "quorum_heartbeat"s (5
+///         seconds in edition 1). It fails immediately if too many of them are known to be down.
+///         bruit_data_claim_async() never blocks.
 /// \param fence receives the fencing token, which is higher than that of every earlier holder.
 /// \return BRUIT_OK, or an error, after which this call neither holds nor waits for the lock:
 ///         - BRUIT_E_TIMEOUT: the lock is held.

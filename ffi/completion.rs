@@ -64,7 +64,7 @@ pub type bruit_keys_fn = Option<unsafe extern "C" fn(status: c_int, keys: *const
 ///
 ///     bruit_data_claim_async(jobs, "nightly", BRUIT_TEXT, 5000, on_lock, NULL, NULL);
 ///
-/// \param timeout_ms 0 is a try-lock: it does not wait for other holders, and gives the voters 5 seconds to respond.
+/// \param timeout_ms 0 is a try-lock, as for bruit_data_claim().
 /// \return as described at bruit_done_fn.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn bruit_data_claim_async(

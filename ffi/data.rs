@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bruit_core::error::{Code, Error, Result};
+use bruit_core::runtime::task::block_on;
 use bruit_core::runtime::{
     AgreedWrite, Cache, Change, Collection, CollectionKind, Copies, EventLog, Operation, Place, Position, Write,
 };
@@ -127,12 +128,14 @@ unsafe impl Filled for bruit_write {
 /// rules of bruit_event_fn apply.
 pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry, user: *mut c_void)>;
 
-/// Opens a collection. Members that open the same kind and name share it, and existing data arrives in the
-/// background. On error, nothing is opened and no file changes.
+/// Opens a collection. Members that open the same kind and name share it. In edition 2 the call returns once the
+/// existing data has arrived; an event loop uses bruit_data_open_async(). In edition 1 that data arrives in the
+/// background. On error, nothing is opened.
 ///
-/// Only these settings of `config` apply, and none of them to BRUIT_DATA_AGREED. If the collection is already open
-/// on this node, it keeps the settings that it was first opened with.
+/// Only these settings of `config` apply. If the collection is already open on this node, it keeps the settings that
+/// it was first opened with, except for "edition".
 ///
+/// - "edition" overrides the node's for this handle. With 1, opening does not wait, and agreed keys are read locally.
 /// - "collection_bytes" and "collection_own_bytes" limit the collection's memory.
 /// - "window" turns a counter into a sliding window for rate limiting. Each increment counts for at least the window
 ///   and at most 10% longer. Counters with the same name but different windows are separate.
@@ -148,6 +151,8 @@ pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry,
 /// \param config the settings above, or NULL to use the node's.
 /// \param out receives the collection. Close it with bruit_data_close().
 /// \return BRUIT_OK, or:
+///         - BRUIT_E_TIMEOUT: the first synchronization has made no progress for "store_timeout". bruit_last_error()
+///           names the cause.
 ///         - BRUIT_E_STATE: the node is not running, the name is open as another kind, or the kind is
 ///           BRUIT_DATA_AGREED and the option "quorum" names no voters.
 ///         - BRUIT_E_UNSUPPORTED: the node has membership = partial, or a later version of bruit wrote the file in
@@ -373,8 +378,11 @@ pub extern "C" fn bruit_data_wait(data: *mut bruit_data, ticket: u64, copies: c_
     })
 }
 
-/// Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value, and the
-/// replica may be stale or still empty unless you call bruit_data_wait() first; see bruit_data_get_consistent().
+/// Reads a key from the local replica.
+///
+/// With BRUIT_DATA_AGREED, a locked key exists even if it has no value. In edition 2 this function and
+/// bruit_data_list() ask the voters, and wait and fail like bruit_data_put(). In edition 1 their replica may be stale,
+/// or still empty unless you call bruit_data_wait() first.
 ///
 /// \param key_len the length of `key` in bytes, or BRUIT_TEXT.
 /// \param out receives the entry. Release it with bruit_entry_unref(). May be NULL to test for existence.
@@ -549,6 +557,14 @@ pub enum Shared {
 }
 
 impl Shared {
+    pub(crate) async fn first_sync_task(&self) -> Result<()> {
+        match self {
+            Shared::Gossiped(collection) if !collection.is_readable() => collection.first_sync_task(None).await,
+            Shared::Log(log) if !log.is_readable() => log.first_sync_task(None).await,
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn agreed(&self) -> Result<&Agreed> {
         match self {
             Shared::Agreed(keys) => Ok(keys),
@@ -674,13 +690,22 @@ impl Opening {
     }
 
     pub fn open(self) -> Result<Shared> {
+        let shared = self.begin()?;
+        block_on(shared.first_sync_task())?;
+        Ok(shared)
+    }
+
+    /// The part that waits for the disk. [`Shared::first_sync_task`] must follow.
+    pub fn begin(self) -> Result<Shared> {
         let Opening { node, kind, name, settings, store } = self;
         let (options, rules) = settings.map(|settings| (settings.config, settings.rules)).unzip();
         Ok(match kind {
-            BRUIT_DATA_LOG => Shared::Log(node.log_for(&name, rules.unwrap_or_default(), options.as_deref(), store)?),
-            BRUIT_DATA_AGREED => Shared::Agreed(Agreed::open(node, &name)?),
+            BRUIT_DATA_LOG => {
+                Shared::Log(node.begin_log(&name, rules.unwrap_or_default(), options.as_deref(), store)?)
+            }
+            BRUIT_DATA_AGREED => Shared::Agreed(Agreed::open(node, &name, options.as_deref())?),
             BRUIT_DATA_CACHE => Shared::Cache(node.cache_with(&name, options.as_deref())?),
-            _ => Shared::Gossiped(node.collection_with(kind_of(kind)?, &name, options.as_deref())?),
+            _ => Shared::Gossiped(node.begin_collection(kind_of(kind)?, &name, options.as_deref())?),
         })
     }
 }

@@ -187,10 +187,11 @@ fn open_later(opening: Opening, callback: bruit_open_fn, user: *mut c_void, free
         });
         opening.node.completion(done)
     })?;
-    let open = completion.offloader().run(move || {
-        let shared = opening.open()?;
+    let begun = completion.offloader().run(move || opening.begin());
+    run(completion, async move {
+        let shared = begun.await?;
+        shared.first_sync_task().await?;
         *opened.lock().unwrap_or_else(PoisonError::into_inner) = Some(shared);
         Ok(0)
-    });
-    run(completion, open)
+    })
 }

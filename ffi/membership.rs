@@ -12,8 +12,10 @@ use crate::members::{Shown, bruit_member};
 use crate::node::{bruit_node, node_of};
 
 /// Blocks until the initial member list is complete, which BRUIT_EVENT_SETTLED also reports. Call it after
-/// bruit_node_start(); bruit_node_members() then lists every member. If no seed responds within the option
-/// "join_timeout", the node settles alone and a BRUIT_EVENT_WARNING names the seeds.
+/// bruit_node_start(); bruit_node_members() then lists every member.
+///
+/// In edition 2 this is the wait of bruit_join(), and has its errors. In edition 1, if no seed responds within the
+/// option "join_timeout", the node settles alone and a BRUIT_EVENT_WARNING names the seeds.
 ///
 /// \param timeout_ms 0 polls; -1 blocks indefinitely.
 /// \return BRUIT_OK, or:

@@ -4,8 +4,9 @@ use std::ffi::{c_char, c_int, c_void};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use bruit_core::config::{Config, Dispatch};
+use bruit_core::config::{Config, Dispatch, LATEST_EDITION};
 use bruit_core::error::{Code, Error, Result};
+use bruit_core::runtime::task::block_on;
 use bruit_core::runtime::{Adopt, Born, LogSink, MessageQueue, Node, Runtime, Wait};
 use bruit_core::view::Event;
 use bruit_os::descriptors::{self, OwnedDescriptor};
@@ -56,6 +57,41 @@ unsafe impl Filled for bruit_kv {
     const NAME: &'static str = "bruit_kv";
     const LEAST: usize = up_to!(bruit_kv, len);
     const DEFAULT_SIZE: usize = Self::LEAST;
+}
+
+/// Creates a node of edition 2, starts it, and waits until it has joined its cluster. Most programs begin with this.
+///
+///     bruit_node *node;
+///     if (bruit_join("seeds = 10.0.0.1, 10.0.0.2\nkey = ${CLUSTER_KEY}", 30000, &node) != BRUIT_OK)
+///         fprintf(stderr, "%s\n", bruit_last_error());
+///
+/// A node without seeds is the first member, and so is one among its own seeds that finds no other. For a log callback,
+/// for callbacks that must see the first event, or in an event loop, set the option "edition" to 2 and call
+/// bruit_node_new(), bruit_node_start() and bruit_node_settled() yourself.
+///
+/// \param options the text of a configuration file: one `key = value` per line. See bruit_config_load().
+/// \param timeout_ms -1 waits indefinitely for a seed.
+/// \param out receives the node. End it with bruit_node_leave() and bruit_node_free().
+/// \return BRUIT_OK, the errors of bruit_config_set(), bruit_node_new() and bruit_node_start(), or one of these. After
+///         an error there is no node, and bruit_last_error() has the cause and the remedy.
+///         - BRUIT_E_TIMEOUT: no seed has answered.
+///         - BRUIT_E_AUTH: a seed accepts connections but does not answer, as with a wrong key.
+///         - BRUIT_E_REFUSED: the cluster has rejected this node, for example because its name is in use.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_join(options: *const c_char, timeout_ms: c_int, out: *mut *mut bruit_node) -> c_int {
+    guard(|| {
+        // SAFETY: NULL or a string, and NULL or valid, as the caller promises.
+        let (options, out) = unsafe { (text("options", options)?, Out::new("out", out)?) };
+        let (mut settings, wait) = (Settings::default(), wait(timeout_ms)?);
+        settings.config.load(options)?;
+        settings.config.imply_edition(LATEST_EDITION);
+        let handle = Handle::new(Node::new_with, settings)?;
+        handle.start()?;
+        // The first error is the one to report.
+        block_on(handle.node.joined_task(wait)).inspect_err(|_| _ = handle.node.free())?;
+        out.put(std::ptr::without_provenance_mut(NODES.insert(Arc::new(handle))?));
+        Ok(0)
+    })
 }
 
 /// Creates a node. This binds no sockets and starts no threads, so the node survives daemon() and fork(). See

@@ -607,6 +607,28 @@ typedef struct bruit_kv {
 } bruit_kv;
 
 /**
+ * Creates a node of edition 2, starts it, and waits until it has joined its cluster. Most programs begin with this.
+ *
+ *     bruit_node *node;
+ *     if (bruit_join("seeds = 10.0.0.1, 10.0.0.2\nkey = ${CLUSTER_KEY}", 30000, &node) != BRUIT_OK)
+ *         fprintf(stderr, "%s\n", bruit_last_error());
+ *
+ * A node without seeds is the first member, and so is one among its own seeds that finds no other. For a log callback,
+ * for callbacks that must see the first event, or in an event loop, set the option "edition" to 2 and call
+ * bruit_node_new(), bruit_node_start() and bruit_node_settled() yourself.
+ *
+ * \param options the text of a configuration file: one `key = value` per line. See bruit_config_load().
+ * \param timeout_ms -1 waits indefinitely for a seed.
+ * \param out receives the node. End it with bruit_node_leave() and bruit_node_free().
+ * \return BRUIT_OK, the errors of bruit_config_set(), bruit_node_new() and bruit_node_start(), or one of these. After
+ *         an error there is no node, and bruit_last_error() has the cause and the remedy.
+ *         - BRUIT_E_TIMEOUT: no seed has answered.
+ *         - BRUIT_E_AUTH: a seed accepts connections but does not answer, as with a wrong key.
+ *         - BRUIT_E_REFUSED: the cluster has rejected this node, for example because its name is in use.
+ */
+int bruit_join(const char *options, int timeout_ms, bruit_node **out);
+
+/**
  * Creates a node. This binds no sockets and starts no threads, so the node survives daemon() and fork(). See
  * docs/guides/embedding.md.
  *
@@ -1014,8 +1036,10 @@ int bruit_member_meta_at(const bruit_member *member,
 
 /**
  * Blocks until the initial member list is complete, which BRUIT_EVENT_SETTLED also reports. Call it after
- * bruit_node_start(); bruit_node_members() then lists every member. If no seed responds within the option
- * "join_timeout", the node settles alone and a BRUIT_EVENT_WARNING names the seeds.
+ * bruit_node_start(); bruit_node_members() then lists every member.
+ *
+ * In edition 2 this is the wait of bruit_join(), and has its errors. In edition 1, if no seed responds within the
+ * option "join_timeout", the node settles alone and a BRUIT_EVENT_WARNING names the seeds.
  *
  * \param timeout_ms 0 polls; -1 blocks indefinitely.
  * \return BRUIT_OK, or:
@@ -2942,12 +2966,14 @@ const bruit_entry *bruit_entries_at(const bruit_entries *entries, size_t index);
 void bruit_entries_free(bruit_entries *entries);
 
 /**
- * Opens a collection. Members that open the same kind and name share it, and existing data arrives in the
- * background. On error, nothing is opened and no file changes.
+ * Opens a collection. Members that open the same kind and name share it. In edition 2 the call returns once the
+ * existing data has arrived; an event loop uses bruit_data_open_async(). In edition 1 that data arrives in the
+ * background. On error, nothing is opened.
  *
- * Only these settings of `config` apply, and none of them to BRUIT_DATA_AGREED. If the collection is already open
- * on this node, it keeps the settings that it was first opened with.
+ * Only these settings of `config` apply. If the collection is already open on this node, it keeps the settings that
+ * it was first opened with, except for "edition".
  *
+ * - "edition" overrides the node's for this handle. With 1, opening does not wait, and agreed keys are read locally.
  * - "collection_bytes" and "collection_own_bytes" limit the collection's memory.
  * - "window" turns a counter into a sliding window for rate limiting. Each increment counts for at least the window
  *   and at most 10% longer. Counters with the same name but different windows are separate.
@@ -2963,6 +2989,8 @@ void bruit_entries_free(bruit_entries *entries);
  * \param config the settings above, or NULL to use the node's.
  * \param out receives the collection. Close it with bruit_data_close().
  * \return BRUIT_OK, or:
+ *         - BRUIT_E_TIMEOUT: the first synchronization has made no progress for "store_timeout". bruit_last_error()
+ *           names the cause.
  *         - BRUIT_E_STATE: the node is not running, the name is open as another kind, or the kind is
  *           BRUIT_DATA_AGREED and the option "quorum" names no voters.
  *         - BRUIT_E_UNSUPPORTED: the node has membership = partial, or a later version of bruit wrote the file in
@@ -3106,8 +3134,11 @@ int bruit_data_write(bruit_data *data, const bruit_write *writes, size_t count, 
 int bruit_data_wait(bruit_data *data, uint64_t ticket, int copies, int timeout_ms);
 
 /**
- * Reads a key from the local replica. With BRUIT_DATA_AGREED, a locked key exists even if it has no value, and the
- * replica may be stale or still empty unless you call bruit_data_wait() first; see bruit_data_get_consistent().
+ * Reads a key from the local replica.
+ *
+ * With BRUIT_DATA_AGREED, a locked key exists even if it has no value. In edition 2 this function and
+ * bruit_data_list() ask the voters, and wait and fail like bruit_data_put(). In edition 1 their replica may be stale,
+ * or still empty unless you call bruit_data_wait() first.
  *
  * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
  * \param out receives the entry. Release it with bruit_entry_unref(). May be NULL to test for existence.
@@ -4047,8 +4078,9 @@ typedef int (*bruit_once_fn)(uint64_t fence, void *user);
  *
  * \param data a BRUIT_DATA_AGREED collection.
  * \param key_len the length of `key` in bytes, or BRUIT_TEXT.
- * \param timeout_ms 0 is a try-lock: it does not wait for other holders, but blocks up to 5 seconds for the voters.
- *         It fails immediately if too many of them are known to be down. bruit_data_claim_async() never blocks.
+ * \param timeout_ms 0 is a try-lock: it waits only for the voters' answer, for at most five "quorum_heartbeat"s (5
+ *         seconds in edition 1). It fails immediately if too many of them are known to be down.
+ *         bruit_data_claim_async() never blocks.
  * \param fence receives the fencing token, which is higher than that of every earlier holder.
  * \return BRUIT_OK, or an error, after which this call neither holds nor waits for the lock:
  *         - BRUIT_E_TIMEOUT: the lock is held.
@@ -4417,6 +4449,16 @@ int bruit_data_get_consistent(const bruit_data *data,
 int bruit_data_revision(const bruit_data *data, int timeout_ms, uint64_t *revision);
 
 /**
+ * Tells whether the local replica and the watches and elections of agreed keys may be out of date: no majority of the
+ * voters has answered for a lease, or the replica has not caught up yet. The call is local.
+ *
+ * \return 1 if so, 0 if not, or:
+ *         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
+ *         - BRUIT_E_STATE: the node is not running.
+ */
+int bruit_data_is_stale(const bruit_data *data);
+
+/**
  * Reports every put (BRUIT_ENTRY_PUT) and every deletion or expiry (BRUIT_ENTRY_GONE) after a revision, in order, with
  * its revision in `version`. Unlike bruit_data_on_entry(), it coalesces nothing, and reports neither the existing
  * keys, BRUIT_ENTRY_READY nor locks. BRUIT_IS_LAST marks the end of each transaction.
@@ -4450,16 +4492,6 @@ int bruit_data_watch_since(bruit_data *data,
  * Non-blocking forms of the calls that wait for the disk or for other members. Use them in an event loop.
  * bruit_done_fn states the rules that they share.
  * ================================================================================================================== */
-
-/**
- * Tells whether the local replica and the watches and elections of agreed keys may be out of date: no majority of the
- * voters has answered for a lease, or the replica has not caught up yet. The call is local.
- *
- * \return 1 if so, 0 if not, or:
- *         - BRUIT_E_UNSUPPORTED: the collection is of another kind.
- *         - BRUIT_E_STATE: the node is not running.
- */
-int bruit_data_is_stale(const bruit_data *data);
 
 /**
  * Receives the outcome of a call whose name ends in _async. `status` is BRUIT_OK or an error of the blocking form,
@@ -4515,7 +4547,7 @@ typedef int (*bruit_cancel_fn)(void *user);
  *
  *     bruit_data_claim_async(jobs, "nightly", BRUIT_TEXT, 5000, on_lock, NULL, NULL);
  *
- * \param timeout_ms 0 is a try-lock: it does not wait for other holders, and gives the voters 5 seconds to respond.
+ * \param timeout_ms 0 is a try-lock, as for bruit_data_claim().
  * \return as described at bruit_done_fn.
  */
 int bruit_data_claim_async(bruit_data *data,

@@ -2242,9 +2242,22 @@ private:
     }
     static void porter_freed(void *user) noexcept { delete static_cast<porter *>(user); }
 
+    friend node join(const std::string &options, any_duration timeout);
+    explicit node(std::shared_ptr<detail::sink> errors) noexcept : sink_(std::move(errors)) {}
+
     bruit_node *raw_ = nullptr;
     std::shared_ptr<detail::sink> sink_;
 };
+
+/// Creates a node of edition 2, starts it, and waits until it has joined its cluster. `options` is the text of a
+/// configuration file. Throws the errors of bruit_join().
+///
+///     bruit::node node = bruit::join("seeds = 10.0.0.1\nkey = ${CLUSTER_KEY}", 30s);
+inline node join(const std::string &options, any_duration timeout) {
+    node joined(std::make_shared<detail::sink>());
+    detail::check(bruit_join(options.c_str(), detail::milliseconds(timeout), &joined.raw_));
+    return joined;
+}
 
 // ==== 8. Network partitions for tests ================================================================================
 

@@ -22,7 +22,7 @@ macro_rules! suite {
 
 suite! {
     null_pointers wrong_arguments tokens racing_free tables options option_files new_configurations adopted_sockets
-    life rounds stopped_waits exit_while_running waiting statistics
+    life join_and_edition rounds stopped_waits exit_while_running waiting statistics
     cluster_threads cluster_manual cluster_pull metadata watched_metadata snapshots rings groups shared_texts deaths keys new_keys core_dumps identities cuts refused unheard overflow
     settled silent_seeds joiners forgotten connections short_addresses seed_functions resolvers remembered
     calls_in_callbacks release_in_callback user_data subscriptions one_dispatcher logging shared_runtime
@@ -282,6 +282,14 @@ fn the_shared_library_has_its_name_and_stays_loaded() {
 fn a_plugin_can_load_and_close_it_while_it_runs() {
     let program = c::compile("unload", &["tests/c/unload.c"], c::Link::Not, &["-std=c11", "-ldl"]);
     silent(run(program, &[c::linked().join("libbruit.so.0").to_str().unwrap()]));
+}
+
+#[test]
+fn edition_2_writes_warnings_to_standard_error_until_the_program_handles_them() {
+    let program = c::compile("warnings", &["tests/c/programs/warnings.c"], c::Link::Shared, &["-std=c11"]);
+    let done = run(&program, &[]);
+    assert!(done.ok && done.stderr.starts_with("bruit: warning: ") && done.stderr.lines().count() == 1, "{done:?}");
+    silent(run(&program, &["handled"]));
 }
 
 #[test]

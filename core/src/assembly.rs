@@ -5,15 +5,40 @@ use std::sync::Arc;
 use crate::admin::AdminService;
 use crate::admin::refusal::NoAdmin;
 use crate::delivery::callbacks::LogSink;
+use crate::delivery::task::block_on;
 use crate::node::data_service::Data;
 use crate::node::services::Optional;
 use crate::node::simulated::Simulation;
 use crate::node::{Node, Runtime, Shared};
-use crate::types::Adopt;
+use crate::types::{Adopt, Wait};
 use bruit_os::simulated::Process;
-use bruit_proto::config::{Config, Dispatch};
+use bruit_proto::config::{Config, Dispatch, LATEST_EDITION, WipedConfig};
 use bruit_proto::engine::Engine;
 use bruit_proto::error::Result;
+
+/// Creates a node of edition 2, starts it, and waits until it has joined its cluster.
+///
+/// A node without seeds is the first member, and so is one among its own seeds that finds no other. To register
+/// handlers before the first event or message, set `edition` to 2 and call [`Node::new`], [`Node::start`] and
+/// [`Node::settled`] yourself.
+///
+/// # Errors
+///
+/// Those of [`Node::new`] and [`Node::start`], and the following. The node has stopped then.
+///
+/// - `E_TIMEOUT`: no seed has answered. The message says what happened at each.
+/// - `E_AUTH`: a seed accepts connections but does not answer, as with a wrong key.
+/// - `E_REFUSED`: the cluster has rejected this node, for example because its name is in use.
+pub fn join(config: &Config, wait: Wait) -> Result<Node> {
+    let mut own = WipedConfig::default();
+    (*own).clone_from(config);
+    own.imply_edition(LATEST_EDITION);
+    let node = Node::new(&own, None)?;
+    node.start()?;
+    // The first error is the one to report.
+    block_on(node.joined_task(wait)).inspect_err(|_| _ = node.free())?;
+    Ok(node)
+}
 
 impl Node {
     /// Creates a node and validates its configuration, without opening sockets or starting threads. If `runtime` is

@@ -28,6 +28,7 @@ pub use crate::api::queues::{EventQueue, Heard, MessageQueue, MixedQueue, Reader
 pub use crate::api::requests::PendingRequest;
 pub use crate::api::testing;
 pub use crate::applications;
+pub use crate::assembly::join;
 pub use crate::delivery::answer::{Progress, Reply};
 pub use crate::delivery::callbacks::LogSink;
 #[doc(hidden)]

@@ -81,6 +81,17 @@ impl Agreed {
         Ok(py.detach(|| keys.other_leader(key)).or_raise()?.map(|(name, _)| name.to_string()))
     }
 
+    /// The seconds that a try-lock gives the voters.
+    fn try_lock_timeout(&self, py: Python<'_>) -> PyResult<f64> {
+        let keys = self.0.act()?;
+        Ok(py.detach(|| keys.try_lock_timeout()).or_raise()?.as_secs_f64())
+    }
+
+    #[getter]
+    fn reads_consistently(&self) -> PyResult<bool> {
+        Ok(self.0.get()?.reads_consistently())
+    }
+
     fn revision(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (keys, wait) = (self.0.act()?.clone(), wait(timeout)?);
         Ok(Pending::begin(py, &self.0.owner, async move { keys.revision_task(wait).await }))
@@ -105,13 +116,13 @@ impl Agreed {
 
     fn entry(&self, py: Python<'_>, key: &[u8]) -> PyResult<Option<RawEntry>> {
         let keys = self.0.get()?;
-        let entry = py.detach(|| keys.get(key)).or_raise()?;
+        let entry = py.detach(|| keys.get_local(key)).or_raise()?;
         Ok(entry.map(raw))
     }
 
     fn entries(&self, py: Python<'_>, prefix: &[u8]) -> PyResult<Vec<RawEntry>> {
         let keys = self.0.get()?;
-        let entries = py.detach(|| keys.list(prefix)).or_raise()?;
+        let entries = py.detach(|| keys.list_local(prefix)).or_raise()?;
         Ok(entries.into_iter().map(raw).collect())
     }
 
@@ -125,7 +136,7 @@ impl Agreed {
         let begin = || {
             let watch = keys.watch()?;
             // A key that changes meanwhile is reported twice, its newer state last.
-            Ok(AgreedWatch { watch, prefix: prefix.to_vec(), existing: Mutex::new(keys.list(prefix)?.into()) })
+            Ok(AgreedWatch { watch, prefix: prefix.to_vec(), existing: Mutex::new(keys.list_local(prefix)?.into()) })
         };
         Ok(Subscription::new(py.detach(begin).or_raise()?, &self.0.owner))
     }

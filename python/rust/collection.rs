@@ -23,7 +23,7 @@ use crate::loop_waker::{LoopWaker, Wakeups};
 use crate::owner::{Access, Owned, Owner};
 use crate::pending::Pending;
 use crate::subscription::Subscription;
-use crate::wait::{acknowledgement, canceled, deadline, seconds};
+use crate::wait::{acknowledgement, canceled, deadline, seconds, wait};
 use crate::watch::{RawEntry, Watch, key_text, raw_entry, shown, value_bytes};
 
 /// An open collection, shared by the node and all Python objects that refer to it.
@@ -38,6 +38,16 @@ impl Opened {
         let collection = self.collection.unchecked();
         if self.is_closed() {
             return Err(error(Code::State, &format!("{:?} is closed; nothing changed", collection.name())));
+        }
+        Ok(collection)
+    }
+
+    /// Only asyncio hands out a collection before its first synchronization.
+    fn readable(&self) -> PyResult<Access<'_, runtime::Collection>> {
+        let collection = self.collection()?;
+        if !collection.is_readable() {
+            let (name, remedy) = (collection.name(), "await its `settled()` before the first read");
+            return Err(error(Code::Busy, &format!("{name:?} has not synchronized, so it may lack data; {remedy}")));
         }
         Ok(collection)
     }
@@ -92,6 +102,12 @@ impl Collection {
         self.0.collection()
     }
 
+    /// Like `checked`, for a read.
+    pub fn reading(&self) -> PyResult<Access<'_, runtime::Collection>> {
+        self.0.collection.owner.check()?;
+        self.0.readable()
+    }
+
     /// Like `checked`, for a write.
     pub fn acting(&self) -> PyResult<Access<'_, runtime::Collection>> {
         self.0.collection.owner.check()?;
@@ -115,7 +131,7 @@ impl Collection {
     /// Reads an entry in place. `f` runs under the collection's lock, so it must be short and must not call Python code.
     fn read<T>(&self, key: &Bound<'_, PyAny>, f: impl FnOnce(EntryView<'_>) -> T) -> PyResult<Option<T>> {
         let key = self.key(key)?;
-        self.0.collection()?.read(key.as_bytes(), f).or_raise()
+        self.0.readable()?.read(key.as_bytes(), f).or_raise()
     }
 
     pub fn open(
@@ -137,7 +153,7 @@ impl Collection {
         for limit in ["collection_bytes", "collection_own_bytes"] {
             options.set(limit, &node.get(limit).or_raise()?).or_raise()?;
         }
-        let collection = Owned::new(node.collection_with(kind, name, Some(&options)).or_raise()?, owner);
+        let collection = Owned::new(node.begin_collection(kind, name, Some(&options)).or_raise()?, owner);
         Ok(Collection(Arc::new(Opened { collection, is_closed: AtomicBool::new(false) }), Inside::default()))
     }
 
@@ -156,7 +172,7 @@ impl Collection {
         after: Option<&Bound<'_, PyAny>>,
         limit: usize,
     ) -> PyResult<Vec<DataEntry>> {
-        let (prefix, collection) = (self.key(prefix)?, self.0.collection()?);
+        let (prefix, collection) = (self.key(prefix)?, self.0.readable()?);
         let after = after.map(|after| self.key(after)).transpose()?;
         let (prefix, after) = (prefix.as_bytes(), after.as_ref().map(|after| after.as_bytes()));
         py.detach(|| collection.scan(prefix, after, limit)).or_raise()
@@ -173,7 +189,7 @@ impl Collection {
     }
 
     fn __len__(&self) -> PyResult<usize> {
-        let collection = self.checked()?;
+        let collection = self.reading()?;
         if self.1.is_empty() {
             Ok(collection.len())
         } else {
@@ -242,13 +258,13 @@ impl Collection {
     ) -> PyResult<Bound<'py, PyDict>> {
         let (first, end) = (self.key(first)?, end.map(|end| self.key(end)).transpose()?);
         let mut page =
-            self.0.collection()?.range(first.as_bytes(), end.as_ref().map(|end| end.as_bytes()), limit).or_raise()?;
+            self.0.readable()?.range(first.as_bytes(), end.as_ref().map(|end| end.as_bytes()), limit).or_raise()?;
         page.retain(|entry| entry.key.starts_with(&self.1));
         self.dict(first.py(), &page)
     }
 
     fn _iter(&self) -> PyResult<KeyIterator> {
-        Ok(KeyIterator { keys: Box::new(self.0.collection()?.keys(&self.1).or_raise()?), of: self.same() })
+        Ok(KeyIterator { keys: Box::new(self.0.readable()?.keys(&self.1).or_raise()?), of: self.same() })
     }
 
     fn _entry<'py>(&self, py: Python<'py>, key: &Bound<'_, PyAny>) -> PyResult<Option<RawEntry<'py>>> {
@@ -259,7 +275,7 @@ impl Collection {
     /// Returns all concurrently written values of a key, newest first.
     fn _siblings<'py>(&self, py: Python<'py>, key: &Bound<'_, PyAny>) -> PyResult<Vec<Bound<'py, PyBytes>>> {
         let key = self.key(key)?;
-        let found = self.0.collection()?.siblings(key.as_bytes()).or_raise()?;
+        let found = self.0.readable()?.siblings(key.as_bytes()).or_raise()?;
         Ok(found.iter().map(|entry| value_bytes(py, entry.view())).collect())
     }
 
@@ -306,7 +322,7 @@ impl Collection {
     }
 
     fn _ttl(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
-        Ok(self.0.collection()?.ttl(self.key(key)?.as_bytes()).or_raise()?.map(|left| left.as_secs_f64()))
+        Ok(self.0.readable()?.ttl(self.key(key)?.as_bytes()).or_raise()?.map(|left| left.as_secs_f64()))
     }
 
     fn _touch(&self, key: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<u64> {
@@ -420,11 +436,23 @@ impl Collection {
         self.checked()?.choose_by(choice(name)?).or_raise()
     }
 
+    /// The wait of an opening, if it must wait.
+    fn _first_sync(&self, py: Python<'_>) -> PyResult<Option<Pending>> {
+        let open = self.checked()?;
+        let begin = |collection: runtime::Collection| {
+            Pending::begin(py, &self.0.collection.owner, async move { collection.first_sync_task(None).await })
+        };
+        Ok((!open.is_readable()).then(|| begin(open.clone())))
+    }
+
     /// Waits until `is_complete` is true.
     fn _settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let open = self.0.collection()?;
-        let (until, collection) = (deadline(timeout)?, open.clone());
+        let (until, wait, collection) = (deadline(timeout)?, wait(timeout)?, open.clone());
         Ok(Pending::begin(py, &self.0.collection.owner, async move {
+            if !collection.is_readable() {
+                return collection.first_sync_task(Some(wait)).await;
+            }
             // No key has such a long prefix, so the watch reports only that the replica is complete.
             let watch = collection.watch(&[0; KEY_MAX + 1], None)?;
             match runtime::task::timeout(until, watch.next_async()).await {

@@ -30,7 +30,7 @@ use crate::node::Node;
 use crate::owner::{Access, Owned};
 use crate::pending::Pending;
 use crate::subscription::Subscription;
-use crate::wait::{acknowledgement, seconds};
+use crate::wait::{acknowledgement, seconds, wait};
 
 /// An open log, shared by all Python objects that refer to it.
 #[pyclass(frozen, module = "bruit._native")]
@@ -99,7 +99,7 @@ impl EventLog {
         rules.iter().try_for_each(|(topic, readers, writers)| access.limit(topic, readers, writers)).or_raise()?;
         let store = store.map(|store| Arc::new(OwnStore::new(store)));
         let own = store.clone().map(|store| store as Arc<dyn Store>);
-        let log = py.detach(|| node.log_for(name, access, config, own)).or_raise()?;
+        let log = py.detach(|| node.begin_log(name, access, config, own)).or_raise()?;
         Ok(EventLog { log: Owned::new(log, owner), is_closed: Arc::default(), store })
     }
 
@@ -125,6 +125,20 @@ impl EventLog {
     #[getter]
     fn is_complete(&self) -> PyResult<bool> {
         Ok(self.log()?.is_complete())
+    }
+
+    /// The wait of an opening, if it must wait.
+    fn first_sync(&self, py: Python<'_>) -> PyResult<Option<Pending>> {
+        let open = self.log()?;
+        let begin = |log: runtime::EventLog| {
+            Pending::begin(py, &self.log.owner, async move { log.first_sync_task(None).await })
+        };
+        Ok((!open.is_readable()).then(|| begin(open.clone())))
+    }
+
+    fn settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
+        let (log, wait) = (self.log()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, &self.log.owner, async move { log.first_sync_task(Some(wait)).await }))
     }
 
     fn catch_up_stall(&self) -> PyResult<Option<(String, &'static str)>> {

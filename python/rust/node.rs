@@ -218,6 +218,12 @@ impl Node {
         Ok(Pending::begin(py, self.owner(), async move { node.settled_task(wait).await }))
     }
 
+    /// The wait of `bruit.join`.
+    fn joined(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
+        let (node, wait) = (self.node()?.clone(), wait(timeout)?);
+        Ok(Pending::begin(py, self.owner(), async move { node.joined_task(wait).await }))
+    }
+
     /// Pings a member. The result is the round-trip time in seconds.
     fn ping(&self, py: Python<'_>, member: String, timeout: Option<f64>) -> PyResult<Pending> {
         let (node, wait) = (self.acting()?.clone(), wait(timeout)?);

@@ -19,13 +19,13 @@ fn call<T: Send>(
     call: impl FnOnce(SharedText) -> Result<T> + Send,
 ) -> PyResult<T> {
     let base = this.as_super().get();
-    let collection = if is_write { base.acting()? } else { base.checked()? };
+    let collection = if is_write { base.acting()? } else { base.reading()? };
     this.py().detach(|| SharedText::try_from(collection.clone()).and_then(call)).or_raise()
 }
 
 /// Makes a short read with the GIL.
 fn look<T>(this: &Bound<'_, Text>, look: impl FnOnce(SharedText) -> Result<T>) -> PyResult<T> {
-    let collection = this.as_super().get().checked()?;
+    let collection = this.as_super().get().reading()?;
     SharedText::try_from(collection.clone()).and_then(look).or_raise()
 }
 

@@ -165,6 +165,14 @@ def test_a_node_that_is_cut_off_has_not_joined_unless_it_is_the_only_voter():
         until(lambda: is_healthy(b), LIMIT)
 
 
+def test_the_survivor_of_two_peers_stays_ready():
+    with alone("a", edition=2) as a, alone("b", edition=2, seeds=[a.address]) as b:
+        b.settled(LIMIT)
+        a.stop()
+        until(lambda: fails(b, "isolated"), LIMIT)
+        assert is_healthy(b)
+
+
 def test_a_node_recognises_another_of_its_addresses_among_its_seeds(fleet):
     port = reserved_port(fleet)
     # A call to itself would outlast the test.

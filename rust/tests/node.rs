@@ -5,7 +5,8 @@ use std::io;
 use std::sync::mpsc::channel;
 
 use crate::support::{SOON, node};
-use bruit::{Code, Config, Error, EventKind, Node, NodeState, Profile, Sending, Wait};
+use bruit::config::Milli;
+use bruit::{Code, CollectionKind, Config, Error, EventKind, Node, NodeState, Profile, Sending, Wait};
 
 #[test]
 fn a_node_ends_although_its_handler_uses_it() {
@@ -153,4 +154,25 @@ fn descriptors_are_borrowed_from_their_queues() {
     assert_eq!(manual.as_event_fd().unwrap().as_raw_fd(), manual.event_fd().unwrap());
     assert_eq!(a.as_event_fd().unwrap_err().code, Code::State);
     assert_eq!(manual.state(), NodeState::Running);
+}
+
+#[test]
+fn join_returns_a_member_whose_first_reads_are_complete() {
+    let builder = || Config::builder(Profile::Local).bind("127.0.0.1:0").quorum("a").suspicion_mult(Milli(100_000));
+    let a = bruit::join(&builder().name("a").build().unwrap(), SOON).unwrap();
+    let prices = a.collection(CollectionKind::Map, "prices").unwrap();
+    prices.put(b"tea", b"4", None).unwrap();
+    a.agreed("config").unwrap().put(b"limit", b"100", SOON).unwrap();
+
+    let b = bruit::join(&builder().seed(a.address().unwrap().to_string()).build().unwrap(), SOON).unwrap();
+    assert!(b.collection(CollectionKind::Map, "prices").unwrap().get(b"tea").unwrap().is_some());
+    assert!(b.agreed("config").unwrap().get(b"limit").unwrap().is_some());
+    assert_eq!(b.agreed("config").unwrap().list(b"").unwrap().len(), 1);
+
+    // A configuration that names no edition leaves the node's as it is.
+    assert_eq!(a.configure(&builder().name("a").build().unwrap()).unwrap(), [""; 0]);
+    assert_eq!(a.get("readiness").unwrap(), "joined");
+
+    let lost = bruit::join(&builder().seed("127.0.0.1:1").build().unwrap(), Wait::Now).unwrap_err();
+    assert_eq!(lost.code, Code::Timeout);
 }

@@ -296,3 +296,63 @@ void test_statistics(void) {
     OK(bruit_node_free(peer));
     OK(bruit_node_free(node));
 }
+
+static void opened(int status, bruit_data *data, void *user) {
+    OK(status);
+    EQ(bruit_data_get(data, "tea", BRUIT_TEXT, NULL), 1);
+    OK(bruit_data_close(data));
+    recorder_freed(user);
+}
+
+void test_join_and_edition(void) {
+    const char *common = "bind = 127.0.0.1:0\nprofile = local\nsuspicion_mult = 100\nquorum = a\nstore_timeout = 40s\n";
+    char options[512], edition[8];
+    bruit_node *a = NULL, *b = NULL;
+    bruit_data *prices, *config, *local;
+    recorder *done = recorder_new();
+
+    EQ(bruit_join("bind = 127.0.0.1:0\nsedes = 127.0.0.1:1", 0, &a), BRUIT_E_NOT_FOUND);
+    CHECK(strstr(bruit_last_error(), "line 2") != NULL);
+    EQ(bruit_join("bind = 127.0.0.1:0\nseeds = 127.0.0.1:1", 0, &a), BRUIT_E_TIMEOUT);
+    CHECK(strstr(bruit_last_error(), "start a seed") != NULL && a == NULL);
+
+    snprintf(options, sizeof options, "%sname = a", common);
+    OK(bruit_join(options, PATIENCE_MS, &a));
+    OK(bruit_node_on_event(a, BRUIT_EVENT_WARNING, recorder_on_event, done, NULL, NULL));
+    OK(bruit_node_get(a, "edition", edition, sizeof edition, NULL));
+    STREQ(edition, "2");
+    OK(bruit_data_open(a, BRUIT_DATA_MAP, "prices", NULL, &prices));
+    OK(bruit_data_put(prices, "tea", BRUIT_TEXT, "4", BRUIT_TEXT));
+    OK(bruit_data_open(a, BRUIT_DATA_AGREED, "config", NULL, &config));
+    OK(bruit_data_put(config, "limit", BRUIT_TEXT, "100", BRUIT_TEXT));
+    OK(bruit_data_close(config));
+
+    /* The first reads find everything, after a blocking opening and after the other kind. */
+    snprintf(options, sizeof options, "%sseeds = %s", common, test_address(a));
+    OK(bruit_join(options, PATIENCE_MS, &b));
+    OK(bruit_node_on_event(b, BRUIT_EVENT_WARNING, recorder_on_event, done, NULL, NULL));
+    EQ(test_known(b, NULL), 2);
+    OK(bruit_data_open(b, BRUIT_DATA_AGREED, "config", NULL, &config));
+    EQ(bruit_data_get(config, "limit", BRUIT_TEXT, NULL), 1);
+    OK(bruit_data_open_async(b, BRUIT_DATA_MAP, "prices", NULL, opened, done, NULL));
+    EVENTUALLY(recorder_freed_count(done) == 1);
+    OK(bruit_data_open(b, BRUIT_DATA_MAP, "prices", NULL, &local));
+    EQ(bruit_data_get(local, "tea", BRUIT_TEXT, NULL), 1);
+    OK(bruit_data_close(local));
+
+    /* A handle of edition 1 reads without the voters. */
+    bruit_config *released;
+    OK(bruit_config_new(&released));
+    OK(bruit_config_set(released, "edition", "1"));
+    OK(bruit_data_open(b, BRUIT_DATA_AGREED, "config", released, &local));
+    OK(bruit_data_wait(local, 0, BRUIT_MAJORITY, PATIENCE_MS));
+    OK(bruit_data_close(prices));
+    OK(bruit_node_free(a));
+    EQ(bruit_data_get(local, "limit", BRUIT_TEXT, NULL), 1);
+
+    OK(bruit_data_close(local));
+    OK(bruit_data_close(config));
+    OK(bruit_config_free(released));
+    OK(bruit_node_free(b));
+    recorder_free(done);
+}

@@ -53,6 +53,7 @@
     X(new_configurations) \
     X(adopted_sockets) \
     X(life) \
+    X(join_and_edition) \
     X(rounds) \
     X(stopped_waits) \
     X(exit_while_running) \

@@ -197,6 +197,8 @@ void test_null_pointers(void) {
     ROW(bruit_runtime_free(NULL), BRUIT_E_HANDLE);
 
     /* node */
+    ROW(bruit_join(NULL, 0, &node), BRUIT_E_INVALID);
+    ROW(bruit_join("", 0, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_new(NULL, &node), BRUIT_E_HANDLE);
     ROW(bruit_node_new(config, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_new_minimal(NULL, &node), BRUIT_E_HANDLE);

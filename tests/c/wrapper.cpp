@@ -1729,8 +1729,21 @@ static void a_node_lives_without_blocking() {
     steps.reach(5);
 }
 
+static void join_returns_a_member_or_throws() {
+    const std::string local = "bind = 127.0.0.1:0\nprofile = local\nsuspicion_mult = 100\nstore_timeout = 40s\n";
+    bruit::node a = bruit::join(local, 40s);
+    a.on_event(BRUIT_EVENT_WARNING, [](const bruit::event &) {});
+    bruit::map prices(a, "prices");
+    prices.put("tea", "4");
+    bruit::node b = bruit::join(local + "seeds = " + a.address(), 40s);
+    b.on_event(BRUIT_EVENT_WARNING, [](const bruit::event &) {});
+    CHECK(bruit::map(b, "prices").get("tea").has_value());
+    CHECK(code_of([&] { bruit::join(local + "seeds = 127.0.0.1:1", 0ms); }) == BRUIT_E_TIMEOUT);
+}
+
 int main() {
     test_begin(300);
+    join_returns_a_member_or_throws();
     a_node_lives_without_blocking();
     move_assignment_releases_the_target();
     a_negative_timeout_has_expired();

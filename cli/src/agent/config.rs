@@ -258,8 +258,8 @@ impl Data {
 
     pub fn open(&self, node: &Node) -> Result<Box<dyn Any>> {
         Ok(match (&*self.kind, self.options.as_ref()) {
-            ("map", options) => Box::new(node.collection_with(CollectionKind::Map, &self.name, options)?),
-            ("log", options) => Box::new(node.log_with(&self.name, options, None)?),
+            ("map", options) => Box::new(node.begin_collection(CollectionKind::Map, &self.name, options)?),
+            ("log", options) => Box::new(node.begin_log(&self.name, Default::default(), options, None)?),
             (_, options) => Box::new(node.cache_with(&self.name, options)?),
         })
     }

@@ -116,7 +116,7 @@ pub(super) fn read(
     };
     let mut options = Config::new();
     options.window = Duration::from_nanos(*window_ns);
-    let collection = node.collection_with(kind, name, Some(&options))?;
+    let collection = node.begin_collection(kind, name, Some(&options))?;
     if kind == Kind::Text {
         return each(json!({}), SharedText::try_from(collection)?.read(..)?.as_bytes()).map(drop);
     }

@@ -190,11 +190,14 @@ impl Health {
                 let remedy = "start a seed or correct its address; the first member of a cluster needs no seeds, or itself among them";
                 self.add(Check::NeverJoined, Readiness::Joined, format!("the node has never joined: {seeds}"), remedy);
             }
-            _ if engine.is_isolated() => {
+            _ if let Some(lost) = engine.isolation() => {
                 let remedy = "check its network and keys, and start the others; `bruit forget` only those that are gone for good";
-                // A sole voter needs nobody. With `started`, the last survivor keeps its traffic.
-                let is_sole_voter = matches!(&*engine.voter_attendance(), [(name, _)] if **name == *own);
-                let blocks = (config.readiness != Readiness::Started && !is_sole_voter).then_some(Readiness::Joined);
+                // A sole voter needs nobody, and if one of two peers crashes, the other must keep its traffic.
+                let can_serve = match &*engine.voter_attendance() {
+                    [] => lost == 1,
+                    voters => voters.iter().all(|(name, _)| **name == *own),
+                };
+                let blocks = (config.readiness != Readiness::Started && !can_serve).then_some(Readiness::Joined);
                 self.add(Check::Isolated, blocks, "the node has lost contact with all other members", remedy);
             }
             _ => {}

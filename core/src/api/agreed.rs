@@ -38,8 +38,7 @@ use bruit_proto::wire::agreement::{Bytes, Entry, WATCHED_PREFIX_MAX};
 /// A majority of the voters (option `quorum`) commits every change. Without a quorum nothing changes, and calls return
 /// `E_NO_QUORUM`. For their first start the voters must all be up. They are durable if they have a `data_dir`.
 ///
-/// Reads are local and may be stale. The first read starts the replication, so it may find nothing. For a linearizable
-/// read, use [`AgreedKeys::get_consistent`], or call [`AgreedKeys::refresh`] first.
+/// In edition 2 reads are linearizable. In edition 1, [`AgreedKeys::get`] and [`AgreedKeys::list`] read a local copy.
 #[derive(Clone)]
 pub struct AgreedKeys(Arc<Keys>, LockDelay);
 
@@ -166,13 +165,36 @@ impl AgreedKeys {
         self.write(&[AgreedWrite::new(key, None)], wait)
     }
 
-    /// Returns a key's entry from the local copy, which may be stale.
+    /// Returns a key's entry: in edition 2 by [`AgreedKeys::get_consistent`], which waits up to `quorum_lease`, and in
+    /// edition 1 by [`AgreedKeys::get_local`].
     pub fn get(&self, key: &[u8]) -> Result<Option<AgreedEntry>> {
+        self.read_timeout().map_or_else(|| self.get_local(key), |wait| self.get_consistent(key, wait))
+    }
+
+    /// Like [`AgreedKeys::get`], for the entries whose keys start with `prefix`.
+    pub fn list(&self, prefix: &[u8]) -> Result<Vec<AgreedEntry>> {
+        self.read_timeout().map_or_else(|| self.list_local(prefix), |wait| self.list_consistent(prefix, wait))
+    }
+
+    #[doc(hidden)]
+    pub fn reads_consistently(&self) -> bool {
+        self.read_timeout().is_some()
+    }
+
+    fn read_timeout(&self) -> Option<Wait> {
+        // A forked child must take no lock, and the local read reports the fork.
+        let config = self.node().check().ok().map(|()| self.node().config.lock())?;
+        config.behaviour().reads_consistently.then_some(Wait::For(config.quorum_lease))
+    }
+
+    /// Returns a key's entry from the local copy, which may be stale. The first local read starts the replication, so
+    /// it finds nothing unless you call [`AgreedKeys::refresh`] first.
+    pub fn get_local(&self, key: &[u8]) -> Result<Option<AgreedEntry>> {
         Ok(self.read(key, |found, wanted| found == wanted)?.pop())
     }
 
-    /// Returns the entries whose keys start with `prefix` from the local copy, which may be stale.
-    pub fn list(&self, prefix: &[u8]) -> Result<Vec<AgreedEntry>> {
+    /// Like [`AgreedKeys::get_local`], for the entries whose keys start with `prefix`.
+    pub fn list_local(&self, prefix: &[u8]) -> Result<Vec<AgreedEntry>> {
         self.read(prefix, <[u8]>::starts_with)
     }
 
@@ -191,7 +213,7 @@ impl AgreedKeys {
         let (node, is_namespace) = (self.node().clone(), head.is_empty());
         let part = AgreedKeys(Keys::new(node, self.key(head), is_namespace, None), self.1);
         part.refresh_task(wait).await?;
-        let mut entries = part.list(tail)?;
+        let mut entries = part.list_local(tail)?;
         entries.iter_mut().for_each(|entry| entry.key = [head, &entry.key].concat());
         Ok(entries)
     }

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::*};
 
 use super::completion::{Completion, Done};
+use super::first_sync::FirstSync;
 use crate::delivery::task::block_on;
 use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_running};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_os::clock;
-use bruit_proto::config::Config;
+use bruit_proto::config::{Behaviour, Config};
 use bruit_proto::crdt::batch::{Operation, Write};
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::crdt::replica::{Kind, Replica};
@@ -43,6 +44,8 @@ struct Handle {
     node: Arc<Shared>,
     opened: Arc<OpenCollection>,
     is_closed: AtomicBool,
+    behaviour: Behaviour,
+    first_sync: FirstSync,
 }
 
 impl Drop for Handle {
@@ -82,6 +85,10 @@ impl Handle {
         Caller::of_collection(&self.node, &self.opened, self)
     }
 
+    fn demand(&self, copies: Copies, is_durable: bool) -> Demand {
+        Demand::new(copies, is_durable, self.behaviour)
+    }
+
     /// Runs a local write, and counts it if a limit refuses it.
     fn write<T>(&self, f: impl FnOnce(&OpenCollection, &Arc<Shared>) -> Result<T>) -> Result<T> {
         self.check()?;
@@ -105,11 +112,12 @@ impl Handle {
 impl Node {
     /// Opens a collection. Members that open the same kind under the same name share it.
     ///
-    /// The name has 1 to 255 bytes and no control characters. Other members' data arrives in the background;
-    /// [`Collection::watch`] reports when it is complete.
+    /// The name has 1 to 255 bytes and no control characters. In edition 2 the call returns once the collection has
+    /// synchronized. In edition 1 the data arrives in the background, and [`Collection::watch`] reports when it is complete.
     ///
     /// # Errors
     ///
+    /// - `E_TIMEOUT`: the synchronization has made no progress for `store_timeout`. The message names the cause.
     /// - `E_STATE`: the node is not running, or has the name open as another kind.
     /// - `E_INVALID`: the name is invalid, or `max_message` is below 1 MiB.
     /// - `E_UNSUPPORTED`: `membership` is `partial`.
@@ -124,14 +132,45 @@ impl Node {
     /// - `window` turns a counter into a sliding-window counter, for rate limits. An addition counts for at least the
     ///   window and at most a tenth longer. Counters with different windows are independent, even under the same name.
     ///   Setting it for another kind returns `E_INVALID`.
+    /// - `edition` overrides the node's for this handle. With 1, the call does not wait for other members.
     pub fn collection_with(&self, kind: Kind, name: &str, options: Option<&Config>) -> Result<Collection> {
+        let collection = self.begin_collection(kind, name, options)?;
+        if !collection.is_readable() {
+            block_on(collection.first_sync_task(None))?;
+        }
+        Ok(collection)
+    }
+
+    /// Like [`Node::collection_with`], but leaves [`Collection::first_sync_task`] to the caller.
+    #[doc(hidden)]
+    pub fn begin_collection(&self, kind: Kind, name: &str, options: Option<&Config>) -> Result<Collection> {
         let node = self.shared().clone();
         let opened = node.services.replicas.collections.open(&node, kind, name, options)?;
-        Ok(Collection(Arc::new(Handle { node, opened, is_closed: AtomicBool::new(false) })))
+        let behaviour = self.behaviour(options);
+        let (is_closed, first_sync) = (AtomicBool::new(false), FirstSync::new(behaviour));
+        Ok(Collection(Arc::new(Handle { node, opened, is_closed, behaviour, first_sync })))
     }
 }
 
 impl Collection {
+    /// Whether the first synchronization has ended, or the edition does not wait for it.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_readable(&self) -> bool {
+        self.0.first_sync.is_done(|| self.0.opened.lock(|session| session.sync_state()))
+    }
+
+    /// Waits for the first synchronization. Without `wait`, for as long as an opening does.
+    #[doc(hidden)]
+    pub async fn first_sync_task(&self, wait: Option<Wait>) -> Result<()> {
+        let Handle { node, opened, first_sync, .. } = &*self.0;
+        let check = || {
+            self.0.check().map_err(|_| self.0.interrupted())?;
+            Ok(opened.lock(|session| (session.sync_state(), session.replica.entries().len() as u64)))
+        };
+        first_sync.wait(node, || opened.lock(|session| session.label().into()), wait, check).await
+    }
+
     pub fn kind(&self) -> Kind {
         self.0.opened.kind
     }
@@ -233,7 +272,8 @@ impl Collection {
     }
 
     /// Waits until `copies` members have `write`, and every earlier write since the collection was opened. Pass 0 for
-    /// all of this node's writes, including those loaded from `data_dir`.
+    /// all of this node's writes, including those loaded from `data_dir`. In edition 2, a member with a `data_dir`
+    /// counts only after its fsync.
     ///
     /// # Errors
     ///
@@ -241,14 +281,14 @@ impl Collection {
     /// - `E_CANCELED`: the node or the collection was closed during the call.
     /// - `E_INVALID`: there is no such write.
     pub fn wait(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
-        self.0.caller().wait(write, copies.into(), wait)
+        self.0.caller().wait(write, self.0.demand(copies, false), wait)
     }
 
     /// Like [`Collection::wait`], but counts only members that have fsynced the write, and also waits for this node's
     /// own fsync if it has a `data_dir`. `Copies::Others(0)` waits for that alone, and returns `E_STATE` without a
     /// `data_dir`.
     pub fn wait_durable(&self, write: u64, copies: Copies, wait: Wait) -> Result<()> {
-        self.0.caller().wait(write, Demand { copies, is_durable: true }, wait)
+        self.0.caller().wait(write, self.0.demand(copies, true), wait)
     }
 
     /// Non-blocking form of [`Collection::wait_durable`]. See [`Collection::wait_start`].
@@ -258,12 +298,12 @@ impl Collection {
         copies: Copies,
         f: impl FnOnce() + Send + 'static,
     ) -> Result<Option<u64>> {
-        self.0.caller().wait_start(write, Demand { copies, is_durable: true }, Box::new(f))
+        self.0.caller().wait_start(write, self.0.demand(copies, true), Box::new(f))
     }
 
     #[doc(hidden)]
     pub async fn wait_task(&self, write: u64, copies: Copies, is_durable: bool, wait: Wait) -> Result<()> {
-        self.0.caller().wait_task(write, Demand { copies, is_durable }, wait).await
+        self.0.caller().wait_task(write, self.0.demand(copies, is_durable), wait).await
     }
 
     #[doc(hidden)]
@@ -277,7 +317,7 @@ impl Collection {
     /// Returns an ID for [`Collection::stop_waiting`], or `None` without calling `f` if the members already have the
     /// write.
     pub fn wait_start(&self, write: u64, copies: Copies, f: impl FnOnce() + Send + 'static) -> Result<Option<u64>> {
-        self.0.caller().wait_start(write, copies.into(), Box::new(f))
+        self.0.caller().wait_start(write, self.0.demand(copies, false), Box::new(f))
     }
 
     /// Cancels a [`Collection::wait_start`], dropping its callback if it has not run yet.

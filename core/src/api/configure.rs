@@ -9,6 +9,12 @@ use bruit_proto::config::{self, Config};
 use bruit_proto::error::Result;
 
 impl Node {
+    /// The defaults of this node's edition, or of the one that a handle's `options` name.
+    #[doc(hidden)]
+    pub fn behaviour(&self, options: Option<&Config>) -> bruit_proto::config::Behaviour {
+        self.shared().config.lock().behaviour_with(options)
+    }
+
     /// Changes a live option at runtime. Returns `E_STATE` for an option that the reference does not mark as live.
     pub fn set(&self, key: &str, value: &str) -> Result<()> {
         self.shared().set_option(key, value)

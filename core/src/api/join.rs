@@ -2,21 +2,30 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 
 use crate::delivery::callbacks::JoinFn;
 use crate::delivery::finders::{ResolveFn, SeedsFn};
 use crate::delivery::oneshot;
-use crate::delivery::task::block_on;
+use crate::delivery::task::{block_on, sleep};
 use crate::discovery::seeds;
+use crate::net::driven::Driven;
 use crate::node::{Node, Shared};
 use crate::pending::membership::JoinResult;
 use crate::types::{NodeState, Wait};
+use bruit_os::clock;
 use bruit_proto::config::{Seed, redact};
 use bruit_proto::engine::{of_other_family, unanswered};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::outbox::Completion;
+
+/// How often a node that has settled alone checks whether it has joined since. Not derived.
+const JOIN_POLL: Duration = Duration::from_millis(20);
+
+/// After this many `join_timeout`s, even a wait without a timeout reports a wrong key. Not derived.
+const KEY_TRIES: u32 = 6;
 
 impl Node {
     /// Joins a cluster through `contacts`, in the syntax of [`Config::add_seed`](crate::Config::add_seed).
@@ -109,11 +118,12 @@ impl Node {
 
     /// Waits until this node's initial view of the cluster is complete, which the SETTLED event also reports.
     ///
-    /// A node whose seeds do not respond settles alone after `join_timeout`: check [`Node::members`], and the WARNING
-    /// event that names the seeds.
+    /// In edition 2 this is the wait of [`join`](crate::runtime::join). In edition 1, a node whose seeds do not respond
+    /// settles alone after `join_timeout`: check [`Node::members`], and the WARNING event that names the seeds.
     ///
     /// # Errors
     ///
+    /// - `E_AUTH`: in edition 2, a seed accepts connections but does not answer, as with a wrong key.
     /// - `E_REFUSED`: members rejected this node (see [`Node::refusal`]). It keeps retrying.
     /// - `E_TIMEOUT`: the view is not complete yet.
     /// - `E_CANCELED`: the node left or was stopped during the call.
@@ -124,6 +134,38 @@ impl Node {
 
     #[doc(hidden)]
     pub async fn settled_task(&self, wait: Wait) -> Result<()> {
+        let requires_join = self.shared().config.lock().behaviour().requires_join;
+        if requires_join { self.joined_task(wait).await } else { self.first_view_task(wait).await }
+    }
+
+    /// Waits until this node has a member table, or is the first member: one of its own seeds, with no sign of another.
+    #[doc(hidden)]
+    pub async fn joined_task(&self, wait: Wait) -> Result<()> {
+        let (shared, deadline) = (self.shared(), wait.deadline());
+        // A seed also accepts connections while it loads its data, or is paused.
+        let key_deadline = deadline.unwrap_or_else(|| clock::instant() + shared.config.lock().join_timeout * KEY_TRIES);
+        let mut outcome = self.first_view_task(wait).await;
+        loop {
+            if outcome.as_ref().is_err_and(|error| error.code != Code::Timeout) {
+                return outcome;
+            }
+            let state = shared.peek(|live| (live.engine.join_failure(), live.engine.is_own_seed()));
+            let (failure, is_own_seed) = state.ok_or_else(|| shared.interrupted())?;
+            let is_silent = failure.as_ref().is_some_and(|(_, is_silent)| *is_silent);
+            let (mute, now) = (shared.io().last_connected.lock().filter(|_| is_silent), clock::instant());
+            let is_late = deadline.is_some_and(|at| at <= now);
+            match (failure, mute) {
+                (_, Some(seed)) if key_deadline <= now => return Err(wrong_key(seed)),
+                (None, _) if outcome.is_ok() || is_late => return outcome,
+                (Some(_), None) if outcome.is_ok() && is_own_seed => return outcome,
+                (Some((cause, _)), _) if is_late => return Err(not_joined(&cause)),
+                _ => sleep(JOIN_POLL).await,
+            }
+            outcome = self.first_view_task(Wait::Now).await;
+        }
+    }
+
+    async fn first_view_task(&self, wait: Wait) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         if shared.state() != NodeState::Running {
@@ -247,4 +289,17 @@ impl Node {
 
 fn refusal(node: &Arc<Shared>) -> Option<String> {
     node.peek(|live| live.engine.refusal().map(String::from)).flatten()
+}
+
+/// A member never answers a packet that it cannot decrypt, so there is no better evidence.
+fn wrong_key(seed: SocketAddr) -> Error {
+    let cause = format!("{seed} accepts connections but does not answer, so its key or cluster label probably differs");
+    let remedy = "give this node the cluster's key and label, and check that a running member is at that address";
+    Error::new(Code::Auth, format!("cannot join: {cause}; {remedy}"))
+}
+
+fn not_joined(cause: &str) -> Error {
+    let remedy =
+        "start a seed or correct its address; the first member of a cluster needs no seeds, or itself among them";
+    Error::new(Code::Timeout, format!("cannot join: {cause}; {remedy}"))
 }

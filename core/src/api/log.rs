@@ -16,6 +16,7 @@ use std::time::Instant as Clock;
 
 use self::reader::Cursor;
 use super::completion::{Completion, Done};
+use super::first_sync::FirstSync;
 use super::handlers::WatchHandler;
 use crate::delivery::cancel_check;
 use crate::delivery::task::{block_on, sleep};
@@ -62,6 +63,7 @@ struct Handle {
     node: Arc<Shared>,
     log: Arc<OpenLog>,
     is_closed: AtomicBool,
+    first_sync: FirstSync,
 }
 
 impl Drop for Handle {
@@ -162,10 +164,11 @@ pub(super) fn io(error: &StoreError) -> Error {
 impl Node {
     /// Opens an event log. Members that open the same name share it. With `data_dir`, events are stored on disk.
     ///
-    /// The name has 1 to 255 bytes and no control characters.
+    /// The name has 1 to 255 bytes and no control characters. In edition 2 the call returns once the log has synchronized.
     ///
     /// # Errors
     ///
+    /// - `E_TIMEOUT`: the synchronization has made no progress for `store_timeout`. The message names the cause.
     /// - `E_STATE`: the node is not running.
     /// - `E_INVALID`: the name is invalid, or `max_message` is below 1 MiB.
     /// - `E_UNSUPPORTED`: `membership` is `partial`.
@@ -201,13 +204,48 @@ impl Node {
         options: Option<&Config>,
         store: Option<Arc<dyn Store>>,
     ) -> Result<EventLog> {
+        let log = self.begin_log(name, access, options, store)?;
+        if !log.is_readable() {
+            block_on(log.first_sync_task(None))?;
+        }
+        Ok(log)
+    }
+
+    /// Like [`Node::log_for`], but leaves [`EventLog::first_sync_task`] to the caller.
+    #[doc(hidden)]
+    pub fn begin_log(
+        &self,
+        name: &str,
+        access: Access,
+        options: Option<&Config>,
+        store: Option<Arc<dyn Store>>,
+    ) -> Result<EventLog> {
         let node = self.shared().clone();
         let log = node.services.replicas.logs.open(&node, name, access, options, store)?;
-        Ok(EventLog(Arc::new(Handle { node, log, is_closed: AtomicBool::new(false) })))
+        let first_sync = FirstSync::new(self.behaviour(options));
+        Ok(EventLog(Arc::new(Handle { node, log, is_closed: AtomicBool::new(false), first_sync })))
     }
 }
 
 impl EventLog {
+    /// Whether the first synchronization has ended, or the edition does not wait for it.
+    #[doc(hidden)]
+    pub fn is_readable(&self) -> bool {
+        self.0.first_sync.is_done(|| self.0.log.lock(|log| log.session.sync_state()))
+    }
+
+    /// Waits for the first synchronization. Without `wait`, for as long as an opening does.
+    #[doc(hidden)]
+    pub async fn first_sync_task(&self, wait: Option<Wait>) -> Result<()> {
+        let Handle { node, log, first_sync, .. } = &*self.0;
+        let check = || {
+            self.0.check().map_err(|_| self.0.interrupted())?;
+            // Retention may remove events as fast as they arrive.
+            log.lock(|log| log.check_catalog().map(|()| (log.session.sync_state(), log.log().range().end)))
+        };
+        first_sync.wait(node, || format!("log {:?}", log.name()), wait, check).await
+    }
+
     pub fn name(&self) -> &str {
         self.0.log.name()
     }

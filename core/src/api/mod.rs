@@ -12,6 +12,7 @@
 //! | `messages`, `backpressure` | messages, broadcasts, their validation and replay; blocking on a full send queue |
 //! | `requests`, `queries`, `streams` | request and reply; scatter-gather and acknowledged broadcasts; byte streams |
 //! | `collection`, `log` | CRDT maps, sets, counters and texts; the event log |
+//! | `first_sync` | how edition 2 waits for their data when it opens them |
 //! | `cache` | the partitioned cache, and exact rate limits |
 //! | `agreed` | Raft-backed keys, locks, elections and voters |
 //! | `keys`, `revocation` | encryption keys and their rotation; revoking identities |
@@ -25,6 +26,7 @@ pub(crate) mod cache;
 pub(crate) mod collection;
 pub(crate) mod completion;
 mod configure;
+mod first_sync;
 pub(crate) mod gossip;
 mod handlers;
 mod join;

@@ -50,7 +50,7 @@ impl Data {
 
     pub fn open_collection(&mut self, node: &Node, kind: Kind, name: &str) -> Result<()> {
         kind.check_keys().and(self.opened.check_unused(name))?;
-        let (collection, waker) = (node.collection(kind, name)?, self.waker.clone());
+        let (collection, waker) = (node.begin_collection(kind, name, None)?, self.waker.clone());
         let watch = collection.watch(b"", None)?;
         watch.on_ready(move || waker.wake_by_ref());
         self.opened.collections.push((name.into(), (collection, watch)));
@@ -59,7 +59,7 @@ impl Data {
 
     pub fn open_log(&mut self, node: &Node, name: &str, options: Option<&Config>) -> Result<()> {
         self.opened.check_unused(name)?;
-        let (log, waker) = (node.log_with(name, options, None)?, self.waker.clone());
+        let (log, waker) = (node.begin_log(name, Default::default(), options, None)?, self.waker.clone());
         let reader = log.read("", None)?;
         reader.on_ready(move || waker.wake_by_ref());
         self.opened.logs.push((name.into(), (log, Some(reader))));

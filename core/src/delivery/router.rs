@@ -14,7 +14,7 @@ use super::gossip_watches::GossipWatches;
 use super::history::LateListeners;
 use super::host::{Host, downgrade};
 use super::inbox::{Bounds, Inbox, Item};
-use super::logging::LogRing;
+use super::logging::{LogRing, level, write_to_stderr};
 use super::message::Message;
 use super::queue::Subject;
 use super::recent::RecentEvents;
@@ -38,6 +38,8 @@ use bruit_proto::view::Event;
 pub(crate) struct Router {
     /// The application runs the callbacks itself (`dispatch = manual`).
     pub is_manual: bool,
+    /// The program has no log sink, so warnings go to standard error unless it handles their events.
+    pub logs_to_stderr: bool,
     pub callbacks: Callbacks,
     /// The items for `callbacks`.
     pub inbox: Inbox,
@@ -67,8 +69,11 @@ impl Router {
             members: config.inbox_capacity.max(4 * config.max_members),
             bytes: config.inbox_bytes,
         };
+        let logs_to_stderr = log.is_none() && config.behaviour().warns_on_stderr;
+        let log = log.or_else(|| logs_to_stderr.then(|| LogSink::new(level::WARNING, write_to_stderr)));
         Router {
             is_manual: config.dispatch == Dispatch::Manual,
+            logs_to_stderr,
             log: LogRing::new(log.as_ref().map(|sink| sink.max_level)),
             callbacks: Callbacks::new(NEXT.fetch_add(1, Relaxed), log),
             inbox: Inbox::new(bounds, false),

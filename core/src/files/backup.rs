@@ -15,7 +15,7 @@ use bruit_proto::executor::stores;
 use bruit_store::directory::Directory;
 use bruit_store::segments::listing::names;
 
-/// An agent's rotated keys.
+/// The rotated keys.
 const KEYRING: &str = "keyring";
 
 /// Whether to restore a voter's Raft store. An old one has forgotten votes and acknowledged writes, which is unsafe in

@@ -5,8 +5,8 @@
 //! closes the logs' stores and unlocks the directory. Handles of collections and logs hold no ownership, so they may
 //! outlive `stop`.
 //!
-//! Only another process's lock fails the start. After any other failure the node starts with a WARNING, and each
-//! attempt to open a collection or a log tries again and returns the error.
+//! In edition 1, only another process's lock fails the start. After any other failure the node starts with a WARNING,
+//! and each attempt to open a collection or a log tries again and returns the error.
 
 use std::fs;
 use std::io::{
@@ -76,11 +76,13 @@ impl DataDir {
     }
 
     /// Locks the directory for a starting node. Returns the text of a WARNING if the node has to start without it.
-    pub fn lock_at_start(&self, data_dir: &str) -> Result<Option<String>> {
+    pub fn lock_at_start(&self, config: &Config) -> Result<Option<String>> {
+        let data_dir = &config.data_dir;
         let Some(ownership) = self.share().ok().filter(|_| !data_dir.is_empty()) else { return Ok(None) };
         match ownership.try_lock(data_dir) {
             Ok(_) => Ok(None),
             Err(cause @ LockError::HeldByOtherProcess) => Err(error(data_dir, cause)),
+            Err(cause) if config.behaviour().requires_data_dir => Err(error(data_dir, cause)),
             Err(cause) => Ok(Some(format!(
                 "{}; until then, no collection or log opens, and this run does not vote",
                 error(data_dir, cause).text

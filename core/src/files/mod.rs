@@ -9,6 +9,7 @@
 //! | `identity` | the identity file and its certificate |
 //! | `inventory` | lists and verifies a data directory |
 //! | `keyring` | the keys that were changed at run time |
+//! | `name` | a generated name, which edition 2 keeps |
 //! | `revocations` | the revocations that a node has learned |
 //! | `set_aside` | the keys of a Raft group that lost a merge |
 //! | `snapshot` | snapshot files, which the CLI saves and restores |
@@ -22,6 +23,7 @@ pub(crate) mod data_dir;
 pub(crate) mod identity;
 pub mod inventory;
 pub(crate) mod keyring;
+pub(crate) mod name;
 pub(crate) mod revocations;
 pub(crate) mod set_aside;
 pub(crate) mod snapshot;

@@ -136,7 +136,8 @@ impl Shared {
     }
 
     pub fn log(self: &Arc<Self>, level: i32, target: &'static str, text: impl FnOnce() -> String) {
-        if self.delivery.log.wants(level) && self.delivery.log.push(level, target, text()) {
+        let is_handled = || self.delivery.logs_to_stderr && self.delivery.callbacks.wants(EventKind::Warning.bit());
+        if self.delivery.log.wants(level) && !is_handled() && self.delivery.log.push(level, target, text()) {
             if self.delivery.is_manual {
                 self.poke_reader();
             } else {

@@ -25,6 +25,17 @@ const GRACE: Duration = Duration::from_secs(1);
 impl Shared {
     pub fn leave(self: &Arc<Self>, wait: Wait) -> Result<()> {
         self.check()?;
+        let may_block = self.state() == NodeState::Running && self.services.replicas.has_data_to_hand_over(self);
+        if wait == Wait::Now && may_block && self.config.lock().behaviour().never_blocks_at_zero {
+            let node = self.clone();
+            // It fails only if the node has stopped meanwhile.
+            let begun = self.delivery.offloaded.run(move || _ = node.drain_and_leave(wait));
+            return begun.map_err(|e| Error::io("cannot start a thread", &e));
+        }
+        self.drain_and_leave(wait)
+    }
+
+    fn drain_and_leave(self: &Arc<Self>, wait: Wait) -> Result<()> {
         let deadline = wait.deadline();
         let timeout = match wait {
             Wait::Now => LEAVE_TIME,

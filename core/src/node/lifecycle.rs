@@ -72,8 +72,11 @@ impl Shared {
         let needs_new_name = config.name.is_empty() && std::process::id() != self.creator;
         let (mut listen, mut storage_warning, mut warnings) = (None, None, Vec::new());
         let name = if needs_new_name { automatic_name() } else { Ok(self.first_name.clone()) };
-        let opened = name.and_then(|name| {
-            storage_warning = self.services.data_dir.lock_at_start(&config.data_dir)?;
+        let opened = name.and_then(|mut name| {
+            storage_warning = self.services.data_dir.lock_at_start(&config)?;
+            if config.name.is_empty() && !config.data_dir.is_empty() && config.behaviour().keeps_name {
+                name = crate::files::name::keep(&self.services.data_dir.share()?.directory(&config.data_dir)?, name)?;
+            }
             let keys = self.keys.lock().clone();
             let mut opened = open::open(self, &config, keys, self.adopt, &name)?;
             warnings = std::mem::take(&mut opened.warnings);
@@ -100,7 +103,8 @@ impl Shared {
             let text =
                 format!("{why}: anybody who can reach this node can join the cluster, read messages and forge them");
             self.emit(&Event::new(EventKind::Warning, 0).text(text.as_str()));
-            self.log(level::WARNING, "bruit::node", || text);
+            let is_routine = self.delivery.logs_to_stderr && !config.insecure_plaintext;
+            self.log(if is_routine { level::INFO } else { level::WARNING }, "bruit::node", || text);
         }
         let tls_key = Some(&config.websocket_key).filter(|path| !path.is_empty()).and_then(exposure);
         for text in config.exposed_key().map(String::from).into_iter().chain(tls_key) {

@@ -2,7 +2,7 @@
 
     import bruit
 
-    with bruit.Node("a", bind="127.0.0.1:0", seeds=["127.0.0.1:18946"]) as node:
+    with bruit.join("a", bind="127.0.0.1:0", seeds=["127.0.0.1:18946"]) as node:
         for event in node.events():
             match event:
                 case bruit.MemberJoined(member):
@@ -10,7 +10,7 @@
                 case bruit.MemberDead(member):
                     print(member.name, "is gone")
 
-Start with `Node`, or with `bruit.aio.Node` for asyncio. Nodes talk to each other directly over UDP and TCP, so there is no server
+Start with `join`, or with `bruit.aio.join` for asyncio. Nodes talk to each other directly over UDP and TCP, so there is no server
 to run. `bruit.testing` starts clusters for tests, and `bruit.sim` simulates them.
 """
 
@@ -44,6 +44,7 @@ from bruit._groups import Group
 from bruit._identity import certify, identity, install_certificate, issue_certificate, issue_revocation
 from bruit._insight import About, DeltaWatch, GossipDelta, GossipDigest, GossipExchange, GossipRound, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query
+from bruit._join import join
 from bruit._keys import MemberKeys
 from bruit._locks import Lock
 from bruit._logquery import LogStats, ReaderStats
@@ -281,6 +282,7 @@ __all__ = [
     "install_certificate",
     "issue_certificate",
     "issue_revocation",
+    "join",
     "options",
     "projections",
     "sim",

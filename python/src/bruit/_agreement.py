@@ -165,26 +165,32 @@ class Agreed(Mapping[str, bytes]):
         return found.value
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self.snapshot())
+        return iter(self._all())
 
     def __len__(self) -> int:
-        return len(self.snapshot())
+        return len(self._all())
 
     def snapshot(self, prefix: Key = "") -> dict[str, bytes]:
         """Return the keys that start with `prefix` and their values, in byte order of the keys."""
         return values_of(self._native.entries(as_bytes(prefix, "prefix")))
 
+    def _all(self) -> dict[str, bytes]:
+        return self.snapshot()
+
+    def _is_consistent(self, consistent: Optional[bool]) -> bool:
+        return self._native.reads_consistently if consistent is None else consistent
+
     def keys(self) -> KeysView[str]:
         """Return a snapshot of the keys."""
-        return self.snapshot().keys()
+        return self._all().keys()
 
     def values(self) -> ValuesView[bytes]:
         """Return a snapshot of the values."""
-        return self.snapshot().values()
+        return self._all().values()
 
     def items(self) -> ItemsView[str, bytes]:
         """Return a snapshot of the keys and values."""
-        return self.snapshot().items()
+        return self._all().items()
 
     def version(self, key: Key) -> Operand[int]:
         """Refer to a key's version in a condition of `transact`. A key with neither a value nor a holder has version 0."""
@@ -217,44 +223,50 @@ class Agreed(Mapping[str, bytes]):
 
 
 class AgreedKeys(Agreed):
-    """A key-value store replicated by Raft consensus: ``keys = node.agreed("config").refresh()``.
+    """A key-value store replicated by Raft consensus: ``keys = node.agreed("config")``.
 
         keys.put("limit", "100")
         entry = keys.entry("limit")
         keys.put("limit", "200", if_version=entry.version)      # ChangedError if another write came first
 
-    Reads use the local replica, which starts empty at the first read and may lag. To see every write committed so far, pass
-    ``consistent=True`` or call `refresh` first. Keys and values have the same types as in a `Map`.
+    In edition 2 reads are linearizable: they see every write committed so far. ``consistent=False``, the default in edition 1,
+    reads a local replica, which may lag and is empty until you call `refresh`. Keys and values have the types of a `Map`.
 
     The keys survive a restart of all voters if each has a `data_dir`.
     """
 
     @overload
-    def get(self, key: Key, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Optional[bytes]: ...
+    def get(self, key: Key, *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0) -> Optional[bytes]: ...
     @overload
-    def get(self, key: Key, default: T, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Union[bytes, T]: ...
-    def get(self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
+    def get(
+        self, key: Key, default: T, *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0
+    ) -> Union[bytes, T]: ...
+    def get(
+        self, key: Key, default: object = None, *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0
+    ) -> object:
         """Return a key's value, or `default` if it has none. The other arguments and the errors are as for `entry`."""
         return value_or(self.entry(key, consistent=consistent, timeout=timeout), default)
 
-    def entry(self, key: Key, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> Optional[AgreedEntry]:
+    def entry(self, key: Key, *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0) -> Optional[AgreedEntry]:
         """Return a key's value, version, writer and holders, or None if it has neither a value nor a holder.
 
         consistent: ask the voters instead of the local replica, which makes the read linearizable. Raises `NoQuorumError` or
-            `TimeoutError` if they do not answer within `timeout`.
+            `TimeoutError` if they do not answer within `timeout`. None means True in edition 2, and False in edition 1.
         """
-        if not consistent:
+        if not self._is_consistent(consistent):
             return super().entry(key)
         raw = self._native.consistent_entry(as_bytes(key, "key"), seconds(timeout, "timeout")).wait_result()
         return None if raw is None else made(raw)
 
-    def snapshot(self, prefix: Key = "", *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> dict[str, bytes]:
+    def snapshot(
+        self, prefix: Key = "", *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0
+    ) -> dict[str, bytes]:
         """Return the keys that start with `prefix` and their values, in byte order of the keys.
 
         consistent: ask the voters for just these keys, which makes the read linearizable and keeps no local replica. The
             errors are as for `entry`.
         """
-        if not consistent:
+        if not self._is_consistent(consistent):
             return super().snapshot(prefix)
         return values_of(self._native.consistent_entries(as_bytes(prefix, "prefix"), seconds(timeout, "timeout")).wait_result())
 

@@ -333,6 +333,14 @@ class EventLog(EventLogBase):
         """
         return self._log.redrive(group, topic).wait_result()
 
+    def settled(self: L, timeout: Optional[Duration] = None) -> L:
+        """Block until the log has synchronized, and return `self`. In edition 2, opening it has done so already.
+
+        Raises `TimeoutError`, with the cause, if that takes longer. Replication continues.
+        """
+        self._log.settled(seconds(timeout, "timeout")).wait_result()
+        return self
+
     def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """Run an anti-entropy exchange with a member now, and return the result.
 

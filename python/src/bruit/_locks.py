@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 L = TypeVar("L", bound="Lock")
 
-# Seconds to wait for the voters when trying a lock with timeout=0.
+# Seconds that `only_one` waits for the voters, at least.
 ASKING = 5.0
 
 # Seconds between the attempts of `only_one` while the voters grant nothing. Not derived.
@@ -94,12 +94,6 @@ class Acquisition:
             return claim is not None and claim.check() == 0
         except BruitError as error:
             return not isinstance(error, BusyError)
-
-
-def lock_patience(timeout: Optional[Duration]) -> tuple[bool, Optional[float]]:
-    """Return whether the claim queues behind other holders, and how many seconds the caller waits."""
-    patience = seconds(timeout, "timeout")
-    return (False, ASKING) if patience == 0 else (True, patience)
 
 
 class LockBase(Claimant):
@@ -206,8 +200,10 @@ class LockBase(Claimant):
 
     # Acquiring.
 
-    def _patience(self, timeout: Union[Duration, Default, None]) -> tuple[bool, Optional[float]]:
-        return lock_patience(self._timeout if isinstance(timeout, Default) else timeout)
+    def _patience(self, timeout: Union[Duration, Default, None] = Default.TIMEOUT) -> tuple[bool, Optional[float]]:
+        """Return whether the claim queues behind other holders, and how many seconds the caller waits."""
+        patience = seconds(self._timeout if isinstance(timeout, Default) else timeout, "timeout")
+        return (False, self._native.try_lock_timeout()) if patience == 0 else (True, patience)
 
     @contextlib.contextmanager
     def _acquiring(self) -> Iterator[Acquisition]:
@@ -390,7 +386,7 @@ class Lock(LockBase):
         self._withdraw(acquisition)
 
     def __enter__(self: L) -> L:
-        self._begin(self._unless_refused(self._attempt(*lock_patience(self._timeout))))
+        self._begin(self._unless_refused(self._attempt(*self._patience())))
         return self
 
     def __exit__(

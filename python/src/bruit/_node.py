@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union, overload
 
-from bruit import _collections, _convert, _keys, _locks, _logging, _mapof, _message, _text
+from bruit import _collections, _convert, _keys, _locks, _logging, _mapof, _message, _native, _text
 from bruit._agreement import AgreedKeys
 from bruit._bytestream import ByteStream
 from bruit._cache import Cache
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 __all__ = ["Node"]
 
 SelfNode = TypeVar("SelfNode", bound="Node")
+K = TypeVar("K")
 T = TypeVar("T")
 Validator = Callable[[Message], _message.Verdict]
 MessageHandler = Callable[[Message], object]
@@ -56,9 +57,9 @@ _MISSING: Any = object()
 
 
 class Node(NodeBase):
-    """A member of a cluster.
+    """A member of a cluster. `bruit.join` creates and starts one with the safe defaults of edition 2.
 
-        with bruit.Node("a", bind="127.0.0.1:0", seeds=["10.0.0.1:18946"], keys=[key]) as node:
+        with bruit.Node("a", edition=2, seeds=["10.0.0.1:18946"], keys=[key]) as node:
             print(node.settled(timeout=10))
             for event in node.events():
                 ...
@@ -149,7 +150,8 @@ class Node(NodeBase):
             with bruit.Node(seeds=["10.0.0.1"]) as node:
                 workers = node.settled(timeout=10).tagged("role=worker")
 
-        If no seed answers, the node settles alone. Raises:
+        In edition 2 this is the wait of `bruit.join`, and has its errors. In edition 1 the node settles alone if no seed
+        answers. Raises:
 
         - `RefusedError`: the cluster refused this node. The message gives the reason.
         - `TimeoutError`: the view is not complete yet. The node keeps joining.
@@ -654,11 +656,12 @@ class Node(NodeBase):
     def map(self, name: str) -> Map:
         """Open the replicated map with this name. See `Map`.
 
-        The first call creates a local replica, which lasts until the map is closed or the node stops. A new replica starts empty;
-        `Map.settled` waits until it has caught up.
+        The first call creates a local replica, which lasts until the map is closed or the node stops. In edition 2 the call waits
+        until the replica has synchronized. In edition 1 it starts empty, and `Map.settled` waits for that.
 
         Raises:
 
+        - `TimeoutError`: the synchronization has made no progress for `store_timeout`. The message names the cause.
         - `StateError`: the node is not running, or has a different kind of collection open under this name.
         - `InvalidError`: the name is not 1 to 255 bytes long, or contains control characters.
         - `UnsupportedError`: the node has ``membership="partial"``.
@@ -870,6 +873,30 @@ class Node(NodeBase):
     def agreed(self, name: str) -> AgreedKeys:
         """Open the consensus-backed key-value store with this name. See `AgreedKeys`. Errors are as for `lock`."""
         return AgreedKeys(self, name, self._agreed_keys(name, keep=True))
+
+    def _collection(self, kind: int, name: str, window: Optional[float] = None) -> _native.Collection:
+        opened = super()._collection(kind, name, window)
+        if (syncing := opened._first_sync()) is not None:
+            self._await_first_sync(syncing, self._opened, (kind, name, window), opened)
+        return opened
+
+    def _event_log(
+        self, name: str, given: Mapping[str, Optional[OptionValue]], rules: Optional[LogRules], store: Optional[LogStore]
+    ) -> _native.EventLog:
+        log = super()._event_log(name, given, rules, store)
+        if (syncing := log.first_sync()) is not None:
+            self._await_first_sync(syncing, self._logs, name, log)
+        return log
+
+    def _await_first_sync(self, syncing: _native.Pending[None], table: dict[K, T], key: K, opened: T) -> None:
+        """A failed opening leaves nothing open, once no other thread waits for it."""
+        try:
+            syncing.wait_result()
+        except BruitError:
+            with self._lock:
+                if table.get(key) is opened:
+                    del table[key]
+            raise
 
     def __enter__(self: SelfNode) -> SelfNode:
         if self._must_start():

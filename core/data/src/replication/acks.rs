@@ -108,6 +108,7 @@ pub struct Goal {
     pub is_total: bool,
     pub copies: Copies,
     pub is_durable: bool,
+    counts_diskless: bool,
     /// A replica that has skipped a log's events without storing them does not count.
     needs_events: bool,
     /// The caller waits for all writes, not a specific one.
@@ -116,19 +117,28 @@ pub struct Goal {
 
 impl Goal {
     /// The goal for one write, or for all of this node's writes if `write` is 0. `last` is this opening's last write.
-    pub fn new(write: u64, last: u64, Demand { copies, is_durable }: Demand) -> Goal {
+    pub fn new(write: u64, last: u64, Demand { copies, is_durable, counts_diskless }: Demand) -> Goal {
         Goal {
             seq: if write == 0 { last } else { write },
             is_total: write == 0,
             copies,
             is_durable,
+            counts_diskless,
             needs_events: copies != Copies::Others(0),
             is_for_all: write == 0,
         }
     }
 
     pub fn of_write(seq: u64, copies: Copies) -> Goal {
-        Goal { seq, is_total: false, copies, is_durable: false, needs_events: false, is_for_all: false }
+        Goal {
+            seq,
+            is_total: false,
+            copies,
+            is_durable: false,
+            counts_diskless: false,
+            needs_events: false,
+            is_for_all: false,
+        }
     }
 }
 
@@ -273,7 +283,8 @@ impl Acks {
     /// A log's replicas answer only for fsynced events anyway.
     fn strengthened(&self, goal: Goal) -> Goal {
         let is_quorum = self.replicas.stores().is_some() && !matches!(goal.copies, Copies::Others(_));
-        Goal { is_durable: goal.is_durable || is_quorum && !self.replicas.is_log(), ..goal }
+        let counts_diskless = goal.counts_diskless && !is_quorum;
+        Goal { is_durable: goal.is_durable || is_quorum && !self.replicas.is_log(), counts_diskless, ..goal }
     }
 
     pub fn stop_waiting(&mut self, id: u64) {
@@ -345,7 +356,7 @@ impl Acks {
         }
         if self.is_unsynced(goal) {
             causes.push("this node's own copy is not on disk yet".into());
-        } else if goal.is_durable {
+        } else if goal.is_durable && !goal.counts_diskless {
             causes.push("only upgraded members with a working data_dir confirm a durable write".into());
         }
         if let Some(audience) = self.own_audiences(goal.seq).find(|&one| !self.has_copies(goal, Some(one))) {
@@ -389,9 +400,10 @@ impl Acks {
             !holder.is_leaving && self.replicas.stores().is_none_or(is_seated)
         };
         let holder = self.holder(peer).filter(|holder| counts(holder) && self.has_event(peer, goal));
+        let needs_disk = goal.is_durable && (!goal.counts_diskless || self.replicas.has_stored_copy(&peer.name));
         holder
             .filter(|_| self.has_passed_openings(peer, goal))
-            .is_some_and(|holder| self.suffices(if goal.is_durable { holder.on_disk } else { holder.in_memory }, goal))
+            .is_some_and(|holder| self.suffices(if needs_disk { holder.on_disk } else { holder.in_memory }, goal))
     }
 
     fn store_meets(&self, stores: &Stores, seat: &Seat, goal: Goal) -> bool {
@@ -454,7 +466,7 @@ impl Acks {
         // itself.
         let is_set_stored = self.replicas.unstored_growth().is_none();
         let is_set_firm = || self.replicas.others().is_some() && is_set_stored;
-        let lacks_own = usize::from(goal.is_durable && self.disk.is_none());
+        let lacks_own = usize::from(goal.is_durable && !goal.counts_diskless && self.disk.is_none());
         match goal.copies {
             Copies::Others(1..) if !is_set_stored => false,
             Copies::Others(wanted) => {

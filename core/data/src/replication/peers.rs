@@ -14,6 +14,7 @@ use super::partners::{Choice, Partners};
 use super::survey::Survey;
 use super::version_vector::{VersionVector, Writer};
 use crate::replication::exchange::{Ended, Exchanges};
+use bruit_base::config::Behaviour;
 use bruit_base::id::{NodeName, RunId};
 pub use bruit_base::outbox::Outgoing;
 use bruit_base::rng::Rng;
@@ -56,11 +57,21 @@ pub struct Demand {
     pub copies: Copies,
     /// Only fsynced copies count, and this member's own must be one if it has a journal.
     pub is_durable: bool,
+    /// With `is_durable`, the copy of a member without a disk counts too.
+    pub counts_diskless: bool,
+}
+
+impl Demand {
+    /// What an application's wait for a collection means. `is_durable`: it has asked for fsynced copies.
+    pub fn new(copies: Copies, is_durable: bool, behaviour: Behaviour) -> Demand {
+        let counts_diskless = behaviour.waits_for_disks && !is_durable;
+        Demand { copies, is_durable: is_durable || counts_diskless, counts_diskless }
+    }
 }
 
 impl From<Copies> for Demand {
     fn from(copies: Copies) -> Demand {
-        Demand { copies, is_durable: false }
+        Demand { copies, is_durable: false, counts_diskless: false }
     }
 }
 

@@ -25,7 +25,7 @@ use alloc::vec::Vec;
 
 use self::batching::{Batching, Dispatch, Policy};
 use self::parked::{Descriptor, Parked};
-pub use self::report::{Report, Severity};
+pub use self::report::{Report, Severity, SyncState};
 use bruit_base::blob::Blob;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::{NodeName, RunId};
@@ -465,7 +465,8 @@ impl<R: Replicated + ?Sized> Session<R> {
             let text = format!("there is no {noun} {write} of this node: the last is {last}, and 0 stands for all");
             return Err(Error::new(Code::Invalid, text));
         }
-        if demand.is_durable && demand.copies == Copies::Others(0) && self.home == Home::Memory {
+        let needs_disk = demand.is_durable && !demand.counts_diskless;
+        if needs_disk && demand.copies == Copies::Others(0) && self.home == Home::Memory {
             let text = format!("{}: this node has no data_dir; set it, or wait for another member", self.label);
             return Err(Error::new(Code::State, text));
         }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::{Home, Phase, Replicated, Session};
 use bruit_base::id::NodeName;
+use bruit_base::sorted::SortedSet;
 use bruit_base::view::MemberState;
 use bruit_data::replication::catalog::Seat;
 use bruit_data::replication::catch_up::Shortfall;
@@ -30,6 +31,16 @@ pub enum Severity {
     Alone,
     Warning,
     Error,
+}
+
+/// How far the first synchronization has come.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SyncState {
+    /// With the likely cause and the remedy, should it take too long.
+    Running(Option<(String, &'static str)>),
+    /// With the cause and the remedy.
+    Stalled(String, &'static str),
+    Done,
 }
 
 impl<R: Replicated + ?Sized> Session<R> {
@@ -99,6 +110,25 @@ impl<R: Replicated + ?Sized> Session<R> {
             cause,
             "open it on that member again, or, if the member is gone for good, forget it to go on without the rest",
         ))
+    }
+
+    /// An empty replica is not synchronized while a member that is down has a stored copy.
+    pub fn sync_state(&self) -> SyncState {
+        let replicas = &self.acks().replicas;
+        if !self.replica.is_complete() {
+            return match self.catch_up_stall() {
+                Some((cause, remedy)) => SyncState::Stalled(cause, remedy),
+                None => SyncState::Running(replicas.stores().map(|_| self.store_obstacle())),
+            };
+        }
+        let holders = SortedSet::from_iter(replicas.holders_down().chain(replicas.awaited_holders()));
+        match list(holders.into_iter()).filter(|_| !self.replica.has_data() && replicas.stores().is_none()) {
+            Some(holders) => SyncState::Stalled(
+                format!("it is stored in the data_dir of {holders}"),
+                "open it there again, or `bruit forget` a member that is gone for good",
+            ),
+            None => SyncState::Done,
+        }
     }
 
     /// Why a call to the declared stores does not succeed, and the remedy.

@@ -13,7 +13,7 @@ use bruit_proto::replication::ack_messages::StoreKey;
 use bruit_proto::replication::acks::Goal;
 use bruit_proto::replication::enrollment::{Mutant, Rules};
 use bruit_proto::replication::hand_over::Verdict;
-use bruit_proto::replication::peers::Copies;
+use bruit_proto::replication::peers::{Copies, Demand};
 use bruit_proto::replication::version_vector::{Dot, VersionVector};
 use bruit_proto::rng::Rng;
 use bruit_sim::disk::Disk;
@@ -109,7 +109,7 @@ impl Cluster {
     }
 
     /// Whether the wait ends within that time. The simulation stops at the moment when it does.
-    fn wait(&mut self, i: NodeIndex, dot: Dot, copies: Copies, time: Duration) -> bool {
+    fn wait(&mut self, i: NodeIndex, dot: Dot, copies: impl Into<Demand>, time: Duration) -> bool {
         let Some(id) = self.world.begin_wait(i, *MAP, dot.seq, copies).unwrap() else { return true };
         let is_confirmed = self.world.run_until(time, |world| world.take_confirmed(i).contains(&id)).is_some();
         self.world.stop_waiting(i, *MAP, id);
@@ -748,4 +748,35 @@ fn members_that_open_together_on_a_jittery_network_do_not_warn_of_each_other() {
         (0..2).flat_map(|i| world.take_told(i).reports).next().map(|report| (seed, report.text))
     });
     assert_eq!(Vec::from_iter(failures), []);
+}
+
+/// Whether every disk has a write that all replicas have confirmed, after a power cut at that moment. Each bit of `layout`
+/// gives one of three replicas a disk.
+fn disks_have_what_was_confirmed(layout: u64, edition: u32) -> bool {
+    let mut cluster = Cluster::new(layout, None);
+    let disks = [0, 1, 2].map(|i| (layout >> i & 1 == 1).then(|| Disk::new(i)));
+    for (i, disk) in disks.iter().enumerate() {
+        cluster.member(&[0][..i.min(1)]);
+        cluster.open_on(i, disk.as_ref(), None);
+    }
+    cluster.world.run_for(A_WHILE);
+    // It makes the writer ask for in-memory acknowledgements along with its next write.
+    assert!(cluster.confirms(0, Copies::All));
+    let mut config = Config::new();
+    config.imply_edition(edition);
+    let put = |map: &mut Replica, now| Dot { writer: map.writer(), seq: map.put(now, b"last", b"v", None).unwrap() };
+    let dot = cluster.world.use_replica(0, *MAP, put).unwrap();
+    assert!(cluster.wait(0, dot, Demand::new(Copies::All, false, config.behaviour()), A_WHILE), "layout {layout}");
+    (0..3).for_each(|i| cluster.world.power_off(i));
+    disks.iter().enumerate().filter(|(_, disk)| disk.is_some()).all(|(i, disk)| {
+        cluster.world.restart(i, None);
+        cluster.open_on(i, disk.as_ref(), None);
+        cluster.map(i).entries().get(b"last").is_some()
+    })
+}
+
+#[test]
+fn a_wait_of_edition_2_is_fsynced_wherever_there_is_a_disk() {
+    assert!((0..8).all(|layout| disks_have_what_was_confirmed(layout, 2)));
+    assert!((1..8).all(|layout| !disks_have_what_was_confirmed(layout, 1)));
 }

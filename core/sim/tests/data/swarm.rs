@@ -53,6 +53,14 @@ fn stores_keep_what_their_clients_have_confirmed() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn so_do_the_stores_that_the_voters_of_edition_2_found() {
+    for seed in crate::seeds(3) {
+        assert_eq!(bruit_sim::swarm::stores::run_in_edition(seed, None, 2).failure, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
 }

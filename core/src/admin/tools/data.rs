@@ -112,7 +112,7 @@ fn agreed(node: &Node, job: &mut Job, name: &str) -> Result<()> {
     job.begin()?;
     // The copy has nothing before the first answer of the voters.
     let fresh = keys.refresh(Wait::For(REFRESH));
-    for entry in keys.list(b"")? {
+    for entry in keys.list_local(b"")? {
         let holders = entry.holders.iter().map(|(name, fence)| (name.to_string(), Value::from(*fence)));
         let item = json!({
             "key": String::from_utf8_lossy(&entry.key),

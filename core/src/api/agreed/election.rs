@@ -69,7 +69,7 @@ impl AgreedKeys {
             queue.note_news();
             Ok(Box::new(move || {
                 let change = match watch.pop() {
-                    Some(Note::Key(key)) => match watch.keys.get(&key) {
+                    Some(Note::Key(key)) => match watch.keys.get_local(&key) {
                         Ok(entry) => entry.map_or_else(|| AgreedChange::Gone(key.to_vec()), AgreedChange::Put),
                         // The node is stopping.
                         Err(_) => return,

@@ -9,6 +9,7 @@ use super::{AgreedKeys, LockDelay, millis};
 use crate::delivery::notifier::Notifier;
 use crate::delivery::task::timeout;
 use crate::delivery::watch::WatchQueue;
+use crate::node::handle::InternalHandle;
 use crate::node::work::Work;
 use crate::node::{Live, Node, Shared};
 use crate::pending::agreements::Claimant;
@@ -21,8 +22,11 @@ use bruit_proto::error::Result;
 use bruit_proto::outbox::{Agreed, Completion};
 use bruit_proto::wire::agreement::{Answer, Bytes};
 
-/// How long a try-lock waits for the voters to respond.
+/// How long a try-lock waits for the voters to respond, in edition 1.
 const TRY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The same in edition 2, in Raft heartbeats. It is the shortest election timeout, which a working leader stays within.
+const TRY_LOCK_HEARTBEATS: u32 = 5;
 
 /// A held or pending lock, semaphore permit or leadership, backed by a lease. Dropping it releases it.
 pub struct Claimed {
@@ -81,10 +85,22 @@ impl AgreedKeys {
     pub fn lock(&self, key: &[u8], wait: Wait) -> Result<Claimed> {
         let waits = wait != Wait::Now;
         // Even a try-lock needs a round trip to the voters.
-        let wait = if waits { wait } else { Wait::For(TRY_LOCK_TIMEOUT) };
+        let wait = if waits { wait } else { Wait::For(self.try_lock_timeout()?) };
         let claimed = self.claim(key, Claim { waits, ..Claim::default() })?;
         claimed.wait(wait)?;
         Ok(claimed)
+    }
+
+    /// How long a try-lock gives the voters. In edition 2, `E_NO_QUORUM` if they are known to be down.
+    #[doc(hidden)]
+    pub fn try_lock_timeout(&self) -> Result<Duration> {
+        self.node().check()?;
+        let config = self.node().config.lock().clone();
+        if !config.behaviour().never_blocks_at_zero {
+            return Ok(TRY_LOCK_TIMEOUT);
+        }
+        InternalHandle::new(self.node()).check_quorum()?;
+        Ok(config.quorum_heartbeat * TRY_LOCK_HEARTBEATS)
     }
 
     /// Async form of [`AgreedKeys::lock`], for any executor. The claim is submitted immediately, and errors surface

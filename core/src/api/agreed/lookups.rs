@@ -47,7 +47,7 @@ impl AgreedKeys {
         match look_up(self.node(), Lookup::Key(self.key(key)), wait.deadline()).await? {
             Some(Found::Key(found)) => Ok(found.map(|found| entry(&found, self.0.prefix.len()))),
             // A voter speaks protocol 2.
-            _ => self.refresh_task(wait).await.and_then(|()| self.get(key)),
+            _ => self.refresh_task(wait).await.and_then(|()| self.get_local(key)),
         }
     }
 

@@ -111,7 +111,7 @@ impl Source for KeyChanges {
     fn try_next(&self) -> Result<Option<KeyChange>> {
         while let Some(note) = self.pop() {
             let Note::Key(key) = note else { continue };
-            return match self.keys.get(&key) {
+            return match self.keys.get_local(&key) {
                 Err(_) if self.keys.0.check_open().is_err() => Ok(None),
                 entry => Ok(Some((key.to_vec(), entry?))),
             };

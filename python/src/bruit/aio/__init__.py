@@ -1,7 +1,7 @@
 """The asyncio API. It mirrors `bruit`, with a coroutine in place of every method that waits.
 
-    async with bruit.aio.Node("a", bind="127.0.0.1:0", seeds=[...]) as node:
-        print(await node.settled(timeout=10))
+    async with bruit.aio.join("a", bind="127.0.0.1:0", seeds=[...]) as node:
+        flags = await node.map("flags").settled(timeout=10)
         async for event in node.events():
             ...
         print((await node.request("b", b"2+3", topic="sum")).data)
@@ -33,6 +33,7 @@ from bruit._convert import Duration, Key, OptionValue, Tags, seconds
 from bruit._groups import States
 from bruit._insight import Ticks
 from bruit._iterators import EventStream, MessageStream
+from bruit._join import EDITION
 from bruit._keys import MemberKeys
 from bruit._logstore import LogRules, LogStore
 from bruit._loop_waker import finished
@@ -58,6 +59,7 @@ from bruit.aio._handlers import (
     Subscription,
     ValidationSubscription,
 )
+from bruit.aio._join import Joining
 from bruit.aio._mapof import INNER, MapOf
 from bruit.aio._sending import request, when_writable
 from bruit.errors import BruitError, IoError, TimeoutError
@@ -85,6 +87,7 @@ __all__ = [
     "Subscription",
     "Text",
     "Write",
+    "join",
     "worker",
 ]
 
@@ -502,7 +505,10 @@ class Node(NodeBase):
         return Cache(self._cache(name, max_bytes, copies), timeout)
 
     def map(self, name: str) -> Map:
-        """See `bruit.Node.map`."""
+        """Like `bruit.Node.map`, but never waits: ``flags = await node.map("flags").settled(10)``.
+
+        In edition 2, a read before the first synchronization raises `BusyError` instead of reporting keys as missing.
+        """
         return Map(self._collection(MAP, name), self)
 
     @overload
@@ -668,6 +674,16 @@ class Node(NodeBase):
             if error is None:
                 raise
             _logging.say(logging.WARNING, "%s", failed)
+
+
+def join(name: Optional[str] = None, *, timeout: Optional[Duration] = 30.0, **options: Any) -> Joining:
+    """Like `bruit.join`: ``async with bruit.aio.join(...) as node``, or ``node = await bruit.aio.join(...)``.
+
+    Opening a collection or a log does not block the event loop, so await its ``settled()`` before the first read. Reads of
+    agreed keys are coroutines too. Cancelling the call stops the node.
+    """
+    options.setdefault("edition", EDITION)
+    return Joining(Node(name, **options), seconds(timeout, "timeout"))
 
 
 def worker(

@@ -18,12 +18,12 @@ from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
 from bruit._elections import LOOK, ElectionBase, Following, Leadership, MayLead
 from bruit._iterators import resolve
-from bruit._locks import ASKING, RETRY, Acquisition, Deadline, Default, LockBase, Refusal, lock_patience
+from bruit._locks import ASKING, RETRY, Acquisition, Deadline, Default, LockBase, Refusal
 from bruit._loop_waker import TIMER_MAX, finished
 from bruit._metadata import OwnMeta
 from bruit._transactions import Comparison, Delete, Put, as_bytes, native_transaction, writes_of
 from bruit.aio._handlers import Subscription
-from bruit.errors import BusyError, NoQuorumError, TimeoutError
+from bruit.errors import BusyError, NoQuorumError, StateError, TimeoutError
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec
@@ -75,11 +75,29 @@ def _resolve_from_any_thread(waiter: weakref.ref[asyncio.Future[None]]) -> None:
 class AgreedKeys(Agreed):
     """The asyncio version of `bruit.AgreedKeys`.
 
-        keys = await node.agreed("config").refresh()
+        keys = node.agreed("config")
         await keys.put("limit", "100")
+        print(await keys.get("limit", consistent=True))
 
-    Local reads need no ``await``: ``keys["limit"]``. Linearizable reads do: ``await keys.get("limit", consistent=True)``.
+    Linearizable reads are coroutines, and local reads are not. Edition 2 reads linearizably unless you pass
+    ``consistent=False``, so ``keys["limit"]``, ``in`` and iteration raise `StateError` there. Type checkers cannot know the
+    edition, and need the argument.
     """
+
+    def __getitem__(self, key: Key) -> bytes:
+        self._check_local()
+        return super().__getitem__(key)
+
+    def _all(self) -> dict[str, bytes]:
+        self._check_local()
+        return super()._all()
+
+    def _check_local(self) -> None:
+        if self._native.reads_consistently:
+            raise StateError(
+                f"agreed keys {self._name!r}: a linearizable read must be awaited; use `await keys.get(key)` or "
+                "`await keys.snapshot()`, or pass them consistent=False for the local copy"
+            )
 
     @overload
     def get(self, key: Key, default: None = None, *, consistent: Literal[False] = False) -> Optional[bytes]: ...
@@ -93,9 +111,13 @@ class AgreedKeys(Agreed):
     def get(
         self, key: Key, default: T, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
     ) -> Coroutine[Any, Any, Union[bytes, T]]: ...
-    def get(self, key: Key, default: object = None, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
-        """See `bruit.AgreedKeys.get`. With ``consistent=True``, await the result."""
-        return self._consistent_value(key, default, timeout) if consistent else value_or(self.entry(key), default)
+    def get(
+        self, key: Key, default: object = None, *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0
+    ) -> object:
+        """See `bruit.AgreedKeys.get`. Await the result of a linearizable read."""
+        if self._is_consistent(consistent):
+            return self._consistent_value(key, default, timeout)
+        return value_or(super().entry(key), default)
 
     @overload
     def entry(self, key: Key, *, consistent: Literal[False] = False) -> Optional[AgreedEntry]: ...
@@ -103,9 +125,9 @@ class AgreedKeys(Agreed):
     def entry(
         self, key: Key, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
     ) -> Coroutine[Any, Any, Optional[AgreedEntry]]: ...
-    def entry(self, key: Key, *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
-        """See `bruit.AgreedKeys.entry`. With ``consistent=True``, await the result."""
-        return self._consistent_entry(key, timeout) if consistent else super().entry(key)
+    def entry(self, key: Key, *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0) -> object:
+        """See `bruit.AgreedKeys.entry`. Await the result of a linearizable read."""
+        return self._consistent_entry(key, timeout) if self._is_consistent(consistent) else super().entry(key)
 
     @overload
     def snapshot(self, prefix: Key = "", *, consistent: Literal[False] = False) -> dict[str, bytes]: ...
@@ -113,9 +135,9 @@ class AgreedKeys(Agreed):
     def snapshot(
         self, prefix: Key = "", *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
     ) -> Coroutine[Any, Any, dict[str, bytes]]: ...
-    def snapshot(self, prefix: Key = "", *, consistent: bool = False, timeout: Optional[Duration] = 10.0) -> object:
-        """See `bruit.AgreedKeys.snapshot`. With ``consistent=True``, await the result."""
-        return self._consistent_values(prefix, timeout) if consistent else super().snapshot(prefix)
+    def snapshot(self, prefix: Key = "", *, consistent: Optional[bool] = None, timeout: Optional[Duration] = 10.0) -> object:
+        """See `bruit.AgreedKeys.snapshot`. Await the result of a linearizable read."""
+        return self._consistent_values(prefix, timeout) if self._is_consistent(consistent) else super().snapshot(prefix)
 
     async def put(
         self,
@@ -250,7 +272,7 @@ class Lock(LockBase):
         self._withdraw(acquisition)
 
     async def __aenter__(self: L) -> L:
-        self._begin(self._unless_refused(await self._attempt(*lock_patience(self._timeout))))
+        self._begin(self._unless_refused(await self._attempt(*self._patience())))
         return self
 
     async def __aexit__(self, kind: object, error: Optional[BaseException], trace: object) -> None:

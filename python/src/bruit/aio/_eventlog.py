@@ -92,6 +92,11 @@ class EventLog(EventLogBase):
         """See `bruit.EventLog.redrive`. A cancelled call may still redrive."""
         return await finished(self._log.redrive(group, topic))
 
+    async def settled(self, timeout: Optional[Duration] = None) -> EventLog:
+        """See `bruit.EventLog.settled`: ``orders = await node.log("orders").settled(10)``."""
+        await finished(self._log.settled(seconds(timeout, "timeout")))
+        return self
+
     async def exchange(self, member: Optional[str] = None, timeout: Optional[Duration] = None) -> Exchange:
         """See `bruit.EventLog.exchange`."""
         start = functools.partial(self._log.exchange_start, member)

@@ -36,9 +36,8 @@ impl Enrollment {
     /// Records the missing stores when this opening settles without a complete replica. If it began before a store's
     /// crash was detected, other members have counted it as a second copy, and do not report that store.
     pub(in crate::replication) fn note_unheard(&mut self) {
-        let is_stored =
-            |name| self.census().and_then(|census| census.get(name)?.holdings.state_of(self.store_key)).is_some();
-        self.unheard = self.missing.iter().filter(|&name| is_stored(name) && self.stores.is_none()).cloned().collect();
+        let is_stored = |name: &&NodeName| self.has_stored_copy(name) && self.stores.is_none();
+        self.unheard = self.missing.iter().filter(is_stored).cloned().collect();
     }
 
     /// The missing members of the set, and the holders.
@@ -180,6 +179,11 @@ impl Enrollment {
     pub fn unseated_closers(&self) -> impl Iterator<Item = &NodeName> {
         let members = self.census().filter(|_| self.retention.is_none()).into_iter().flat_map(|census| &census.members);
         members.filter(|one| one.has_closed(self.store_key, self.peers())).map(|one| &one.name)
+    }
+
+    /// Whether that member has announced a copy in its `data_dir`.
+    pub fn has_stored_copy(&self, name: &NodeName) -> bool {
+        self.census().and_then(|census| census.get(name)?.holdings.state_of(self.store_key)).is_some()
     }
 
     pub fn is_store(&self, name: &NodeName) -> bool {

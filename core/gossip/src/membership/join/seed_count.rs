@@ -96,10 +96,13 @@ impl Contacts {
     /// Whether this node is the first of its cluster: it is one of its own seeds or has none, and nothing runs at the
     /// others.
     pub fn is_first(&self, members: &Members, names: &[String]) -> bool {
-        let is_seed = self.seeds.iter().any(|seed| seed.reach.has_own)
+        self.is_own_seed(names) && !self.count_seeds(members).has_silent
+    }
+
+    pub fn is_own_seed(&self, names: &[String]) -> bool {
+        self.seeds.iter().any(|seed| seed.reach.has_own)
             || names.iter().any(|name| matches!(config::Seed::parse(name), Ok(config::Seed::Link(_))))
-            || names.iter().all(|name| name == REMEMBERED);
-        is_seed && !self.count_seeds(members).has_silent
+            || names.iter().all(|name| name == REMEMBERED)
     }
 
     /// Whether a member has admitted this node, but its table is still on its way, or no seed is left to send it.

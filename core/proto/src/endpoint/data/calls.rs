@@ -149,7 +149,7 @@ impl Endpoint {
         timeout: Duration,
     ) -> Result<u64> {
         self.look(collection, |_| Ok(()))?;
-        self.wait_for(now, collection, write, Demand { copies, is_durable: true }, timeout)
+        self.wait_for(now, collection, write, Demand { is_durable: true, ..copies.into() }, timeout)
     }
 
     #[inline]

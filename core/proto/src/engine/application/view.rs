@@ -56,6 +56,8 @@ pub(in crate::engine) enum Warning {
     Abstention,
     /// This voter has no store, but other voters do.
     NoStore,
+    /// The voters of a new cluster do not all offer to be stores.
+    OfferEnded,
     /// A join handler has not seen all metadata.
     Admission,
     /// The voters are waiting for `reset_voters`.

@@ -118,6 +118,9 @@ impl Engine {
                 agreement.option.is_unchecked = true;
             }
         }
+        if !is_restored && fault.is_none() {
+            self.offer_to_store(now);
+        }
         if is_restored && fault.is_none() {
             return Some(format!(
                 "the Raft store {}/{FILE} was restored from a snapshot. The voters start from it once all are up, but discard it \

@@ -29,6 +29,10 @@ impl Engine {
         self.agreement.group.iter().flat_map(|group| group.machine().held()).take(most).collect()
     }
 
+    pub fn is_own_seed(&self) -> bool {
+        self.joining.contacts.is_own_seed(&self.config.seeds)
+    }
+
     /// If this node should have joined a cluster but never has, returns the cause, and whether a seed has not answered.
     pub fn join_failure(&self) -> Option<(String, bool)> {
         let (contacts, seeds) = (&self.joining.contacts, &self.config.seeds);
@@ -40,14 +44,13 @@ impl Engine {
         Some((cause, contacts.has_mute_seed()))
     }
 
-    /// Whether this node is alone, and has lost members that may still run.
-    pub fn is_isolated(&self) -> bool {
-        let contacts = &self.joining.contacts;
+    /// If this node is alone, how many members it has lost that may still run.
+    pub fn isolation(&self) -> Option<usize> {
+        let contacts = Some(&self.joining.contacts).filter(|_| self.members.live_len() == 1)?;
+        let dead = self.members.gone().filter(|(_, entry)| entry.status == MemberState::Dead).count();
         // Once the dead are forgotten, it is judged like a node that starts.
-        let misses_seeds = || contacts.has_mute_seed() || !contacts.is_first(&self.members, &self.config.seeds);
-        self.members.live_len() == 1
-            && (self.members.gone().any(|(_, entry)| entry.status == MemberState::Dead)
-                || contacts.load().1 > 0 && misses_seeds())
+        let misses_seeds = contacts.has_mute_seed() || !contacts.is_first(&self.members, &self.config.seeds);
+        Some(dead + if misses_seeds { contacts.load().1 } else { 0 }).filter(|&lost| lost > 0)
     }
 
     /// Whether no member has answered since this node's last probe failed.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Disk, Opened};
+use super::{Disk, Opened, Stance};
 use crate::engine::Engine;
 use bruit_base::config::SEATS_MAX;
 use bruit_base::error::{Code, Error, Result};
@@ -176,9 +176,10 @@ impl Engine {
     pub fn expects_stores(&self) -> bool {
         let stores = &self.stores;
         stores.is_active
-            && (self.own_marker().is_declared
+            && (self.own_marker().is_declared()
+                || stores.is_offered
                 || stores.next.as_ref().is_some_and(|next| next.epoch > 0)
-                || stores.markers.iter().any(|peer| peer.marker.is_declared))
+                || stores.markers.iter().any(|peer| peer.marker.is_declared()))
     }
 
     /// Whether this member is known to be a client, which writes no files for what it opens.
@@ -209,7 +210,7 @@ impl Engine {
                 None => catalog.seats().any(|it| it.name == name),
             };
             StoreStatus {
-                is_up: seat.is_some(),
+                is_up: seat.is_some() || marker.is_some_and(|marker| marker.stance == Stance::Offering),
                 counts: catalog.is_some_and(is_seated),
                 is_synced: marker.zip(catalog).is_some_and(|(marker, catalog)| marker.synced >= catalog.changed_at),
                 is_leaving: catalog.is_some_and(|catalog| !catalog.target().contains(&name)),

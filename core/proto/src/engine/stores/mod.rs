@@ -7,12 +7,14 @@
 //! |---|---|
 //! | `changes` | which edits are due |
 //! | `deletions` | keeps deleted data from returning |
+//! | `offer` | founds the stores of a new cluster of edition 2 |
 //! | `proposal` | commits them through Raft |
 //! | `calls` | the application's and the executor's interface |
 
 mod calls;
 mod changes;
 mod deletions;
+mod offer;
 mod proposal;
 
 use alloc::string::String;
@@ -46,6 +48,10 @@ const RETRY: u32 = 5;
 pub(super) struct Stores {
     /// Some member publishes a marker, or this one has the option or a catalog.
     pub is_active: bool,
+    /// This voter offers to be a store.
+    is_offering: bool,
+    /// Some voter does, and no voter is known not to.
+    is_offered: bool,
     catalog: Option<Arc<Catalog>>,
     rank: (u64, u64),
     /// A later catalog, which the executor has yet to store.
@@ -101,8 +107,7 @@ struct Opened {
 /// What a member publishes. That of a client changes only with the [landmark](Catalog::landmark).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Marker {
-    /// The cluster has stores, or this member's option names some.
-    is_declared: bool,
+    stance: Stance,
     landmark: u64,
     /// The [rank](Catalog::rank) of a store's catalog.
     rank: (u64, u64),
@@ -110,6 +115,25 @@ struct Marker {
     synced: u64,
     /// The member has something open that no majority of the stores has copied yet.
     is_creating: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Stance {
+    #[default]
+    None,
+    /// The cluster has stores, or this member's option names some.
+    Declared,
+    Offering,
+}
+
+impl Marker {
+    fn of(entry: &Entry) -> Option<Marker> {
+        ack_messages::read(entry.metadata.stores()?).ok()?
+    }
+
+    fn is_declared(&self) -> bool {
+        self.stance == Stance::Declared
+    }
 }
 
 /// A live member that publishes a marker.
@@ -215,12 +239,13 @@ impl Engine {
 
     fn review_stores(&mut self, now: Now, is_late: bool, out: &mut Outbox) {
         self.read_markers();
+        self.review_offers(now, out);
         let is_exchanging = self.exchange_catalog(now, out);
         let is_proposing = self.propose(now, out);
         self.publish_marker(now);
         let has_chores = self.has_unsaved_identity() || self.stores.next.is_some() || self.lacks_sync();
         self.stores.has_chores |= has_chores && (is_late || self.stores.failure.is_none());
-        let is_waiting = is_exchanging || is_proposing || has_chores;
+        let is_waiting = is_exchanging || is_proposing || has_chores || self.stores.is_offering;
         let pending = self.stores.deadline.filter(|_| !is_late);
         self.stores.deadline = is_waiting.then(|| pending.unwrap_or(now.mono + self.config.gossip_interval * RETRY));
     }
@@ -248,7 +273,7 @@ impl Engine {
         let deleted_at = catalog.and_then(|catalog| catalog.deletions.last()).map_or(0, |&(_, version)| version);
         let (mut markers, mut stale) = (Vec::new(), SortedSet::new());
         for (_, entry) in self.members.iter().filter(|(_, it)| it.run != me && (it.is_live() || deleted_at > 0)) {
-            let marker = entry.metadata.stores().and_then(|bytes| ack_messages::read::<Marker>(bytes).ok()?);
+            let marker = Marker::of(entry);
             let may_write = self.role_in(entry) > Role::ReadOnly;
             // A read-only member publishes no marker.
             let landmark = marker.map_or(if may_write { 0 } else { u64::MAX }, |marker| marker.landmark);
@@ -262,7 +287,7 @@ impl Engine {
         let is_behind = markers.iter().any(|peer| peer.marker.landmark > catalog.map_or(0, Catalog::landmark))
             && !self.stores.rules.lack(Mutant::HearsStaleMembers);
         let (stores, expected) = (&mut self.stores, self.config.stores.is_empty());
-        let declares = |markers: &[Peer]| expected && markers.iter().any(|peer| peer.marker.is_declared);
+        let declares = |markers: &[Peer]| expected && markers.iter().any(|peer| peer.marker.is_declared());
         let is_news =
             (&stale, is_behind, declares(&markers)) != (&stores.stale, stores.is_behind, declares(&stores.markers));
         stores.version += u64::from(is_news);
@@ -314,7 +339,11 @@ impl Engine {
     fn own_marker(&self) -> Marker {
         let (stores, is_named) = (&self.stores, self.is_named_store());
         Marker {
-            is_declared: stores.declared().is_some() || !self.config.stores.is_empty(),
+            stance: match stores.declared().is_some() || !self.config.stores.is_empty() {
+                true => Stance::Declared,
+                false if stores.is_offering => Stance::Offering,
+                false => Stance::None,
+            },
             landmark: stores.catalog.as_ref().map_or(0, |catalog| catalog.landmark()),
             rank: if is_named { stores.rank } else { (0, 0) },
             identity: stores.identity(),
@@ -325,7 +354,8 @@ impl Engine {
 
     fn publish_marker(&mut self, now: Now) {
         let marker = self.own_marker();
-        if (marker.is_declared || self.stores.catalog.is_some()) && !self.is_read_only() {
+        let has_one = self.stores.catalog.is_some() || self.members.local().metadata.stores().is_some();
+        if (marker.stance != Stance::None || has_one) && !self.is_read_only() {
             self.publish_stores(now, &ack_messages::append(Vec::new(), &marker));
         }
     }
@@ -335,8 +365,13 @@ impl Engine {
     }
 
     fn has_unsaved_identity(&self) -> bool {
-        matches!(self.stores.disk, Disk::Blank(_))
-            && (self.stores.catalog.is_some() || self.founders().contains(&self.members.local().name))
+        matches!(self.stores.disk, Disk::Blank(_)) && (self.stores.catalog.is_some() || self.is_founder())
+    }
+
+    /// An offer counts once this voter has seen the others, because it may end then.
+    fn is_founder(&self) -> bool {
+        let is_firm = !self.stores.is_offered || self.stores.is_offering && self.has_first_view();
+        is_firm && self.founders().contains(&self.members.local().name)
     }
 
     /// Whether this store has yet to open, close or synchronize something for the current catalog.
@@ -347,8 +382,9 @@ impl Engine {
         }
     }
 
-    /// The stores that the option names.
+    /// The stores that the option names, or the voters while they offer to be.
     fn founders(&self) -> Vec<NodeName> {
-        if self.config.stores == "voters" { self.roster().seats.clone() } else { self.config.store_names().collect() }
+        let are_voters = self.config.stores == "voters" || self.stores.is_offered;
+        if are_voters { self.roster().seats.clone() } else { self.config.store_names().collect() }
     }
 }

@@ -36,7 +36,7 @@ impl Trial<'_> {
         );
         match self
             .world
-            .begin_wait(i, self.ids[object], dot.seq, Demand { copies, is_durable })
+            .begin_wait(i, self.ids[object], dot.seq, Demand { is_durable, ..copies.into() })
             .map_err(|error| error.text)?
         {
             Some(number) => _ = self.machines[i].waits.insert((object, number), wait),

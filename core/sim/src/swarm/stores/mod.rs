@@ -62,6 +62,11 @@ struct Trial {
 }
 
 pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
+    run_in_edition(seed, mutant, 1)
+}
+
+/// In edition 2 no option names the first stores: the voters offer to be them.
+pub fn run_in_edition(seed: u64, mutant: Option<Mutant>, edition: u32) -> Outcome {
     let mut rng = Rng::new(mix(seed ^ 0x73_746f_7265));
     let mut trial = Trial {
         world: World::new(seed),
@@ -77,7 +82,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
         story: Vec::new(),
     };
     trial.world.has_lazy_workers = true;
-    let failure = trial.run().err().map(|text| format!("{:?}: {text}", trial.world.now().mono));
+    let failure = trial.run(edition).err().map(|text| format!("{:?}: {text}", trial.world.now().mono));
     if failure.is_some() {
         trial.describe_logs();
     }
@@ -85,12 +90,14 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
 }
 
 impl Trial {
-    fn run(&mut self) -> Checked {
+    fn run(&mut self, edition: u32) -> Checked {
         let adopts = self.rng.chance(1, 4);
         for i in 0..MACHINES {
             let mut config = config();
             config.set("quorum", "n0,n1,n2").map_err(|error| error.text)?;
-            if i < 3 && !adopts {
+            if edition > 1 && !adopts {
+                config.imply_edition(edition);
+            } else if i < 3 && !adopts {
                 config.stores = ["n0,n1,n2", "voters"][self.rng.index(2)].into();
             }
             self.world.add(&format!("n{i}"), config);

@@ -1,0 +1,258 @@
+"""Edition 2 and `join`: what a program gets without setting any further option."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+import bruit
+import bruit.aio
+import pytest
+from agents import KEY, LIMIT, LINUX, OTHER_KEY, Fleet
+from conftest import NO_FALSE_DEATHS, until
+
+pytestmark = LINUX
+
+QUICK = {"profile": "local", "join_timeout": "1s", "quorum_lease": "1s", "log_level": 50, **NO_FALSE_DEATHS}
+
+# Dies as soon as its write is confirmed.
+WRITER = """
+    import json, os, sys
+    import bruit
+
+    node = bruit.join(**json.loads(sys.argv[1]))
+    state = node.map("state")
+    state.put("tea", "4").wait(1, timeout=60)
+    os._exit(0)
+"""
+
+
+def options_of(fleet: Fleet, name: str, /, **options: object) -> dict[str, object]:
+    seeds = [fleet.host(one) for one in "abc"]
+    return {"name": name, "bind": fleet.host(name), "seeds": seeds, "keys": [KEY], **QUICK, **options}
+
+
+def member(fleet: Fleet, name: str, /, **options: object) -> bruit.Node:
+    node = bruit.join(**{"timeout": LIMIT, **options_of(fleet, name, **options)})
+    fleet.callback(node.stop)
+    return node
+
+
+def voter(fleet: Fleet, name: str, /, **options: object) -> bruit.Node:
+    return member(fleet, name, **{"quorum": "a,b,c", "data_dir": str(fleet.path / name), "store_timeout": LIMIT, **options})
+
+
+def voters(fleet: Fleet, **options: object) -> list[bruit.Node]:
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(lambda name: voter(fleet, name, **options), "abc"))
+
+
+def has_stores(fleet: Fleet, node: bruit.Node) -> bool:
+    """A client writes no file for what it opens."""
+    name = f"probe-{len(list(fleet.path.iterdir()))}"
+    probe = member(fleet, name, seeds=[node.address], data_dir=str(fleet.path / name), store_timeout=LIMIT)
+    probe.log("probe").append("x").wait("majority", timeout=LIMIT)
+    probe.leave()
+    return not list((fleet.path / name).glob("log-*"))
+
+
+# Options.
+
+
+def test_the_edition_supplies_defaults_and_set_options_win(tmp_path):
+    def values(**options):
+        node = bruit.Node(bind="127.0.0.1:0", **options)
+        return [node.get(key) for key in ("readiness", "quorum_max_write", "quorum_recovery", "keyring_file")]
+
+    assert values(data_dir="d") == ["started", "16KiB", "auto", ""]
+    assert values(edition=2) == ["joined", "256KiB", "auto", ""]
+    assert values(edition=2, data_dir="d") == values(data_dir="d", edition=2) == ["joined", "256KiB", "manual", "d/keyring"]
+    own = {"readiness": "started", "quorum_max_write": "16KiB", "quorum_recovery": "auto", "keyring_file": ""}
+    assert values(**own, edition=2, data_dir="d") == values(edition=2, data_dir="d", **own) == list(own.values())
+    (tmp_path / "node.conf").write_text("edition = 2\n")
+    assert values(config_file=tmp_path / "node.conf")[0] == "joined"
+    with pytest.raises(bruit.InvalidError, match="1 to 2"):
+        values(edition=3)
+
+
+def test_an_unusable_data_dir_fails_the_join(fleet):
+    (fleet.path / "a").write_text("")
+    with pytest.raises(bruit.IoError, match="make it a writable directory"):
+        voter(fleet, "a")
+
+
+def test_a_generated_name_and_rotated_keys_survive_a_restart(tmp_path):
+    options = {"bind": "127.0.0.1:0", "keys": [KEY], "data_dir": str(tmp_path)}
+    with bruit.join(**options) as node:
+        name = node.name
+        node.install_key(OTHER_KEY)
+        node.use_key(OTHER_KEY)
+    with bruit.join(**options) as node, bruit.join(bind="127.0.0.1:0", seeds=[node.address], keys=[OTHER_KEY]):
+        assert node.name == name
+    (tmp_path / "name").write_text("")
+    with pytest.raises(bruit.CorruptError, match="remove the file"):
+        bruit.join(**options)
+
+
+# Joining.
+
+
+def test_join_names_the_cause_and_leaves_nothing_running(fleet):
+    with pytest.raises(bruit.TimeoutError, match=f"no process listens at {fleet.host('a')}.*start a seed"):
+        member(fleet, "d", timeout=2)
+    socket.create_server((fleet.host("d"), 18946)).close()
+
+    first = member(fleet, "a")
+    for name in "bd":  # One is among its own seeds.
+        with pytest.raises(bruit.AuthError, match=f"{first.address} accepts connections.*key"):
+            member(fleet, name, keys=[OTHER_KEY], timeout=4)
+    with pytest.raises(bruit.RefusedError, match="name in use"):
+        member(fleet, "d", name="a")
+    assert len(member(fleet, "d").members()) == 2
+
+
+def test_join_waits_for_a_seed_that_starts_later(fleet):
+    with ThreadPoolExecutor() as pool:
+        asked = []
+        late = pool.submit(member, fleet, "d", seeds=lambda: asked.append(1) or [fleet.host("a")], join_timeout="100ms")
+        until(lambda: len(asked) > 2, LIMIT)
+        assert not late.done()
+        member(fleet, "a").map("prices")["tea"] = "4"
+        assert "a" in late.result().members()
+
+
+# Data.
+
+
+def test_a_new_cluster_of_durable_voters_gives_a_client_every_confirmed_write(fleet):
+    a, b, c = voters(fleet)
+    a.map("prices").put("tea", "4").wait(timeout=LIMIT)
+    b.log("jobs").append("mail 7").wait(timeout=LIMIT)
+    c.agreed("config").put("limit", "x" * 100_000, timeout=LIMIT)
+    assert len(c.agreed("config")["limit"]) == 100_000
+    assert has_stores(fleet, a)
+    a.stop()
+
+    client = member(fleet, "d", store_timeout=LIMIT)
+    assert client.map("prices")["tea"] == b"4"
+    assert client.log("jobs").consume("mail").next(timeout=LIMIT).data == b"mail 7"
+    assert client.agreed("config").get("limit", timeout=LIMIT) == b"x" * 100_000
+    assert list(client.agreed("config")) == ["limit"]
+    assert client.agreed("other").get("limit", consistent=False) is None
+
+    b.stop()
+    hasty = member(fleet, "e", store_timeout="1s")
+    for opening in (lambda: hasty.map("prices"), lambda: hasty.log("jobs")):
+        with pytest.raises(bruit.TimeoutError, match="has not synchronized.*stores.*(start them|bruit doctor)"):
+            opening()
+
+
+def test_voters_that_start_one_by_one_become_stores_although_the_first_has_given_up_once(fleet):
+    a = voter(fleet, "a", store_timeout="500ms")
+    with pytest.raises(bruit.TimeoutError, match=r"the first start needs every store \(missing: b, c\)"):
+        a.map("prices")
+    a.stop()
+    a, _, _ = (voter(fleet, name) for name in "abc")
+    a.map("prices").put("tea", "4").wait(timeout=LIMIT)
+    assert has_stores(fleet, a)
+
+
+def test_a_voter_of_edition_1_keeps_the_cluster_without_stores(fleet):
+    a, _ = voter(fleet, "a"), voter(fleet, "b")
+    with a.events(kinds=bruit.Warned) as warnings:
+        old = voter(fleet, "c", edition=1)
+        until(lambda: "the voters do not become stores" in warnings.next(LIMIT).text, LIMIT)
+    old.map("prices").put("tea", "4").wait(timeout=LIMIT)
+    until(lambda: a.map("prices").get("tea") == b"4", LIMIT)
+    assert not has_stores(fleet, a)
+
+
+def test_an_existing_cluster_gets_no_stores_by_moving_to_the_edition(fleet):
+    nodes = voters(fleet, edition=1)
+    nodes[0].agreed("config").put("limit", "1", timeout=LIMIT)
+    until(lambda: all(node.is_ready_voter for node in nodes), LIMIT)
+    for node in nodes:
+        node.stop()
+    a, _, _ = voters(fleet)
+    assert a.agreed("config").get("limit", timeout=LIMIT) == b"1"
+    assert not has_stores(fleet, a)
+
+
+def test_a_wait_means_fsynced_where_there_is_a_disk(fleet, script):
+    diskless = member(fleet, "a", seeds=[])
+    state = diskless.map("state")
+    options = options_of(fleet, "b", seeds=[diskless.address], data_dir=str(fleet.path / "b"))
+    script(WRITER, json.dumps(options)).succeed(LIMIT)
+    assert state["tea"] == b"4"
+    diskless.stop()
+    with bruit.join(**{**options, "seeds": []}) as restarted:
+        assert restarted.map("state")["tea"] == b"4"
+
+
+def test_an_empty_copy_does_not_open_while_the_stored_one_is_away(fleet):
+    a = member(fleet, "a", seeds=[], store_timeout="2s")
+    stored = {"seeds": [a.address], "data_dir": str(fleet.path / "b"), "store_timeout": LIMIT, "park_bytes": 0}
+    with member(fleet, "b", **stored) as b:
+        b.map("prices")["tea"] = "4"
+    with pytest.raises(bruit.TimeoutError, match='stored in the data_dir of "?b'):
+        a.map("prices")
+    member(fleet, "b", **stored).map("prices")
+    until(lambda: a.map("prices").get("tea") == b"4", LIMIT)
+
+
+def test_a_try_lock_without_a_quorum_fails_with_that_cause(fleet):
+    a = member(fleet, "a", seeds=[], quorum="a,b,c")
+    with pytest.raises(bruit.NoQuorumError):
+        a.lock("nightly").acquire(timeout=0)
+
+
+def test_a_leave_with_a_timeout_of_0_still_hands_over(fleet):
+    a = member(fleet, "a", seeds=[])
+    b, prices = member(fleet, "b", seeds=[a.address]), a.map("prices")
+    b.map("prices")["tea"] = "4"
+    with b.events(kinds=bruit.LeaveDone) as done:
+        b.leave(0)
+        assert done.next(LIMIT) is not None
+    assert prices["tea"] == b"4"
+
+
+# asyncio.
+
+
+def test_asyncio_refuses_a_read_that_would_be_a_guess(fleet):
+    async def scenario():
+        first = await bruit.aio.join(**options_of(fleet, "a", seeds=[], quorum="a"))
+        async with first, bruit.aio.join(**options_of(fleet, "b", seeds=[first.address])) as node:
+            await (await first.map("prices").settled(LIMIT)).put("tea", "4").wait(timeout=LIMIT)
+            await first.log("jobs").append("mail 7")
+            assert (await node.map("prices").settled(LIMIT))["tea"] == b"4"
+            assert len(await node.log("jobs").settled(LIMIT)) == 1
+
+            keys = node.agreed("config")
+            await keys.put("limit", "100", timeout=LIMIT)
+            assert await keys.get("limit") == b"100"
+            assert await keys.snapshot() == {"limit": b"100"}
+            for read in (lambda: keys["limit"], lambda: "limit" in keys, lambda: list(keys)):
+                with pytest.raises(bruit.StateError, match="await keys.get"):
+                    read()
+            assert (await keys.refresh()).get("limit", consistent=False) == b"100"
+
+        async with bruit.aio.join(**options_of(fleet, "c", seeds=[], quorum="a,b,c", data_dir=str(fleet.path))) as alone:
+            prices = alone.map("prices")
+            for read in (lambda: prices.get("tea"), lambda: len(prices), prices.snapshot, lambda: str(alone.text("notes"))):
+                with pytest.raises(bruit.BusyError, match=r"await its `settled\(\)`"):
+                    read()
+
+    asyncio.run(scenario())
+
+
+def test_a_cancelled_join_stops_its_node(fleet):
+    async def scenario():
+        with pytest.raises(asyncio.TimeoutError):
+            await asyncio.wait_for(bruit.aio.join(**options_of(fleet, "d")), 0.5)
+        async with bruit.aio.join(**options_of(fleet, "d", seeds=[])):
+            pass
+
+    asyncio.run(scenario())
