@@ -133,7 +133,7 @@ pub type bruit_entry_fn = Option<unsafe extern "C" fn(entry: *const bruit_entry,
 /// background. On error, nothing is opened.
 ///
 /// Only these settings of `config` apply. If the collection is already open on this node, it keeps the settings that
-/// it was first opened with, except for "edition".
+/// it was first opened with, except for "edition". In edition 2, other settings for an open log fail with BRUIT_E_STATE.
 ///
 /// - "edition" overrides the node's for this handle. With 1, opening does not wait, and agreed keys are read locally.
 /// - "collection_bytes" and "collection_own_bytes" limit the collection's memory.

@@ -19,7 +19,7 @@ use bruit_proto::error::Result;
 /// Creates a node of edition 2, starts it, and waits until it has joined its cluster.
 ///
 /// A node without seeds is the first member, and so is one among its own seeds that finds no other. To register
-/// handlers before the first event or message, set `edition` to 2 and call [`Node::new`], [`Node::start`] and
+/// handlers before the first event, set `edition` to 2 and call [`Node::new`], [`Node::start`] and
 /// [`Node::settled`] yourself.
 ///
 /// # Errors

@@ -39,6 +39,8 @@ pub struct EventLog {
     is_closed: Arc<AtomicBool>,
     /// The store, if it is written in Python.
     store: Option<Arc<OwnStore>>,
+    #[pyo3(get)]
+    checks_options: bool,
 }
 
 impl EventLog {
@@ -100,7 +102,8 @@ impl EventLog {
         let store = store.map(|store| Arc::new(OwnStore::new(store)));
         let own = store.clone().map(|store| store as Arc<dyn Store>);
         let log = py.detach(|| node.begin_log(name, access, config, own)).or_raise()?;
-        Ok(EventLog { log: Owned::new(log, owner), is_closed: Arc::default(), store })
+        let checks_options = node.behaviour(None).checks_log_options;
+        Ok(EventLog { log: Owned::new(log, owner), is_closed: Arc::default(), store, checks_options })
     }
 
     #[getter]
@@ -139,6 +142,14 @@ impl EventLog {
     fn settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (log, wait) = (self.log()?.clone(), wait(timeout)?);
         Ok(Pending::begin(py, &self.log.owner, async move { log.first_sync_task(Some(wait)).await }))
+    }
+
+    /// The wait that follows `append_start`, if there is one.
+    fn await_stores(&self, py: Python<'_>, event: u64) -> PyResult<Option<Pending>> {
+        let open = self.log.get()?;
+        let begin =
+            |log: runtime::EventLog| Pending::begin(py, &self.log.owner, async move { log.stores_task(event).await });
+        Ok(open.appends_await_stores().then(|| begin(open.clone())))
     }
 
     fn catch_up_stall(&self) -> PyResult<Option<(String, &'static str)>> {

@@ -11,7 +11,7 @@ import bruit
 import bruit.aio
 import pytest
 from agents import KEY, LIMIT, LINUX, OTHER_KEY, Fleet
-from conftest import NO_FALSE_DEATHS, until
+from conftest import NO_FALSE_DEATHS, simulated, until
 
 pytestmark = LINUX
 
@@ -123,7 +123,41 @@ def test_join_waits_for_a_seed_that_starts_later(fleet):
         assert "a" in late.result().members()
 
 
+@simulated(2, edition=2)
+async def test_what_arrives_before_the_handlers_waits_a_second_for_them(cluster):
+    async def echo(opened):
+        await opened.write(await opened.read(4))
+
+    a, b = cluster.nodes[0], await cluster.restart(1)
+    await b.settled()
+    await cluster.until(lambda: a.member(b.name).epoch == b.local.epoch)
+    await a.broadcast("hello", topic="chat")
+    await a.send(b.name, "one", topic="mail", reliable=True)
+    stream = await a.open_stream(b.name, topic="file")
+    await stream.write(b"data")
+    reply, refusal = (asyncio.ensure_future(a.request(b.name, "", topic=topic, timeout=10)) for topic in ("ping", "none"))
+    await asyncio.sleep(0.5)
+
+    assert (await b.messages("chat").anext(0.1)).data == b"hello"
+    assert (await b.messages("mail").anext(0.1)).data == b"one"
+    b.on_stream("file", echo)
+    b.on_message("ping", lambda message: "pong")
+    assert ((await reply).data, await stream.read(4)) == (b"pong", b"data")
+    with pytest.raises(bruit.NoHandlerError):
+        await refusal
+
+
 # Data.
+
+
+def test_an_open_log_refuses_other_options():
+    with bruit.join(bind="127.0.0.1:0", log_level=50) as node:
+        node.log("jobs", keep_events=5)
+        node.log("jobs"), node.log("jobs", keep_events=5, keep_time=0)
+        with pytest.raises(bruit.StateError, match="already open with keep_unacked = false"):
+            node.log("jobs", keep_unacked=True)
+        node.log("jobs").append("still open")
+
 
 
 def test_a_new_cluster_of_durable_voters_gives_a_client_every_confirmed_write(fleet):
@@ -143,10 +177,22 @@ def test_a_new_cluster_of_durable_voters_gives_a_client_every_confirmed_write(fl
     assert client.agreed("other").get("limit", consistent=False) is None
 
     b.stop()
+    with pytest.raises(bruit.StateError, match="the stores keep it with one_order = false"):
+        c.log("jobs", one_order=True)
     hasty = member(fleet, "e", store_timeout="1s")
     for opening in (lambda: hasty.map("prices"), lambda: hasty.log("jobs")):
         with pytest.raises(bruit.TimeoutError, match="has not synchronized.*stores.*(start them|bruit doctor)"):
             opening()
+
+
+def test_an_append_at_a_store_needs_a_majority(fleet):
+    a, b = voter(fleet, "a"), voter(fleet, "b")
+    c = voter(fleet, "c", store_timeout="2s")
+    a.log("jobs").append("first")
+    jobs = c.log("jobs")
+    a.stop(), b.stop()
+    with pytest.raises(bruit.TimeoutError, match="stored here, but .*missing: .?a.?, .?b"):
+        jobs.append("second")
 
 
 def test_voters_that_start_one_by_one_become_stores_although_the_first_has_given_up_once(fleet):

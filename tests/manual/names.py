@@ -174,6 +174,8 @@ def prefixed_names() -> set[str]:
     with bruit.Node("a", bind="127.0.0.1:0", quorum="a") as node:
         with node.log("jobs").consume("workers"):
             texts = [node.metrics()]
+    # This node has no certificates.
+    texts += re.findall(r'"bruit_certificate\w+"', read(ROOT / "core" / "src" / "admin" / "metrics.rs"))
     texts += [without_comments(read(ROOT / name)) for name in ("include/bruit.h", "include/bruit.hpp", "ffi/bruit.map")]
     texts += [read(ROOT / name) for name in ("CMakeLists.txt", "packaging/prebuilt.cmake")]
     texts += re.findall(r"def \w+", read(ROOT / "python" / "src" / "bruit" / "pytest_plugin.py"))

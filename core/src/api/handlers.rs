@@ -113,7 +113,9 @@ impl Node {
         topic.into_iter().for_each(|topic| warn_of_reserved(shared, topic));
         let id = add(&shared.delivery.callbacks, shared.delivery.inbox.mark()).ok_or_else(|| shared.state_error())?;
         // In this order, so that a concurrent start either finds the handler or has its threads by now.
-        shared.start_dispatcher().map(|()| id).inspect_err(|_| _ = shared.delivery.callbacks.remove(id))
+        shared.start_dispatcher().inspect_err(|_| _ = shared.delivery.callbacks.remove(id))?;
+        shared.on_subscribed();
+        Ok(id)
     }
 
     /// Fails if the node has stopped or failed.

@@ -25,7 +25,7 @@ use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, Store
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_os::clock;
-use bruit_proto::config::Config;
+use bruit_proto::config::{Behaviour, Config};
 use bruit_proto::crdt::exchange::Exchange;
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::executor::logs::{self, LogLock};
@@ -64,6 +64,7 @@ struct Handle {
     log: Arc<OpenLog>,
     is_closed: AtomicBool,
     first_sync: FirstSync,
+    appends_at_majority: bool,
 }
 
 impl Drop for Handle {
@@ -186,7 +187,7 @@ impl Node {
 
     /// Like [`Node::log`], with per-log options: retention (`keep_time`, `keep_bytes`, `keep_events`, `keep_unacked`),
     /// compaction (`keep_of_topic`, `keep_of_member`) and total order (`one_order`). Those that `options` does not set
-    /// are the node's. All are ignored if the log is already open.
+    /// are the node's. If the log is already open, other values fail with `E_STATE`; edition 1 ignores them.
     pub fn log_with(&self, name: &str, options: Option<&Config>, store: Option<Arc<dyn Store>>) -> Result<EventLog> {
         self.log_for(name, Access::default(), options, store)
     }
@@ -222,8 +223,9 @@ impl Node {
     ) -> Result<EventLog> {
         let node = self.shared().clone();
         let log = node.services.replicas.logs.open(&node, name, access, options, store)?;
-        let first_sync = FirstSync::new(self.behaviour(options));
-        Ok(EventLog(Arc::new(Handle { node, log, is_closed: AtomicBool::new(false), first_sync })))
+        let behaviour @ Behaviour { appends_at_majority, .. } = self.behaviour(options);
+        let (is_closed, first_sync) = (AtomicBool::new(false), FirstSync::new(behaviour));
+        Ok(EventLog(Arc::new(Handle { node, log, is_closed, first_sync, appends_at_majority })))
     }
 }
 
@@ -261,13 +263,14 @@ impl EventLog {
     }
 
     /// Appends an event, and returns its sequence number once it is stored. [`EventLog::wait`] waits for replication.
-    /// At a client of declared stores, it returns once a majority of them has fsynced the event.
+    /// In a cluster with stores, it returns once a majority of them has fsynced the event. In edition 1 that is true
+    /// only at a client.
     ///
     /// # Errors
     ///
     /// Nothing is appended after any error but `E_IO` and `E_TIMEOUT`.
     ///
-    /// - `E_TIMEOUT`: a client has not reached a majority of the stores. The message says what happened to the event.
+    /// - `E_TIMEOUT`: no majority of the stores has confirmed it. The message says what happened to the event.
     /// - `E_INVALID`: the topic exceeds 64 bytes or contains control characters.
     /// - `E_TOO_BIG`: the data exceeds 256 KiB.
     /// - `E_REFUSED`: this member may not write the topic (see [`Node::log_for`]).
@@ -286,7 +289,31 @@ impl EventLog {
     /// once they have all of it, within the limits given in `docs/guides/event-log.md`.
     pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
         self.0.check()?;
-        self.0.log.append(&self.0.node, events, None).map(|(last, _)| last)
+        self.append_confirmed(events, None).map(|(last, _)| last)
+    }
+
+    fn append_confirmed(&self, events: &[(&str, &[u8])], key: Option<Key>) -> Result<(u64, bool)> {
+        let (last, is_duplicate) = self.0.log.append(&self.0.node, events, key)?;
+        if self.appends_await_stores() {
+            self.0.node.block_on(self.stores_task(last))?;
+        }
+        Ok((last, is_duplicate))
+    }
+
+    /// Whether [`EventLog::stores_task`] must follow an append. A client's own appends include it.
+    #[doc(hidden)]
+    pub fn appends_await_stores(&self) -> bool {
+        self.0.appends_at_majority
+            && self.0.log.lock(|log| !log.log().is_client() && log.session.acks().replicas.stores().is_some())
+    }
+
+    #[doc(hidden)]
+    pub async fn stores_task(&self, event: u64) -> Result<()> {
+        let wait = Wait::For(self.0.node.config.lock().store_timeout);
+        self.confirm_task(event, Copies::Majority, wait).await.map_err(|error| match error.code {
+            Code::Timeout => Error { text: format!("the event is stored here, but {}", error.text), ..error },
+            _ => error,
+        })
     }
 
     /// Like [`EventLog::append_all`], or with a key like [`EventLog::append_once`], but waits for nothing and passes
@@ -342,7 +369,7 @@ impl EventLog {
         if !self.0.is_client() {
             logs::read_keys(&*self.0.log).map_err(|e| io(&e))?;
         }
-        self.0.log.append(&self.0.node, events, Some(key))
+        self.append_confirmed(events, Some(key))
     }
 
     /// Removes the events that this member has from all replicas. Concurrent appends stay. It waits like

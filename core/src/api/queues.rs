@@ -99,6 +99,7 @@ impl Node {
         if !shared.delivery.queues.add(queue.clone(), || shared.state() >= NodeState::Stopped) {
             return Err(shared.state_error());
         }
+        shared.on_subscribed();
         Ok(Reader { queue: Some(queue), node: Arc::downgrade(shared), born })
     }
 }
@@ -215,6 +216,7 @@ impl MixedQueue {
             return Err(forked());
         }
         self.0.change_topic(subject, topic, false);
+        self.0.node.upgrade().iter().for_each(|node| node.on_subscribed());
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::*};
 use super::admission::Joiners;
 use super::callbacks::{Callbacks, LogSink};
 use super::calls::Calls;
+use super::early::Early;
 use super::freed::Freed;
 use super::gossip_watches::GossipWatches;
 use super::history::LateListeners;
@@ -44,6 +45,7 @@ pub(crate) struct Router {
     /// The items for `callbacks`.
     pub inbox: Inbox,
     pub queues: Queues,
+    pub early: Early,
     pub slow_readers: SlowReaders,
     pub late_listeners: LateListeners,
     pub joiners: Joiners,
@@ -78,6 +80,7 @@ impl Router {
             callbacks: Callbacks::new(NEXT.fetch_add(1, Relaxed), log),
             inbox: Inbox::new(bounds, false),
             queues: Queues::default(),
+            early: Early::new(config.behaviour().awaits_handlers),
             slow_readers: SlowReaders::default(),
             late_listeners: LateListeners::default(),
             joiners: Joiners::default(),
@@ -304,8 +307,7 @@ impl Router {
         news.retain(|news| match news {
             Streamed::Opened { id, body, .. } => {
                 let topic = body.topic();
-                let heard =
-                    self.callbacks.takes_streams_of(topic) || self.queues.lock().any_for(Subject::Streams, topic);
+                let heard = self.takes_streams_of(topic);
                 if !heard {
                     unheard.push(*id);
                     tally.streams_unheard.fetch_add(1, Relaxed);
@@ -321,6 +323,10 @@ impl Router {
         });
         news.append(&mut out.streams);
         out.streams = news;
+    }
+
+    pub(super) fn takes_streams_of(&self, topic: &str) -> bool {
+        self.callbacks.takes_streams_of(topic) || self.queues.lock().any_for(Subject::Streams, topic)
     }
 
     pub fn queue_stream(&self, stream: Stream) {

@@ -112,6 +112,14 @@ impl Shared {
         let _ = self.call(|live, out, now| self.delivery.update_validation(&mut live.engine, now, out));
     }
 
+    /// Delivers the [early](crate::delivery::early) messages that have a subscriber now.
+    pub fn on_subscribed(self: &Arc<Self>) {
+        if self.delivery.early.is_holding() {
+            // An error means that the node is not running.
+            let _ = self.call(|_, _, _| ());
+        }
+    }
+
     /// Asks the engine for the histories of new late listeners. The start does that too.
     pub fn begin_replays(self: &Arc<Self>) {
         let _ = self.call(|live, out, now| self.delivery.late_listeners.begin_replays(&mut live.engine, now, out));

@@ -154,6 +154,9 @@ impl Shared {
                 let router = &self.delivery;
                 router.slow_readers.relieve(&router.inbox, &router.queues, &mut live.engine, now, out);
             }
+            if origin != Origin::Sender && self.delivery.early.is_holding() {
+                self.delivery.early.sift(&self.delivery, &live.engine, now.mono, out);
+            }
             live.engine.report_sent(out);
             let mut wakes = Vec::new();
             self.delivery.gossip_watches.on_events(&mut out.gossip, |queue| wakes.push(Wake::Watch(queue)));

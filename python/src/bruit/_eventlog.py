@@ -283,8 +283,8 @@ class EventLog(EventLogBase):
     def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """Append an event. On return it is in this member's store, and fsynced if the node has a `data_dir`.
 
-        At a client of declared stores, a majority of the stores has fsynced it. After `store_timeout` the call raises
-        `TimeoutError`, which says whether the event may still be stored.
+        In a cluster with stores, a majority of them has fsynced it; in edition 1 that is true only at a client. After
+        `store_timeout` the call raises `TimeoutError`, which says whether the event may still be stored.
 
         idempotency_key: append nothing if this member has a recent event with the same key. The call first waits until this
             member has caught up.

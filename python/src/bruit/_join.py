@@ -19,8 +19,8 @@ def join(name: Optional[str] = None, *, timeout: Optional[Duration] = 30.0, **op
             print(node.map("prices").get("tea"))
 
     It takes the arguments of `Node`, and the end of a ``with`` block leaves the cluster. A node without seeds is the first
-    member, and so is one among its own seeds that finds no other. To register handlers before the first event or message, create
-    ``Node(edition=2, ...)`` and call `Node.start` and `Node.settled` yourself.
+    member, and so is one among its own seeds that finds no other. Messages wait a second for their handler. To register one
+    before the first event, create ``Node(edition=2, ...)`` and call `Node.start` and `Node.settled` yourself.
 
     timeout: None waits indefinitely for a seed.
 

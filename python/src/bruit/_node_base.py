@@ -87,6 +87,14 @@ def _check_options(given: Mapping[str, object]) -> None:
         raise InvalidError("dispatch: not an option in Python; use events() or on_event()")
 
 
+_LogArguments = tuple[list[tuple[str, str]], list[tuple[str, str, str]]]
+
+
+def _log_arguments(given: Mapping[str, Optional[OptionValue]], rules: Optional[LogRules]) -> _LogArguments:
+    options = [(key, _convert.option(key, value)) for key, value in given.items() if value is not None]
+    return options, [(topic, *of_topic) for topic, of_topic in (rules or {}).items()]
+
+
 def _profile_first(given: dict[str, Any]) -> list[tuple[str, Any]]:
     """Sort the profile first, because it sets the defaults of the other options."""
     return sorted(given.items(), key=lambda item: item[0] != "profile")
@@ -186,6 +194,8 @@ class NodeBase:
         self._agreed: dict[str, _native.Agreed] = {}
         self._jobs = JobTable()
         self._logs: dict[str, _native.EventLog] = {}
+        # The last arguments that matched each log.
+        self._log_arguments: dict[str, _LogArguments] = {}
         # Each with the arguments that are known to match it.
         self._caches: dict[str, tuple[_native.CacheHandle, set[object]]] = {}
         self._groups: list[GroupBase[Any]] = []
@@ -773,9 +783,12 @@ class NodeBase:
         with self._lock:
             log = self._logs.get(name)
             if log is None or log.is_closed:
-                options = [(key, _convert.option(key, value)) for key, value in given.items() if value is not None]
-                table = [(topic, *of_topic) for topic, of_topic in (rules or {}).items()]
-                log = self._logs[name] = _native.EventLog(self._native, name, options, table, _greenlet_store.guard(store))
+                self._log_arguments[name] = arguments = _log_arguments(given, rules)
+                log = self._logs[name] = _native.EventLog(self._native, name, *arguments, _greenlet_store.guard(store))
+            elif log.checks_options and any(arguments := _log_arguments(given, rules)) and arguments != self._log_arguments[name]:
+                # The core compares them.
+                _native.EventLog(self._native, name, *arguments, None).close()
+                self._log_arguments[name] = arguments
             return log
 
     def _cache(self, name: str, max_bytes: Union[int, str, None], copies: Optional[int]) -> _native.CacheHandle:

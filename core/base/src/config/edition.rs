@@ -36,6 +36,12 @@ pub struct Behaviour {
     pub reads_consistently: bool,
     /// A replica with a disk counts for a wait only after its fsync.
     pub waits_for_disks: bool,
+    /// An append at a store waits for a majority of the stores, as at a client.
+    pub appends_at_majority: bool,
+    /// Opening a log that is open with other options fails.
+    pub checks_log_options: bool,
+    /// Messages that arrive just after the join wait for their handler.
+    pub awaits_handlers: bool,
     /// An unusable `data_dir` fails the start.
     pub requires_data_dir: bool,
     /// A generated name is kept in `data_dir`.
@@ -80,6 +86,9 @@ impl Config {
             syncs_on_open: is_new,
             reads_consistently: is_new,
             waits_for_disks: is_new,
+            appends_at_majority: is_new,
+            checks_log_options: is_new,
+            awaits_handlers: is_new,
             requires_data_dir: is_new,
             keeps_name: is_new,
             offers_stores: is_new && self.stores.is_empty() && !self.explicit[const { known_row("stores") }],

@@ -72,6 +72,7 @@ impl Logs {
         check_opening(node, "log", name)?;
         let host = Member(node);
         let _opening = self.opening.lock();
+        let config = node.config.lock().clone();
         closing::make_way(&host, log_id(name), &self.all().into_iter().map(Open::Log).collect::<Vec<_>>());
         if let Some(log) = self.all().into_iter().find(|log| log.name() == name) {
             if !access.is_empty() && log.read(|log| log.access() != Some(&access)) {
@@ -80,10 +81,18 @@ impl Logs {
                 );
                 return Err(Error::new(Code::State, text));
             }
+            // A store opens its logs by itself, usually before its program does.
+            let current = stores::log_options(&host, name, options, log.options.as_ref().clone())?;
+            let own = options.filter(|_| config.behaviour_with(options).checks_log_options);
+            if let Some((key, value)) = own.and_then(|own| own.conflict_with_log(&current)) {
+                let text = format!(
+                    "log {name:?} is already open with {key} = {value}: leave the option out, or close it first"
+                );
+                return Err(Error::new(Code::State, text));
+            }
             log.handles.fetch_add(1, AcqRel);
             return Ok(log);
         }
-        let config = node.config.lock().clone();
         let merged = stores::log_options(&host, name, options, config.for_log(options)?)?;
         let is_client = stores::stays_in_memory(&host, log_id(name), &log_directory(name));
         let opening = opening(node, name, &config, Some(&merged))?;
@@ -105,7 +114,7 @@ impl Logs {
         let is_durable = matches!(home, LogHome::Directory(..));
         warn_if_ignored(node, name, options);
         let (session, storage) = open_log(&host, &opening, access, home)?;
-        let log = Arc::new(OpenLog::new(session, storage, self.worker(node, is_shared, is_durable)?));
+        let log = Arc::new(OpenLog::new(session, storage, &merged, self.worker(node, is_shared, is_durable)?));
         self.open.lock().insert(log.id(), log.clone());
         if let Some(own) = options {
             stores::expect_options(&host, &*log, own);

@@ -19,6 +19,7 @@ use crate::types::NodeState;
 use bruit_os::interruptible::StuckCheck;
 use bruit_os::lock::{Condvar, Mutex, MutexGuard};
 use bruit_os::{clock, recent_writes};
+use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::error::Result;
 use bruit_proto::executor::logs::{self, LogLock, Section, Storage};
@@ -38,6 +39,8 @@ pub(crate) struct OpenLog {
     id: CollectionId,
     pub storage: Storage,
     pub is_ordered: bool,
+    /// As at the opening.
+    pub(super) options: Box<Config>,
     pub(super) worker: Arc<LogWorker>,
     pub(super) handles: AtomicUsize,
     inner: Mutex<Inner>,
@@ -62,12 +65,13 @@ struct Inner {
 }
 
 impl OpenLog {
-    pub(super) fn new(log: LogSession, storage: Storage, worker: Arc<LogWorker>) -> OpenLog {
+    pub(super) fn new(log: LogSession, storage: Storage, options: &Config, worker: Arc<LogWorker>) -> OpenLog {
         OpenLog {
             id: log.log().id(),
             storage,
             worker,
             is_ordered: log.is_ordered(),
+            options: Box::new(options.clone()),
             handles: AtomicUsize::new(1),
             inner: Mutex::new(Inner {
                 log,

@@ -100,9 +100,9 @@ class AgreedKeys(Agreed):
             )
 
     @overload
-    def get(self, key: Key, default: None = None, *, consistent: Literal[False] = False) -> Optional[bytes]: ...
+    def get(self, key: Key, default: None = None, *, consistent: Optional[Literal[False]] = None) -> Optional[bytes]: ...
     @overload
-    def get(self, key: Key, default: T, *, consistent: Literal[False] = False) -> Union[bytes, T]: ...
+    def get(self, key: Key, default: T, *, consistent: Optional[Literal[False]] = None) -> Union[bytes, T]: ...
     @overload
     def get(
         self, key: Key, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
@@ -120,7 +120,7 @@ class AgreedKeys(Agreed):
         return value_or(super().entry(key), default)
 
     @overload
-    def entry(self, key: Key, *, consistent: Literal[False] = False) -> Optional[AgreedEntry]: ...
+    def entry(self, key: Key, *, consistent: Optional[Literal[False]] = None) -> Optional[AgreedEntry]: ...
     @overload
     def entry(
         self, key: Key, *, consistent: Literal[True], timeout: Optional[Duration] = 10.0
@@ -130,7 +130,7 @@ class AgreedKeys(Agreed):
         return self._consistent_entry(key, timeout) if self._is_consistent(consistent) else super().entry(key)
 
     @overload
-    def snapshot(self, prefix: Key = "", *, consistent: Literal[False] = False) -> dict[str, bytes]: ...
+    def snapshot(self, prefix: Key = "", *, consistent: Optional[Literal[False]] = None) -> dict[str, bytes]: ...
     @overload
     def snapshot(
         self, prefix: Key = "", *, consistent: Literal[True], timeout: Optional[Duration] = 10.0

@@ -78,7 +78,10 @@ class EventLog(EventLogBase):
         """
         batch, key = list(events), None if idempotency_key is None else key_bytes(idempotency_key)
         outcome = await _stored(self._log.append_start, batch, key)
-        return Appended(self._log, int.from_bytes(outcome[:8], "little"), bool(outcome[8]))
+        number = int.from_bytes(outcome[:8], "little")
+        if (confirming := self._log.await_stores(number)) is not None:
+            await finished(confirming)
+        return Appended(self._log, number, bool(outcome[8]))
 
     async def purge(self) -> None:
         """See `bruit.EventLog.purge`. A cancelled call may still purge."""

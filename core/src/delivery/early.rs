@@ -1,0 +1,82 @@
+//! Holds what arrives for a topic without a subscriber, just after the node has joined.
+//!
+//! Other members see a node before its `join` returns, so their first messages would find no handler yet.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::queue::Subject;
+use super::router::Router;
+use bruit_os::lock::Mutex;
+use bruit_proto::engine::Engine;
+use bruit_proto::message::Delivery;
+use bruit_proto::outbox::{Outbox, Streamed};
+use bruit_proto::time::{Duration, Instant};
+
+/// How long after the join a program has to subscribe. Not derived.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Beyond these the grace period ends, because held messages take their senders' credit. Not derived.
+const ITEMS_MAX: usize = 256;
+const BYTES_MAX: usize = 256 << 10;
+
+pub(crate) struct Early {
+    is_holding: AtomicBool,
+    held: Mutex<Held>,
+}
+
+#[derive(Default)]
+struct Held {
+    until: Option<Instant>,
+    messages: Vec<Delivery>,
+    streams: Vec<Streamed>,
+}
+
+impl Early {
+    pub fn new(is_holding: bool) -> Early {
+        Early { is_holding: AtomicBool::new(is_holding), held: Mutex::default() }
+    }
+
+    #[inline]
+    pub fn is_holding(&self) -> bool {
+        self.is_holding.load(Relaxed)
+    }
+
+    /// Runs under the engine's lock. Takes from `out` what has no subscriber, and puts back what has one by now.
+    #[cold]
+    pub fn sift(&self, router: &Router, engine: &Engine, now: Instant, out: &mut Outbox) {
+        let Held { until, messages, streams } = &mut *self.held.lock();
+        out.messages.splice(..0, messages.drain(..));
+        out.streams.splice(..0, streams.drain(..));
+        match engine.settled() {
+            Some(Ok(())) if until.is_none() && engine.join_failure().is_none() => *until = Some(now + GRACE),
+            Some(Err(_)) => *until = Some(now),
+            _ => {}
+        }
+        if until.is_some_and(|at| at <= now) {
+            return self.is_holding.store(false, Relaxed);
+        }
+        let mut unheard = Vec::new();
+        streams.extend(out.streams.extract_if(.., |news| match news {
+            Streamed::Opened { id, body, .. } => {
+                unheard.extend((!router.takes_streams_of(body.topic())).then_some(*id));
+                unheard.contains(id)
+            }
+            Streamed::Come { id, .. }
+            | Streamed::Finished { id }
+            | Streamed::Credit { id, .. }
+            | Streamed::Ended { id, .. } => unheard.contains(id),
+        }));
+        let (queues, listeners) = (router.queues.lock(), router.callbacks.listeners());
+        messages.extend(out.messages.extract_if(.., |message| {
+            let topic = message.body.topic();
+            message.passage.listener.is_none() && !listeners.any_for(topic) && !queues.any_for(Subject::Messages, topic)
+        }));
+        // One large message may wait. A stream's window bounds its data.
+        let bytes: usize = messages.iter().skip(1).map(|message| message.body.data().len()).sum();
+        if messages.len() + streams.len() > ITEMS_MAX || bytes > BYTES_MAX {
+            out.messages.append(messages);
+            out.streams.append(streams);
+            self.is_holding.store(false, Relaxed);
+        }
+    }
+}
