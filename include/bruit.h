@@ -2971,7 +2971,7 @@ void bruit_entries_free(bruit_entries *entries);
  * background. On error, nothing is opened.
  *
  * Only these settings of `config` apply. If the collection is already open on this node, it keeps the settings that
- * it was first opened with, except for "edition".
+ * it was first opened with, except for "edition". In edition 2, other settings for an open log fail with BRUIT_E_STATE.
  *
  * - "edition" overrides the node's for this handle. With 1, opening does not wait, and agreed keys are read locally.
  * - "collection_bytes" and "collection_own_bytes" limit the collection's memory.

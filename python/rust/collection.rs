@@ -52,6 +52,11 @@ impl Opened {
         Ok(collection)
     }
 
+    /// For a write that depends on what the replica has.
+    fn editable(&self) -> PyResult<Access<'_, runtime::Collection>> {
+        self.collection.owner.check_awake().and_then(|()| self.readable())
+    }
+
     fn writable(&self) -> PyResult<Access<'_, runtime::Collection>> {
         self.collection.owner.check_awake().and_then(|()| self.collection())
     }
@@ -289,10 +294,9 @@ impl Collection {
     ) -> PyResult<u64> {
         let (key, value, life) = (self.key(key)?, written(value)?, seconds(ttl)?);
         let (key, value) = (key.as_bytes(), value.as_bytes());
-        let collection = self.0.writable()?;
         match if_local_version {
-            None => collection.put(key, value, life).or_raise(),
-            Some(version) => collection.put_if_local(key, version, value, life).or_raise(),
+            None => self.0.writable()?.put(key, value, life).or_raise(),
+            Some(version) => self.0.editable()?.put_if_local(key, version, value, life).or_raise(),
         }
     }
 
@@ -326,7 +330,7 @@ impl Collection {
     }
 
     fn _touch(&self, key: &Bound<'_, PyAny>, ttl: Option<f64>) -> PyResult<u64> {
-        self.0.writable()?.touch(self.key(key)?.as_bytes(), seconds(ttl)?).or_raise()
+        self.0.editable()?.touch(self.key(key)?.as_bytes(), seconds(ttl)?).or_raise()
     }
 
     fn _add(&self, key: &Bound<'_, PyAny>, number: i64) -> PyResult<u64> {
@@ -337,7 +341,7 @@ impl Collection {
     /// Returns None if there was nothing to delete.
     fn _delete(&self, key: &Bound<'_, PyAny>) -> PyResult<Option<u64>> {
         let key = self.key(key)?;
-        self.0.writable()?.delete(key.as_bytes()).or_raise()
+        self.0.editable()?.delete(key.as_bytes()).or_raise()
     }
 
     /// Deletes all of this object's keys in one write. Returns None if there was nothing to delete.

@@ -19,7 +19,7 @@ fn call<T: Send>(
     call: impl FnOnce(SharedText) -> Result<T> + Send,
 ) -> PyResult<T> {
     let base = this.as_super().get();
-    let collection = if is_write { base.acting()? } else { base.reading()? };
+    let collection = base.reading().and_then(|read| if is_write { base.acting() } else { Ok(read) })?;
     this.py().detach(|| SharedText::try_from(collection.clone()).and_then(call)).or_raise()
 }
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import socket
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +12,7 @@ import bruit
 import bruit.aio
 import pytest
 from agents import KEY, LIMIT, LINUX, OTHER_KEY, Fleet
+from bruit import testing
 from conftest import NO_FALSE_DEATHS, simulated, until
 
 pytestmark = LINUX
@@ -47,6 +49,16 @@ def voter(fleet: Fleet, name: str, /, **options: object) -> bruit.Node:
 def voters(fleet: Fleet, **options: object) -> list[bruit.Node]:
     with ThreadPoolExecutor() as pool:
         return list(pool.map(lambda name: voter(fleet, name, **options), "abc"))
+
+
+def patiently(opening):
+    """Repeat an opening at a node with a short `store_timeout`."""
+
+    def attempt():
+        with contextlib.suppress(bruit.TimeoutError):
+            return [opening()]
+
+    return until(attempt, LIMIT)[0]
 
 
 def has_stores(fleet: Fleet, node: bruit.Node) -> bool:
@@ -185,19 +197,46 @@ def test_a_new_cluster_of_durable_voters_gives_a_client_every_confirmed_write(fl
             opening()
 
 
-def test_an_append_at_a_store_needs_a_majority(fleet):
+def test_a_store_that_is_cut_off_neither_opens_nor_appends(fleet):
     a, b = voter(fleet, "a"), voter(fleet, "b")
     c = voter(fleet, "c", store_timeout="2s")
-    a.log("jobs").append("first")
-    jobs = c.log("jobs")
-    a.stop(), b.stop()
+    a.log("jobs").append("first"), a.log("other").append("first")
+    a.map("prices").put("tea", "4").wait("all", timeout=LIMIT)
+    jobs = patiently(lambda: c.log("jobs"))
+    testing.cut(a, c), testing.cut(b, c)
+    a.map("prices").put("tea", "5").wait(timeout=LIMIT)
     with pytest.raises(bruit.TimeoutError, match="stored here, but .*missing: .?a.?, .?b"):
         jobs.append("second")
+    for opening in (lambda: c.map("prices"), lambda: c.log("other")):
+        with pytest.raises(bruit.TimeoutError, match="has not synchronized.*missing: .?a.?, .?b"):
+            opening()
+    testing.heal(a, c), testing.heal(b, c)
+    assert patiently(lambda: c.map("prices"))["tea"] == b"5"
+
+
+def test_a_client_that_joins_the_first_voter_waits_for_the_others(fleet):
+    a = voter(fleet, "a")
+    client = member(fleet, "d", store_timeout="1s")
+    with pytest.raises(bruit.NoQuorumError):
+        client.agreed("config").get("limit", timeout=0.1)
+    with ThreadPoolExecutor() as pool:
+        fence = pool.submit(client.lock("nightly").acquire, LIMIT)
+        a.leave(), a.stop()
+        with pytest.raises(bruit.TimeoutError, match="has not synchronized"):
+            client.map("prices")
+        voters(fleet)
+        assert fence.result() > 0
+
+
+def test_a_node_that_has_not_joined_opens_nothing(fleet):
+    with bruit.Node(**options_of(fleet, "d", edition=2, store_timeout="2s")) as node:
+        with pytest.raises(bruit.TimeoutError, match="has not synchronized.*start a seed"):
+            node.map("prices")
 
 
 def test_voters_that_start_one_by_one_become_stores_although_the_first_has_given_up_once(fleet):
     a = voter(fleet, "a", store_timeout="500ms")
-    with pytest.raises(bruit.TimeoutError, match=r"the first start needs every store \(missing: b, c\)"):
+    with pytest.raises(bruit.TimeoutError, match="cannot reach b, c.*a new cluster needs all of them"):
         a.map("prices")
     a.stop()
     a, _, _ = (voter(fleet, name) for name in "abc")
@@ -287,7 +326,8 @@ def test_asyncio_refuses_a_read_that_would_be_a_guess(fleet):
 
         async with bruit.aio.join(**options_of(fleet, "c", seeds=[], quorum="a,b,c", data_dir=str(fleet.path))) as alone:
             prices = alone.map("prices")
-            for read in (lambda: prices.get("tea"), lambda: len(prices), prices.snapshot, lambda: str(alone.text("notes"))):
+            reads = [lambda: prices.get("tea"), lambda: len(prices), prices.snapshot, lambda: str(alone.text("notes"))]
+            for read in (*reads, lambda: prices.delete("tea"), lambda: prices.touch("tea", 1)):
                 with pytest.raises(bruit.BusyError, match=r"await its `settled\(\)`"):
                     read()
 

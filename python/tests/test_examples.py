@@ -57,7 +57,7 @@ def test_the_service_of_the_readme_runs_on_three_machines(example, tmp_path):
     # Each stays a member, because the others need a majority.
     program += '    print("done", flush=True)\n    sys.stdin.read()\n'
     program = program.replace("10.0.0.", f"127.{random.randrange(2, 255)}.{random.randrange(255)}.")
-    program = program.replace('os.environ["BRUIT_KEY"]', repr("07" * 32))
+    program = program.replace('os.environ["SHOP_KEY"]', repr("07" * 32))
     machines = []
     for number, name in enumerate("abc", 1):
         own = re.sub(r'"a", bind="([\d.]+)1"', rf'"{name}", bind="\g<1>{number}"', program)

@@ -148,7 +148,9 @@ impl Node {
         let opened = node.services.replicas.collections.open(&node, kind, name, options)?;
         let behaviour = self.behaviour(options);
         let (is_closed, first_sync) = (AtomicBool::new(false), FirstSync::new(behaviour));
-        Ok(Collection(Arc::new(Handle { node, opened, is_closed, behaviour, first_sync })))
+        let handle = Arc::new(Handle { node, opened, is_closed, behaviour, first_sync });
+        handle.first_sync.begin(&handle.caller());
+        Ok(Collection(handle))
     }
 }
 
@@ -157,7 +159,7 @@ impl Collection {
     #[doc(hidden)]
     #[inline]
     pub fn is_readable(&self) -> bool {
-        self.0.first_sync.is_done(|| self.0.opened.lock(|session| session.sync_state()))
+        self.0.first_sync.is_done(|| self.0.caller())
     }
 
     /// Waits for the first synchronization. Without `wait`, for as long as an opening does.
@@ -166,9 +168,9 @@ impl Collection {
         let Handle { node, opened, first_sync, .. } = &*self.0;
         let check = || {
             self.0.check().map_err(|_| self.0.interrupted())?;
-            Ok(opened.lock(|session| (session.sync_state(), session.replica.entries().len() as u64)))
+            Ok(opened.lock(|session| session.replica.entries().len() as u64))
         };
-        first_sync.wait(node, || opened.lock(|session| session.label().into()), wait, check).await
+        first_sync.wait((node, self.0.caller()), || opened.lock(|session| session.label().into()), wait, check).await
     }
 
     pub fn kind(&self) -> Kind {

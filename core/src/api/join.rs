@@ -24,6 +24,9 @@ use bruit_proto::outbox::Completion;
 /// How often a node that has settled alone checks whether it has joined since. Not derived.
 const JOIN_POLL: Duration = Duration::from_millis(20);
 
+/// A seed that accepts a connection has answered within this time, if it can. Not derived.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
+
 /// After this many `join_timeout`s, even a wait without a timeout reports a wrong key. Not derived.
 const KEY_TRIES: u32 = 6;
 
@@ -141,22 +144,34 @@ impl Node {
     /// Waits until this node has a member table, or is the first member: one of its own seeds, with no sign of another.
     #[doc(hidden)]
     pub async fn joined_task(&self, wait: Wait) -> Result<()> {
-        let (shared, deadline) = (self.shared(), wait.deadline());
+        let (shared, began, deadline) = (self.shared(), clock::instant(), wait.deadline());
         // A seed also accepts connections while it loads its data, or is paused.
-        let key_deadline = deadline.unwrap_or_else(|| clock::instant() + shared.config.lock().join_timeout * KEY_TRIES);
+        let key_deadline = deadline.unwrap_or_else(|| began + shared.config.lock().join_timeout * KEY_TRIES);
         let mut outcome = self.first_view_task(wait).await;
         loop {
-            if outcome.as_ref().is_err_and(|error| error.code != Code::Timeout) {
-                return outcome;
+            match outcome {
+                Err(error) if error.text.starts_with("name in use") => {
+                    return Err(Error { text: error.text + "; stop that process, or choose another name", ..error });
+                }
+                Err(error) if error.code != Code::Timeout => return Err(error),
+                _ => {}
             }
             let state = shared.peek(|live| (live.engine.join_failure(), live.engine.is_own_seed()));
             let (failure, is_own_seed) = state.ok_or_else(|| shared.interrupted())?;
-            let is_silent = failure.as_ref().is_some_and(|(_, is_silent)| *is_silent);
+            // The engine calls a seed silent only after `join_timeout`.
+            let has_waited = outcome.is_err() && began + SILENCE_MIN <= clock::instant();
+            let is_silent = failure.as_ref().is_some_and(|(_, is_silent)| *is_silent || has_waited);
             let (mute, now) = (shared.io().last_connected.lock().filter(|_| is_silent), clock::instant());
             let is_late = deadline.is_some_and(|at| at <= now);
             match (failure, mute) {
                 (_, Some(seed)) if key_deadline <= now => return Err(wrong_key(seed)),
-                (None, _) if outcome.is_ok() || is_late => return outcome,
+                (None, _) if outcome.is_ok() => return outcome,
+                (None, _) if is_late => {
+                    return Err(Error::new(
+                        Code::Timeout,
+                        "the member list is not complete yet; allow a longer timeout",
+                    ));
+                }
                 (Some(_), None) if outcome.is_ok() && is_own_seed => return outcome,
                 (Some((cause, _)), _) if is_late => return Err(not_joined(&cause)),
                 _ => sleep(JOIN_POLL).await,
@@ -294,7 +309,7 @@ fn refusal(node: &Arc<Shared>) -> Option<String> {
 /// A member never answers a packet that it cannot decrypt, so there is no better evidence.
 fn wrong_key(seed: SocketAddr) -> Error {
     let cause = format!("{seed} accepts connections but does not answer, so its key or cluster label probably differs");
-    let remedy = "give this node the cluster's key and label, and check that a running member is at that address";
+    let remedy = "give both the same key and label, and check that a running member is at that address";
     Error::new(Code::Auth, format!("cannot join: {cause}; {remedy}"))
 }
 

@@ -225,7 +225,12 @@ impl Node {
         let log = node.services.replicas.logs.open(&node, name, access, options, store)?;
         let behaviour @ Behaviour { appends_at_majority, .. } = self.behaviour(options);
         let (is_closed, first_sync) = (AtomicBool::new(false), FirstSync::new(behaviour));
-        Ok(EventLog(Arc::new(Handle { node, log, is_closed, first_sync, appends_at_majority })))
+        let handle = Arc::new(Handle { node, log, is_closed, first_sync, appends_at_majority });
+        // A client reads through the stores, which synchronize for it.
+        if !handle.is_client() {
+            handle.first_sync.begin(&handle.caller());
+        }
+        Ok(EventLog(handle))
     }
 }
 
@@ -233,7 +238,7 @@ impl EventLog {
     /// Whether the first synchronization has ended, or the edition does not wait for it.
     #[doc(hidden)]
     pub fn is_readable(&self) -> bool {
-        self.0.first_sync.is_done(|| self.0.log.lock(|log| log.session.sync_state()))
+        self.0.first_sync.is_done(|| self.0.caller())
     }
 
     /// Waits for the first synchronization. Without `wait`, for as long as an opening does.
@@ -243,9 +248,9 @@ impl EventLog {
         let check = || {
             self.0.check().map_err(|_| self.0.interrupted())?;
             // Retention may remove events as fast as they arrive.
-            log.lock(|log| log.check_catalog().map(|()| (log.session.sync_state(), log.log().range().end)))
+            log.lock(|log| log.check_catalog().map(|()| log.log().range().end))
         };
-        first_sync.wait(node, || format!("log {:?}", log.name()), wait, check).await
+        first_sync.wait((node, self.0.caller()), || format!("log {:?}", log.name()), wait, check).await
     }
 
     pub fn name(&self) -> &str {

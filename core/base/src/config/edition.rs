@@ -48,6 +48,10 @@ pub struct Behaviour {
     pub keeps_name: bool,
     /// The durable voters of a new cluster become its stores, if all of them offer that.
     pub offers_stores: bool,
+    /// Voters that were killed during their first start found their group again, even with `quorum_recovery = manual`.
+    pub repeats_founding: bool,
+    /// A member that does not know the voters yet waits for them, unless it knows that there are none.
+    pub awaits_voters: bool,
     /// Warnings go to standard error while the program has no handler for them.
     pub warns_on_stderr: bool,
     /// A call with a timeout of 0 never waits for the voters.
@@ -92,6 +96,8 @@ impl Config {
             requires_data_dir: is_new,
             keeps_name: is_new,
             offers_stores: is_new && self.stores.is_empty() && !self.explicit[const { known_row("stores") }],
+            repeats_founding: is_new,
+            awaits_voters: is_new,
             warns_on_stderr: is_new,
             never_blocks_at_zero: is_new,
             reports_stale_views: is_new,

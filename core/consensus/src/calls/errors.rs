@@ -22,7 +22,10 @@ pub fn read_timed_out(has_quorum: bool) -> Error {
     if has_quorum {
         return Error::new(Code::Timeout, "the voters did not answer the read in time; try again");
     }
-    Error::new(Code::NoQuorum, "no majority of the voters (quorum) has answered the read; try again")
+    Error::new(
+        Code::NoQuorum,
+        "no majority of the voters (quorum) has answered the read; start them, or run `bruit doctor`",
+    )
 }
 
 /// The error for an operation whose session ended before the answer.

@@ -112,6 +112,10 @@ impl Raft {
         self.may_found = may_found;
     }
 
+    pub fn has_lost_log(&self) -> bool {
+        self.has_lost_log
+    }
+
     /// Whether this server has found the majority lost, and waits for an order to recover.
     pub fn take_needs_order(&mut self) -> bool {
         core::mem::take(&mut self.needs_order)

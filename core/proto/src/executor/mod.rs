@@ -183,6 +183,11 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         })
     }
 
+    /// See [`Session::resync`].
+    pub fn resync(&self, host: &impl Host) -> u64 {
+        self.step_with(host, L::Target::defer, |session, now, actions| session.resync(now, actions))
+    }
+
     /// Runs one step from any thread, and carries out its actions.
     fn step<T>(&self, host: &impl Host, step: impl FnOnce(&mut Session<dyn Replicated>, Now, &mut Actions) -> T) -> T {
         self.step_with(host, |_, actions| Some(actions), step)

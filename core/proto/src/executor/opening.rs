@@ -316,7 +316,7 @@ pub enum LogHome {
 
 /// Call it before the store is created. `E_STATE` if the options ask for total order and no members vote.
 pub fn check_order(host: &impl Host, options: &Config) -> Result<()> {
-    if !options.one_order || host.peek(|engine| !engine.roster().seats.is_empty() || engine.is_client()) == Some(true) {
+    if !options.one_order || host.peek(|engine| engine.expects_voters() || engine.is_client()) == Some(true) {
         return Ok(());
     }
     Err(Error::new(Code::State, "one_order needs voters: set the option quorum; nothing was opened"))

@@ -118,6 +118,11 @@ pub fn fail(host: &impl Host, cause: &str) {
 
 /// Returns `None` if the engine has changed, and may have further chores.
 fn step(host: &impl Host, directory: Option<&dyn Directory>, chores: &Chores) -> Stored<Option<Work>> {
+    if chores.erases_offer {
+        directory.map_or(Ok(()), |directory| renounce(&*directory.files()?))?;
+        host.peek(Engine::on_offer_erased);
+        return Ok(None);
+    }
     let is_kept = |id: &CollectionId| {
         let is_listed = |catalog: &Arc<Catalog>| catalog.item(*id).is_some();
         chores.is_store && !chores.deleted.contains(id) && chores.catalog.as_ref().is_some_and(is_listed)

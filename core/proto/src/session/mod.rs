@@ -515,6 +515,18 @@ impl<R: Replicated + ?Sized> Session<R> {
         if self.is_log() { "event" } else { "write" }
     }
 
+    /// Begins a new sync with a majority of the stores, if this replica was open before. Returns its number for
+    /// [`Session::sync_state`], or 0.
+    pub fn resync(&mut self, now: Now, actions: &mut Actions) -> u64 {
+        let Peers { acks, survey, .. } = self.replica.peers_mut();
+        if acks.replicas.stores().is_none() || survey.synced() == 0 {
+            return 0;
+        }
+        let number = survey.request_sync();
+        self.apply(now, actions, |replica, out| replica.tick(now, out));
+        number
+    }
+
     /// Syncs with one member. Returns the ID under which [`News::exchanged`] reports the result.
     pub fn exchange(&mut self, now: Now, with: Option<NodeName>, actions: &mut Actions) -> Result<u64> {
         self.apply(now, actions, |replica, out| replica.exchange(now, with, out)).ok_or_else(|| {

@@ -113,9 +113,9 @@ impl<R: Replicated + ?Sized> Session<R> {
     }
 
     /// An empty replica is not synchronized while a member that is down has a stored copy.
-    pub fn sync_state(&self) -> SyncState {
+    pub fn sync_state(&self, resync: u64) -> SyncState {
         let replicas = &self.acks().replicas;
-        if !self.replica.is_complete() {
+        if !self.replica.is_complete() || self.replica.peers().survey.synced() < resync {
             return match self.catch_up_stall() {
                 Some((cause, remedy)) => SyncState::Stalled(cause, remedy),
                 None => SyncState::Running(replicas.stores().map(|_| self.store_obstacle())),

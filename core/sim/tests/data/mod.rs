@@ -8,6 +8,7 @@ mod collections;
 mod costs;
 mod distant;
 mod files;
+mod first_start;
 mod journals;
 mod large_keys;
 mod logs;

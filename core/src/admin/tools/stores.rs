@@ -8,6 +8,7 @@ use serde_json::json;
 use super::job::Job;
 use super::request::StoresCall;
 use crate::node::{Node, Shared};
+use bruit_os::clock;
 use bruit_proto::config::Config;
 use bruit_proto::crdt::items;
 use bruit_proto::engine::Engine;
@@ -97,7 +98,17 @@ fn retain(item: &Item, changes: &[(String, String)]) -> Result<Edit> {
 }
 
 fn await_edit(node: &Arc<Shared>, job: &Job, edit: &Edit, until: Clock) -> Result<()> {
+    // A reset often follows the loss of the voters too, and then waiting would not help.
+    let lease = node.config.lock().quorum_lease.max(Duration::from_secs(10));
+    let began = Clock::now();
     while peek(node, |engine| engine.is_edit_pending(edit))? {
+        if matches!(edit, Edit::Reset(_))
+            && began.elapsed() >= lease
+            && !peek(node, |engine| engine.reaches_quorum(clock::mono()))?
+        {
+            let remedy = "start them, or run `bruit voters reset` first if a majority has lost its data";
+            return Err(Error::new(Code::NoQuorum, format!("the reset needs a majority of the voters; {remedy}")));
+        }
         if until <= Clock::now() {
             let cause = peek(node, |engine| match (engine.has_store_majority(), engine.store_refusal()) {
                 (Some(false), _) if !matches!(edit, Edit::Reset(_)) => "no majority of the stores is up".into(),

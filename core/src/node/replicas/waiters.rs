@@ -21,6 +21,7 @@ use bruit_proto::id::NodeName;
 use bruit_proto::replication::exchange::{Ended, Exchange};
 use bruit_proto::replication::partners::Choice;
 use bruit_proto::replication::peers::Demand;
+use bruit_proto::session::SyncState;
 use bruit_proto::sorted::SortedMap;
 
 type ConfirmedFn = Box<dyn FnOnce() + Send>;
@@ -184,6 +185,19 @@ impl<'a> Caller<'a> {
         self.open.session(|session| session.replica.peers_mut().stop_exchange(id));
         let waiting = self.waiters().exchanges.lock().remove(&id);
         drop(waiting);
+    }
+
+    pub fn resync(&self) -> u64 {
+        self.open.resync(&Member(self.node))
+    }
+
+    pub fn sync_state(&self, resync: u64) -> SyncState {
+        let (state, is_empty) = self.open.session(|session| (session.sync_state(resync), !session.replica.has_data()));
+        let obstacle = || self.node.peek(|live| live.engine.join_failure().filter(|_| !live.engine.is_own_seed()));
+        match (state == SyncState::Done && is_empty).then(obstacle).flatten().flatten() {
+            Some((cause, _)) => SyncState::Stalled(cause, "start a seed, or correct the seeds and the key"),
+            None => state,
+        }
     }
 
     pub fn choose_by(&self, choice: Choice) -> Result<()> {

@@ -55,6 +55,8 @@ pub(super) struct Groups {
     role: Role,
     pub is_any_working: bool,
     pub is_holding_out: bool,
+    /// The stores are not founded yet, and no member knows of a write or a grant. So starting over loses nothing.
+    is_pristine: bool,
     /// A superseded generation is still serving. Its voters may learn of the successor only from a client.
     is_ancestor_working: bool,
     /// Marks the store of a suspended voter, so that a restart does not revive its group.
@@ -120,6 +122,7 @@ impl Engine {
         if verdict.new_rivals > 0 {
             self.views.warn(now, Warning::Rival, || rival_warning(verdict.abandoned.as_ref(), &roster), out);
         }
+        self.agreement.groups.is_pristine = self.config.behaviour().repeats_founding && self.is_pristine(now, &others);
         self.agreement.groups.is_holding_out = verdict.is_holding_out;
         self.agreement.groups.is_ancestor_working = verdict.is_ancestor_working;
         if let Some((cause, remedy)) = self.voter_obstacle().filter(|_| self.agreement.has_seat()) {
@@ -148,6 +151,14 @@ impl Engine {
                 "this voter has no data_dir, unlike other voters, so restarts can lose agreed keys; set data_dir";
             self.views.warn(now, Warning::NoStore, || text.into(), out);
         }
+    }
+
+    fn is_pristine(&self, now: Now, others: &[Sighting]) -> bool {
+        let own = self.agreement.arbiter.status(now.mono, self.agreement.role());
+        let mut statuses = others.iter().map(|other| other.status).chain([Some(own)]);
+        self.awaits_catalog().1
+            && self.agreement.group.as_ref().is_some_and(|it| it.grants().top == 0 && !it.raft().has_lost_log())
+            && statuses.all(|status| status.is_some_and(|status| status.grants.top == 0))
     }
 
     fn sightings(&mut self) -> Vec<Sighting> {
@@ -179,8 +190,8 @@ impl Engine {
             _ if self.agreement.rules.lack(Mutant::FoundsBlindly) => MayFound::Always,
             _ if !has_joined => MayFound::NotYet,
             _ if self.agreement.groups.is_any_working => MayFound::Never,
-            Recovery::Manual => MayFound::ByOrder,
-            Recovery::Auto => MayFound::Always,
+            Recovery::Manual if !self.agreement.groups.is_pristine => MayFound::ByOrder,
+            Recovery::Manual | Recovery::Auto => MayFound::Always,
         }
     }
 

@@ -422,9 +422,16 @@ impl Engine {
         self.agreement.group.iter_mut().for_each(|group| group.set_rules(self.agreement.rules));
     }
 
+    /// Whether calls may wait for voters. They announce themselves at once, but their names only after they have met.
+    pub fn expects_voters(&self) -> bool {
+        let is_announced = || self.members.live().any(|(_, entry)| entry.metadata.voters().is_some());
+        let has_no_view = || !self.has_first_view() || self.join_failure().is_some();
+        !self.roster().seats.is_empty() || self.config.behaviour().awaits_voters && (is_announced() || has_no_view())
+    }
+
     pub(super) fn must_agree(&self, keys: &[&[u8]]) -> Result<()> {
         self.must_be_able_to_agree()?;
-        if self.roster().seats.is_empty() {
+        if !self.expects_voters() {
             let text =
                 "nobody can agree, because no member votes: set quorum = the names of one, three or five members";
             return Err(Error::new(Code::State, text));

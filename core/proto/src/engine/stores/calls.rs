@@ -31,6 +31,8 @@ pub struct Saved {
 /// The executor's work.
 #[derive(Debug)]
 pub struct Chores {
+    /// Nothing else is due then.
+    pub erases_offer: bool,
     /// The catalog in effect, and a later one to store and apply.
     pub catalog: Option<Arc<Catalog>>,
     pub next: Option<Arc<Catalog>>,
@@ -100,7 +102,8 @@ impl Engine {
         let stores = &self.stores;
         let is_deleted = |id, opened: &Opened| stores.next.as_ref().is_some_and(|next| opened.is_deleted(id, next));
         let deleted = stores.opened.iter().filter(|&(&id, opened)| is_deleted(id, opened)).map(|(&id, _)| id);
-        (self.has_unsaved_identity() || stores.next.is_some() || self.lacks_sync()).then(|| Chores {
+        self.has_store_chores().then(|| Chores {
+            erases_offer: self.has_offer_to_erase(),
             catalog: stores.catalog.clone(),
             next: stores.next.clone(),
             identity: if let Disk::Blank(identity) | Disk::Saved(identity) = stores.disk { identity } else { 0 },

@@ -50,8 +50,10 @@ pub(super) struct Stores {
     pub is_active: bool,
     /// This voter offers to be a store.
     is_offering: bool,
-    /// Some voter does, and no voter is known not to.
+    /// Some voter does, or has stores, and no voter is known not to.
     is_offered: bool,
+    /// The offer has ended, but may still be on disk.
+    must_withdraw: bool,
     catalog: Option<Arc<Catalog>>,
     rank: (u64, u64),
     /// A later catalog, which the executor has yet to store.
@@ -243,9 +245,9 @@ impl Engine {
         let is_exchanging = self.exchange_catalog(now, out);
         let is_proposing = self.propose(now, out);
         self.publish_marker(now);
-        let has_chores = self.has_unsaved_identity() || self.stores.next.is_some() || self.lacks_sync();
+        let has_chores = self.has_store_chores();
         self.stores.has_chores |= has_chores && (is_late || self.stores.failure.is_none());
-        let is_waiting = is_exchanging || is_proposing || has_chores || self.stores.is_offering;
+        let is_waiting = is_exchanging || is_proposing || has_chores;
         let pending = self.stores.deadline.filter(|_| !is_late);
         self.stores.deadline = is_waiting.then(|| pending.unwrap_or(now.mono + self.config.gossip_interval * RETRY));
     }
@@ -364,14 +366,16 @@ impl Engine {
         self.stores.catalog.as_ref().is_some_and(|catalog| catalog.has_name(&self.members.local().name))
     }
 
+    fn has_store_chores(&self) -> bool {
+        self.has_unsaved_identity() || self.stores.next.is_some() || self.lacks_sync() || self.has_offer_to_erase()
+    }
+
     fn has_unsaved_identity(&self) -> bool {
         matches!(self.stores.disk, Disk::Blank(_)) && (self.stores.catalog.is_some() || self.is_founder())
     }
 
-    /// An offer counts once this voter has seen the others, because it may end then.
     fn is_founder(&self) -> bool {
-        let is_firm = !self.stores.is_offered || self.stores.is_offering && self.has_first_view();
-        is_firm && self.founders().contains(&self.members.local().name)
+        (self.stores.is_offering || !self.stores.is_offered) && self.founders().contains(&self.members.local().name)
     }
 
     /// Whether this store has yet to open, close or synchronize something for the current catalog.

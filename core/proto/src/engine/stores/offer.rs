@@ -18,18 +18,17 @@ use bruit_base::wire::frame::HAS_STORES;
 use bruit_gossip::membership::table::Entry;
 
 impl Engine {
-    /// Call it once the voter's store is attached. An identity without a catalog is the trace of an earlier offer, and
-    /// until the voters have met, nothing in the directory was confirmed.
+    /// Call it once the voter's store is attached. The offer is saved at once, as an identity without stores, and
+    /// nothing is confirmed while it stands.
     pub(in crate::engine) fn offer_to_store(&mut self, now: Now) {
         let me = self.members.local();
-        let (is_new, is_empty) = (!self.roster().group.exists(), me.traits().flags & HAS_STORES == 0);
         let is_fit = match self.stores.disk {
-            Disk::Blank(_) => is_new && is_empty,
-            Disk::Saved(_) => is_new || is_empty,
+            Disk::Blank(_) => !self.roster().group.exists() && me.traits().flags & HAS_STORES == 0,
+            Disk::Saved(_) => true,
             Disk::Unmanaged | Disk::Absent => false,
         };
         let is_voter = self.config.seats().any(|seat| seat == me.name);
-        if is_fit && is_voter && self.stores.catalog.is_none() && self.config.behaviour().offers_stores {
+        if is_fit && is_voter && self.stores.declared().is_none() && self.config.behaviour().offers_stores {
             (self.stores.is_offering, self.stores.is_offered, self.stores.is_active) = (true, true, true);
             self.publish_marker(now);
         }
@@ -38,15 +37,19 @@ impl Engine {
     /// Call it after the markers were read.
     pub(super) fn review_offers(&mut self, now: Now, out: &mut Outbox) {
         let stores = &mut self.stores;
-        stores.is_offering &= stores.declared().is_none();
-        let has_offers = stores.is_offering || stores.markers.iter().any(|peer| peer.marker.stance == Stance::Offering);
-        let objection = has_offers.then(|| self.objection_to_offer()).flatten();
-        let is_offered = has_offers && objection.is_none() && self.config.behaviour().offers_stores;
-        self.stores.version += u64::from(core::mem::replace(&mut self.stores.is_offered, is_offered) != is_offered);
-        if let Some(cause) = objection
-            && core::mem::take(&mut self.stores.is_offering)
-            && !self.expects_stores()
-        {
+        if stores.declared().is_some() {
+            (stores.is_offering, stores.is_offered) = (false, false);
+            return;
+        }
+        // The stores are still expected after those members have died.
+        let has_offers = stores.is_offered || stores.markers.iter().any(|peer| peer.marker.stance != Stance::None);
+        let may_expect = has_offers && self.config.behaviour().offers_stores;
+        let objection = may_expect.then(|| self.objection_to_offer()).flatten();
+        let (stores, is_offered) = (&mut self.stores, may_expect && objection.is_none());
+        stores.version += u64::from(core::mem::replace(&mut stores.is_offered, is_offered) != is_offered);
+        let Some(cause) = objection.filter(|_| core::mem::take(&mut stores.is_offering)) else { return };
+        stores.must_withdraw = true;
+        if stores.latest().is_none() && !self.expects_stores() {
             let text = || {
                 format!(
                     "the voters do not become stores, because {cause}. Whoever opens a collection or a log is its \
@@ -55,6 +58,19 @@ impl Engine {
             };
             self.views.warn(now, Warning::OfferEnded, text, out);
         }
+    }
+
+    /// Whether the executor must erase the saved offer.
+    pub(super) fn has_offer_to_erase(&self) -> bool {
+        self.stores.must_withdraw && self.stores.latest().is_none()
+    }
+
+    pub fn on_offer_erased(&mut self) {
+        let stores = &mut self.stores;
+        if let Disk::Saved(identity) = stores.disk {
+            stores.disk = Disk::Blank(identity);
+        }
+        (stores.must_withdraw, stores.is_due) = (false, true);
     }
 
     fn objection_to_offer(&self) -> Option<String> {
@@ -79,8 +95,11 @@ impl Engine {
             let missing = stores.iter().filter(|store| !store.is_up).map(|store| store.name.as_str());
             let missing = Vec::from_iter(missing).join(", ");
             if !missing.is_empty() {
-                let cause = format!("the first start needs every store (missing: {missing})");
-                return Some((cause, "start them with a data_dir, and the same key, seeds and voters"));
+                let cause = format!("this member has no list of stores yet, and cannot reach {missing}");
+                return Some((
+                    cause,
+                    "start them with the same key, seeds and voters; a new cluster needs all of them",
+                ));
             }
         }
         Some((self.join_failure()?.0, "start a seed, or correct the seeds and the key"))
