@@ -4,8 +4,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::queue::Subject;
-use super::router::Router;
 use bruit_os::lock::Mutex;
 use bruit_proto::engine::Engine;
 use bruit_proto::message::Delivery;
@@ -43,7 +41,14 @@ impl Early {
 
     /// Runs under the engine's lock. Takes from `out` what has no subscriber, and puts back what has one by now.
     #[cold]
-    pub fn sift(&self, router: &Router, engine: &Engine, now: Instant, out: &mut Outbox) {
+    pub(super) fn sift(
+        &self,
+        engine: &Engine,
+        now: Instant,
+        out: &mut Outbox,
+        takes_messages: impl Fn(&str) -> bool,
+        takes_streams: impl Fn(&str) -> bool,
+    ) {
         let Held { until, messages, streams } = &mut *self.held.lock();
         out.messages.splice(..0, messages.drain(..));
         out.streams.splice(..0, streams.drain(..));
@@ -58,7 +63,7 @@ impl Early {
         let mut unheard = Vec::new();
         streams.extend(out.streams.extract_if(.., |news| match news {
             Streamed::Opened { id, body, .. } => {
-                unheard.extend((!router.takes_streams_of(body.topic())).then_some(*id));
+                unheard.extend((!takes_streams(body.topic())).then_some(*id));
                 unheard.contains(id)
             }
             Streamed::Come { id, .. }
@@ -66,11 +71,8 @@ impl Early {
             | Streamed::Credit { id, .. }
             | Streamed::Ended { id, .. } => unheard.contains(id),
         }));
-        let (queues, listeners) = (router.queues.lock(), router.callbacks.listeners());
-        messages.extend(out.messages.extract_if(.., |message| {
-            let topic = message.body.topic();
-            message.passage.listener.is_none() && !listeners.any_for(topic) && !queues.any_for(Subject::Messages, topic)
-        }));
+        let is_unheard = |it: &mut Delivery| it.passage.listener.is_none() && !takes_messages(it.body.topic());
+        messages.extend(out.messages.extract_if(.., is_unheard));
         // One large message may wait. A stream's window bounds its data.
         let bytes: usize = messages.iter().skip(1).map(|message| message.body.data().len()).sum();
         if messages.len() + streams.len() > ITEMS_MAX || bytes > BYTES_MAX {

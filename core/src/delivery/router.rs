@@ -325,7 +325,17 @@ impl Router {
         out.streams = news;
     }
 
-    pub(super) fn takes_streams_of(&self, topic: &str) -> bool {
+    /// See [`Early::sift`].
+    #[cold]
+    pub fn sift_early(&self, engine: &Engine, now: Now, out: &mut Outbox) {
+        let takes_messages = |topic: &str| {
+            let has_listener = self.callbacks.listeners().any_for(topic);
+            has_listener || self.queues.lock().any_for(Subject::Messages, topic)
+        };
+        self.early.sift(engine, now.mono, out, takes_messages, |topic| self.takes_streams_of(topic));
+    }
+
+    fn takes_streams_of(&self, topic: &str) -> bool {
         self.callbacks.takes_streams_of(topic) || self.queues.lock().any_for(Subject::Streams, topic)
     }
 

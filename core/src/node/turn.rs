@@ -155,7 +155,7 @@ impl Shared {
                 router.slow_readers.relieve(&router.inbox, &router.queues, &mut live.engine, now, out);
             }
             if origin != Origin::Sender && self.delivery.early.is_holding() {
-                self.delivery.early.sift(&self.delivery, &live.engine, now.mono, out);
+                self.delivery.sift_early(&live.engine, now, out);
             }
             live.engine.report_sent(out);
             let mut wakes = Vec::new();
