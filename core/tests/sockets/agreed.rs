@@ -16,9 +16,13 @@ const SOON: Wait = Wait::For(Duration::from_secs(20));
 const BRIEFLY: Wait = Wait::For(Duration::from_millis(50));
 
 fn node(name: &str, seed: Option<&Node>) -> Node {
+    node_with_lease(name, seed, "1s")
+}
+
+fn node_with_lease(name: &str, seed: Option<&Node>, lease: &str) -> Node {
     let mut config = Config::new();
     let options = [("name", name), ("bind", "127.0.0.1:0"), ("profile", "local"), ("quorum", "a,b,c")];
-    for (key, value) in options.into_iter().chain([("quorum_lease", "1s")]) {
+    for (key, value) in options.into_iter().chain([("quorum_lease", lease)]) {
         config.set(key, value).unwrap();
     }
     config.seeds = seed.iter().map(|seed| seed.address().unwrap().to_string()).collect();
@@ -66,7 +70,12 @@ fn a_lock_is_held_by_one_and_goes_to_the_next() {
 
 #[test]
 fn threads_of_all_members_increment_without_losing_any() {
-    let nodes = cluster();
+    // A pause of a lease would leave the outcome of a write unknown.
+    let a = node_with_lease("a", None, "60s");
+    let [b, c, d] = ["b", "c", "d"].map(|name| node_with_lease(name, Some(&a), "60s"));
+    let nodes = [a, b, c, d];
+    until("all seats vote", || nodes[..3].iter().all(|node| node.is_ready_voter().unwrap()));
+    until("d knows the voters", || nodes[3].agreed("numbers").and_then(|keys| keys.refresh(SOON)).is_ok());
     thread::scope(|scope| {
         for node in &nodes {
             scope.spawn(move || {
