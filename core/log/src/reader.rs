@@ -195,6 +195,8 @@ pub struct Reader {
     origin: Option<u64>,
     /// It was created on a replica, which may have become a client since.
     is_local: bool,
+    /// It was created on a store.
+    is_at_store: bool,
     remote: Option<Box<Remote>>,
     relay: Option<Box<Relay>>,
     rules: Rules,
@@ -264,6 +266,7 @@ impl Reader {
             member: None,
             origin,
             is_local: !log.is_client(),
+            is_at_store: log.peers.acks.replicas.stores().is_some_and(|stores| stores.is_store()),
             remote: None,
             relay: None,
             rules: log.rules,
@@ -582,8 +585,9 @@ impl Reader {
                 let Some(made) = self.make(&event) else { return self.lose(1) };
                 let Some(order) = &mut self.order else { return self.push_event(made, position, self.next) };
                 let is_in_doubt = extent.announced.in_doubt.as_ref().is_some_and(|events| events.covers(made.dot));
-                // A client must see every confirmed event, which may have no position yet.
-                if position < self.created_at && (made.member == self.name || self.relay.is_some()) || is_in_doubt {
+                // With stores, a reader must see every confirmed event, which may have no position yet.
+                let is_awaited = made.member == self.name || self.is_at_store || self.relay.is_some();
+                if position < self.created_at && is_awaited || is_in_doubt {
                     order.wait_for(made.dot);
                 }
                 order.push(
