@@ -100,7 +100,10 @@ impl Ephemerals {
         let mut guards = None;
         for Write { key, value, expiry, .. } in writes {
             let Some(value) = value.clone().filter(|_| *expiry == Some(Expiry::Session)) else {
-                self.values.remove(key);
+                // If a lasting value has been committed after all, the restoring write fails its condition.
+                if answer.is_some() || value.is_none() || expiry.is_some() {
+                    self.values.remove(key);
+                }
                 continue;
             };
             let guards: &Arc<[_]> = guards.get_or_insert_with(|| conditions.iter().filter(is_guard).cloned().collect());
@@ -113,14 +116,10 @@ impl Ephemerals {
         }
     }
 
-    /// Handles a write that was dropped before it was sent. The application no longer wants the values that it replaces
-    /// with lasting ones, or deletes.
+    /// Handles a write that was dropped before it was sent. The application no longer wants the values that it deletes.
     pub fn on_canceled(&mut self, act: &Act) {
         let Act::Write { writes, .. } = act else { return };
-        writes
-            .iter()
-            .filter(|write| write.expiry != Some(Expiry::Session))
-            .for_each(|w| _ = self.values.remove(&w.key));
+        writes.iter().filter(|write| write.value.is_none()).for_each(|write| _ = self.values.remove(&write.key));
     }
 
     fn on_restored(&mut self, conditions: &[Condition], writes: &[Write], answer: Option<Answer>) {

@@ -69,8 +69,8 @@ fn keys_return_after_each_outage_unless_another_member_has_deleted_them() -> Che
         cluster.world.pause(OWNER);
         cluster.world.run_for(LEASE * 2);
     };
-    let faults: [(usize, fn(&mut Cluster)); 4] =
-        [(0, isolate_owner), (0, pause), (0, restart_voters), (3, restart_voters)];
+    type Fault = fn(&mut Cluster);
+    let faults: [(usize, Fault); 4] = [(0, isolate_owner), (0, pause), (0, restart_voters), (3, restart_voters)];
     for (disks, fault) in faults {
         let cluster = &mut cluster(disks, "64KiB")?;
         commit(cluster, OWNER, vec![ephemeral("k/a"), ephemeral("k/b"), ephemeral("k/evicted")])?;
@@ -112,6 +112,20 @@ fn only_keys_that_nothing_but_the_expiry_has_changed_return() -> Check {
     cluster.lock(OTHER, b"k/locked")?;
     heal(cluster);
     assert_eq!(values(cluster)?, "kept:n3 locked:n3 taken:n4");
+    Ok(())
+}
+
+#[test]
+fn a_key_returns_after_a_put_that_has_failed() -> Check {
+    let cluster = &mut cluster(0, "64KiB")?;
+    commit(cluster, OWNER, vec![ephemeral("k/canceled"), ephemeral("k/unconfirmed")])?;
+    cluster.world.part(&[OWNER], &[0, 1, 2, OTHER]);
+    submit(cluster, OWNER, Vec::new(), vec![lasting("k/unconfirmed")]);
+    isolate_owner(cluster);
+    let canceled = submit(cluster, OWNER, Vec::new(), vec![lasting("k/canceled")]);
+    cluster.world.call(OWNER, |engine, _, _| engine.forget_act(canceled));
+    heal(cluster);
+    assert_eq!(values(cluster)?, "canceled:n3 unconfirmed:n3");
     Ok(())
 }
 
