@@ -7,9 +7,10 @@ from typing import Any, Optional
 
 from bruit._convert import Duration, seconds
 from bruit._node import Node
+from bruit._node_base import Implied
 from bruit.errors import BruitError
 
-EDITION = 2
+EDITION = Implied(2)
 
 
 def join(name: Optional[str] = None, *, timeout: Optional[Duration] = 30.0, **options: Any) -> Node:

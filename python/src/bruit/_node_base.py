@@ -59,6 +59,10 @@ _EXIT_SECONDS = 2.0
 _DROP_SECONDS = 5.0
 
 
+class Implied(int):
+    """An option's value that a configuration file overrides."""
+
+
 class _Made(NamedTuple):
     """The native node's constructor arguments, kept as plain data so that the node can be rebuilt."""
 
@@ -69,13 +73,14 @@ class _Made(NamedTuple):
     runtime: Optional[_native.Runtime]
     sockets: tuple[Optional[int], Optional[int]]
 
-    def over_file(self, path: Union[str, os.PathLike[str]], *, has_seeds: bool, has_keys: bool) -> _Made:
-        """Add a configuration file, which these arguments override."""
+    def over_file(self, path: Union[str, os.PathLike[str]], implied: set[str], *, has_seeds: bool, has_keys: bool) -> _Made:
+        """Add a configuration file, which these arguments override unless they are `implied`."""
         options, seeds, keys, meta, warning = _native.Node.read_config(path)
         if warning is not None:
             _logging.say(logging.WARNING, "%s", warning)
+        overridden = implied & {key for key, _ in options}
         return self._replace(
-            options=options + self.options,
+            options=options + [option for option in self.options if option[0] not in overridden],
             seeds=self.seeds if has_seeds else seeds,
             keys=self.keys if has_keys else [*keys],
             meta=list(dict(meta + self.meta).items()),
@@ -157,7 +162,8 @@ class NodeBase:
             self._adopted.descriptors,
         )
         if config_file is not None:
-            self._made = self._made.over_file(config_file, has_seeds=seeds != (), has_keys=keys != ())
+            implied = {key for key, value in given.items() if isinstance(value, Implied)}
+            self._made = self._made.over_file(config_file, implied, has_seeds=seeds != (), has_keys=keys != ())
         self._log_level = _logging.native_level(_convert.level(log_level))
         self._voter_host: Optional[VoterHost] = None
         # Only a worker has this list, and only until it starts. It holds the jobs that were registered before a fork.

@@ -34,6 +34,7 @@ class Options(TypedDict, total=False):
     derive_rate: Union[int, str]
     detector: str
     dns_server: str
+    edition: Union[int, str]
     exact_resume: Union[bool, str]
     fanout_mult: Union[float, str]
     flap_half_life: Duration
