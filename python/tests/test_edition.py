@@ -89,6 +89,12 @@ def test_the_edition_supplies_defaults_and_set_options_win(tmp_path):
         values(edition=3)
 
 
+def test_join_keeps_the_edition_of_a_file(tmp_path):
+    (path := tmp_path / "bruit.conf").write_text("edition = 1\n")
+    with bruit.join(bind="127.0.0.1:0", config_file=path) as node:
+        assert node.get("edition") == "1"
+
+
 def test_an_unusable_data_dir_fails_the_join(fleet):
     (fleet.path / "a").write_text("")
     with pytest.raises(bruit.IoError, match="make it a writable directory"):
@@ -212,6 +218,30 @@ def test_a_store_that_is_cut_off_neither_opens_nor_appends(fleet):
             opening()
     testing.heal(a, c), testing.heal(b, c)
     assert patiently(lambda: c.map("prices"))["tea"] == b"5"
+
+
+def test_a_store_reads_confirmed_events_that_await_their_position(fleet):
+    a, _, _ = voters(fleet, quorum_lease="3s")
+    here, there = (node.log("jobs", one_order=True) for node in (a, member(fleet, "d", store_timeout=LIMIT)))
+    there.append("first").wait("all", timeout=LIMIT)
+    assert [event.data for event in here.read(timeout=LIMIT)] == [b"first"]
+
+
+def test_a_client_that_reaches_no_majority_of_the_stores_is_not_ready(fleet):
+    a, b, _ = voters(fleet)
+    client = member(fleet, "d", store_timeout=LIMIT)
+    prices = client.map("prices")
+    testing.cut(a, client), testing.cut(b, client)
+    written = prices.put("tea", "4")
+
+    def has_no_majority() -> bool:
+        with contextlib.suppress(bruit.TimeoutError):
+            written.wait(timeout=0.1)
+        return 'bruit_problem{check="no_majority"} 1' in client.metrics()
+
+    until(has_no_majority, LIMIT)
+    testing.heal(a, client), testing.heal(b, client)
+    until(lambda: not has_no_majority(), LIMIT)
 
 
 def test_a_client_that_joins_the_first_voter_waits_for_the_others(fleet):

@@ -194,7 +194,7 @@ impl Health {
                 let remedy = "check its network and keys, and start the others; `bruit forget` only those that are gone for good";
                 // A sole voter needs nobody, and if one of two peers crashes, the other must keep its traffic.
                 let can_serve = match &*engine.voter_attendance() {
-                    [] => lost == 1,
+                    [] => lost == 1 && !engine.has_seen_a_voter(),
                     voters => voters.iter().all(|(name, _)| **name == *own),
                 };
                 let blocks = (config.readiness != Readiness::Started && !can_serve).then_some(Readiness::Joined);
@@ -332,6 +332,13 @@ impl Health {
             );
         }
         match (engine.has_store_majority(), engine.store_refusal()) {
+            (Some(true), _) if let Some(silent) = engine.unreachable_stores() => {
+                let cause = format!(
+                    "this node reaches no majority of the stores, so its writes are not confirmed (up, but silent: {})",
+                    silent.join(", ")
+                );
+                self.add(Check::NoMajority, Readiness::Quorum, cause, "check the network between them and this node");
+            }
             (Some(true), _) if down.is_empty() => {}
             (Some(true), _) => {
                 let remedy = "start them with their data_dir, or replace them with `bruit stores set`";

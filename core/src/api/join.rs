@@ -173,7 +173,11 @@ impl Node {
                     ));
                 }
                 (Some(_), None) if outcome.is_ok() && is_own_seed => return outcome,
-                (Some((cause, _)), _) if is_late => return Err(not_joined(&cause)),
+                (Some((cause, _)), _) if is_late => {
+                    let dialed =
+                        shared.services.dialer.last_failure().map(|why| format!(" (a connection failed: {why})"));
+                    return Err(not_joined(&(cause + &dialed.unwrap_or_default())));
+                }
                 _ => sleep(JOIN_POLL).await,
             }
             outcome = self.first_view_task(Wait::Now).await;

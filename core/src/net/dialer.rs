@@ -162,6 +162,11 @@ impl Dialer {
         node.warn(format!("cannot connect to {to}: {cause}"));
     }
 
+    /// The cause of the last warning about a connection.
+    pub fn last_failure(&self) -> Option<String> {
+        self.warned.lock().as_ref().map(|(_, cause)| cause.clone())
+    }
+
     /// Passes an accepted connection to the driver.
     pub fn accepted(&self, node: &Arc<impl DialHost>, socket: Socket) {
         let peer = socket.peer_addr().ok().and_then(|peer| peer.as_socket()).map(unmapped);

@@ -422,11 +422,16 @@ impl Engine {
         self.agreement.group.iter_mut().for_each(|group| group.set_rules(self.agreement.rules));
     }
 
-    /// Whether calls may wait for voters. They announce themselves at once, but their names only after they have met.
+    /// Voters announce themselves at once, but their names only after they have met.
+    pub fn has_seen_a_voter(&self) -> bool {
+        self.members.rosters_version() > 0
+    }
+
+    /// Whether calls may wait for voters.
     pub fn expects_voters(&self) -> bool {
-        let is_announced = || self.members.live().any(|(_, entry)| entry.metadata.voters().is_some());
         let has_no_view = || !self.has_first_view() || self.join_failure().is_some();
-        !self.roster().seats.is_empty() || self.config.behaviour().awaits_voters && (is_announced() || has_no_view())
+        !self.roster().seats.is_empty()
+            || self.config.behaviour().awaits_voters && (self.has_seen_a_voter() || has_no_view())
     }
 
     pub(super) fn must_agree(&self, keys: &[&[u8]]) -> Result<()> {

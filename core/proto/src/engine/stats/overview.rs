@@ -46,7 +46,7 @@ impl Engine {
 
     /// If this node is alone, how many members it has lost that may still run.
     pub fn isolation(&self) -> Option<usize> {
-        let contacts = Some(&self.joining.contacts).filter(|_| self.members.live_len() == 1)?;
+        let contacts = (self.members.live_len() == 1).then_some(&self.joining.contacts)?;
         let dead = self.members.gone().filter(|(_, entry)| entry.status == MemberState::Dead).count();
         // Once the dead are forgotten, it is judged like a node that starts.
         let misses_seeds = contacts.has_mute_seed() || !contacts.is_first(&self.members, &self.config.seeds);

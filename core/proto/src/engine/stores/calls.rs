@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Disk, Opened, Stance};
+use super::{Disk, Opened, Peer, Stance};
 use crate::engine::Engine;
 use bruit_base::config::SEATS_MAX;
 use bruit_base::error::{Code, Error, Result};
@@ -16,7 +16,7 @@ use bruit_base::outbox::Outbox;
 use bruit_base::time::Now;
 use bruit_base::wire::SLOW_LINKS;
 use bruit_base::wire::certificate::Role;
-use bruit_data::replication::catalog::{Catalog, Change, Edit, ITEMS_MAX, Item};
+use bruit_data::replication::catalog::{Catalog, Change, Edit, ITEMS_MAX, Item, Seat};
 use bruit_data::replication::enrollment::Rules;
 
 /// What a member keeps in its `data_dir`.
@@ -230,6 +230,16 @@ impl Engine {
     /// Whether the stores that are up form a majority. `None` without stores.
     pub fn has_store_majority(&self) -> Option<bool> {
         Some(self.catalog()?.has_majority(|seat| self.seat_of(&seat.name).as_ref() == Some(seat)))
+    }
+
+    /// The live stores that do not acknowledge this member's messages, if the others are no majority.
+    pub fn unreachable_stores(&self) -> Option<Vec<&str>> {
+        let catalog = self.catalog()?;
+        let is_silent = |peer: &&Peer| catalog.has_name(&peer.name) && self.messaging.lanes.is_stuck(peer.run);
+        let silent = Vec::from_iter(self.stores.markers.iter().filter(is_silent).map(|peer| peer.name.as_str()));
+        let answers =
+            |seat: &Seat| self.seat_of(&seat.name).as_ref() == Some(seat) && !silent.contains(&seat.name.as_str());
+        (!silent.is_empty() && !catalog.has_majority(answers)).then_some(silent)
     }
 
     /// Why this member cannot store what the catalog lists.
