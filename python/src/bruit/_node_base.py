@@ -10,7 +10,7 @@ import socket
 import sys
 import warnings
 import weakref
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Union, cast, overload
 
 from bruit import _collections, _convert, _greenlet_store, _insight, _logging, _message, _native, _threads
@@ -73,12 +73,14 @@ class _Made(NamedTuple):
     runtime: Optional[_native.Runtime]
     sockets: tuple[Optional[int], Optional[int]]
 
-    def over_file(self, path: Union[str, os.PathLike[str]], implied: set[str], *, has_seeds: bool, has_keys: bool) -> _Made:
+    def over_file(
+        self, path: Union[str, os.PathLike[str]], *, has_seeds: bool, has_keys: bool, implied: Collection[str] = ()
+    ) -> _Made:
         """Add a configuration file, which these arguments override unless they are `implied`."""
         options, seeds, keys, meta, warning = _native.Node.read_config(path)
         if warning is not None:
             _logging.say(logging.WARNING, "%s", warning)
-        overridden = implied & {key for key, _ in options}
+        overridden = {key for key, _ in options if key in implied}
         return self._replace(
             options=options + [option for option in self.options if option[0] not in overridden],
             seeds=self.seeds if has_seeds else seeds,
@@ -163,7 +165,7 @@ class NodeBase:
         )
         if config_file is not None:
             implied = {key for key, value in given.items() if isinstance(value, Implied)}
-            self._made = self._made.over_file(config_file, implied, has_seeds=seeds != (), has_keys=keys != ())
+            self._made = self._made.over_file(config_file, has_seeds=seeds != (), has_keys=keys != (), implied=implied)
         self._log_level = _logging.native_level(_convert.level(log_level))
         self._voter_host: Optional[VoterHost] = None
         # Only a worker has this list, and only until it starts. It holds the jobs that were registered before a fork.
