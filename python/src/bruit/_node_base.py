@@ -11,7 +11,7 @@ import sys
 import warnings
 import weakref
 from collections.abc import Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Union, cast, overload
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Union, cast, final, overload
 
 from bruit import _collections, _convert, _greenlet_store, _insight, _logging, _message, _native, _threads
 from bruit._callbacks import Callbacks, check_is_function
@@ -59,6 +59,7 @@ _EXIT_SECONDS = 2.0
 _DROP_SECONDS = 5.0
 
 
+@final
 class Implied(int):
     """An option's value that a configuration file overrides."""
 
