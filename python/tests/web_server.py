@@ -27,8 +27,9 @@ class Server(http.client.HTTPConnection):
         super().__init__("127.0.0.1", port, timeout=60)
         self._folder = folder
         self._log = (folder / "output").open("w+")
+        program = [str(pathlib.Path(__file__).with_name("run_uvicorn.py"))] if command[0] == "uvicorn" else ["-m", command[0]]
         self._process = subprocess.Popen(
-            [sys.executable, "-m", *command],
+            [sys.executable, *program, *command[1:]],
             cwd=folder,
             env={**os.environ, **environment},
             stdout=self._log,
