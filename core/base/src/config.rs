@@ -754,8 +754,10 @@ impl Config {
             "seed" | "seeds" => {
                 let are_seeds = |all: &Vec<&str>| all.iter().all(|seed| Seed::parse(seed).is_ok());
                 let plain = Vec::from_iter(seed::listed(value));
-                match if are_seeds(&plain) { None } else { list::items(value).filter(are_seeds) } {
-                    None if plain.is_empty() => self.add_seed(value),
+                // One pair of quotes may enclose several seeds.
+                let quoted = || Some(Vec::from_iter(list::items(value)?.into_iter().flat_map(seed::listed)));
+                match if are_seeds(&plain) { None } else { quoted().filter(are_seeds) } {
+                    None if plain.is_empty() && key.to_ascii_lowercase().ends_with("seed") => self.add_seed(value),
                     seeds => seeds.unwrap_or(plain).into_iter().try_for_each(|seed| self.add_seed(seed)),
                 }
             }

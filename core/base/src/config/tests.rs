@@ -543,6 +543,7 @@ fn a_file_means_the_same_however_it_is_typed_or_saved() {
         ("capitals", CLEAN.replace("name =", "Name =").replace("probe_interval", "PROBE_INTERVAL")),
         ("capital seeds and metadata", CLEAN.replace("seed", "Seed").replace("meta.", "META.")),
         ("capital words", CLEAN.replace("= wan", "= WAN").replace("= false", "= False")),
+        ("an empty list of seeds", format!("seeds =\n{CLEAN}")),
         ("a list of seeds", CLEAN.replace("\nseed = node2", ", node2").replace("seed =", "seeds =")),
     ] {
         assert_eq!(read(&text), clean, "{how}:\n{text}");
@@ -561,6 +562,17 @@ fn a_file_means_the_same_however_it_is_typed_or_saved() {
         }
         refused(Code::Invalid, "an opening quote", Config::new().load(&format!("cluster = shop{close}")));
     }
+}
+
+/// A unit file or a Compose list passes the quotes of `--set seeds="a,b"` on.
+#[test]
+fn one_pair_of_quotes_may_enclose_several_seeds() {
+    for value in ["\"a:1,b:2\"", "'a:1, b:2'", "\"a:1\",\"b:2\""] {
+        let mut config = Config::new();
+        config.load_value("seeds", value).unwrap();
+        assert_eq!(config.seeds, ["a:1", "b:2"], "{value}");
+    }
+    assert!(Config::new().load_value("seed", "").is_err());
 }
 
 /// Metadata may contain whatever the notation consists of.
