@@ -623,7 +623,7 @@ typedef struct bruit_kv {
  * \return BRUIT_OK, the errors of bruit_config_set(), bruit_node_new() and bruit_node_start(), or one of these. After
  *         an error there is no node, and bruit_last_error() has the cause and the remedy.
  *         - BRUIT_E_TIMEOUT: no seed has answered.
- *         - BRUIT_E_AUTH: a seed accepts connections but does not answer, as with a wrong key.
+ *         - BRUIT_E_AUTH: a seed closes its connections without an answer, as with a wrong key.
  *         - BRUIT_E_REFUSED: the cluster has rejected this node, for example because its name is in use.
  */
 int bruit_join(const char *options, int timeout_ms, bruit_node **out);

@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import signal
 import socket
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import bruit
@@ -28,6 +31,16 @@ WRITER = """
     state = node.map("state")
     state.put("tea", "4").wait(1, timeout=60)
     os._exit(0)
+"""
+
+KEEPER = """
+import signal, sys
+import bruit
+
+node = bruit.join("b", bind="127.0.0.1:0", seeds=[sys.argv[1]], profile="local")
+node.map("prices")["tea"] = "4"
+node.meta["has-written"] = "yes"
+signal.pause()
 """
 
 
@@ -129,6 +142,19 @@ def test_join_names_the_cause_and_leaves_nothing_running(fleet):
     with pytest.raises(bruit.RefusedError, match="name in use"):
         member(fleet, "d", name="a")
     assert len(member(fleet, "d").members()) == 2
+
+
+def test_join_does_not_blame_the_key_for_a_paused_seed(fleet):
+    fleet.agent("a").process.send_signal(signal.SIGSTOP)
+    for name in "bd":  # One is among its own seeds.
+        with pytest.raises(bruit.TimeoutError, match=f"{fleet.host('a')}.*may be paused"):
+            member(fleet, name, timeout=3)
+
+
+def test_join_quotes_the_error_of_a_websocket(fleet):
+    pages = f"ws://{fleet.agent('a').host}:9100/health"
+    with pytest.raises(bruit.BruitError, match="cannot join.*a connection failed"):
+        member(fleet, "d", seeds=[pages], timeout=3)
 
 
 def test_join_waits_for_a_seed_that_starts_later(fleet):
@@ -264,6 +290,14 @@ def test_a_node_that_has_not_joined_opens_nothing(fleet):
             node.map("prices")
 
 
+def test_a_first_member_that_is_no_voter_opens_nothing_before_it_has_seen_one(fleet):
+    d = member(fleet, "d", seeds=[fleet.host(name) for name in "ad"], quorum="a", store_timeout="2s")
+    with pytest.raises(bruit.TimeoutError, match=r"never seen a voter \(a\)"):
+        d.map("prices")
+    voter(fleet, "a", quorum="a").map("prices").put("tea", "4").wait(timeout=LIMIT)
+    assert patiently(lambda: d.map("prices"))["tea"] == b"4"
+
+
 def test_voters_that_start_one_by_one_become_stores_although_the_first_has_given_up_once(fleet):
     a = voter(fleet, "a", store_timeout="500ms")
     with pytest.raises(bruit.TimeoutError, match="cannot reach b, c.*a new cluster needs all of them"):
@@ -315,6 +349,43 @@ def test_an_empty_copy_does_not_open_while_the_stored_one_is_away(fleet):
         a.map("prices")
     member(fleet, "b", **stored).map("prices")
     until(lambda: a.map("prices").get("tea") == b"4", LIMIT)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("end", [signal.SIGCONT, signal.SIGKILL])
+def test_an_empty_copy_does_not_open_while_the_only_replica_is_paused(fleet, end):
+    a = bruit.join("a", bind="127.0.0.1:0", profile="local", store_timeout="3s", log_level=50)
+    fleet.callback(a.stop)
+    keeper = fleet.spawn([sys.executable, "-c", KEEPER, a.address])
+    until(lambda: "b" in a.members() and "has-written" in a.members().get("b").meta, LIMIT)
+    keeper.send_signal(signal.SIGSTOP)
+    until(lambda: a.members().get("b").state is bruit.MemberState.DEAD, LIMIT)
+
+    def names_the_keeper():
+        with pytest.raises(bruit.TimeoutError) as error:
+            a.map("prices")
+        return 'open at "b", which does not answer' in str(error.value)
+
+    until(names_the_keeper, LIMIT)
+    keeper.send_signal(end)
+    assert patiently(lambda: a.map("prices")).get("tea") == (b"4" if end == signal.SIGCONT else None)
+
+
+def test_a_wait_for_the_first_lease_is_announced_without_any_log_option(fleet):
+    a = fleet.agent("a", edition=2, quorum="a", quorum_lease="5m")
+    waiting = a.spawn("lock", "nightly", "--", "true", stderr=subprocess.PIPE)
+    with waiting.stderr:
+        assert b'lock "nightly" waits: the voters have just started' in waiting.stderr.readline()
+    until(lambda: any("[warn]" in line and "first lease" in line for line in a.read("log").splitlines()), LIMIT)
+
+
+@simulated(2, edition=2, quorum="n0")
+async def test_a_call_waits_for_the_only_voter_after_its_death(cluster):
+    await cluster.nodes[1].agreed("config").put("limit", "1", timeout=LIMIT)
+    await cluster.kill(0)
+    await asyncio.sleep(120)
+    with pytest.raises((bruit.NoQuorumError, bruit.TimeoutError)):
+        await cluster.nodes[1].agreed("config").put("limit", "2", timeout=5)
 
 
 def test_a_try_lock_without_a_quorum_fails_with_that_cause(fleet):

@@ -9,18 +9,22 @@
 
 use std::time::Duration;
 
+use bruit_core::consensus::calls::errors::describe_rest;
 use bruit_core::runtime::tools::Request;
 use bruit_os::clock::uptime;
 use bruit_os::job::{Deadlines, TICK};
 
 use crate::connection::{Next, Program};
-use crate::{Failure, Result, UNREACHABLE};
+use crate::{Failure, Result, UNREACHABLE, output};
 
 /// The lease that is assumed until the node reports one: the default of `quorum_lease`.
 const USUAL_LENGTH: Duration = Duration::from_secs(10);
 
 /// Each lease is underestimated by up to the interval between two probes.
 const PROBES_PER_LEASE: u32 = 20;
+
+/// How long a wait for the lock lasts before the CLI looks for its cause, and the time between two such checks.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 pub struct Lease {
     program: Program,
@@ -49,7 +53,11 @@ impl Lease {
         let wait_ms = timeout.map(|timeout| timeout.as_millis() as u64);
         let request = program.begin(&Request::Lock { name: name.into(), wait_ms }, &[])?;
         let mut lease = Lease { program, request, grant: None, reports_since: now, probed: now, probe: None };
+        let mut ask_at = Some(now + PATIENCE);
         while lease.grant.is_none() {
+            if ask_at.is_some_and(|at| at <= uptime()) {
+                ask_at = (!lease.reports_first_lease(name)).then(|| uptime() + PATIENCE);
+            }
             lease.follow(5 * TICK)?;
         }
         let give_up = uptime() + lease.length() + USUAL_LENGTH;
@@ -65,6 +73,14 @@ impl Lease {
             lease.follow(TICK)?;
         }
         Ok(lease)
+    }
+
+    /// Tells the user if a new group grants nothing yet. Returns false if the node should be asked again.
+    fn reports_first_lease(&mut self, name: &str) -> bool {
+        let Ok(info) = self.program.ask_one(&Request::Info {}) else { return true };
+        let left = info["first_lease"].as_f64().and_then(|left| Duration::try_from_secs_f64(left).ok());
+        left.inspect(|&left| output::diagnostic(&format!("bruit: lock {name:?} waits: {}", describe_rest(left))))
+            .is_some()
     }
 
     pub fn fence(&self) -> u64 {

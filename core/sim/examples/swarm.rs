@@ -287,8 +287,8 @@ impl Swarm for Stores {
     type Outcome = data::Outcome;
 
     fn run(seed: u64) -> data::Outcome {
-        let mut outcome = stores::run(seed, None);
-        if seed.is_multiple_of(REPEAT_EVERY) && outcome != stores::run(seed, None) {
+        let mut outcome = stores::run(seed);
+        if seed.is_multiple_of(REPEAT_EVERY) && outcome != stores::run(seed) {
             outcome.failure.get_or_insert_with(|| "two runs of the seed differ".into());
         }
         outcome
@@ -304,7 +304,7 @@ impl Swarm for Stores {
 
     fn explain(seed: u64, _: &str, with_transcript: bool) {
         if with_transcript {
-            println!("{}", catch(|| stores::run(seed, None).story.join("\n")).unwrap_or_else(|panic| panic));
+            println!("{}", catch(|| stores::run(seed).story.join("\n")).unwrap_or_else(|panic| panic));
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::node::{Node, Shared};
 use crate::types::NodeState;
 use bruit_os::clock;
 use bruit_proto::config::{Config, Membership, Readiness};
-use bruit_proto::engine::Engine;
+use bruit_proto::engine::{Engine, JOIN_REMEDY, describe_wrong_key};
 use bruit_proto::executor::Host;
 use bruit_proto::executor::collections::CollectionLock;
 use bruit_proto::executor::logs::LogLock;
@@ -136,10 +136,10 @@ impl Health {
     }
 
     fn check_engine(&mut self, node: &Arc<Shared>, config: &Config) -> Option<()> {
-        let (now, connected, name) = (clock::now(), *node.io().last_connected.lock(), node.name());
+        let (now, hung_up, name) = (clock::now(), node.io().dials.lock().hung_up, node.name());
         let is_due = node.peek(|live| {
             let (engine, overview) = (&live.engine, live.engine.overview(now));
-            self.check_membership(engine, config, &name, connected);
+            self.check_membership(engine, config, &name, hung_up);
             self.check_voters(engine, config, &overview, &name);
             self.check_stores(engine, &name);
             engine.deadline(now.mono).is_some_and(|at| at <= now.mono)
@@ -150,14 +150,8 @@ impl Health {
         Some(())
     }
 
-    fn check_membership(
-        &mut self,
-        engine: &Engine,
-        config: &Config,
-        own: &str,
-        connected: Option<std::net::SocketAddr>,
-    ) {
-        match (engine.settled(), engine.join_failure(), connected) {
+    fn check_membership(&mut self, engine: &Engine, config: &Config, own: &str, hung_up: Option<std::net::SocketAddr>) {
+        match (engine.settled(), engine.join_failure(), hung_up) {
             (None, ..) => {
                 let cause = "the node is joining: its initial member list is incomplete";
                 self.add(Check::Joining, Readiness::Started, cause, "wait for join_timeout");
@@ -174,11 +168,8 @@ impl Health {
                     remedy,
                 );
             }
-            // A member never answers a packet that it cannot decrypt, so there is no better evidence.
             (_, Some((_, true)), Some(seed)) => {
-                let cause = format!(
-                    "the node has never joined: {seed} accepts connections but does not answer, so its key or cluster label probably differs"
-                );
+                let cause = format!("the node has never joined: {}", describe_wrong_key(seed));
                 self.add(
                     Check::WrongKey,
                     Readiness::Joined,
@@ -187,8 +178,12 @@ impl Health {
                 );
             }
             (_, Some((seeds, _)), _) => {
-                let remedy = "start a seed or correct its address; the first member of a cluster needs no seeds, or itself among them";
-                self.add(Check::NeverJoined, Readiness::Joined, format!("the node has never joined: {seeds}"), remedy);
+                self.add(
+                    Check::NeverJoined,
+                    Readiness::Joined,
+                    format!("the node has never joined: {seeds}"),
+                    JOIN_REMEDY,
+                );
             }
             _ if let Some(lost) = engine.isolation() => {
                 let remedy = "check its network and keys, and start the others; `bruit forget` only those that are gone for good";

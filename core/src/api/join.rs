@@ -17,18 +17,12 @@ use crate::pending::membership::JoinResult;
 use crate::types::{NodeState, Wait};
 use bruit_os::clock;
 use bruit_proto::config::{Seed, redact};
-use bruit_proto::engine::{of_other_family, unanswered};
+use bruit_proto::engine::{Arrival, of_other_family, unanswered};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::outbox::Completion;
 
 /// How often a node that has settled alone checks whether it has joined since. Not derived.
 const JOIN_POLL: Duration = Duration::from_millis(20);
-
-/// A seed that accepts a connection has answered within this time, if it can. Not derived.
-const SILENCE_MIN: Duration = Duration::from_secs(1);
-
-/// After this many `join_timeout`s, even a wait without a timeout reports a wrong key. Not derived.
-const KEY_TRIES: u32 = 6;
 
 impl Node {
     /// Joins a cluster through `contacts`, in the syntax of [`Config::add_seed`](crate::Config::add_seed).
@@ -126,7 +120,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// - `E_AUTH`: in edition 2, a seed accepts connections but does not answer, as with a wrong key.
+    /// - `E_AUTH`: in edition 2, a seed closes its connections without an answer, as with a wrong key.
     /// - `E_REFUSED`: members rejected this node (see [`Node::refusal`]). It keeps retrying.
     /// - `E_TIMEOUT`: the view is not complete yet.
     /// - `E_CANCELED`: the node left or was stopped during the call.
@@ -144,43 +138,21 @@ impl Node {
     /// Waits until this node has a member table, or is the first member: one of its own seeds, with no sign of another.
     #[doc(hidden)]
     pub async fn joined_task(&self, wait: Wait) -> Result<()> {
-        let (shared, began, deadline) = (self.shared(), clock::instant(), wait.deadline());
-        // A seed also accepts connections while it loads its data, or is paused.
-        let key_deadline = deadline.unwrap_or_else(|| began + shared.config.lock().join_timeout * KEY_TRIES);
-        let mut outcome = self.first_view_task(wait).await;
+        let (shared, began) = (self.shared(), clock::mono());
+        let left = wait.deadline().map(|at| at.saturating_duration_since(clock::instant()));
+        let arrival = Arrival { began, deadline: left.map(|left| began + left) };
+        // Usually the verdict follows at once.
+        match self.first_view_task(wait).await {
+            Err(error) if !matches!(error.code, Code::Timeout | Code::Refused) => return Err(error),
+            _ => {}
+        }
         loop {
-            match outcome {
-                Err(error) if error.text.starts_with("name in use") => {
-                    return Err(Error { text: error.text + "; stop that process, or choose another name", ..error });
-                }
-                Err(error) if error.code != Code::Timeout => return Err(error),
-                _ => {}
+            let (dials, dial_error) = (*shared.io().dials.lock(), shared.services.dialer.last_failure());
+            let verdict = shared.peek(|live| arrival.verdict(&live.engine, clock::mono(), dials, dial_error));
+            match verdict.ok_or_else(|| shared.interrupted())? {
+                Some(verdict) => return verdict,
+                None => sleep(JOIN_POLL).await,
             }
-            let state = shared.peek(|live| (live.engine.join_failure(), live.engine.is_own_seed()));
-            let (failure, is_own_seed) = state.ok_or_else(|| shared.interrupted())?;
-            // The engine calls a seed silent only after `join_timeout`.
-            let has_waited = outcome.is_err() && began + SILENCE_MIN <= clock::instant();
-            let is_silent = failure.as_ref().is_some_and(|(_, is_silent)| *is_silent || has_waited);
-            let (mute, now) = (shared.io().last_connected.lock().filter(|_| is_silent), clock::instant());
-            let is_late = deadline.is_some_and(|at| at <= now);
-            match (failure, mute) {
-                (_, Some(seed)) if key_deadline <= now => return Err(wrong_key(seed)),
-                (None, _) if outcome.is_ok() => return outcome,
-                (None, _) if is_late => {
-                    return Err(Error::new(
-                        Code::Timeout,
-                        "the member list is not complete yet; allow a longer timeout",
-                    ));
-                }
-                (Some(_), None) if outcome.is_ok() && is_own_seed => return outcome,
-                (Some((cause, _)), _) if is_late => {
-                    let dialed =
-                        shared.services.dialer.last_failure().map(|why| format!(" (a connection failed: {why})"));
-                    return Err(not_joined(&(cause + &dialed.unwrap_or_default())));
-                }
-                _ => sleep(JOIN_POLL).await,
-            }
-            outcome = self.first_view_task(Wait::Now).await;
         }
     }
 
@@ -308,17 +280,4 @@ impl Node {
 
 fn refusal(node: &Arc<Shared>) -> Option<String> {
     node.peek(|live| live.engine.refusal().map(String::from)).flatten()
-}
-
-/// A member never answers a packet that it cannot decrypt, so there is no better evidence.
-fn wrong_key(seed: SocketAddr) -> Error {
-    let cause = format!("{seed} accepts connections but does not answer, so its key or cluster label probably differs");
-    let remedy = "give both the same key and label, and check that a running member is at that address";
-    Error::new(Code::Auth, format!("cannot join: {cause}; {remedy}"))
-}
-
-fn not_joined(cause: &str) -> Error {
-    let remedy =
-        "start a seed or correct its address; the first member of a cluster needs no seeds, or itself among them";
-    Error::new(Code::Timeout, format!("cannot join: {cause}; {remedy}"))
 }

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `router` | routes the engine's output to the inbox and the queues |
 //! | `queue`, `registry` | a queue that the application reads itself; all of them, indexed by topic |
-//! | `early` | holds the first messages until the program has subscribed |
 //! | `slow_readers` | drops broadcasts for the readers that are furthest behind |
 //! | `history`, `admission` | listeners that await a replay; joiners that await a verdict |
 //! | `view_watches`, `gossip_watches` | the watches of the member table and of gossip |
@@ -44,7 +43,6 @@ pub(crate) mod calls;
 pub(crate) mod cancel;
 pub(crate) mod cancel_check;
 pub(crate) mod carrier;
-pub(crate) mod early;
 pub(crate) mod finders;
 pub(crate) mod freed;
 pub(crate) mod gossip_watches;

@@ -4,12 +4,11 @@
 //! drops no [`Message`] that would call the engine again.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::*};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::*};
 
 use super::admission::Joiners;
 use super::callbacks::{Callbacks, LogSink};
 use super::calls::Calls;
-use super::early::Early;
 use super::freed::Freed;
 use super::gossip_watches::GossipWatches;
 use super::history::LateListeners;
@@ -26,9 +25,10 @@ use super::taps::Taps;
 use super::task_runner::TaskRunner;
 use super::view_watches::ViewWatches;
 use crate::stats::Tally;
+use bruit_os::lock::Mutex;
 use bruit_os::simulated;
 use bruit_proto::config::{Config, Dispatch};
-use bruit_proto::engine::Engine;
+use bruit_proto::engine::{EarlyMessages, Engine};
 use bruit_proto::error::Code;
 use bruit_proto::message::{Delivery, Listener, Manner, Read, Verdict};
 use bruit_proto::outbox::{Outbox, Streamed};
@@ -45,7 +45,10 @@ pub(crate) struct Router {
     /// The items for `callbacks`.
     pub inbox: Inbox,
     pub queues: Queues,
-    pub early: Early,
+    pub warns_of_first_lease: bool,
+    /// Whether `early` is still in use.
+    is_early: AtomicBool,
+    early: Mutex<EarlyMessages>,
     pub slow_readers: SlowReaders,
     pub late_listeners: LateListeners,
     pub joiners: Joiners,
@@ -80,7 +83,9 @@ impl Router {
             callbacks: Callbacks::new(NEXT.fetch_add(1, Relaxed), log),
             inbox: Inbox::new(bounds, false),
             queues: Queues::default(),
-            early: Early::new(config.behaviour().awaits_handlers),
+            warns_of_first_lease: config.behaviour().warns_of_first_lease,
+            is_early: AtomicBool::new(config.behaviour().awaits_handlers),
+            early: Mutex::default(),
             slow_readers: SlowReaders::default(),
             late_listeners: LateListeners::default(),
             joiners: Joiners::default(),
@@ -325,14 +330,20 @@ impl Router {
         out.streams = news;
     }
 
-    /// See [`Early::sift`].
+    #[inline]
+    pub fn holds_early_messages(&self) -> bool {
+        self.is_early.load(Relaxed)
+    }
+
+    /// Runs [`EarlyMessages::sift`]. Call it under the engine's lock.
     #[cold]
     pub fn sift_early(&self, engine: &Engine, now: Now, out: &mut Outbox) {
         let takes_messages = |topic: &str| {
             let has_listener = self.callbacks.listeners().any_for(topic);
             has_listener || self.queues.lock().any_for(Subject::Messages, topic)
         };
-        self.early.sift(engine, now.mono, out, takes_messages, |topic| self.takes_streams_of(topic));
+        let takes_streams = |topic: &str| self.takes_streams_of(topic);
+        self.is_early.store(self.early.lock().sift(engine, now.mono, out, takes_messages, takes_streams), Relaxed);
     }
 
     fn takes_streams_of(&self, topic: &str) -> bool {

@@ -16,7 +16,7 @@ use crate::context::Context;
 use bruit_os::lock::Mutex;
 use bruit_os::poll::Poller;
 use bruit_os::udp::Called;
-use bruit_proto::engine::{Engine, Inbound};
+use bruit_proto::engine::{Dials, Engine, Inbound};
 use bruit_proto::id::RunId;
 use bruit_proto::outbox::Outbox;
 use bruit_proto::time::{Instant, Now};
@@ -85,8 +85,7 @@ pub(crate) struct IoState {
     pub outgoing: Mutex<Outgoing>,
     pub has_outgoing: AtomicBool,
     pub pins: Pins,
-    /// The last address that accepted a connection from this node.
-    pub last_connected: Mutex<Option<SocketAddr>>,
+    pub dials: Mutex<Dials>,
     /// The poller on which the driver waits, so that a signal handler can wake it. It is closed with the threads of the
     /// runtime.
     poller: OnceLock<Weak<Poller>>,
@@ -102,7 +101,7 @@ impl Default for IoState {
             outgoing: Mutex::default(),
             has_outgoing: AtomicBool::new(false),
             pins: Pins::default(),
-            last_connected: Mutex::default(),
+            dials: Mutex::default(),
             poller: OnceLock::new(),
         }
     }

@@ -112,9 +112,9 @@ impl Shared {
         let _ = self.call(|live, out, now| self.delivery.update_validation(&mut live.engine, now, out));
     }
 
-    /// Delivers the [early](crate::delivery::early) messages that have a subscriber now.
+    /// Delivers the [early](bruit_proto::engine::EarlyMessages) messages that have a subscriber now.
     pub fn on_subscribed(self: &Arc<Self>) {
-        if self.delivery.early.is_holding() {
+        if self.delivery.holds_early_messages() {
             // An error means that the node is not running.
             let _ = self.call(|_, _, _| ());
         }

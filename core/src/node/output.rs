@@ -152,9 +152,10 @@ impl Shared {
                 Wake::Reader(inbox) => inbox.announce(),
                 Wake::Gathered(gatherer) => drop(gatherer),
                 Wake::Claim(notifier) => notifier.notify(),
-                Wake::FirstLease(left) => self.log(level::INFO, "bruit::node", || {
-                    format!("a lock or an election waits: {}", describe_rest(left))
-                }),
+                Wake::FirstLease(left) => {
+                    let level = if self.delivery.warns_of_first_lease { level::WARNING } else { level::INFO };
+                    self.log(level, "bruit::node", || format!("a lock or an election waits: {}", describe_rest(left)));
+                }
                 Wake::Watch(queue) => queue.announce(),
                 Wake::Stream(pipe) => pipe.announce(),
                 Wake::VoterStore => self.run(Work::VoterStore),

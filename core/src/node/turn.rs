@@ -154,7 +154,7 @@ impl Shared {
                 let router = &self.delivery;
                 router.slow_readers.relieve(&router.inbox, &router.queues, &mut live.engine, now, out);
             }
-            if origin != Origin::Sender && self.delivery.early.is_holding() {
+            if origin != Origin::Sender && self.delivery.holds_early_messages() {
                 self.delivery.sift_early(&live.engine, now, out);
             }
             live.engine.report_sent(out);

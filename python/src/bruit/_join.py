@@ -28,7 +28,7 @@ def join(name: Optional[str] = None, *, timeout: Optional[Duration] = 30.0, **op
     After an error the node has stopped. Besides those of `Node` and `Node.start`, the call raises:
 
     - `TimeoutError`: no seed has answered. The message says what happened at each.
-    - `AuthError`: a seed accepts connections but does not answer, as with a wrong key.
+    - `AuthError`: a seed closes its connections without an answer, as with a wrong key.
     - `RefusedError`: the cluster has rejected this node, for example because its name is in use.
     """
     patience = seconds(timeout, "timeout")

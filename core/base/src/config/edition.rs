@@ -54,6 +54,8 @@ pub struct Behaviour {
     pub awaits_voters: bool,
     /// Warnings go to standard error while the program has no handler for them.
     pub warns_on_stderr: bool,
+    /// The wait for a new group's first lease is a warning.
+    pub warns_of_first_lease: bool,
     /// A call with a timeout of 0 never waits for the voters.
     pub never_blocks_at_zero: bool,
     /// Watches and election observers report that they are cut off from the voters.
@@ -99,6 +101,7 @@ impl Config {
             repeats_founding: is_new,
             awaits_voters: is_new,
             warns_on_stderr: is_new,
+            warns_of_first_lease: is_new,
             never_blocks_at_zero: is_new,
             reports_stale_views: is_new,
             restores_ephemerals: is_new,

@@ -103,7 +103,8 @@ pub struct Inquiry {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoreKey(pub u32);
 
-/// The body of LISTED: the replicas in a member's table, dead ones included. The names of holders may follow it.
+/// The body of LISTED: the replicas in a member's table, dead ones included. The names of holders may follow it,
+/// and then [`Dead`](super::absentees::Dead).
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Testimony {
     pub standing: Standing,

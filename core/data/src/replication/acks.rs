@@ -579,9 +579,10 @@ impl Acks {
                 let question = Question { set: Some(self.replicas.records()), ..Question::default() };
                 Outgoing { to, bytes: self.question(0, question), may_be_lost: false }
             }
-            Errand::AskWitness(to) => {
+            Errand::AskWitness(to) | Errand::AskAboutDead(to) => {
                 let bytes =
                     ack_messages::append(messages::list_replicas(self.id), &Inquiry { store: self.replicas.store_key });
+                let bytes = if errand == Errand::AskWitness(to) { bytes } else { ack_messages::append(bytes, &()) };
                 Outgoing { to, bytes, may_be_lost: true }
             }
         }));
@@ -605,7 +606,9 @@ impl Acks {
             }
             Some(AckMessage::Have(dot, rest)) => self.on_have(now, from, dot, ack_messages::read_have(rest)?, outgoing),
             Some(AckMessage::Listed(rest)) => {
-                if let (Some(testimony), holders) = ack_messages::read_both(rest)? {
+                if let Some((testimony, rest)) = ack_messages::split(rest)? {
+                    let (holders, dead) = ack_messages::read_both(rest)?;
+                    self.replicas.on_dead_replicas(from, dead.unwrap_or_default());
                     self.on_testimony(now.mono, from, testimony, holders.unwrap_or_default());
                 }
             }

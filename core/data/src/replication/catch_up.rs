@@ -126,6 +126,8 @@ pub struct CatchUp {
     has_given_up: bool,
     has_reported: bool,
     unheard_seed: UnheardSeed,
+    /// A program waits for this catch-up before it reads, so it is worth a few more round trips.
+    pub is_awaited: bool,
     /// Whether the backlog must be stored, and whether the stored one is out of date.
     is_stored: bool,
     is_unsaved: bool,
@@ -187,6 +189,10 @@ impl CatchUp {
             self.expected.join(&offered);
         }
         self.has_met_complete |= is_complete;
+        if self.is_awaited && is_only_doubt(backlog) {
+            self.unheard_seed.inherit();
+        }
+        self.unheard_seed.on_fetched(from);
         if is_complete && backlog.is_empty() {
             self.unheard_seed.on_origin();
         }
@@ -254,6 +260,12 @@ impl CatchUp {
         replicas.absent().filter(move |&name| is_open && self.sources().any(|source| source == name))
     }
 
+    /// The earlier replicas that this copy has never reached, and that may return with their data.
+    pub fn unreached<'a>(&'a self, replicas: &'a Enrollment, is_empty: bool) -> impl Iterator<Item = &'a NodeName> {
+        let later = self.unheard_seed.awaited(replicas).filter(move |_| is_empty);
+        self.unreached.awaited(replicas).chain(later).filter(|_| !replicas.rules.lack(Mutant::OpensWithoutUnreached))
+    }
+
     /// Returns whether the catch-up may end. Call it when no replica has more to offer, and again after a pause if it
     /// returns `false`. A shortfall adds such a pause, so that the application learns of it before it reads.
     pub fn may_complete(&mut self, replicas: &Enrollment, known: &VersionVector) -> bool {
@@ -281,7 +293,9 @@ impl CatchUp {
             self.shortfall = Some(if self.has_lost { Shortfall::Lost } else { interrupted });
         } else if !(self.has_reported || self.has_met_complete || self.was_whole || self.has_lost) {
             // A seat can overtake the metadata that shows its opening, and its member is then not down.
-            if replicas.awaits_metadata(&|_| true) && self.metadata_retries < METADATA_RETRIES {
+            // Other newcomers can also answer before the witnesses, who alone know the dead replicas.
+            let is_early = replicas.awaits_metadata(&|_| true) || self.is_awaited && replicas.is_searching(&|_| true);
+            if is_early && self.metadata_retries < METADATA_RETRIES {
                 self.metadata_retries += 1;
                 return false;
             }

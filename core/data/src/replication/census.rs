@@ -25,6 +25,8 @@ pub struct Census {
     /// Runs that an operator has forgotten.
     pub forgotten: Vec<RunId>,
     pub exits: Vec<Exit>,
+    /// Dead replicas whose address now belongs to a live member.
+    pub replaced: Vec<RunId>,
     /// The members that have left or died with the only stored copy of something.
     pub departed: Vec<Departed>,
     pub seeds: Seeds,

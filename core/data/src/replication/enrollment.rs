@@ -18,6 +18,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::absentees::{Absentees, Dead};
 use super::ack_messages::{self, Remembered, StoreKey, Testimony};
 use super::census::{Census, Listed, Standing};
 use super::founding::Founding;
@@ -103,6 +104,12 @@ mutants! {
     ForgetsUnreached,
     /// A copy that settles before a seed has answered neither warns nor fetches later.
     IgnoresSilentSeed,
+    /// The first synchronization ends although the earlier replicas are paused, cut off or closed.
+    OpensWithoutUnreached,
+    /// The first synchronization ends at a member that has not found its cluster.
+    OpensAlone,
+    /// A store that has been cut off opens from its own copy.
+    OpensStaleStore,
     /// Writes that a broadcast and one comparison have missed wait for the next `sync_interval`.
     NeverFollowsUp,
     /// A member that has left with a stored copy is forgotten.
@@ -163,6 +170,7 @@ pub struct Enrollment {
     holders: Vec<NodeName>,
     /// The missing stores that were down when this opening settled without a complete replica.
     unheard: Vec<NodeName>,
+    absentees: Absentees,
     /// The key under which a member would store this collection or log.
     pub store_key: StoreKey,
     /// `None` for a collection.
@@ -236,6 +244,8 @@ pub enum Errand {
     /// Like `Ask`, but includes this replica's set.
     Tell(RunId),
     AskWitness(RunId),
+    /// Like `AskWitness`, and the witness also dials the dead replicas, to learn whether they have exited.
+    AskAboutDead(RunId),
 }
 
 impl Enrollment {
@@ -252,6 +262,7 @@ impl Enrollment {
             missing: Vec::new(),
             holders: Vec::new(),
             unheard: Vec::new(),
+            absentees: Absentees::default(),
             store_key: StoreKey::default(),
             retention: None,
             needed: None,
@@ -315,6 +326,10 @@ impl Enrollment {
 
     pub fn has_peers(&self) -> bool {
         self.peers.is_some()
+    }
+
+    pub fn first_peers_at(&self) -> Instant {
+        self.first_peers_at
     }
 
     /// Whether the peers are known, and have not changed for this long.
@@ -705,6 +720,17 @@ impl Enrollment {
         }
     }
 
+    pub(super) fn on_dead_replicas(&mut self, from: RunId, dead: Dead) {
+        if let Some(census) = &self.census {
+            self.absentees.on_answer(census, from, dead);
+        }
+    }
+
+    /// The next tick asks the witnesses about the absent replicas, unless it has just done so.
+    pub fn ask_about_dead(&mut self, now: Instant) {
+        self.absentees.ask_again(now);
+    }
+
     /// Forgets a member that the member table does not list, at an operator's request. Returns whether it was in the
     /// set.
     pub fn forget(&mut self, now: Instant, name: &NodeName, errands: &mut Vec<Errand>) -> bool {
@@ -722,10 +748,11 @@ impl Enrollment {
     // --- time ---
 
     pub fn deadline(&self) -> Option<Instant> {
-        earliest([self.ask_at, self.poll_at])
+        earliest([self.ask_at, self.poll_at, self.absentees.deadline()])
     }
 
     pub fn tick(&mut self, now: Instant, errands: &mut Vec<Errand>) {
+        errands.extend(self.absentees.take_due(self.census.as_deref()).into_iter().map(Errand::AskAboutDead));
         if self.ask_at.take_if(|at| *at <= now).is_some() {
             if matches!(self.stage, Stage::Newcomer(_)) {
                 self.learn(now, errands);

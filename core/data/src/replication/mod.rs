@@ -8,6 +8,7 @@
 //! | [`peers`] | the other members that have the data open |
 //! | [`partners`], [`newcomers`], [`follow_ups`] | which peer is asked next |
 //! | [`catch_up`], `unreached`, `unheard_seed` | what a first catch-up still lacks, and which replicas or seeds were away |
+//! | [`absentees`] | whether a dead replica that this member never listed has exited |
 //! | [`acks`], [`messages`], [`ack_messages`] | waiting until peers have a write |
 //! | [`holdings`], [`holes`] | what each member stores and retains, and which events a replica lacks |
 //! | [`audience`] | the members that may have a restricted write |
@@ -21,6 +22,7 @@
 //! | [`survey`] | synchronizing with a majority of them |
 //! | [`store_names`] | the names of collections and logs in a `data_dir` |
 
+pub mod absentees;
 pub mod ack_messages;
 pub mod acks;
 pub mod anti_entropy;

@@ -17,6 +17,8 @@ const SOURCES: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct UnheardSeed {
     is_unheard: bool,
+    /// A replica has appeared, and this copy has not fetched from it yet.
+    is_behind: bool,
     /// It has started with stored data, or has fetched from a complete replica without this doubt.
     has_origin: bool,
     may_warn: bool,
@@ -29,11 +31,18 @@ pub(super) struct UnheardSeed {
 
 impl UnheardSeed {
     pub fn is_in_doubt(&self) -> bool {
-        self.is_unheard && !self.has_origin
+        (self.is_unheard || self.is_behind) && !self.has_origin
     }
 
     pub fn on_origin(&mut self) {
         (self.has_origin, self.may_warn, self.sources_left) = (true, false, 0);
+    }
+
+    /// A source has this doubt, so the first catch-up asks the other replicas too.
+    pub fn inherit(&mut self) {
+        if !self.has_origin && self.known.is_empty() {
+            self.sources_left = SOURCES;
+        }
     }
 
     pub fn on_fetched(&mut self, from: &NodeName) {
@@ -71,7 +80,14 @@ impl UnheardSeed {
         replicas.live().take_while(|_| self.sources_left > 0).find(|peer| is_new(&peer.name)).map(|peer| peer.run)
     }
 
+    /// The replicas that have appeared since it settled, and that may have the earlier data.
+    pub fn awaited<'a>(&'a self, replicas: &'a Enrollment) -> impl Iterator<Item = &'a NodeName> {
+        let later = replicas.peers().iter().filter(|peer| self.sources_left > 0 && !self.known.contains(&peer.name));
+        later.filter(|peer| peer.is_live || replicas.may_resume(&peer.name)).map(|peer| &peer.name)
+    }
+
     fn observe(&mut self, replicas: &Enrollment) {
+        self.is_behind = self.next_source(replicas).is_some();
         self.is_unheard = replicas.census().is_some_and(|census| census.seeds.has_unheard)
             && !replicas.rules.lack(Mutant::IgnoresSilentSeed);
     }

@@ -80,6 +80,14 @@ impl Unreached {
         self.asked.retain(|name| replicas.live().any(|peer| peer.name == *name));
     }
 
+    /// The replicas that can still supply their data: from a disk, or from a process that may be paused or cut off.
+    pub fn awaited<'a>(&'a self, replicas: &'a Enrollment) -> impl Iterator<Item = &'a NodeName> {
+        self.names.iter().filter(move |&name| match replicas.peer(name) {
+            Some(peer) if peer.is_live => !self.asked.contains(name),
+            _ => !replicas.is_own(name) && (replicas.has_on_disk(name) || replicas.may_resume(name)),
+        })
+    }
+
     /// A live replica that may end the doubt. A store can return under another name, so any of them may.
     pub fn next_source(&self, replicas: &Enrollment) -> Option<RunId> {
         if self.is_empty() {

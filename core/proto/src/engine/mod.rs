@@ -36,6 +36,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
+pub use application::arrival::{Arrival, Dials, JOIN_REMEDY, describe_wrong_key};
+pub use application::early::EarlyMessages;
 use application::view::Views;
 use broadcast::Broadcasts;
 pub use broadcast::except;

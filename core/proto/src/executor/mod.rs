@@ -35,13 +35,14 @@ use self::closing::HandOvers;
 use self::collections::CollectionLock;
 use self::logs::LogLock;
 use crate::engine::Engine;
-use crate::session::{Actions, Input, Replicated, Report, Sent, Session};
+use crate::session::{Actions, Input, Replicated, Report, Sent, Session, SyncState};
 use bruit_base::error::Result;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::outbox::Outbox;
 use bruit_base::time::{Duration, Now};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::crdt::replica::Outgoing;
+use bruit_data::replication::enrollment::Mutant;
 use bruit_data::replication::peers::Demand;
 
 /// How many deltas a caller sends before it leaves the rest to the worker.
@@ -186,6 +187,31 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
     /// See [`Session::resync`].
     pub fn resync(&self, host: &impl Host) -> u64 {
         self.step_with(host, L::Target::defer, |session, now, actions| session.resync(now, actions))
+    }
+
+    /// Whether a read would show what was confirmed before the opening. `resync` is the result of [`Open::resync`].
+    pub fn sync_state(&self, host: &impl Host, resync: u64) -> SyncState {
+        let (state, seen, is_guess, opened_at) = self.session(|session| {
+            let replicas = &session.acks().replicas;
+            let is_guess = !session.replica.has_data() && !replicas.rules.lack(Mutant::OpensAlone);
+            let opened_at = replicas.stores().is_none().then(|| replicas.first_peers_at());
+            (session.sync_state(resync), session.members_version(), is_guess, opened_at)
+        });
+        // An empty copy means something only in a current view of the whole cluster.
+        let doubt = |engine: &mut Engine| match engine.missing_cluster() {
+            Some((cause, remedy)) => Some(SyncState::Stalled(cause, remedy)),
+            None => (!engine.has_first_view() || engine.replicas_version() != seen).then_some(SyncState::Running(None)),
+        };
+        match (&state, opened_at) {
+            (SyncState::Done, Some(_)) if is_guess => host.peek(doubt).flatten().unwrap_or(state),
+            // A refused connection shows that an absent replica has exited, and has taken its memory with it.
+            (SyncState::Stalled(..), Some(_)) => {
+                let _ = host.call(|engine, now, out| engine.seek_replicas(now, opened_at, out));
+                self.step_with(host, L::Target::defer, |session, now, actions| session.ask_about_dead(now, actions));
+                state
+            }
+            _ => state,
+        }
     }
 
     /// Runs one step from any thread, and carries out its actions.

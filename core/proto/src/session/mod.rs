@@ -37,6 +37,7 @@ use bruit_data::crdt::text::order::Edit;
 use bruit_data::replication::acks::{Acks, Goal};
 use bruit_data::replication::catch_up::Shortfall;
 use bruit_data::replication::census::Census;
+use bruit_data::replication::enrollment::Mutant;
 use bruit_data::replication::exchange::{EXCHANGES_MAX, Ended};
 use bruit_data::replication::peers::{Copies, Demand, Peers};
 use bruit_log::batch::Batch;
@@ -515,16 +516,23 @@ impl<R: Replicated + ?Sized> Session<R> {
         if self.is_log() { "event" } else { "write" }
     }
 
-    /// Begins a new sync with a majority of the stores, if this replica was open before. Returns its number for
-    /// [`Session::sync_state`], or 0.
+    /// Begins the wait of edition 2, and a new sync with the stores if this replica was open before. Returns its number for
+    /// [`Open::sync_state`](crate::executor::Open::sync_state), or 0.
     pub fn resync(&mut self, now: Now, actions: &mut Actions) -> u64 {
-        let Peers { acks, survey, .. } = self.replica.peers_mut();
-        if acks.replicas.stores().is_none() || survey.synced() == 0 {
+        let Peers { acks, survey, catch_up, .. } = self.replica.peers_mut();
+        catch_up.is_awaited = true;
+        if acks.replicas.stores().is_none() || survey.synced() == 0 || acks.replicas.rules.lack(Mutant::OpensStaleStore)
+        {
             return 0;
         }
         let number = survey.request_sync();
         self.apply(now, actions, |replica, out| replica.tick(now, out));
         number
+    }
+
+    pub(crate) fn ask_about_dead(&mut self, now: Now, actions: &mut Actions) {
+        self.replica.peers_mut().acks.replicas.ask_about_dead(now.mono);
+        self.apply(now, actions, |replica, out| replica.tick(now, out));
     }
 
     /// Syncs with one member. Returns the ID under which [`News::exchanged`] reports the result.

@@ -112,8 +112,8 @@ impl<R: Replicated + ?Sized> Session<R> {
         ))
     }
 
-    /// An empty replica is not synchronized while a member that is down has a stored copy.
-    pub fn sync_state(&self, resync: u64) -> SyncState {
+    /// Without stores, a new copy is not synchronized while an earlier one is out of reach.
+    pub(crate) fn sync_state(&self, resync: u64) -> SyncState {
         let replicas = &self.acks().replicas;
         if !self.replica.is_complete() || self.replica.peers().survey.synced() < resync {
             return match self.catch_up_stall() {
@@ -121,13 +121,26 @@ impl<R: Replicated + ?Sized> Session<R> {
                 None => SyncState::Running(replicas.stores().map(|_| self.store_obstacle())),
             };
         }
-        let holders = SortedSet::from_iter(replicas.holders_down().chain(replicas.awaited_holders()));
-        match list(holders.into_iter()).filter(|_| !self.replica.has_data() && replicas.stores().is_none()) {
-            Some(holders) => SyncState::Stalled(
-                format!("it is stored in the data_dir of {holders}"),
+        if replicas.stores().is_some() {
+            return SyncState::Done;
+        }
+        let is_empty = !self.replica.has_data();
+        let holders = replicas.holders_down().chain(replicas.awaited_holders()).filter(|_| is_empty);
+        let absent = SortedSet::from_iter(holders.chain(self.replica.peers().catch_up.unreached(replicas, is_empty)));
+        let is_silent = |name: &&NodeName| match replicas.peer(name) {
+            Some(peer) if peer.is_live => true,
+            _ => !replicas.has_on_disk(name) && replicas.may_resume(name),
+        };
+        match (list(absent.iter().copied().filter(|name| !is_silent(name))), list(absent.iter().copied())) {
+            (Some(stored), _) => SyncState::Stalled(
+                format!("it is stored in the data_dir of {stored}"),
                 "open it there again, or `bruit forget` a member that is gone for good",
             ),
-            None => SyncState::Done,
+            (None, Some(silent)) => SyncState::Stalled(
+                format!("it is open at {silent}, which does not answer"),
+                "resume or reconnect that member, or `bruit forget` it if it is gone for good",
+            ),
+            (None, None) => SyncState::Done,
         }
     }
 

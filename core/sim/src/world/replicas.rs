@@ -34,7 +34,7 @@ use bruit_proto::replication::peers::Demand;
 use bruit_proto::replication::store_names;
 use bruit_proto::rng::mix;
 use bruit_proto::session::appends::{Appended, Change};
-use bruit_proto::session::{Home, Replicated, Session};
+use bruit_proto::session::{Home, Replicated, Session, SyncState};
 use bruit_proto::storage::StoreError;
 use bruit_proto::time::{Duration, Now};
 use bruit_store::memory::Memory;
@@ -272,6 +272,16 @@ impl World {
     /// See [`Session::exchange`]. [`Told::exchanged`] reports the result.
     pub fn begin_exchange(&mut self, i: NodeIndex, id: CollectionId, with: Option<NodeName>) -> Result<u64> {
         self.with_host(i, |host| host.open(id).ok_or_else(not_open)?.begin_exchange(host, with, |_| {}))
+    }
+
+    /// Begins the wait of edition 2. Returns the argument of [`World::sync_state`].
+    pub fn resync(&mut self, i: NodeIndex, id: CollectionId) -> Result<u64> {
+        self.with_host(i, |host| Ok(host.open(id).ok_or_else(not_open)?.resync(host)))
+    }
+
+    /// Whether edition 2 would let a program read.
+    pub fn sync_state(&mut self, i: NodeIndex, id: CollectionId, resync: u64) -> Result<SyncState> {
+        self.with_host(i, |host| Ok(host.open(id).ok_or_else(not_open)?.sync_state(host, resync)))
     }
 
     /// What node `i` has told its application since the last call.

@@ -1,9 +1,9 @@
 //! The data swarm: collections and logs under faults, on the code that real nodes run.
 
 use bruit_sim::swarm::data::{
-    Fault, Mutant, Plan, Retention, check_broken_chain, check_call_order, check_damage_in_outage, check_job_order,
-    check_last_copy, check_only_store, check_queue_rules, check_restarted_writer, check_second_set, check_silent_seed,
-    check_slow_link, check_unreached_source, run,
+    Fault, Mutant, Plan, Retention, check_broken_chain, check_call_order, check_damage_in_outage, check_first_read,
+    check_job_order, check_last_copy, check_only_store, check_queue_rules, check_restarted_writer, check_second_set,
+    check_silent_seed, check_slow_link, check_unreached_source, run,
 };
 
 fn assert_passes(plan: &Plan) {
@@ -48,7 +48,7 @@ fn queues_count_attempts_keep_order_and_retain_unfinished_jobs() {
 #[ignore = "slow"]
 fn stores_keep_what_their_clients_have_confirmed() {
     for seed in crate::seeds(4).chain([1_203_447, 1_206_425, 1_309_912]) {
-        assert_eq!(bruit_sim::swarm::stores::run(seed, None).failure, None, "seed {seed}");
+        assert_eq!(bruit_sim::swarm::stores::run_in_edition(seed, None, 1).failure, None, "seed {seed}");
     }
 }
 
@@ -63,6 +63,13 @@ fn so_do_the_stores_that_the_voters_of_edition_2_found() {
 #[test]
 fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
+}
+
+/// In the listed seeds, a newcomer did not list the dead replica, waited for one that it had forgotten, or trusted another
+/// newcomer's empty copy.
+#[test]
+fn edition_2_opens_nothing_while_the_only_copy_is_out_of_reach() {
+    assert_check_passes(check_first_read, crate::seeds(2).chain([5, 16, 17, 57]));
 }
 
 #[test]

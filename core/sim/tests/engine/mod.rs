@@ -5,6 +5,7 @@ mod about;
 mod admission;
 mod advertised_address;
 mod agreement;
+mod arrival;
 mod authorship;
 mod broadcast;
 mod broadcast_receipts;

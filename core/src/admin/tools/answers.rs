@@ -90,6 +90,7 @@ fn info(node: &Node) -> Result<Value> {
         "proposed_voters": shared.peek(|live| live.engine.proposed_voters()).flatten().as_deref().map(names),
         "voter_store_failing": shared.peek(|live| live.engine.is_voter_store_failing()),
         "slow_voter_flush": shared.peek(|live| live.engine.slow_voter_flush()).flatten().map(|time| time.as_secs_f64()),
+        "first_lease": shared.peek(|live| live.engine.grant_delay(clock::now())).flatten().map(|left| left.as_secs_f64()),
         "ready_voter": node.is_ready_voter().unwrap_or(false),
         "durable_voter": shared.peek(|live| live.engine.is_durable_voter()).flatten(),
         "leader": voting.as_ref().and_then(|voting| voting.leader.as_deref()),

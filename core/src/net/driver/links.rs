@@ -355,6 +355,15 @@ impl<N: Driven> Driver<N> {
         self.close(id);
     }
 
+    fn closed_by_peer(&mut self, id: usize, why: &dyn std::fmt::Display) {
+        if let Some(link) = self.links.peek(id).filter(|link| matches!(link.stage, Stage::Open { run: None }))
+            && let Some(io) = self.nodes.get(link.node).and_then(Option::as_ref)
+        {
+            io.node.io().dials.lock().hung_up = Some(link.peer);
+        }
+        self.broken(id, why);
+    }
+
     /// The link has reached the next stage: it is connected, a run claims it, or (`proven`) the run has answered on it.
     /// Its timer does not change. It may fire too early, and then sets itself again.
     fn open(&mut self, id: usize, now: Instant, run: Option<RunId>, proven: bool) {
@@ -378,7 +387,7 @@ impl<N: Driven> Driver<N> {
             (Some(_), _) => {}
             (None, _) => {
                 (link.stage, link.opened) = (Stage::Open { run: None }, now);
-                *io.node.io().last_connected.lock() = Some(link.peer);
+                io.node.io().dials.lock().accepted = Some(link.peer);
             }
         }
     }
@@ -485,6 +494,7 @@ impl<N: Driven> Driver<N> {
         io.node.tally().links_refused.fetch_add(1, Relaxed);
         io.node.log(level::DEBUG, "bruit::link", || format!("cannot connect to {addr}: {why}"));
         if why.kind() == io::ErrorKind::ConnectionRefused {
+            io.node.io().dials.lock().on_refused(addr);
             let now = clock::now();
             self.turn(slot, now, |engine, out| {
                 engine.handle(now, Input::Unreachable { addr, via: Via::Stream }, out);
@@ -531,10 +541,11 @@ impl<N: Driven> Driver<N> {
             let Some(link) = self.links.get(id) else { return };
             let Some(mut socket) = link.socket() else { return };
             let n = match io::Read::read(&mut socket, &mut self.scratch) {
-                Ok(0) => return self.broken(id, &"closed by the peer"),
+                Ok(0) => return self.closed_by_peer(id, &"closed by the peer"),
                 Ok(n) => n,
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
+                Err(e) if e.kind() == io::ErrorKind::ConnectionReset => return self.closed_by_peer(id, &e),
                 Err(e) => return self.broken(id, &e),
             };
             self.received(id, n);
@@ -552,6 +563,7 @@ impl<N: Driven> Driver<N> {
         let Some(link) = self.links.get(id) else { return };
         let (slot, peer, speaker, asked) = (link.node, link.peer, link.speaker(), link.challenge);
         let is_proven = link.run().is_some();
+        let (is_stranger, mut is_unreadable) = (matches!(link.stage, Stage::Stranger { .. }), false);
         let mut has_gap = link.has_gap;
         let mut reader = std::mem::take(&mut link.reader);
         let Some(io) = self.nodes.get_mut(slot).and_then(Option::as_mut) else { return };
@@ -579,6 +591,7 @@ impl<N: Driven> Driver<N> {
                     // better.
                     let is_misdirected = matches!(reject, Reject::Tag | Reject::Checksum | Reject::Loopback);
                     foreign |= is_misdirected && io.sockets.is_adopted && !is_proven;
+                    is_unreadable |= is_stranger && matches!(reject, Reject::Key | Reject::Mode | Reject::Checksum);
                     return false;
                 }
             };
@@ -632,6 +645,9 @@ impl<N: Driven> Driver<N> {
             self.broken(id, &e);
         } else if foreign {
             self.broken(id, &"a record of another run");
+        } else if is_unreadable && !is_valid {
+            // That tells a joiner that this process is not paused.
+            self.broken(id, &"its key or cluster label differs");
         } else if after_gap {
             self.broken(id, &"the nodes were cut off from each other, and records are lost");
         } else if has_lost_records {

@@ -192,12 +192,7 @@ impl<'a> Caller<'a> {
     }
 
     pub fn sync_state(&self, resync: u64) -> SyncState {
-        let (state, is_empty) = self.open.session(|session| (session.sync_state(resync), !session.replica.has_data()));
-        let obstacle = || self.node.peek(|live| live.engine.join_failure().filter(|_| !live.engine.is_own_seed()));
-        match (state == SyncState::Done && is_empty).then(obstacle).flatten().flatten() {
-            Some((cause, _)) => SyncState::Stalled(cause, "start a seed, or correct the seeds and the key"),
-            None => state,
-        }
+        self.open.sync_state(&Member(self.node), resync)
     }
 
     pub fn choose_by(&self, choice: Choice) -> Result<()> {

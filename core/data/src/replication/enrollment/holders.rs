@@ -170,6 +170,19 @@ impl Enrollment {
             || self.names().chain(&self.holders).chain(self.unseated_closers()).any(|other| other == name)
     }
 
+    /// Whether that absent replica may still have the data in its memory, because it is merely paused or cut off.
+    pub fn may_resume(&self, name: &NodeName) -> bool {
+        self.census().is_some_and(|census| match census.get(name) {
+            Some(one) => self.peer(name).is_some() && census.may_be_running(one) && !census.replaced.contains(&one.run),
+            None => self.missing.contains(name) && self.absentees.may_be_running(census, name),
+        })
+    }
+
+    /// Whether that member is known to have the data on its disk.
+    pub fn has_on_disk(&self, name: &NodeName) -> bool {
+        self.is_store(name) || self.has_stored_copy(name) || self.holders_down().any(|holder| holder == name)
+    }
+
     pub fn is_own(&self, name: &NodeName) -> bool {
         self.census().is_some_and(|census| census.me.name == *name)
     }

@@ -20,7 +20,8 @@ use bruit_base::view::MemberState;
 use bruit_base::wire::cache;
 use bruit_base::wire::certificate::Role;
 use bruit_base::wire::frame::{HAS_STORES, ItemKind, LISTS_REPLICAS, Traits};
-use bruit_data::crdt::messages;
+use bruit_data::crdt::messages::{self, CollectionId};
+use bruit_data::replication::absentees::Dead;
 use bruit_data::replication::ack_messages::{self, Inquiry, StoreKey, Testimony};
 use bruit_data::replication::census::{Census, Listed, Seeds, Standing, Witness};
 use bruit_data::replication::holdings::CopyState;
@@ -145,6 +146,7 @@ impl Engine {
             members,
             forgotten: self.departed.forgotten.runs(now.mono).collect(),
             exits: self.open.exits.proven.iter().copied().collect(),
+            replaced: self.replaced_replicas(),
             departed: self.departed_holders().collect(),
             seeds: self.seeds_reached(),
             redialed_at: self.redialed_at(),
@@ -183,6 +185,31 @@ impl Engine {
             is_resumed,
             holdings,
         }
+    }
+
+    fn replaced_replicas(&self) -> Vec<RunId> {
+        let is_dead_replica = |entry: &&Entry| entry.status == MemberState::Dead && entry.metadata.is_replica();
+        let mut dead = self.members.gone().map(|(_, entry)| entry).filter(is_dead_replica).peekable();
+        if self.expects_stores() || dead.peek().is_none() {
+            return Vec::new();
+        }
+        let taken = SortedSet::from_iter(self.members.live().map(|(_, entry)| entry.addr()));
+        dead.filter(|entry| taken.contains(&entry.addr())).map(|entry| entry.run).collect()
+    }
+
+    fn dead_replicas(&self, id: CollectionId) -> Option<Dead> {
+        let has_open = |entry: &&Entry| entry.metadata.collections().any(|(open, _)| open == id);
+        let gone = self.members.gone().map(|(_, entry)| entry).filter(|entry| !entry.has_left()).filter(has_open);
+        let mut gone = gone.take(SEATS_MAX).peekable();
+        gone.peek()?;
+        let (replaced, mut dead) = (self.replaced_replicas(), Dead::default());
+        for entry in gone {
+            let has_exited = self.open.census.refusals.contains_key(&entry.run)
+                || self.open.exits.proven.iter().any(|exit| exit.run == entry.run)
+                || replaced.contains(&entry.run);
+            if has_exited { &mut dead.exited } else { &mut dead.silent }.push(entry.name.as_str().into());
+        }
+        Some(dead)
     }
 
     fn seeds_reached(&self) -> Seeds {
@@ -230,13 +257,17 @@ impl Engine {
         let Some(to) = self.route_to(delivery.run, Via::Datagram).filter(|_| self.must_be_there().is_ok()) else {
             return;
         };
+        let (inquiry, seeks_dead) = ack_messages::read_both::<Inquiry, ()>(rest).unwrap_or_default();
+        if seeks_dead.is_some() && self.open.census.redial_began.is_none_or(|at| at + SEEK_EVERY <= now.mono) {
+            self.seek_replicas(now, Some(now.mono), out);
+        }
         let replicas = self.members.iter().filter(|(_, entry)| !entry.has_left()).filter_map(|(_, entry)| {
             let (_, writer) = entry.metadata.collections().find(|(open, _)| *open == id)?;
             Some(Record::new(&self.listed(entry), writer))
         });
         // Check only logs: an open collection may be merely parked, and opening its store removes it from `stores`.
         let is_open = self.open.logs.iter().any(|(open, _)| *open == id);
-        let key = ack_messages::read(rest).ok().flatten().map(|Inquiry { store }| store);
+        let key = inquiry.map(|Inquiry { store }| store);
         let is_stored = key.is_some_and(|key| self.is_stored(key) || self.open.holders.is_unlisted);
         let holders = key.map(|key| self.name_holders(key)).unwrap_or_default();
         let testimony = Testimony {
@@ -246,7 +277,11 @@ impl Engine {
             parking_space: self.parking_space() as u64,
         };
         let bytes = ack_messages::append(messages::listed(id), &testimony);
-        let bytes = if holders.is_empty() { bytes } else { ack_messages::append(bytes, &holders) };
+        let bytes = match self.dead_replicas(id) {
+            Some(dead) => ack_messages::append(ack_messages::append(bytes, &holders), &dead),
+            None if holders.is_empty() => bytes,
+            None => ack_messages::append(bytes, &holders),
+        };
         let lane_item = LaneItem { kind: ItemKind::MESSAGE, id: 0, status: 0, body: Body::read(DATA_TOPIC, &bytes) };
         self.try_send_item(now, to, lane_item, out);
     }

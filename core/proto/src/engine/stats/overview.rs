@@ -29,10 +29,6 @@ impl Engine {
         self.agreement.group.iter().flat_map(|group| group.machine().held()).take(most).collect()
     }
 
-    pub fn is_own_seed(&self) -> bool {
-        self.joining.contacts.is_own_seed(&self.config.seeds)
-    }
-
     /// If this node should have joined a cluster but never has, returns the cause, and whether a seed has not answered.
     pub fn join_failure(&self) -> Option<(String, bool)> {
         let (contacts, seeds) = (&self.joining.contacts, &self.config.seeds);

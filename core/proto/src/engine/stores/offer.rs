@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use super::{Disk, Marker, Stance};
 use crate::engine::Engine;
+use crate::engine::application::arrival::REACH_A_SEED;
 use crate::engine::application::view::Warning;
 use bruit_base::id::Version;
 use bruit_base::outbox::Outbox;
@@ -102,6 +103,6 @@ impl Engine {
                 ));
             }
         }
-        Some((self.join_failure()?.0, "start a seed, or correct the seeds and the key"))
+        self.join_failure().map(|(cause, _)| (cause, REACH_A_SEED)).or_else(|| self.missing_cluster())
     }
 }

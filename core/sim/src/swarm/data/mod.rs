@@ -13,6 +13,7 @@
 //! | `last_copy` | checks that the last in-memory replica finds a keeper, or reports the loss |
 //! | `only_store` | checks members with different retention while their only store restarts |
 //! | `founding` | checks that newcomers found no second replica set beside a closed stored copy |
+//! | `first_read` | checks that edition 2 opens nothing while its only copy is out of reach |
 //! | `catch_up` | checks that a partial or damaged copy never passes for complete, and what a restarted writer and a slow link cost |
 //! | `presence` | ephemeral elements |
 //! | `churn` | short-lived writers: reused ids and parking |
@@ -32,6 +33,7 @@ mod collections;
 mod consumers;
 mod events;
 mod faults;
+mod first_read;
 mod founding;
 mod job_order;
 mod last_copy;
@@ -57,6 +59,7 @@ pub use self::catch_up::silent_seed::check as check_silent_seed;
 pub use self::catch_up::slow_link::check as check_slow_link;
 pub use self::catch_up::unreached::check as check_unreached_source;
 use self::faults::Round;
+pub use self::first_read::check as check_first_read;
 pub use self::founding::{check_broken_chain, check_second_set};
 pub use self::job_order::check as check_job_order;
 pub use self::last_copy::check_last_copy;
@@ -182,6 +185,10 @@ impl Trial<'_> {
         if self.plan.has(Fault::Joiner) && self.plan.has(Fault::Kill) {
             catch_up::check(self.plan)?;
             self.count("interrupted catch-up");
+        }
+        if self.plan.has(Fault::Joiner) {
+            check_first_read(self.plan)?;
+            self.count("first read");
         }
         if self.plan.has_slow_link() {
             check_slow_link(self.plan)?;

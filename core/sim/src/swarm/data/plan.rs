@@ -158,7 +158,8 @@ impl Mutant {
     pub fn find(self, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
         use {enrollment::Mutant as Set, log::mutants::Mutant as Log};
         if self.is_of_stores() {
-            let failure = |seed, mutant| crate::swarm::stores::run(seed, mutant).failure;
+            let edition = if self == Mutant::Enrollment(Set::OpensStaleStore) { 2 } else { 1 };
+            let failure = |seed, mutant| crate::swarm::stores::run_in_edition(seed, mutant, edition).failure;
             return seeds
                 .into_iter()
                 .find_map(|seed| Some((seed, failure(seed, Some(self)).filter(|_| failure(seed, None).is_none())?)));
@@ -200,6 +201,7 @@ impl Mutant {
                     | Set::CountsClients
                     | Set::ChangesStoresAtOnce
                     | Set::NeverJoinsAgain
+                    | Set::OpensStaleStore
                     | Set::HearsStaleMembers,
             ) | Mutant::Log(
                 Log::ConfirmsUnsent
@@ -251,6 +253,7 @@ impl Mutant {
                 | Set::IgnoresSilentSeed
                 | Set::ParksWithoutBacklog,
             ) => plan.has(Fault::Joiner) && plan.has(Fault::Kill),
+            Mutant::Enrollment(Set::OpensWithoutUnreached | Set::OpensAlone) => plan.has(Fault::Joiner),
             Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)

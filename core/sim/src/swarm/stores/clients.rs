@@ -1,6 +1,6 @@
 //! The clients of the stores swarm. Each opens a map and a log, uses them, and closes or is killed at any moment.
 //!
-//! - An opening shows every write that was confirmed before it, and nothing of a deleted map.
+//! - An opening shows every write that was confirmed before it, and nothing of a deleted map. In edition 2, so does one at a store.
 //! - No write is confirmed in an epoch that a majority of the stores had left.
 //! - A reader gets each event once, after those that its writer had read or that were confirmed before it opened.
 //! - With `one_order`, all readers get the events in the same order.
@@ -17,6 +17,7 @@ use crate::NodeIndex;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::error::Code;
 use bruit_proto::executor::opening::{collection_id, log_id};
+use bruit_proto::id::RunId;
 use bruit_proto::log::consumer_groups::{ConsumerId, ConsumerOptions, JobVerdict};
 use bruit_proto::log::idempotency::Key;
 use bruit_proto::log::reader::{LogNews, Reader};
@@ -24,6 +25,7 @@ use bruit_proto::log::record::Record;
 use bruit_proto::log::store::Found;
 use bruit_proto::replication::catalog::Seat;
 use bruit_proto::replication::peers::Copies;
+use bruit_proto::session::SyncState;
 use bruit_proto::session::appends::Change;
 use bruit_proto::time::Duration;
 
@@ -60,6 +62,16 @@ pub(super) struct Client {
     /// The events that the reader must get before it is ready.
     due_events: Option<BTreeSet<Number>>,
     consumer: Option<ConsumerId>,
+}
+
+/// A program at a store waits to read the map.
+pub(super) struct Opening {
+    store: NodeIndex,
+    run: RunId,
+    /// The version that created the map.
+    created: u64,
+    resync: u64,
+    due_keys: BTreeMap<Number, u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -223,6 +235,43 @@ impl Trial {
             let node = self.clients[at].node;
             let checked = self.observe_map(at).and(self.observe_appends(at)).and(self.read(at)).and(self.take_jobs(at));
             checked.map_err(|text| format!("client {node}: {text}"))?;
+        }
+        self.observe_openings()
+    }
+
+    /// The version that created the map, if that store runs and has it open.
+    fn created_at(&self, store: NodeIndex) -> Option<u64> {
+        let is_open = self.world.is_running(store) && self.world.replica(store, map_id()).is_some();
+        Some(self.world.engine(store).catalog().filter(|_| is_open)?.item(map_id())?.created)
+    }
+
+    pub(super) fn open_at_store(&mut self) {
+        let stores = self.stores();
+        let Some(&store) = stores.get(self.rng.index(stores.len().max(1))) else { return };
+        if let Some(created) = self.created_at(store)
+            && let Ok(resync) = self.world.resync(store, map_id())
+        {
+            let (run, due_keys) = (self.world.run_id(store), self.ledger.keys.clone());
+            self.openings.push(Opening { store, run, created, resync, due_keys });
+        }
+    }
+
+    fn observe_openings(&mut self) -> Checked {
+        for opening in core::mem::take(&mut self.openings) {
+            let Opening { store, run, created, resync, ref due_keys } = opening;
+            if self.created_at(store) != Some(created) || self.world.run_id(store) != run {
+                continue;
+            }
+            if self.world.sync_state(store, map_id(), resync).map_err(|error| error.text)? != SyncState::Done {
+                self.openings.push(opening);
+                continue;
+            }
+            let (map, now) = (self.world.replica(store, map_id()), self.world.now_at(store).mono);
+            let lacks = |number: &Number| map.is_some_and(|map| map.get(now, &number.to_le_bytes()).is_none());
+            if let Some((number, _)) = due_keys.iter().find(|&(number, &of)| of == created && lacks(number)) {
+                return Err(format!("an opening at n{store} lacks the confirmed key {number}"));
+            }
+            *self.counts.entry("opening at a store".into()).or_default() += 1;
         }
         Ok(())
     }

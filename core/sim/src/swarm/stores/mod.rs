@@ -14,7 +14,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use self::clients::{Client, Ledger};
+use self::clients::{Client, Ledger, Opening};
 use super::data::{Mutant, Outcome, Plan};
 use crate::disk::Disk;
 use crate::world::address;
@@ -55,17 +55,19 @@ struct Trial {
     disks: Vec<Disk>,
     clients: Vec<Client>,
     ledger: Ledger,
+    openings: Vec<Opening>,
     /// A directory was emptied, so no other may be until the stores have recovered.
     has_lost_disk: bool,
     counts: SortedMap<String, u64>,
     story: Vec<String>,
 }
 
-pub fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
-    run_in_edition(seed, mutant, 1)
+/// Odd seeds run in edition 2.
+pub fn run(seed: u64) -> Outcome {
+    run_in_edition(seed, None, 1 + (seed % 2) as u32)
 }
 
-/// In edition 2 no option names the first stores: the voters offer to be them.
+/// In edition 2 no option names the first stores: the voters offer to be them. The machines also open the map.
 pub fn run_in_edition(seed: u64, mutant: Option<Mutant>, edition: u32) -> Outcome {
     let mut rng = Rng::new(mix(seed ^ 0x73_746f_7265));
     let mut trial = Trial {
@@ -77,6 +79,7 @@ pub fn run_in_edition(seed: u64, mutant: Option<Mutant>, edition: u32) -> Outcom
         rng,
         clients: Vec::new(),
         ledger: Ledger::default(),
+        openings: Vec::new(),
         has_lost_disk: false,
         counts: SortedMap::new(),
         story: Vec::new(),
@@ -119,6 +122,9 @@ impl Trial {
                     self.inject()?;
                 }
                 self.work()?;
+                if edition > 1 && self.rng.chance(1, 4) {
+                    self.open_at_store();
+                }
                 let longest = [5, 50, 50, 1000][self.rng.index(4)];
                 self.world.run_for(Duration::from_millis(self.rng.below(longest)));
                 self.observe()?;

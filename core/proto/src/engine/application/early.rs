@@ -2,13 +2,12 @@
 //!
 //! Other members see a node before its `join` returns, so their first messages would find no handler yet.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use alloc::vec::Vec;
 
-use bruit_os::lock::Mutex;
-use bruit_proto::engine::Engine;
-use bruit_proto::message::Delivery;
-use bruit_proto::outbox::{Outbox, Streamed};
-use bruit_proto::time::{Duration, Instant};
+use crate::engine::Engine;
+use bruit_base::message::Delivery;
+use bruit_base::outbox::{Outbox, Streamed};
+use bruit_base::time::{Duration, Instant};
 
 /// How long after the join a program has to subscribe. Not derived.
 const GRACE: Duration = Duration::from_secs(1);
@@ -17,39 +16,25 @@ const GRACE: Duration = Duration::from_secs(1);
 const ITEMS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 << 10;
 
-pub(crate) struct Early {
-    is_holding: AtomicBool,
-    held: Mutex<Held>,
-}
-
 #[derive(Default)]
-struct Held {
+pub struct EarlyMessages {
     until: Option<Instant>,
     messages: Vec<Delivery>,
     streams: Vec<Streamed>,
 }
 
-impl Early {
-    pub fn new(is_holding: bool) -> Early {
-        Early { is_holding: AtomicBool::new(is_holding), held: Mutex::default() }
-    }
-
-    #[inline]
-    pub fn is_holding(&self) -> bool {
-        self.is_holding.load(Relaxed)
-    }
-
-    /// Runs under the engine's lock. Takes from `out` what has no subscriber, and puts back what has one by now.
-    #[cold]
-    pub(super) fn sift(
-        &self,
+impl EarlyMessages {
+    /// Takes from `out` what has no subscriber, and puts back what has one by now. Returns false once it has put back
+    /// everything, and must not be called again.
+    pub fn sift(
+        &mut self,
         engine: &Engine,
         now: Instant,
         out: &mut Outbox,
         takes_messages: impl Fn(&str) -> bool,
         takes_streams: impl Fn(&str) -> bool,
-    ) {
-        let Held { until, messages, streams } = &mut *self.held.lock();
+    ) -> bool {
+        let EarlyMessages { until, messages, streams } = self;
         out.messages.splice(..0, messages.drain(..));
         out.streams.splice(..0, streams.drain(..));
         match engine.settled() {
@@ -58,7 +43,7 @@ impl Early {
             _ => {}
         }
         if until.is_some_and(|at| at <= now) {
-            return self.is_holding.store(false, Relaxed);
+            return false;
         }
         let mut unheard = Vec::new();
         streams.extend(out.streams.extract_if(.., |news| match news {
@@ -78,7 +63,8 @@ impl Early {
         if messages.len() + streams.len() > ITEMS_MAX || bytes > BYTES_MAX {
             out.messages.append(messages);
             out.streams.append(streams);
-            self.is_holding.store(false, Relaxed);
+            return false;
         }
+        true
     }
 }
