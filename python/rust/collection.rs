@@ -455,7 +455,7 @@ impl Collection {
         let (until, wait, collection) = (deadline(timeout)?, wait(timeout)?, open.clone());
         Ok(Pending::begin(py, &self.0.collection.owner, async move {
             if !collection.is_readable() {
-                return collection.first_sync_task(Some(wait)).await;
+                return collection.first_sync_task(timeout.map(|_| wait)).await;
             }
             // No key has such a long prefix, so the watch reports only that the replica is complete.
             let watch = collection.watch(&[0; KEY_MAX + 1], None)?;

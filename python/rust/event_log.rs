@@ -141,7 +141,8 @@ impl EventLog {
 
     fn settled(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
         let (log, wait) = (self.log()?.clone(), wait(timeout)?);
-        Ok(Pending::begin(py, &self.log.owner, async move { log.first_sync_task(Some(wait)).await }))
+        let wait = (timeout.is_some() || log.is_readable()).then_some(wait);
+        Ok(Pending::begin(py, &self.log.owner, async move { log.first_sync_task(wait).await }))
     }
 
     /// The wait that follows `append_start`, if there is one.

@@ -203,7 +203,6 @@ def test_an_open_log_refuses_other_options():
         node.log("jobs").append("still open")
 
 
-
 def test_a_new_cluster_of_durable_voters_gives_a_client_every_confirmed_write(fleet):
     a, b, c = voters(fleet)
     a.map("prices").put("tea", "4").wait(timeout=LIMIT)
@@ -288,6 +287,16 @@ def test_a_node_that_has_not_joined_opens_nothing(fleet):
     with bruit.Node(**options_of(fleet, "d", edition=2, store_timeout="2s")) as node:
         with pytest.raises(bruit.TimeoutError, match="has not synchronized.*start a seed"):
             node.map("prices")
+
+
+def test_settled_in_asyncio_fails_as_an_opening_does(fleet):
+    async def main():
+        async with bruit.aio.Node(**options_of(fleet, "d", edition=2, store_timeout="500ms")) as node:
+            for opened in node.map("prices"), node.log("orders"):
+                with pytest.raises(bruit.TimeoutError, match="has not synchronized.*start a seed"):
+                    await opened.settled()
+
+    asyncio.run(main())
 
 
 def test_a_first_member_that_is_no_voter_opens_nothing_before_it_has_seen_one(fleet):

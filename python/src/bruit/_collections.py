@@ -198,7 +198,8 @@ class Waits(Shared[V, Write]):
 
             flags = node.map("flags").settled(10)
 
-        Raises `TimeoutError` if it has not caught up in time. Replication continues.
+        Raises `TimeoutError` if it has not caught up in time. Replication continues. In edition 2 the default is the limit of an
+        opening: `store_timeout` without progress.
         """
         self._opened._settled(seconds(timeout, "timeout")).wait_result()
         return self

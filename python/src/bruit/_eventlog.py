@@ -336,7 +336,8 @@ class EventLog(EventLogBase):
     def settled(self: L, timeout: Optional[Duration] = None) -> L:
         """Block until the log has synchronized, and return `self`. In edition 2, opening it has done so already.
 
-        Raises `TimeoutError`, with the cause, if that takes longer. Replication continues.
+        Raises `TimeoutError`, with the cause, if that takes longer. Replication continues. In edition 2 the default is the
+        limit of an opening: `store_timeout` without progress.
         """
         self._log.settled(seconds(timeout, "timeout")).wait_result()
         return self

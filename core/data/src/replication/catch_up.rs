@@ -294,7 +294,10 @@ impl CatchUp {
         } else if !(self.has_reported || self.has_met_complete || self.was_whole || self.has_lost) {
             // A seat can overtake the metadata that shows its opening, and its member is then not down.
             // Other newcomers can also answer before the witnesses, who alone know the dead replicas.
-            let is_early = replicas.awaits_metadata(&|_| true) || self.is_awaited && replicas.is_searching(&|_| true);
+            let is_early = replicas.awaits_metadata(&|_| true)
+                || self.is_awaited
+                    && !replicas.rules.lack(Mutant::OutrunsWitnesses)
+                    && replicas.is_searching(&|_| true);
             if is_early && self.metadata_retries < METADATA_RETRIES {
                 self.metadata_retries += 1;
                 return false;

@@ -106,6 +106,8 @@ mutants! {
     IgnoresSilentSeed,
     /// The first synchronization ends although the earlier replicas are paused, cut off or closed.
     OpensWithoutUnreached,
+    /// Newcomers complete each other before a witness has named the dead replicas.
+    OutrunsWitnesses,
     /// The first synchronization ends at a member that has not found its cluster.
     OpensAlone,
     /// A store that has been cut off opens from its own copy.

@@ -245,6 +245,7 @@ pub(super) fn load_collection(
         new_collection(id, kind, window, opening, if data_dir.is_some() { Home::Journal } else { Home::Memory });
     let (label, replica) = (String::from(session.label()), &mut session.replica);
     replica.peers.notary = host.peek(|engine| engine.notary()).flatten();
+    replica.peers.catch_up.is_awaited = syncs_on_open(host);
     let tuning = (opening.tuning.journal_growth, opening.tuning.journal_rules);
     let loaded = data_dir.map(|files| JournalFile::open(files, &name, replica, host.now(), tuning)).transpose()?;
     let (journal, damage) = loaded.unzip();
@@ -296,6 +297,10 @@ pub fn announce_collections(host: &impl Host, new: Option<(CollectionId, Writer)
 }
 
 // --- logs ---
+
+fn syncs_on_open(host: &impl Host) -> bool {
+    host.peek(|engine| engine.syncs_on_open()) == Some(true)
+}
 
 /// Identifies a log in messages.
 pub fn log_id(name: &str) -> CollectionId {
@@ -391,6 +396,7 @@ pub fn open_log(
     }
     log.peers.acks.is_read_only = host.peek(|engine| engine.is_read_only()) == Some(true);
     log.peers.notary = host.peek(|engine| engine.notary()).flatten();
+    log.peers.catch_up.is_awaited = syncs_on_open(host);
     let recorded = options.log_options().into_iter().chain(access.to_options()).collect();
     let (item, is_new) = (Item { options: recorded, ..opening.item(log.id(), LOG) }, storage.store.range().is_empty());
     host.peek(|engine| engine.note_item(item, !is_new)).transpose()?;

@@ -520,6 +520,7 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// [`Open::sync_state`](crate::executor::Open::sync_state), or 0.
     pub fn resync(&mut self, now: Now, actions: &mut Actions) -> u64 {
         let Peers { acks, survey, catch_up, .. } = self.replica.peers_mut();
+        // A handle can have a later edition than its node.
         catch_up.is_awaited = true;
         if acks.replicas.stores().is_none() || survey.synced() == 0 || acks.replicas.rules.lack(Mutant::OpensStaleStore)
         {

@@ -80,7 +80,8 @@ impl<R: Replicated + ?Sized> Session<R> {
             Shortfall::Unreached(down) => {
                 let down = list(down.iter()).unwrap_or_default();
                 let text = format!(
-                    "{label} may lack data: no complete replica is up; open it again on {down}, or forget those that are gone for good"
+                    "{label} may lack data: no complete replica is up; open it again on {down}, resume those that are paused, or \
+                     forget those that are gone for good"
                 );
                 (text, Severity::Warning)
             }

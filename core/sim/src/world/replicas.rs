@@ -274,7 +274,7 @@ impl World {
         self.with_host(i, |host| host.open(id).ok_or_else(not_open)?.begin_exchange(host, with, |_| {}))
     }
 
-    /// Begins the wait of edition 2. Returns the argument of [`World::sync_state`].
+    /// Begins the wait of edition 2 for data that is open already. Returns the argument of [`World::sync_state`].
     pub fn resync(&mut self, i: NodeIndex, id: CollectionId) -> Result<u64> {
         self.with_host(i, |host| Ok(host.open(id).ok_or_else(not_open)?.resync(host)))
     }

@@ -96,6 +96,10 @@ pub fn describe_wrong_key(seed: SocketAddr) -> String {
 }
 
 impl Engine {
+    pub(crate) fn syncs_on_open(&self) -> bool {
+        self.config.behaviour().syncs_on_open
+    }
+
     fn is_own_seed(&self) -> bool {
         self.joining.contacts.is_own_seed(&self.config.seeds)
     }

@@ -85,11 +85,21 @@ impl Run<'_> {
         self.write()?;
         self.world.run_for(SETTLING);
         self.strike()?;
-        for _ in 0..=rng.index(2) {
-            self.watch(Duration::from_millis(1 << rng.below(16)))?;
+        self.watch(Duration::from_millis(1 << rng.below(16)))?;
+        // Other newcomers may answer before the only member that knows the keeper.
+        self.world.slow(BYSTANDER, Duration::from_micros(1 << rng.below(15)));
+        let joined = Vec::from_iter((0..=rng.index(3)).map(|_| {
             let i = self.add(rng.chance(1, 2).then(|| Disk::new(rng.next_u64())));
+            self.world.run_for(Duration::from_micros(1 << rng.below(20)));
+            i
+        }));
+        for i in joined {
             self.newcomers.push(i);
             self.open(i)?;
+            self.world.run_for(Duration::from_micros(1 << rng.below(13)));
+            if rng.chance(1, 3) {
+                self.watch(Duration::from_millis(1 << rng.below(16)))?;
+            }
         }
         if self.is_lost() && self.fate != Fate::PoweredOff {
             return self.await_readable("although the only copy has ended with its process");
@@ -187,6 +197,7 @@ impl Run<'_> {
 
     fn add(&mut self, disk: Option<Disk>) -> NodeIndex {
         let (i, mut config) = (self.world.len(), Config::new());
+        config.imply_edition(if i > KEEPER { 2 } else { 1 });
         config.seeds = [address(BYSTANDER).to_string()].into();
         if self.fate == Fate::OutageOfVoters {
             config.seeds.extend([KEEPER, i].into_iter().filter(|_| i > KEEPER).map(|seed| address(seed).to_string()));
@@ -224,7 +235,7 @@ impl Run<'_> {
             true => self.world.open_log(i, (NAME, &Config::new(), Default::default()), tuning, |_, _| {}),
             false => self.world.open_named_collection(i, (Kind::Map, Duration::ZERO, NAME), tuning, |_| {}),
         };
-        opened.and_then(|id| self.world.resync(i, id)).map(drop).map_err(text)
+        opened.map(drop).map_err(text)
     }
 
     fn write(&mut self) -> Checked {

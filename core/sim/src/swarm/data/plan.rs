@@ -253,7 +253,9 @@ impl Mutant {
                 | Set::IgnoresSilentSeed
                 | Set::ParksWithoutBacklog,
             ) => plan.has(Fault::Joiner) && plan.has(Fault::Kill),
-            Mutant::Enrollment(Set::OpensWithoutUnreached | Set::OpensAlone) => plan.has(Fault::Joiner),
+            Mutant::Enrollment(Set::OpensWithoutUnreached | Set::OutrunsWitnesses | Set::OpensAlone) => {
+                plan.has(Fault::Joiner)
+            }
             Mutant::Enrollment(Set::AcksBeforeStoring) => has(Fault::CrashAtAcknowledgement),
             Mutant::Journal(Journal::SkipsDeletions | Journal::SkipsCatchUps | Journal::TrustsSnapshot) => {
                 has(Fault::Kill) || has(Fault::CleanStop)
