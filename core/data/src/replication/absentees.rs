@@ -11,6 +11,7 @@ use super::census::Census;
 use bruit_base::id::{NodeName, RunId};
 use bruit_base::sorted::SortedMap;
 use bruit_base::time::{Duration, Instant};
+use bruit_base::view::MemberState;
 
 /// The time between two inquiries. Not derived.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -18,6 +19,8 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The third part of LISTED: the dead replicas in a member's table.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Dead {
+    /// They have a copy in their `data_dir`.
+    pub stored: Vec<String>,
     /// Their processes may still exist.
     pub silent: Vec<String>,
     pub exited: Vec<String>,
@@ -34,14 +37,21 @@ pub(super) struct Absentees {
 impl Absentees {
     pub fn on_answer(&mut self, census: &Census, from: RunId, dead: Dead) {
         self.answers.insert(from, dead);
-        self.answers.retain(|&run, _| witnesses(census).any(|witness| witness == run));
+        self.answers.retain(|&run, _| counts(census, run));
     }
 
     pub fn may_be_running(&self, census: &Census, name: &NodeName) -> bool {
-        let answers = || witnesses(census).map(|run| self.answers.get(&run));
-        let is_in = |names: &[String]| names.iter().any(|it| it == name.as_str());
-        answers().any(|dead| dead.is_none_or(|dead| is_in(&dead.silent)))
-            && !answers().flatten().any(|dead| is_in(&dead.exited))
+        let is_unanswered = witnesses(census).any(|run| !self.answers.contains_key(&run));
+        (is_unanswered || self.names(census, name, |dead| &dead.silent))
+            && !self.names(census, name, |dead| &dead.exited)
+    }
+
+    pub fn has_stored(&self, census: &Census, name: &NodeName) -> bool {
+        self.names(census, name, |dead| &dead.stored)
+    }
+
+    fn names(&self, census: &Census, name: &NodeName, list: fn(&Dead) -> &Vec<String>) -> bool {
+        self.answers.iter().any(|(&run, dead)| list(dead).iter().any(|it| it == name.as_str()) && counts(census, run))
     }
 
     pub fn ask_again(&mut self, now: Instant) {
@@ -63,4 +73,10 @@ impl Absentees {
 
 fn witnesses(census: &Census) -> impl Iterator<Item = RunId> {
     census.witnesses.iter().filter(|witness| witness.can_answer).map(|witness| witness.run)
+}
+
+/// An answer outlasts its witness for as long as that is listed as dead.
+fn counts(census: &Census, run: RunId) -> bool {
+    witnesses(census).any(|witness| witness == run)
+        || census.members.iter().any(|one| one.run == run && one.state == MemberState::Dead)
 }

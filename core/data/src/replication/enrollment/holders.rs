@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use super::super::census::Listed;
+use super::super::census::{Census, Listed};
 use super::super::holdings::{CopyState, Retention};
 use super::super::replica_set::Record;
 use super::{Enrollment, Mutant, Stage};
@@ -180,7 +180,13 @@ impl Enrollment {
 
     /// Whether that member is known to have the data on its disk.
     pub fn has_on_disk(&self, name: &NodeName) -> bool {
-        self.is_store(name) || self.has_stored_copy(name) || self.holders_down().any(|holder| holder == name)
+        let is_reported = |census: &Census| {
+            census.get(name).is_none() && self.missing.contains(name) && self.absentees.has_stored(census, name)
+        };
+        self.is_store(name)
+            || self.has_stored_copy(name)
+            || self.holders_down().any(|holder| holder == name)
+            || self.census().is_some_and(is_reported)
     }
 
     pub fn is_own(&self, name: &NodeName) -> bool {

@@ -197,7 +197,7 @@ impl Engine {
         dead.filter(|entry| taken.contains(&entry.addr())).map(|entry| entry.run).collect()
     }
 
-    fn dead_replicas(&self, id: CollectionId) -> Option<Dead> {
+    fn dead_replicas(&self, id: CollectionId, key: Option<StoreKey>) -> Option<Dead> {
         let has_open = |entry: &&Entry| entry.metadata.collections().any(|(open, _)| open == id);
         let gone = self.members.gone().map(|(_, entry)| entry).filter(|entry| !entry.has_left()).filter(has_open);
         let mut gone = gone.take(SEATS_MAX).peekable();
@@ -207,7 +207,12 @@ impl Engine {
             let has_exited = self.open.census.refusals.contains_key(&entry.run)
                 || self.open.exits.proven.iter().any(|exit| exit.run == entry.run)
                 || replaced.contains(&entry.run);
-            if has_exited { &mut dead.exited } else { &mut dead.silent }.push(entry.name.as_str().into());
+            let list = match key.and_then(|key| Holdings(entry.metadata.holdings()).state_of(key)) {
+                Some(_) => &mut dead.stored,
+                None if has_exited => &mut dead.exited,
+                None => &mut dead.silent,
+            };
+            list.push(entry.name.as_str().into());
         }
         Some(dead)
     }
@@ -277,7 +282,7 @@ impl Engine {
             parking_space: self.parking_space() as u64,
         };
         let bytes = ack_messages::append(messages::listed(id), &testimony);
-        let bytes = match self.dead_replicas(id) {
+        let bytes = match self.dead_replicas(id, key) {
             Some(dead) => ack_messages::append(ack_messages::append(bytes, &holders), &dead),
             None if holders.is_empty() => bytes,
             None => ack_messages::append(bytes, &holders),
