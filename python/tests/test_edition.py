@@ -370,6 +370,11 @@ def test_an_empty_copy_does_not_open_while_the_only_replica_is_paused(fleet, end
     keeper.send_signal(signal.SIGSTOP)
     until(lambda: a.members().get("b").state is bruit.MemberState.DEAD, LIMIT)
 
+    # Its empty copy must not keep others waiting.
+    with bruit.join("c", bind="127.0.0.1:0", seeds=[a.address], data_dir=str(fleet.path / "c"), store_timeout="2s") as c:
+        with pytest.raises(bruit.TimeoutError, match="has not synchronized"):
+            c.map("prices")
+
     def names_the_keeper():
         with pytest.raises(bruit.TimeoutError) as error:
             a.map("prices")

@@ -260,6 +260,10 @@ impl CatchUp {
         replicas.absent().filter(move |&name| is_open && self.sources().any(|source| source == name))
     }
 
+    pub fn has_unreached(&self) -> bool {
+        !self.unreached.is_empty()
+    }
+
     /// The earlier replicas that this copy has never reached, and that may return with their data.
     pub fn unreached<'a>(&'a self, replicas: &'a Enrollment, is_empty: bool) -> impl Iterator<Item = &'a NodeName> {
         let later = self.unheard_seed.awaited(replicas).filter(move |_| is_empty);
@@ -343,7 +347,8 @@ impl CatchUp {
         let is_unsaved = self.is_stored || self.is_unsaved || !unreached.is_empty();
         let mut unheard_seed = core::mem::take(&mut self.unheard_seed);
         unheard_seed.on_settled(replicas, self.has_reported);
-        *self = CatchUp { is_unsaved, unheard_seed, was_whole: true, unreached, ..CatchUp::default() };
+        let is_awaited = self.is_awaited;
+        *self = CatchUp { is_unsaved, is_awaited, unheard_seed, was_whole: true, unreached, ..CatchUp::default() };
         self.review_unreached(replicas);
     }
 

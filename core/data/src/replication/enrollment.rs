@@ -203,6 +203,8 @@ pub struct Enrollment {
     is_resumed: bool,
     /// Its stored copy began while the only store was away, or has never learned the set.
     pub is_partial: bool,
+    /// A program waits for this copy, which is empty and has not reached the earlier replicas.
+    pub is_blank: bool,
     /// The version of its notes, which are stored until it has learned the set.
     notes_version: u64,
     has_founded: bool,
@@ -281,6 +283,7 @@ impl Enrollment {
             is_durable: false,
             is_resumed: false,
             is_partial: false,
+            is_blank: false,
             notes_version: 0,
             has_founded: false,
             published: CopyState::Plain,

@@ -31,7 +31,7 @@ pub enum CopyState {
     Plain,
     /// It is not open, and its replica set may have members that nobody lists.
     Idle,
-    /// It began empty and has not learned the replica set, so it replaces no other copy.
+    /// It began empty and has not learned the replica set or reached its replicas, so it replaces no other copy.
     Provisional,
 }
 

@@ -20,6 +20,7 @@ use bruit_base::error::Result;
 use bruit_base::time::{Duration, Instant};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::replication::enrollment::Mutant;
+use bruit_data::replication::peers::Peers;
 use bruit_gossip::membership::metadata::COLLECTIONS_MAX;
 use bruit_log::replica::Log;
 
@@ -317,7 +318,12 @@ fn remove<H: Host>(host: &H, closed: &OpenAt<H>) {
     let (key, is_witness) =
         closed.session(|session| (session.acks().replicas.store_key, session.stores_unlisted_replicas()));
     if closed.session(|session| session.parked.is_none()) {
-        host.peek(|engine| engine.set_stored(key, is_witness));
+        // Other openings must not wait for the empty copy that a failed one leaves behind.
+        let is_void = closed.session(|session| {
+            let Peers { acks, catch_up, .. } = session.replica.peers();
+            catch_up.is_awaited && !session.replica.has_data() && acks.replicas.stores().is_none()
+        });
+        host.peek(|engine| if is_void { engine.forget_store(key) } else { engine.set_stored(key, is_witness) });
     }
     closed.session(|session| session.end());
     parking::discharge(host, closed);

@@ -112,6 +112,7 @@ impl Opening<'_> {
         if host.peek(|engine| engine.alone_since()).flatten().is_none() {
             replicas.mark_if_new(&self.member);
         }
+        replicas.is_blank = syncs_on_open(host) && !replicas.has_own_copy();
         replicas.take_state_change();
         host.peek(|engine| engine.note_store(replicas.store_key, replicas.copy_state()));
     }

@@ -359,7 +359,10 @@ impl<R: Replicated + ?Sized> Session<R> {
             Input::Tick => replica.tick(now, out),
             Input::HandOver { until } => replica.hand_over(now, until, out),
         });
+        let may_lack_data = !self.replica.is_complete() || self.replica.peers().catch_up.has_unreached();
+        let is_blank = self.acks().replicas.is_blank && may_lack_data && !self.replica.has_data();
         let peers = self.replica.peers_mut();
+        peers.acks.replicas.is_blank = is_blank;
         actions.forger = peers.take_forger();
         actions.shortfall = peers.catch_up.take_shortfall(now.mono, &peers.acks.replicas);
         actions.has_unsaved_backlog = peers.catch_up.is_unsaved();

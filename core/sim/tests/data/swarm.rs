@@ -65,10 +65,11 @@ fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
 }
 
-/// In the listed seeds, only a witness knew that the dead replica had a disk, and the only witness died.
+/// In the listed seeds, only a witness knew that the dead replica had a disk, the only witness died, and an empty
+/// copy counted as a second one.
 #[test]
 fn edition_2_opens_nothing_while_the_only_copy_is_out_of_reach() {
-    assert_check_passes(check_first_read, crate::seeds(2).chain([201_253, 201_627]));
+    assert_check_passes(check_first_read, crate::seeds(2).chain([201_253, 201_627, 300_114]));
 }
 
 #[test]

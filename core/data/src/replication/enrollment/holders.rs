@@ -69,7 +69,9 @@ impl Enrollment {
     pub fn copy_state(&self) -> CopyState {
         // It may crash before it hears of a holder. Only a node that is deliberately standalone has no notes.
         let may_wait = self.founding().is_some() && self.notes_version > 0;
-        match may_wait && self.is_new() && !self.rules.lack(Mutant::HidesProvisionalCopy) {
+        match (may_wait && self.is_new() || self.is_blank && self.stores.is_none())
+            && !self.rules.lack(Mutant::HidesProvisionalCopy)
+        {
             true => CopyState::Provisional,
             false => CopyState::Plain,
         }
@@ -181,7 +183,8 @@ impl Enrollment {
     /// Whether that member is known to have the data on its disk.
     pub fn has_on_disk(&self, name: &NodeName) -> bool {
         let is_reported = |census: &Census| {
-            census.get(name).is_none() && self.missing.contains(name) && self.absentees.has_stored(census, name)
+            census.holders_of(self.store_key).any(|(holder, _)| holder == name)
+                || census.get(name).is_none() && self.missing.contains(name) && self.absentees.has_stored(census, name)
         };
         self.is_store(name)
             || self.has_stored_copy(name)

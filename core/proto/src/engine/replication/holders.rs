@@ -100,7 +100,7 @@ impl Engine {
         self.open.holders.own_stores.contains_key(&key)
     }
 
-    /// The files of a collection or a log were removed. The next announcement publishes that.
+    /// The files of a collection or a log were removed, or hold nothing. The next announcement publishes that.
     pub fn forget_store(&mut self, key: StoreKey) {
         self.set_stored(key, false);
         self.open.holders.own_stores.remove(&key);

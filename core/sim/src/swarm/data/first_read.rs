@@ -105,6 +105,19 @@ impl Run<'_> {
             return self.await_readable("although the only copy has ended with its process");
         }
         self.watch(OUTAGE)?;
+        if self.newcomers.len() > 1 && rng.chance(1, 2) {
+            let impatient = self.newcomers.remove(0);
+            self.world.close(impatient, self.id()).map_err(text)?;
+            self.watch(SETTLING)?;
+        }
+        if self.fate == Fate::Paused && self.disk.is_none() && rng.chance(1, 2) {
+            self.fate = Fate::Killed;
+            self.world.kill(KEEPER);
+            let late = self.add(None);
+            self.newcomers.push(late);
+            self.open(late)?;
+            return self.await_readable("after the paused copy has ended");
+        }
         if matches!(self.fate, Fate::PoweredOff | Fate::Killed) && rng.chance(1, 2) {
             self.forget_keeper();
         } else {
@@ -199,6 +212,9 @@ impl Run<'_> {
         let (i, mut config) = (self.world.len(), Config::new());
         config.imply_edition(if i > KEEPER { 2 } else { 1 });
         config.seeds = [address(BYSTANDER).to_string()].into();
+        if self.fate == Fate::Killed && self.disk.is_some() && self.plan.seed.is_multiple_of(2) {
+            config.forget_dead = OUTAGE / 2;
+        }
         if self.fate == Fate::OutageOfVoters {
             config.seeds.extend([KEEPER, i].into_iter().filter(|_| i > KEEPER).map(|seed| address(seed).to_string()));
             config.set("quorum", "n1").expect("it is a name");
