@@ -21,7 +21,7 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 pub struct Dead {
     /// They have a copy in their `data_dir`.
     pub stored: Vec<String>,
-    /// Their processes may still exist.
+    /// Their processes may still exist. On request this includes the live replicas, which the asker may not list yet.
     pub silent: Vec<String>,
     pub exited: Vec<String>,
 }
@@ -35,7 +35,9 @@ pub(super) struct Absentees {
 }
 
 impl Absentees {
-    pub fn on_answer(&mut self, census: &Census, from: RunId, dead: Dead) {
+    pub fn on_answer(&mut self, census: &Census, from: RunId, dead: Option<Dead>) {
+        // An earlier release never sends that part, and a later one always does if it was asked for it.
+        let Some(dead) = dead.or_else(|| self.asked_at.map(|_| Dead::default())) else { return };
         self.answers.insert(from, dead);
         self.answers.retain(|&run, _| counts(census, run));
     }

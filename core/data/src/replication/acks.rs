@@ -608,7 +608,7 @@ impl Acks {
             Some(AckMessage::Listed(rest)) => {
                 if let Some((testimony, rest)) = ack_messages::split(rest)? {
                     let (holders, dead) = ack_messages::read_both(rest)?;
-                    self.replicas.on_dead_replicas(from, dead.unwrap_or_default());
+                    self.replicas.on_dead_replicas(from, dead);
                     self.on_testimony(now.mono, from, testimony, holders.unwrap_or_default());
                 }
             }

@@ -301,7 +301,7 @@ impl CatchUp {
             let is_early = replicas.awaits_metadata(&|_| true)
                 || self.is_awaited
                     && !replicas.rules.lack(Mutant::OutrunsWitnesses)
-                    && replicas.is_searching(&|_| true);
+                    && (replicas.is_searching(&|_| true) || replicas.awaits_seed());
             if is_early && self.metadata_retries < METADATA_RETRIES {
                 self.metadata_retries += 1;
                 return false;

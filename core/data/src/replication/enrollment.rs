@@ -725,7 +725,7 @@ impl Enrollment {
         }
     }
 
-    pub(super) fn on_dead_replicas(&mut self, from: RunId, dead: Dead) {
+    pub(super) fn on_dead_replicas(&mut self, from: RunId, dead: Option<Dead>) {
         if let Some(census) = &self.census {
             self.absentees.on_answer(census, from, dead);
         }

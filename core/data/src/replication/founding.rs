@@ -188,6 +188,12 @@ impl Founding {
         answered == census.witnesses.len() || answered > 0 && self.rounds >= ROUNDS_FOR_ALL
     }
 
+    /// Whether a live seed has yet to answer.
+    pub fn awaits_seed(&self, census: &Census) -> bool {
+        let seed = self.seed.as_ref().filter(|seed| seed.answer.is_none());
+        seed.and_then(|seed| census.get(&seed.name)).is_some_and(Listed::is_live)
+    }
+
     /// Whether an answer is still needed, and can still come.
     pub fn awaits_answer(&self, census: &Census, may_answer: &dyn Fn(&Listed) -> bool) -> bool {
         let mut unheard = census.witnesses.iter().filter(|witness| self.standing_of(witness).is_none());

@@ -17,7 +17,7 @@ const SOURCES: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct UnheardSeed {
     is_unheard: bool,
-    /// A replica has appeared, and this copy has not fetched from it yet.
+    /// A replica or the seed has appeared, and this copy has not asked it yet.
     is_behind: bool,
     /// It has started with stored data, or has fetched from a complete replica without this doubt.
     has_origin: bool,
@@ -82,12 +82,17 @@ impl UnheardSeed {
 
     /// The replicas that have appeared since it settled, and that may have the earlier data.
     pub fn awaited<'a>(&'a self, replicas: &'a Enrollment) -> impl Iterator<Item = &'a NodeName> {
-        let later = replicas.peers().iter().filter(|peer| self.sources_left > 0 && !self.known.contains(&peer.name));
-        later.filter(|peer| peer.is_live || replicas.may_resume(&peer.name)).map(|peer| &peer.name)
+        let live = replicas.live().map(|peer| &peer.name);
+        let absent = replicas.missing().iter().filter(|name| replicas.may_resume(name) || replicas.has_on_disk(name));
+        (self.sources_left > 0)
+            .then(|| live.chain(absent))
+            .into_iter()
+            .flatten()
+            .filter(|name| !self.known.contains(name))
     }
 
     fn observe(&mut self, replicas: &Enrollment) {
-        self.is_behind = self.next_source(replicas).is_some();
+        self.is_behind = self.sources_left > 0 && replicas.awaits_seed() || self.awaited(replicas).next().is_some();
         self.is_unheard = replicas.census().is_some_and(|census| census.seeds.has_unheard)
             && !replicas.rules.lack(Mutant::IgnoresSilentSeed);
     }

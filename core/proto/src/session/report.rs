@@ -141,6 +141,7 @@ impl<R: Replicated + ?Sized> Session<R> {
                 format!("it is open at {silent}, which does not answer"),
                 "resume or reconnect that member, or `bruit forget` it if it is gone for good",
             ),
+            (None, None) if is_empty && replicas.awaits_seed() => SyncState::Running(None),
             (None, None) => SyncState::Done,
         }
     }

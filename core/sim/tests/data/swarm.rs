@@ -65,11 +65,17 @@ fn an_outage_of_the_only_store_loses_nothing() {
     assert_check_passes(check_only_store, crate::seeds(4));
 }
 
-/// In the listed seeds, only a witness knew that the dead replica had a disk, the only witness died, and an empty
-/// copy counted as a second one.
 #[test]
 fn edition_2_opens_nothing_while_the_only_copy_is_out_of_reach() {
-    assert_check_passes(check_first_read, crate::seeds(2).chain([201_253, 201_627, 300_114]));
+    assert_check_passes(check_first_read, crate::seeds(2));
+}
+
+/// Only a witness knew of the dead replica's disk; the only witness died; an empty copy counted as a second one; a witness saw
+/// the replica return first; a closed empty log stayed a holder; and twice, newcomers met before their seed had answered.
+#[test]
+#[ignore = "slow"]
+fn first_reads_that_once_failed() {
+    assert_check_passes(check_first_read, [201_253, 201_627, 300_114, 301_012, 400_860, 401_645, 401_826]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::super::census::{Census, Listed};
 use super::super::holdings::{CopyState, Retention};
 use super::super::replica_set::Record;
 use super::{Enrollment, Mutant, Stage};
-use bruit_base::id::NodeName;
+use bruit_base::id::{NodeName, Version};
 use bruit_base::sorted::SortedSet;
 use bruit_base::time::Instant;
 
@@ -59,7 +59,9 @@ impl Enrollment {
         founding.filter(|_| takes_part).into_iter().flat_map(|(founding, census)| {
             let all = SortedSet::from_iter(self.set.holders().chain(founding.holders(census, self.store_key)));
             all.into_iter().filter(|&name| {
+                let has_no_copy = |one: &Listed| one.version > Version(0) && one.lacks_stored(self.store_key);
                 !founding.awaited.is_exempt(name)
+                    && !census.get(name).is_some_and(has_no_copy)
                     && self.closers().all(|closer| closer.name != *name)
                     && (self.holders.contains(name) || founding.awaited.names().any(|noted| noted == name))
             })
@@ -170,6 +172,11 @@ impl Enrollment {
         is_holder && self.retention.is_none()
             || !self.knows_absent()
             || self.names().chain(&self.holders).chain(self.unseated_closers()).any(|other| other == name)
+    }
+
+    /// Whether a seed may yet name replicas that this newcomer has not heard of.
+    pub fn awaits_seed(&self) -> bool {
+        self.founding().zip(self.census()).is_some_and(|(founding, census)| founding.awaits_seed(census))
     }
 
     /// Whether that absent replica may still have the data in its memory, because it is merely paused or cut off.

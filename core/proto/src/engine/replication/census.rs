@@ -197,17 +197,21 @@ impl Engine {
         dead.filter(|entry| taken.contains(&entry.addr())).map(|entry| entry.run).collect()
     }
 
-    fn dead_replicas(&self, id: CollectionId, key: Option<StoreKey>) -> Option<Dead> {
+    fn dead_replicas(&self, id: CollectionId, key: Option<StoreKey>, is_asked: bool) -> Option<Dead> {
         let has_open = |entry: &&Entry| entry.metadata.collections().any(|(open, _)| open == id);
-        let gone = self.members.gone().map(|(_, entry)| entry).filter(|entry| !entry.has_left()).filter(has_open);
-        let mut gone = gone.take(SEATS_MAX).peekable();
-        gone.peek()?;
+        let gone = self.members.gone().map(|(_, entry)| entry).filter(|entry| !entry.has_left());
+        let live = self.members.live().map(|(_, entry)| entry).take_while(|_| is_asked);
+        let mut replicas = gone.chain(live).filter(has_open).take(SEATS_MAX).peekable();
+        if replicas.peek().is_none() && !is_asked {
+            return None;
+        }
         let (replaced, mut dead) = (self.replaced_replicas(), Dead::default());
-        for entry in gone {
+        for entry in replicas {
             let has_exited = self.open.census.refusals.contains_key(&entry.run)
                 || self.open.exits.proven.iter().any(|exit| exit.run == entry.run)
                 || replaced.contains(&entry.run);
             let list = match key.and_then(|key| Holdings(entry.metadata.holdings()).state_of(key)) {
+                _ if entry.is_live() => &mut dead.silent,
                 Some(_) => &mut dead.stored,
                 None if has_exited => &mut dead.exited,
                 None => &mut dead.silent,
@@ -282,7 +286,7 @@ impl Engine {
             parking_space: self.parking_space() as u64,
         };
         let bytes = ack_messages::append(messages::listed(id), &testimony);
-        let bytes = match self.dead_replicas(id, key) {
+        let bytes = match self.dead_replicas(id, key, seeks_dead.is_some()) {
             Some(dead) => ack_messages::append(ack_messages::append(bytes, &holders), &dead),
             None if holders.is_empty() => bytes,
             None => ack_messages::append(bytes, &holders),
