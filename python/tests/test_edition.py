@@ -299,6 +299,25 @@ def test_settled_in_asyncio_fails_as_an_opening_does(fleet):
     asyncio.run(main())
 
 
+def test_a_copy_that_began_alone_synchronizes_with_the_stores_before_it_is_read(fleet):
+    async def main():
+        options = options_of(fleet, "d", seeds=[fleet.host(name) for name in "ad"], quorum="a", edition=2)
+        async with bruit.aio.Node(**options) as d:
+            prices, orders = d.map("prices"), d.log("orders")
+            await d.settled(LIMIT)
+            with pytest.raises(bruit.TimeoutError, match="never seen a voter"):
+                await prices.settled(1)
+            # At another address, so that the two meet only after the writes.
+            a = member(fleet, "e", name="a", seeds=[], quorum="a", data_dir=str(fleet.path / "a"), store_timeout=LIMIT)
+            a.map("prices").put("tea", "4").wait(timeout=LIMIT)
+            a.log("orders").append("tea")
+            await d.join(a.address, timeout=LIMIT)
+            assert (await prices.settled(LIMIT))["tea"] == b"4"
+            await orders.settled(LIMIT)
+
+    asyncio.run(main())
+
+
 def test_a_first_member_that_is_no_voter_opens_nothing_before_it_has_seen_one(fleet):
     d = member(fleet, "d", seeds=[fleet.host(name) for name in "ad"], quorum="a", store_timeout="2s")
     with pytest.raises(bruit.TimeoutError, match=r"never seen a voter \(a\)"):

@@ -6,8 +6,8 @@
   `NAME> COMMAND` types at that shop's prompt. The lines below a command are its exact output. Shops on adjacent lines start
   together, as in separate terminals.
 
-Free ports replace those on the page, and any fencing token matches any other. The first shop's warning that it is alone is
-ignored, because it depends on how soon the others start.
+Free ports replace those on the page, and any fencing token matches any other. The warnings that the first shop is alone, and
+that a lock waits for the first lease, are ignored, because they depend on timing.
 """
 
 from __future__ import annotations
@@ -147,7 +147,7 @@ def shop_of(command: str) -> str:
 
 
 def normalized(output: str) -> str:
-    output = re.sub(r"(?m)^.*this node is alone: .*\n?", "", output)
+    output = re.sub(r"(?m)^.*(this node is alone|a lock or an election waits): .*\n?", "", output)
     return re.sub(r"fencing token \d+", "fencing token", output).strip()
 
 

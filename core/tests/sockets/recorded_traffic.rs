@@ -156,7 +156,10 @@ fn recorded_traffic_is_refused_everywhere() {
     for other in [elsewhere("a", crate::support::KEY, "another label"), elsewhere("b", [9; 32], "")] {
         let at = other.address().parse().unwrap();
         rejects(&other, at, "a packet of another cluster", &everything);
-        rejects_records(&other, at, "a record of another cluster", &everything[..AT_ONCE.min(everything.len())]);
+        // Each of these ends its connection.
+        for record in everything.chunks(1).take(AT_ONCE) {
+            rejects_records(&other, at, "a record of another cluster", record);
+        }
         assert_eq!(other.alive(), 1);
     }
 

@@ -264,7 +264,7 @@ These are repeatable, and have their own calls: `bruit_config_add_seed`, `_add_k
 
 | In a file | Meaning |
 |---|---|
-| `seed = host[:port]` | One or more comma-separated members to join through. The node retries indefinitely, resolving names each time. One live seed is enough, and a node may list itself |
+| `seed = host[:port]` | One or more comma-separated members to join through. The node retries indefinitely, resolving names each time. One live seed is enough, and a node may list itself. `seeds =` without a value adds none |
 | `key = …` | The cluster key: 32 random bytes as base64 (`openssl rand -base64 32`) or hex. The first key encrypts and all keys decrypt, which allows rotation without downtime |
 | `meta.NAME = text` | Metadata that all members can read. NAME is 1 to {META_KEY_MAX} bytes, without `=` or control characters |
 

@@ -200,7 +200,8 @@ impl<C: Deref<Target: CollectionLock>, L: Deref<Target: LogLock>> Open<C, L> {
         // An empty copy means something only in a current view of the whole cluster.
         let doubt = |engine: &mut Engine| match engine.missing_cluster() {
             Some((cause, remedy)) => Some(SyncState::Stalled(cause, remedy)),
-            None => (!engine.has_first_view() || engine.replicas_version() != seen).then_some(SyncState::Running(None)),
+            None => (!engine.has_first_view() || engine.awaits_catalog().1 || engine.replicas_version() != seen)
+                .then_some(SyncState::Running(None)),
         };
         match (&state, opened_at) {
             (SyncState::Done, Some(_)) if is_guess => host.peek(doubt).flatten().unwrap_or(state),

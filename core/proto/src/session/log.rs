@@ -414,6 +414,10 @@ impl Replicated for Log {
         self.events() > 0
     }
 
+    fn is_client(&self) -> bool {
+        Log::is_client(self)
+    }
+
     fn next_broadcast(&mut self, now: Now) -> Option<Broadcast> {
         let bytes = self.next_message()?;
         let addressed = self.addressed(&bytes);

@@ -121,6 +121,10 @@ pub trait Replicated {
     }
     /// Whether it has data worth handing over.
     fn has_data(&self) -> bool;
+    /// Whether it is a log that holds no events, and asks the stores instead.
+    fn is_client(&self) -> bool {
+        false
+    }
     fn next_broadcast(&mut self, now: Now) -> Option<Broadcast>;
     /// Returns how many writes count towards a burst.
     fn end_broadcast(&mut self, broadcast: Broadcast, is_sent: bool) -> u64;

@@ -116,7 +116,9 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// Without stores, a new copy is not synchronized while an earlier one is out of reach.
     pub(crate) fn sync_state(&self, resync: u64) -> SyncState {
         let replicas = &self.acks().replicas;
-        if !self.replica.is_complete() || self.replica.peers().survey.synced() < resync {
+        // A copy may have completed before its member heard of the stores.
+        let needed = resync.max((replicas.stores().is_some() && !self.replica.is_client()).into());
+        if !self.replica.is_complete() || self.replica.peers().survey.synced() < needed {
             return match self.catch_up_stall() {
                 Some((cause, remedy)) => SyncState::Stalled(cause, remedy),
                 None => SyncState::Running(replicas.stores().map(|_| self.store_obstacle())),

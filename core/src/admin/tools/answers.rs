@@ -62,6 +62,9 @@ fn info(node: &Node) -> Result<Value> {
     let states = MemberState::ALL.iter().map(|&state| (state.name().into(), count(state).into()));
     let is_sealed = shared.peek(|live| live.sockets.envelope().keyring().seals());
     let voting = shared.peek(|live| live.engine.overview(clock::now()).voting).flatten();
+    // `bruit lock` prints it, which scripts of edition 1 do not expect.
+    let first_lease = shared.peek(|live| live.engine.grant_delay(clock::now())).flatten();
+    let first_lease = first_lease.filter(|_| config.behaviour().warns_of_first_lease);
     let stats = node.stats()?;
     let sum = |names: &[&str]| names.iter().filter_map(|name| stats.get(name)).sum::<u64>();
     Ok(json!({
@@ -90,7 +93,7 @@ fn info(node: &Node) -> Result<Value> {
         "proposed_voters": shared.peek(|live| live.engine.proposed_voters()).flatten().as_deref().map(names),
         "voter_store_failing": shared.peek(|live| live.engine.is_voter_store_failing()),
         "slow_voter_flush": shared.peek(|live| live.engine.slow_voter_flush()).flatten().map(|time| time.as_secs_f64()),
-        "first_lease": shared.peek(|live| live.engine.grant_delay(clock::now())).flatten().map(|left| left.as_secs_f64()),
+        "first_lease": first_lease.map(|left| left.as_secs_f64()),
         "ready_voter": node.is_ready_voter().unwrap_or(false),
         "durable_voter": shared.peek(|live| live.engine.is_durable_voter()).flatten(),
         "leader": voting.as_ref().and_then(|voting| voting.leader.as_deref()),

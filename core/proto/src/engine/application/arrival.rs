@@ -7,7 +7,7 @@ use core::net::SocketAddr;
 
 use crate::engine::Engine;
 use bruit_base::error::{Code, Error, Result};
-use bruit_base::id::NodeName;
+use bruit_base::id::Version;
 use bruit_base::time::{Duration, Instant};
 
 pub const JOIN_REMEDY: &str =
@@ -110,8 +110,10 @@ impl Engine {
             return Some((cause, REACH_A_SEED));
         }
         let voters = Vec::from_iter(self.config.seats());
-        let is_listed = |name: &NodeName| self.members.find_name(name).is_some();
-        if voters.is_empty() || voters.iter().any(is_listed) || self.roster().group.exists() {
+        // A voter's metadata tells whether it is a store.
+        let entries = voters.iter().filter_map(|name| self.members.get(self.members.find_name(name)?));
+        let is_known = entries.map(|it| it.run == self.run() || it.metadata.have() > Version(0)).max();
+        if voters.is_empty() || is_known.unwrap_or_else(|| self.roster().group.exists()) {
             return None;
         }
         let voters = Vec::from_iter(voters.iter().map(|name| name.as_str())).join(", ");
