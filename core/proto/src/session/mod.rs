@@ -61,6 +61,8 @@ pub struct Session<R: ?Sized> {
     flush_at: Option<Instant>,
     /// A flush was due while writes were held back.
     is_flush_late: bool,
+    /// [`Session::resync`] has been called.
+    has_had_opening: bool,
     /// The last flush has failed, so the collection lives in memory.
     is_unsaved: bool,
     is_deleted: bool,
@@ -266,6 +268,7 @@ impl<R> Session<R> {
             is_ready: false,
             flush_at: None,
             is_flush_late: false,
+            has_had_opening: false,
             is_unsaved: false,
             is_deleted: false,
             discarded: None,
@@ -526,10 +529,13 @@ impl<R: Replicated + ?Sized> Session<R> {
     /// Begins the wait of edition 2, and a new sync with the stores if this replica was open before. Returns its number for
     /// [`Open::sync_state`](crate::executor::Open::sync_state), or 0.
     pub fn resync(&mut self, now: Now, actions: &mut Actions) -> u64 {
+        // A store's sync that is in flight began before this opening, so it may miss a write that was confirmed since.
+        let is_new = !core::mem::replace(&mut self.has_had_opening, true) && self.replica.is_client();
         let Peers { acks, survey, catch_up, .. } = self.replica.peers_mut();
         // A handle can have a later edition than its node.
         catch_up.is_awaited = true;
-        if acks.replicas.stores().is_none() || survey.synced() == 0 || acks.replicas.rules.lack(Mutant::OpensStaleStore)
+        let is_first_sync_enough = is_new && survey.synced() == 0;
+        if acks.replicas.stores().is_none() || is_first_sync_enough || acks.replicas.rules.lack(Mutant::OpensStaleStore)
         {
             return 0;
         }

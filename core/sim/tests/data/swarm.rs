@@ -55,7 +55,8 @@ fn stores_keep_what_their_clients_have_confirmed() {
 #[test]
 #[ignore = "slow"]
 fn so_do_the_stores_that_the_voters_of_edition_2_found() {
-    for seed in crate::seeds(3) {
+    // In 700087 a program opens the map while its store's first sync is in flight.
+    for seed in crate::seeds(3).chain([700_087]) {
         assert_eq!(bruit_sim::swarm::stores::run_in_edition(seed, None, 2).failure, None, "seed {seed}");
     }
 }
