@@ -137,7 +137,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         match (list(absent.iter().copied().filter(|name| !is_silent(name))), list(absent.iter().copied())) {
             (Some(stored), _) => SyncState::Stalled(
                 format!("it is stored in the data_dir of {stored}"),
-                "open it there again, or `bruit forget` a member that is gone for good",
+                "resume that member or open it there again, or `bruit forget` it if it is gone for good",
             ),
             (None, Some(silent)) => SyncState::Stalled(
                 format!("it is open at {silent}, which does not answer"),
