@@ -141,6 +141,11 @@ mod claim;
 
 mod run_once;
 
+// # Periodic jobs
+//
+// Every member registers a job, and one of them runs it each time that it is due. See docs/guides/periodic-jobs.md.
+mod periodic;
+
 // # Transactions and revisions
 //
 // Conditional writes, keys with a lifetime, linearizable reads and watches from a revision, on a BRUIT_DATA_AGREED

@@ -83,12 +83,13 @@
  * 15. Work queues
  * 16. Anti-entropy and log activity
  * 17. Locks and leader election
- * 18. Transactions and revisions
- * 19. Completion callbacks and cancellation
- * 20. Partitioned cache
- * 21. Logical clocks
- * 22. Metrics and diagnostics
- * 23. Fault injection
+ * 18. Periodic jobs
+ * 19. Transactions and revisions
+ * 20. Completion callbacks and cancellation
+ * 21. Partitioned cache
+ * 22. Logical clocks
+ * 23. Metrics and diagnostics
+ * 24. Fault injection
  */
 
 #ifndef BRUIT_H
@@ -4328,7 +4329,78 @@ int bruit_data_run_once(bruit_data *data,
                         void *user);
 
 /* ==================================================================================================================
- * 18. Transactions and revisions
+ * 18. Periodic jobs
+ *
+ * Every member registers a job, and one of them runs it each time that it is due. See docs/guides/periodic-jobs.md.
+ * ================================================================================================================== */
+
+/** bruit_node_every(), bruit_node_cron(): skip a run that fell due while no member had the job, instead of making it up. */
+#define BRUIT_PERIODIC_NO_CATCH_UP 1
+
+/**
+ * One run of a periodic job. It may block, and returns BRUIT_OK if it has succeeded. Any other result is logged, and
+ * the job runs again when it is next due.
+ *
+ * \param due_ms when the run was due, in Unix milliseconds.
+ * \param fence the fencing token of the job's lock, or 0 without voters.
+ */
+typedef int (*bruit_periodic_fn)(uint64_t due_ms, uint64_t fence, void *user);
+
+/**
+ * Registers a periodic job, until the node leaves or stops. Of the members that register the same name, one runs it
+ * in each interval, on a thread of its own, even with manual dispatch.
+ *
+ * With voters, a lock selects the runner, and another member repeats the run if the runner dies. Without voters,
+ * consistent hashing selects it, and a run may be repeated or skipped while the membership changes.
+ * bruit_node_leave() and bruit_node_stop() wait for a run.
+ *
+ * \param interval_ms aligned to the Unix epoch, so an hour begins on the hour, and a day at midnight UTC.
+ * \param at_ms the offset into each interval.
+ * \param tag NULL if every member has the job. Otherwise "key" or "key=value" selects those that do, which matters
+ *        only without voters.
+ * \param flags 0 or BRUIT_PERIODIC_NO_CATCH_UP.
+ * \param callback required.
+ * \param user, free_fn as for bruit_node_on_event().
+ * \return BRUIT_OK, or:
+ *         - BRUIT_E_INVALID: `at_ms` is not shorter than the interval, or there are voters and this node already has a
+ *           job of that name.
+ *         - BRUIT_E_STATE: the node is not running.
+ *         - BRUIT_E_UNSUPPORTED: there are no voters, and the option "membership" is "partial".
+ */
+int bruit_node_every(bruit_node *node,
+                     const char *name,
+                     uint64_t interval_ms,
+                     uint64_t at_ms,
+                     const char *tag,
+                     uint32_t flags,
+                     bruit_periodic_fn callback,
+                     void *user,
+                     bruit_free_fn free_fn);
+
+/**
+ * Like bruit_node_every(), on a cron schedule.
+ *
+ *     bruit_node_cron(node, "remind", "30 8 * * MON-FRI", "Europe/Paris", NULL, 0, remind, NULL, NULL);
+ *
+ * A job with a fixed time of day runs once even if daylight saving time skips or repeats that time.
+ *
+ * \param expression "minute hour day month weekday" as in crontab(5), or a name such as "@daily". A sixth field at the
+ *        front has the seconds.
+ * \param time_zone an IANA name, or NULL for UTC.
+ * \return as for bruit_node_every(). BRUIT_E_INVALID also means a malformed expression or an unknown time zone.
+ */
+int bruit_node_cron(bruit_node *node,
+                    const char *name,
+                    const char *expression,
+                    const char *time_zone,
+                    const char *tag,
+                    uint32_t flags,
+                    bruit_periodic_fn callback,
+                    void *user,
+                    bruit_free_fn free_fn);
+
+/* ==================================================================================================================
+ * 19. Transactions and revisions
  *
  * Conditional writes, keys with a lifetime, linearizable reads and watches from a revision, on a BRUIT_DATA_AGREED
  * collection. See docs/guides/agreed-keys.md.
@@ -4487,7 +4559,7 @@ int bruit_data_watch_since(bruit_data *data,
                            uint64_t *subscription);
 
 /* ==================================================================================================================
- * 19. Completion callbacks and cancellation
+ * 20. Completion callbacks and cancellation
  *
  * Non-blocking forms of the calls that wait for the disk or for other members. Use them in an event loop.
  * bruit_done_fn states the rules that they share.
@@ -4964,7 +5036,7 @@ int bruit_node_stop_async(bruit_node *node,
 void bruit_set_cancel_check(bruit_cancel_fn check, void *user);
 
 /* ==================================================================================================================
- * 20. Partitioned cache
+ * 21. Partitioned cache
  *
  * A cache with TTLs, eviction and exact rate limits, opened as BRUIT_DATA_CACHE. Each key lives on one of the members
  * that have it open. A read may miss, but returns no stale value unless the network is partitioned. See
@@ -5188,7 +5260,7 @@ int bruit_cache_clear_async(bruit_data *data,
 int bruit_cache_get_stats(const bruit_data *data, bruit_cache_stats *out);
 
 /* ==================================================================================================================
- * 21. Logical clocks
+ * 22. Logical clocks
  *
  * Vector clocks and hybrid logical clocks for your own data. These functions need no node.
  *
@@ -5263,7 +5335,7 @@ int bruit_clock_get(const char *clock, const char *name, uint64_t *count);
 int bruit_clock_stamp(uint64_t *clock, uint64_t seen, uint64_t *stamp);
 
 /* ==================================================================================================================
- * 22. Metrics and diagnostics
+ * 23. Metrics and diagnostics
  *
  * Counters, Prometheus metrics, per-member statistics and gossip tracing. See docs/operations/monitoring.md.
  * ================================================================================================================== */
@@ -5715,7 +5787,7 @@ int bruit_node_on_gossip_with(bruit_node *node,
                               uint64_t *subscription);
 
 /* ==================================================================================================================
- * 23. Fault injection
+ * 24. Fault injection
  *
  * Simulate network partitions between the nodes of one process, to test your application.
  * ================================================================================================================== */

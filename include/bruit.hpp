@@ -1380,6 +1380,27 @@ public:
         raw_ = nullptr;
     }
 
+    // --- Periodic jobs ---
+
+    /// A job gets the time at which its run was due, in Unix milliseconds, and the fencing token of its lock.
+    using periodic_function = std::function<void(std::uint64_t due_ms, std::uint64_t fence)>;
+    /// Registers a job that one member runs in each interval. An exception fails only that run. See bruit_node_every().
+    void every(const std::string &name, std::chrono::milliseconds interval, periodic_function job,
+               std::chrono::milliseconds at = {}, const char *tag = nullptr, std::uint32_t flags = 0) {
+        auto user = std::make_unique<periodic>(periodic{std::move(job), sink_});
+        auto ms = [](std::chrono::milliseconds time) { return time.count() < 0 ? 0 : static_cast<std::uint64_t>(time.count()); };
+        detail::check(bruit_node_every(raw_, name.c_str(), ms(interval), ms(at), tag, flags, &fell_due, user.get(), &periodic_freed));
+        user.release(); // ownership passed to bruit
+    }
+    /// Like every(), on a cron schedule such as "@daily". See bruit_node_cron().
+    void cron(const std::string &name, const std::string &expression, periodic_function job,
+              const std::string &time_zone = "UTC", const char *tag = nullptr, std::uint32_t flags = 0) {
+        auto user = std::make_unique<periodic>(periodic{std::move(job), sink_});
+        detail::check(bruit_node_cron(raw_, name.c_str(), expression.c_str(), time_zone.c_str(), tag, flags, &fell_due,
+                                      user.get(), &periodic_freed));
+        user.release(); // ownership passed to bruit
+    }
+
     // --- State and configuration ---
 
     /// Returns a BRUIT_NODE_* value.
@@ -2241,6 +2262,21 @@ private:
         return 0;
     }
     static void porter_freed(void *user) noexcept { delete static_cast<porter *>(user); }
+    struct periodic {
+        periodic_function job;
+        std::shared_ptr<detail::sink> sink;
+    };
+    static int fell_due(std::uint64_t due_ms, std::uint64_t fence, void *user) noexcept {
+        periodic *own = static_cast<periodic *>(user);
+        try {
+            own->job(due_ms, fence);
+            return BRUIT_OK;
+        } catch (...) {
+            own->sink->take(std::current_exception());
+            return BRUIT_E_APPLICATION;
+        }
+    }
+    static void periodic_freed(void *user) noexcept { delete static_cast<periodic *>(user); }
 
     friend node join(const std::string &options, any_duration timeout);
     explicit node(std::shared_ptr<detail::sink> errors) noexcept : sink_(std::move(errors)) {}

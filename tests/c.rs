@@ -213,6 +213,7 @@ fn every_pointer_of_every_function_is_tested_with_null() {
                 "bruit_keys_fn",
                 "bruit_cache_fn",
                 "bruit_open_fn",
+                "bruit_periodic_fn",
             ]
             .iter()
             .any(|callback| parameter.contains(callback));

@@ -23,6 +23,9 @@ pub use crate::api::log::{
 };
 pub use crate::api::messages::{Each, Parcel, Sent, To};
 pub use crate::api::metadata::{MetaChange, MetaWatch};
+#[doc(hidden)]
+pub use crate::api::periodic::{PeriodicJob, UtcOffset};
+pub use crate::api::periodic::{Schedule, ScheduledRun};
 pub use crate::api::queries::Query;
 pub use crate::api::queues::{EventQueue, Heard, MessageQueue, MixedQueue, Reader};
 pub use crate::api::requests::PendingRequest;

@@ -110,6 +110,8 @@ runtime_counters! {
     tools_answered: "CLI requests answered",
     tools_refused: "CLI requests rejected: malformed, too many, or during shutdown",
     handler_panics: "panics in application handlers",
+    periodic_runs: "runs of periodic jobs started here",
+    periodic_warnings: "periodic jobs that failed, or were delayed by the voters or a wrong clock",
     log_dropped: "log lines dropped by a full queue",
     http_requests: "requests answered by the monitoring server",
     http_refused: "monitoring connections and requests rejected at the client limit",

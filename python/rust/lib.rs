@@ -39,6 +39,7 @@ mod node;
 mod owner;
 mod packets;
 mod pending;
+mod periodic;
 mod query;
 mod queue;
 mod rate;
@@ -91,6 +92,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<node::Node>()?;
     module.add_class::<node::Runtime>()?;
     module.add_class::<pending::Pending>()?;
+    module.add_class::<periodic::PeriodicJob>()?;
+    module.add_class::<periodic::Schedule>()?;
     module.add_class::<query::Query>()?;
     module.add_class::<queue::Queue>()?;
     module.add_class::<rate::Rate>()?;

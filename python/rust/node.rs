@@ -766,6 +766,16 @@ impl Node {
         Work::begin(py, &*self.node()?, self.owner())
     }
 
+    /// Starts no more periodic runs, and waits for those of other threads.
+    fn end_jobs(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Pending> {
+        Ok(Pending::begin(py, self.owner(), self.node()?.end_jobs_task(wait(timeout)?)))
+    }
+
+    #[getter]
+    fn is_in_job(&self) -> PyResult<bool> {
+        Ok(self.node()?.is_in_job())
+    }
+
     /// The agreed keys under a name.
     fn agreed(&self, name: &str) -> PyResult<Agreed> {
         Agreed::open(&*self.node()?, self.owner(), name)

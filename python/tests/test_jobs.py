@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import queue
+import random
+import sys
 import threading
 import time
+import zoneinfo
 from datetime import datetime
 
 import bruit
 import bruit.aio
+import cronsim
 import pytest
-from bruit._schedules import Cron
-from bruit.jobs import cron, every
+from bruit.aio import testing
+from bruit.jobs import _cron_schedule, cron, every
 from conftest import alone, until
 
 DAY = 86400
@@ -134,7 +139,7 @@ def test_a_job_still_runs_after_its_interval_is_lengthened(voter):
 
 def test_a_duplicate_name_is_refused_with_voters_and_a_warning_without(voter, node, caplog):
     every(voter, DAY, name="bill")(print)
-    with pytest.raises(bruit.InvalidError, match="'bill' is already registered"):
+    with pytest.raises(bruit.InvalidError, match='"bill" is already registered'):
         cron(voter, "0 0 * * *", name="bill")(print)
     ran = set()
     for tenant in "ab":
@@ -145,16 +150,18 @@ def test_a_duplicate_name_is_refused_with_voters_and_a_warning_without(voter, no
 
 @pytest.mark.parametrize("has_voters", [True, False])
 def test_a_running_job_can_finish_its_writes_before_the_node_leaves(voter, has_voters):
-    began, finished = threading.Event(), []
+    began, is_ending, finished = threading.Event(), threading.Event(), []
     with client(voter, leave_timeout=30) if has_voters else alone(leave_timeout=30) as node:
 
         @every(node, "50ms")
         def job():
             began.set()
-            until(lambda: node._jobs._is_closed, 30)
+            # The end of the block cannot be observed from here, so the job outlasts it by a margin.
+            assert is_ending.wait(30) and node.events(kinds=bruit.events.LeaveDone).next(0.5) is None
             finished.append(node.map("results").put("job", b"done"))
 
         assert began.wait(30)
+        is_ending.set()
     assert len(finished) == 1
 
 
@@ -173,11 +180,87 @@ def test_a_cron_job_runs(voter):
     ids=["skipped", "repeated"],
 )
 def test_a_daily_job_is_due_once_when_daylight_saving_time_changes(expected):
-    schedule, times = Cron("30 2 * * *", "Europe/Paris"), [int(datetime.fromisoformat(at).timestamp()) for at in expected]
+    schedule, times = _cron_schedule("30 2 * * *", "Europe/Paris"), [int(datetime.fromisoformat(at).timestamp()) for at in expected]
     for due, following in zip(times, times[1:]):
         for now in (*range(due, following, 600), following - 0.5):
-            run = schedule.latest(now)
-            assert (run.due, schedule.after(run)) == (due, following)
+            assert schedule.next_after(now) == following
+
+
+def test_cron_schedules_mean_what_they_did_with_cronsim():
+    fields = [
+        ["0", "30", "*", "*/20", "5/25", "10-20/5", "0,45"],
+        ["2", "0", "*", "*/6", "1-3", "2,14", "1/12", "23"],
+        ["*", "*", "*", "1", "*/2", "L", "LW", "25-31", "1,15", "*,3", "3,*"],
+        ["*", "*", "mar,OCT", "*/2", "3-11"],
+        ["*", "*", "*", "SUN", "7", "0", "MON-FRI", "*/2", "1/2", "5-7", "0L", "7#4", "sun#5"],
+    ]
+    changes = {
+        "UTC": ["2027-02-27"],
+        "Europe/Paris": ["2027-03-27", "2027-10-30"],
+        "America/New_York": ["2027-03-13", "2027-11-06"],
+    }
+    rng = random.Random(1)
+    for _ in range(2000):
+        expression = rng.choice(["", "", "", "0 ", "10,40 ", "*/30 "]) + " ".join(map(rng.choice, fields))
+        name = rng.choice(list(changes))
+        schedule, zone = _cron_schedule(expression, name), zoneinfo.ZoneInfo(name)
+        now = datetime.fromisoformat(rng.choice(changes[name])).replace(tzinfo=zone).timestamp() + rng.randrange(2 * DAY)
+        for _ in range(4):
+            matches = cronsim.CronSim(expression, datetime.fromtimestamp(now, zone))
+            expected = next(at for match in matches if (at := match.timestamp()) > now)
+            assert schedule.next_after(now) == expected, (expression, name, now)
+            now = expected
+
+
+def test_a_schedule_may_have_a_name():
+    assert _cron_schedule("@daily", "Asia/Kolkata").next_after(DAY) == 2 * DAY - 5.5 * 3600
+
+
+@pytest.mark.parametrize(("code", "is_logged"), [(0, False), (3, True)])
+def test_a_job_that_exits_runs_again(voter, caplog, code, is_logged):
+    runs = queue.SimpleQueue()
+    with client(voter) as node:
+        every(node, "100ms", name=f"exit {code}")(lambda: runs.put(None) or sys.exit(code))
+        for _ in range(3):
+            runs.get(timeout=30)
+        assert ("failed" in caplog.text, node.stats()["periodic_warnings"] > 0) == (is_logged, is_logged)
+
+
+def test_a_coroutine_that_exits_spares_its_event_loop():
+    async def main():
+        runs = asyncio.Queue()
+        async with bruit.aio.Node("a", bind="127.0.0.1:0") as node:
+
+            @every(node, "50ms")
+            async def tidy():
+                runs.put_nowait(None)
+                sys.exit(1)
+
+            for _ in range(2):
+                await asyncio.wait_for(runs.get(), 30)
+
+    asyncio.run(main())
+
+
+def test_a_job_warns_of_a_record_from_the_future_and_continues(voter, caplog):
+    tomorrow, ran = int(time.time()) + DAY, threading.Event()
+    voter.agreed("bruit.jobs").write({"ahead": str(tomorrow), "ahead/bruit.times": json.dumps({"done": float(tomorrow)})})
+    with client(voter) as node:
+        every(node, "1s", name="ahead")(ran.set)
+        assert ran.wait(60)
+        until(lambda: "job ahead: its last run is recorded" in caplog.text)
+    assert json.loads(record(voter, "ahead"))["done"] <= time.time()
+
+
+def test_a_job_runs_in_virtual_time_on_simulated_nodes():
+    async def scenario(cluster):
+        runs = []
+        for node in cluster.nodes:
+            every(node, "10s", name="tidy")(lambda: asyncio.sleep(1, runs.append(None)))
+        await asyncio.sleep(100)
+        assert len(runs) in (9, 10)
+
+    testing.simulate(scenario, seeds=[1], quorum="n0,n1,n2", quorum_lease="1s")
 
 
 def test_a_bad_cron_schedule_is_refused(node):

@@ -1,4 +1,4 @@
-"""Some member leads, runs the function or runs the job, also after the voters' start or a lost lease."""
+"""Some member leads or runs the function, also after the voters' start or a lost lease."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import contextlib
 
 import bruit
 import bruit.aio
-import bruit.jobs
 import pytest
 from bruit.testing import cluster, cut, heal
 from conftest import alone, until
@@ -31,20 +30,6 @@ def test_only_one_waits_for_new_voters(timeout):
         assert migrate() == "done"
         with node.lock("migrate"):
             assert migrate() is None
-
-
-def test_a_job_whose_lock_is_lost_before_it_begins_is_retried(monkeypatch):
-    def lost(_):
-        monkeypatch.undo()
-        steps.append("lost")
-        raise bruit.LostError("the lease has expired")
-
-    with alone("a", quorum="a", quorum_lease="2s") as node:
-        steps = []
-        monkeypatch.setattr(bruit.Lock, "check", lost)
-        job = bruit.jobs._Job(node, lambda: steps.append("run"), "report", (), bruit._schedules.Interval(60, 0), True)
-        assert job._attempt() is None and steps == ["lost"]
-        assert job._attempt() and steps == ["lost", "run"]
 
 
 def test_a_candidate_stands_again_without_any_call():

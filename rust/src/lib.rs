@@ -127,6 +127,9 @@ pub use bruit_core::runtime::{
     Compare, HistoryEvent, Leader, Lifetime, Transaction, Work, fence_text,
 };
 
+// Periodic jobs.
+pub use bruit_core::runtime::{Schedule, ScheduledRun};
+
 // The partitioned cache.
 pub use bruit_core::runtime::{Cache, CacheAction, CacheCall, CacheOperation, CacheOutcome, CacheStats, CacheValue};
 

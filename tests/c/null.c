@@ -113,6 +113,13 @@ static void null_meta(const bruit_meta_change *change, void *user) {
     (void)user;
 }
 
+static int null_periodic(uint64_t due_ms, uint64_t fence, void *user) {
+    (void)due_ms;
+    (void)fence;
+    (void)user;
+    return BRUIT_OK;
+}
+
 static int null_join(const bruit_joiner *joiner, void *user) {
     (void)joiner;
     (void)user;
@@ -440,6 +447,13 @@ void test_null_pointers(void) {
     ROW(bruit_flag_set(NULL, 1), BRUIT_E_HANDLE);
     ROW(bruit_flag_get(NULL), BRUIT_E_HANDLE);
     ROW(bruit_fence_text(1, NULL, BRUIT_FENCE_TEXT_SIZE, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_every(NULL, "job", 1000, 0, NULL, 0, null_periodic, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_every(node, NULL, 1000, 0, NULL, 0, null_periodic, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_every(node, "job", 1000, 0, NULL, 0, NULL, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_cron(NULL, "job", "@daily", NULL, NULL, 0, null_periodic, NULL, NULL), BRUIT_E_HANDLE);
+    ROW(bruit_node_cron(node, NULL, "@daily", NULL, NULL, 0, null_periodic, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_cron(node, "job", NULL, NULL, NULL, 0, null_periodic, NULL, NULL), BRUIT_E_INVALID);
+    ROW(bruit_node_cron(node, "job", "@daily", NULL, NULL, 0, NULL, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_run_once(NULL, "k", 1, 0, NULL, NULL), BRUIT_E_HANDLE);
     ROW(bruit_data_run_once(data, NULL, 1, 0, NULL, NULL), BRUIT_E_INVALID);
     ROW(bruit_data_run_once(data, "k", 1, 0, NULL, NULL), BRUIT_E_INVALID);

@@ -1352,6 +1352,18 @@ static void registers_flags_and_jobs_that_run_once() {
     CHECK(code_of([&] { jobs.run_once("day", 60s, [&](std::uint64_t) { a.suspect("nobody"); }); }) == BRUIT_E_NOT_FOUND);
     CHECK(jobs.run_once("day", 60s, [](std::uint64_t fence) { CHECK(fence > 0); }));
     CHECK(!jobs.run_once("day", 60s, [](std::uint64_t) { CHECK(false); }));
+
+    auto runs = std::make_shared<std::atomic<int>>(0);
+    a.every("tidy", 50ms, [runs](std::uint64_t due_ms, std::uint64_t fence) {
+        CHECK(due_ms % 50 == 0 && fence > 0);
+        if (++*runs == 1)
+            throw std::runtime_error("the first time");
+    });
+    CHECK(code_of([&] { a.cron("bad", "61 * * * *", [](std::uint64_t, std::uint64_t) {}); }) == BRUIT_E_INVALID);
+    a.cron("report", "@yearly", [](std::uint64_t, std::uint64_t) {});
+    eventually([&] { return *runs >= 2; });
+    a.stop();
+    CHECK(runs.use_count() == 1);
 }
 
 // A run-length encoding: pairs of a count and a byte.

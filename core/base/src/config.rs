@@ -34,6 +34,8 @@ pub use file::{exposure, in_file, read};
 pub use options::Config;
 pub use redact::redact;
 pub use seed::Seed;
+#[doc(hidden)]
+pub use units::print_duration;
 
 use alloc::borrow::ToOwned;
 use alloc::format;

@@ -6,6 +6,7 @@
 pub mod candidacy;
 pub mod claims;
 pub mod errors;
+pub mod periodic;
 
 use alloc::format;
 

@@ -108,6 +108,15 @@ mutants! {
     AbandonsEphemerals,
     /// The replicated clock gains each new leader's uptime.
     TicksFromBoot,
+    // Periodic jobs.
+    /// The holder of a job's lock runs it without reading its record.
+    RunsJobUnread,
+    /// A run that fell due while no member had the job is skipped.
+    SkipsMissedRun,
+    /// A record from the future holds a job back until its time.
+    TrustsRecordedClock,
+    /// A record from the future is replaced although its writer still runs the job.
+    TrustsOwnClock,
     // The engine.
     /// A refused connection counts as proof that a process has exited.
     TrustsRefusals,

@@ -15,6 +15,7 @@
 //! | `first_sync` | how edition 2 waits for their data when it opens them |
 //! | `cache` | the partitioned cache, and exact rate limits |
 //! | `agreed` | Raft-backed keys, locks, elections and voters |
+//! | `periodic` | jobs that one member runs on a schedule |
 //! | `keys`, `revocation` | encryption keys and their rotation; revoking identities |
 //! | `transport` | custom dialers, packet transports, compressors and peer stores |
 //! | `stats` | counters |
@@ -36,6 +37,7 @@ pub(crate) mod log;
 mod members;
 pub(crate) mod messages;
 pub(crate) mod metadata;
+pub(crate) mod periodic;
 pub(crate) mod queries;
 pub(crate) mod queues;
 pub(crate) mod requests;

@@ -28,6 +28,7 @@
 //! | `finders` | the application's functions that find addresses and connect to them |
 //! | `carrier` | packets that the application carries |
 //! | `calls` | threads for these functions, and for calls that wait for the disk |
+//! | `jobs` | the periodic jobs that a leave or a stop waits for |
 //! | `topics` | the callbacks and queues of each topic |
 //! | `freed` | bytes that the application has dropped, until the engine is informed |
 //! | `logging` | log lines on their way to the application |
@@ -50,6 +51,7 @@ pub(crate) mod history;
 pub(crate) mod host;
 pub(crate) mod hybrid_clock;
 pub(crate) mod inbox;
+pub(crate) mod jobs;
 pub(crate) mod log_activity;
 pub(crate) mod logging;
 pub(crate) mod message;

@@ -14,6 +14,7 @@ use super::gossip_watches::GossipWatches;
 use super::history::LateListeners;
 use super::host::{Host, downgrade};
 use super::inbox::{Bounds, Inbox, Item};
+use super::jobs::Jobs;
 use super::logging::{LogRing, level, write_to_stderr};
 use super::message::Message;
 use super::queue::Subject;
@@ -60,6 +61,7 @@ pub(crate) struct Router {
     pub log: LogRing,
     pub freed: Freed,
     pub tasks: TaskRunner,
+    pub jobs: Jobs,
     /// Calls with a completion callback that wait for the disk.
     pub offloaded: Calls,
     /// The number of completion callbacks that have not run yet.
@@ -95,6 +97,7 @@ impl Router {
             taps: Taps::default(),
             freed: Freed::new(config.inbox_bytes / 64),
             tasks: TaskRunner::default(),
+            jobs: Jobs::default(),
             offloaded: Calls::serial("bruit-call"),
             completions: AtomicUsize::new(0),
         }
@@ -107,6 +110,7 @@ impl Router {
         self.taps.close();
         self.queues.close(tally);
         self.tasks.close();
+        self.jobs.close();
     }
 
     pub fn queue_event(&self, tally: &Tally, event: &Event) {

@@ -25,6 +25,9 @@ const GRACE: Duration = Duration::from_secs(1);
 impl Shared {
     pub fn leave(self: &Arc<Self>, wait: Wait) -> Result<()> {
         self.check()?;
+        if self.state() == NodeState::Running {
+            self.delivery.jobs.close();
+        }
         let may_block = self.state() == NodeState::Running && self.services.replicas.has_data_to_hand_over(self);
         if wait == Wait::Now && may_block && self.config.lock().behaviour().never_blocks_at_zero {
             let node = self.clone();
@@ -63,6 +66,8 @@ impl Shared {
                     // Such requests wait for this callback or for later ones, so waiting for their answers would be a
                     // deadlock.
                     live.engine.forgo_requests();
+                    live.engine.abandon_claims(now, out);
+                } else if wait != Wait::Now && self.delivery.jobs.is_own_thread() {
                     live.engine.abandon_claims(now, out);
                 }
                 self.services.replicas.hold_leave(&mut live.engine);

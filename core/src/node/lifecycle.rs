@@ -305,6 +305,7 @@ impl Shared {
         if !self.optional.admin.join_tools(deadline)
             || !self.delivery.callbacks.clear(deadline)
             || !self.delivery.tasks.join(deadline)
+            || !self.delivery.jobs.join(deadline)
             || !self.delivery.offloaded.wait(deadline)
             || !self.services.replicas.join(deadline)
             || !self.services.remembered.join(deadline)

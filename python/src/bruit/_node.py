@@ -913,8 +913,7 @@ class Node(NodeBase):
             return
         try:
             if self._native.state == 1 and not (kind is not None and issubclass(kind, KeyboardInterrupt)):
-                if self._jobs.close():
-                    self._jobs.wait(self._leave_timeout)
+                self._native.end_jobs(self._leave_timeout).wait_result()
                 if self._callbacks is not None:
                     self._callbacks.finish(self._leave_timeout)
                 try:

@@ -23,7 +23,6 @@ from bruit._finding import Addresses, Finding, Resolver, SeedsFunction
 from bruit._groups import GroupBase
 from bruit._insight import About, DeltaWatch, GossipWatch
 from bruit._iterators import EventStream, MessageStream, Query, Stream
-from bruit._job_table import JobTable
 from bruit._logstore import LogRules, LogStore
 from bruit._message import ALL_TOPICS, Data, Message, Payload, Sent
 from bruit._metadata import Meta, MetaWatch
@@ -201,7 +200,6 @@ class NodeBase:
         self._opened: dict[tuple[int, str, Optional[float]], _native.Collection] = {}
         self._rates: dict[tuple[str, float], tuple[_native.Collection, Rate]] = {}
         self._agreed: dict[str, _native.Agreed] = {}
-        self._jobs = JobTable()
         self._logs: dict[str, _native.EventLog] = {}
         # The last arguments that matched each log.
         self._log_arguments: dict[str, _LogArguments] = {}
@@ -823,6 +821,9 @@ class NodeBase:
 
     # Consensus.
 
+    def _ensure_voter(self) -> None:
+        ensure_voter(self)
+
     def _agreed_keys(self, name: str, keep: bool = False) -> _native.Agreed:
         """Open the agreed keys with this name. With `keep`, the node retains them and their replica until they are closed."""
         if not isinstance(name, str):
@@ -868,8 +869,8 @@ class NodeBase:
         blocks: the caller will wait for the leave, so the leave cannot wait for the caller.
         """
         self._check_fork()
-        if blocks:
-            self._jobs.abandon_current()
+        if blocks and self._native.is_in_job:
+            self._native.begin_work().abandon_claims()
         if self._callbacks is not None:
             self._callbacks.declare_work(self._native, blocks)
 
@@ -919,9 +920,10 @@ class NodeBase:
         except BruitError as error:
             _logging.say(logging.WARNING, "%r at exit: %s", self, error)
 
-    def __del__(self) -> None:
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # By then the modules may be gone.
         native = getattr(self, "_native", None)
-        if native is None or self._pid != os.getpid() or sys.is_finalizing():
+        if native is None or is_finalizing() or self._pid != os.getpid():
             return
         if NODE_STATES[native.state] in (NodeState.RUNNING, NodeState.LEAVING, NodeState.LEFT):
             # A node that is local to `main` is dropped before the exit handler can see it.

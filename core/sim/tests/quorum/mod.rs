@@ -10,6 +10,7 @@ mod large_state;
 mod machine;
 mod one_group;
 mod one_holder;
+mod periodic;
 mod raft;
 mod restarts;
 mod round_trips;

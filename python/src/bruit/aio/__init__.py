@@ -652,8 +652,7 @@ class Node(NodeBase):
         try:
             if self._native.state == 1 and not (kind is not None and issubclass(kind, KeyboardInterrupt)):
                 try:
-                    if self._jobs.close():
-                        await asyncio.to_thread(self._jobs.wait, self._leave_timeout)
+                    await finished(self._native.end_jobs(self._leave_timeout))
                     await self._finish(self._leave_timeout)
                     await self._leave_quietly()
                 except asyncio.CancelledError:
