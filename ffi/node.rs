@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use bruit_core::config::{Config, Dispatch, LATEST_EDITION};
 use bruit_core::error::{Code, Error, Result};
 use bruit_core::runtime::task::block_on;
-use bruit_core::runtime::{Adopt, Born, LogSink, MessageQueue, Node, Runtime, Wait};
+use bruit_core::runtime::{Adopt, Born, LogSink, MessageQueue, Node, Runtime, Wait, WorkerOptions};
 use bruit_core::view::Event;
 use bruit_os::descriptors::{self, OwnedDescriptor};
 
@@ -89,6 +89,52 @@ pub unsafe extern "C" fn bruit_join(options: *const c_char, timeout_ms: c_int, o
         handle.start()?;
         // The first error is the one to report.
         block_on(handle.node.joined_task(wait)).inspect_err(|_| _ = handle.node.free())?;
+        out.put(std::ptr::without_provenance_mut(NODES.insert(Arc::new(handle))?));
+        Ok(0)
+    })
+}
+
+/// Starts the node of a worker: one of the interchangeable processes of a prefork server, or a command beside them. Call
+/// it in each child, after the fork and after dropping privileges.
+///
+///     bruit_node *node;
+///     if (bruit_worker("/var/lib/shop", NULL, 30000, &node) != BRUIT_OK)
+///         fprintf(stderr, "%s\n", bruit_last_error());
+///
+/// The processes that share the directory form a cluster with locks and durable data. One of them also runs the machine's
+/// voter and store. See docs/guides/workers.md.
+///
+/// \param directory on a local file system, one per application and machine. It is created for this user only.
+/// \param config copied, or NULL. The edition is 2 unless it sets another. Its "name" is that of the machine, and a port
+///        in "bind" is that of the machine's voter.
+/// \param timeout_ms how long to wait for the workers that already run, and for the seeds.
+/// \param out receives the node. End it with bruit_node_leave() and bruit_node_free().
+/// \return as for bruit_join(), or:
+///         - BRUIT_E_AUTH: the directory or its key belongs to another user, or other users can write it.
+///         - BRUIT_E_INVALID: workers cannot share one of the options, such as "data_dir" or adopted sockets.
+///         - BRUIT_E_ADDRESS: the running workers are in another container, and cannot be reached.
+///         - BRUIT_E_STATE: the seeds belong to a cluster without stores.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn bruit_worker(
+    directory: *const c_char,
+    config: *const bruit_config,
+    timeout_ms: c_int,
+    out: *mut *mut bruit_node,
+) -> c_int {
+    guard(|| {
+        // SAFETY: NULL or a string, and NULL or valid, as the caller promises.
+        let (directory, out) = unsafe { (text("directory", directory)?, Out::new("out", out)?) };
+        let mut settings = if config.is_null() { Settings::default() } else { settings_of(config)? };
+        if settings.udp.is_some() || settings.tcp.is_some() {
+            return Err(invalid("config has sockets, which workers cannot share: expected none"));
+        }
+        settings.config.imply_edition(LATEST_EDITION);
+        let options = WorkerOptions::waiting(wait(timeout_ms)?);
+        let create =
+            |config: &Config, runtime, _, log| Node::new_worker(directory.as_ref(), config, options, runtime, log);
+        let handle = Handle::new(create, settings)?;
+        // The first error is the one to report.
+        handle.start().inspect_err(|_| _ = handle.node.free())?;
         out.put(std::ptr::without_provenance_mut(NODES.insert(Arc::new(handle))?));
         Ok(0)
     })
@@ -441,7 +487,10 @@ pub struct Handle {
 }
 
 impl Handle {
-    fn new(constructor: Constructor, settings: Settings) -> Result<Handle> {
+    fn new(
+        constructor: impl FnOnce(&Config, Option<Runtime>, Adopt, Option<LogSink>) -> Result<Node>,
+        settings: Settings,
+    ) -> Result<Handle> {
         let Settings { config, udp, tcp, runtime, log, .. } = settings;
         let raw = |fd: &Option<Arc<OwnedDescriptor>>| fd.as_deref().map(descriptors::raw);
         let adopt = Adopt { udp: raw(&udp), tcp: raw(&tcp) };

@@ -630,6 +630,33 @@ typedef struct bruit_kv {
 int bruit_join(const char *options, int timeout_ms, bruit_node **out);
 
 /**
+ * Starts the node of a worker: one of the interchangeable processes of a prefork server, or a command beside them. Call
+ * it in each child, after the fork and after dropping privileges.
+ *
+ *     bruit_node *node;
+ *     if (bruit_worker("/var/lib/shop", NULL, 30000, &node) != BRUIT_OK)
+ *         fprintf(stderr, "%s\n", bruit_last_error());
+ *
+ * The processes that share the directory form a cluster with locks and durable data. One of them also runs the machine's
+ * voter and store. See docs/guides/workers.md.
+ *
+ * \param directory on a local file system, one per application and machine. It is created for this user only.
+ * \param config copied, or NULL. The edition is 2 unless it sets another. Its "name" is that of the machine, and a port
+ *        in "bind" is that of the machine's voter.
+ * \param timeout_ms how long to wait for the workers that already run, and for the seeds.
+ * \param out receives the node. End it with bruit_node_leave() and bruit_node_free().
+ * \return as for bruit_join(), or:
+ *         - BRUIT_E_AUTH: the directory or its key belongs to another user, or other users can write it.
+ *         - BRUIT_E_INVALID: workers cannot share one of the options, such as "data_dir" or adopted sockets.
+ *         - BRUIT_E_ADDRESS: the running workers are in another container, and cannot be reached.
+ *         - BRUIT_E_STATE: the seeds belong to a cluster without stores.
+ */
+int bruit_worker(const char *directory,
+                 const bruit_config *config,
+                 int timeout_ms,
+                 bruit_node **out);
+
+/**
  * Creates a node. This binds no sockets and starts no threads, so the node survives daemon() and fork(). See
  * docs/guides/embedding.md.
  *

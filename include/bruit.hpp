@@ -2279,7 +2279,9 @@ private:
     static void periodic_freed(void *user) noexcept { delete static_cast<periodic *>(user); }
 
     friend node join(const std::string &options, any_duration timeout);
+    friend node worker(const std::string &directory, const config &from, any_duration timeout);
     explicit node(std::shared_ptr<detail::sink> errors) noexcept : sink_(std::move(errors)) {}
+    void take_log(const config &from) { sink_->log = from.log_; }
 
     bruit_node *raw_ = nullptr;
     std::shared_ptr<detail::sink> sink_;
@@ -2293,6 +2295,16 @@ inline node join(const std::string &options, any_duration timeout) {
     node joined(std::make_shared<detail::sink>());
     detail::check(bruit_join(options.c_str(), detail::milliseconds(timeout), &joined.raw_));
     return joined;
+}
+
+/// Starts the node of one process of a prefork server. Throws the errors of bruit_worker().
+///
+///     bruit::node node = bruit::worker("/var/lib/shop", bruit::config(), 30s);
+inline node worker(const std::string &directory, const config &from, any_duration timeout) {
+    node started(std::make_shared<detail::sink>());
+    started.take_log(from);
+    detail::check(bruit_worker(directory.c_str(), from.raw(), detail::milliseconds(timeout), &started.raw_));
+    return started;
 }
 
 // ==== 8. Network partitions for tests ================================================================================

@@ -57,6 +57,7 @@
 //! | `api` | the public methods and handles, by subject |
 //! | `admin` | metrics, the HTTP server, and the command server for the CLI |
 //! | `assembly` | creates a full or a minimal node from these layers |
+//! | `workers` | the nodes of processes that share a directory, with their machine's voter |
 //! | [`runtime`] | the public surface |
 //!
 //! A service, such as the dialer or the seed search, owns its state and its locks, and sees the node only through a narrow trait.
@@ -156,6 +157,8 @@ mod stats;
 mod types;
 #[cfg(all(test, feature = "std"))]
 mod until;
+#[cfg(feature = "std")]
+mod workers;
 
 pub use bruit_proto::*;
 #[cfg(feature = "sim")]

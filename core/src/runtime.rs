@@ -63,6 +63,9 @@ pub use crate::node::{Node, Runtime};
 pub use crate::objects;
 pub use crate::stats::{RuntimeCounters, StatDesc, Stats};
 pub use crate::types::{Adopt, NodeState, Reach, Synced, Wait};
+pub use crate::workers::worker;
+#[doc(hidden)]
+pub use crate::workers::{AddressBook, AddressEntry, Succession, WorkerOptions};
 pub use bruit_os::fork::Born;
 pub use bruit_proto::blob::Blob;
 pub use bruit_proto::cache::Stats as CacheStats;

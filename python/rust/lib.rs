@@ -55,6 +55,7 @@ mod transaction;
 mod vector_clock;
 mod wait;
 mod watch;
+mod workers;
 
 use pyo3::exceptions::PyImportError;
 use pyo3::prelude::*;
@@ -104,6 +105,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<subscription::Subscription>()?;
     module.add_class::<vector_clock::VectorClock>()?;
     module.add_class::<text::Text>()?;
+    module.add_class::<workers::AddressBook>()?;
+    module.add_class::<workers::AddressEntry>()?;
     module.add_function(wrap_pyfunction!(identity::certify, module)?)?;
     module.add_function(wrap_pyfunction!(identity::install_certificate, module)?)?;
     module.add_function(wrap_pyfunction!(identity::issue_certificate, module)?)?;

@@ -38,6 +38,7 @@ use crate::queue::{Of, Queue};
 use crate::stream::Stream;
 use crate::subscription::Subscription;
 use crate::wait::{SLICE, deadline, left, seconds, wait};
+use crate::workers::{self, RawWorker};
 
 /// Background threads that several nodes share. Pass it to each node as `runtime`. The threads exit with the last node.
 #[pyclass(frozen, module = "bruit")]
@@ -107,6 +108,7 @@ impl Node {
 #[pymethods]
 impl Node {
     #[new]
+    #[pyo3(signature = (options, seeds, keys, meta, runtime, sockets, log, log_level, worker = None))]
     #[allow(clippy::too_many_arguments)] // They come as one tuple from Python, see `_Made`.
     fn new(
         options: Vec<(String, String)>,
@@ -117,6 +119,7 @@ impl Node {
         sockets: (Option<RawDescriptor>, Option<RawDescriptor>),
         log: &LogRing,
         log_level: i32,
+        worker: Option<RawWorker>,
     ) -> PyResult<Node> {
         let config = config(&options, &seeds, &keys, &meta)?;
         let name: Arc<Mutex<String>> = Arc::default();
@@ -128,10 +131,15 @@ impl Node {
             })
         });
         let runtime = runtime.map(|r| r.get().0.clone());
-        let node =
-            runtime::Node::new_with(&config, runtime, Adopt { udp: sockets.0, tcp: sockets.1 }, sink).or_raise()?;
-        *name.lock().expect("no thread panics under this lock") = node.name().to_string();
-        Ok(Node::of(node, &config, &Owner::new(config.str_payloads, None), name))
+        let node = match worker.map(workers::options) {
+            // It gets its name at the start.
+            Some((directory, options)) => runtime::Node::new_worker(&directory, &config, options, runtime, sink),
+            None => runtime::Node::new_with(&config, runtime, Adopt { udp: sockets.0, tcp: sockets.1 }, sink)
+                .inspect(|node| *name.lock().expect("no thread panics under this lock") = node.name().to_string()),
+        }
+        .or_raise()?;
+        let owner = Owner::new(node.get("str_payloads").or_raise()? == "true", None);
+        Ok(Node::of(node, &config, &owner, name))
     }
 
     /// Starts the node on a thread, because `bind` may be a host name that has to be resolved.
@@ -143,6 +151,18 @@ impl Node {
             *name.lock().expect("no thread panics under this lock") = node.name().to_string();
             Ok(())
         })
+    }
+
+    fn end_command(&self, py: Python<'_>) -> PyResult<()> {
+        let node = self.node()?;
+        py.detach(|| node.end_command());
+        Ok(())
+    }
+
+    /// Offers to run a voter in the directory of a `SameMachine`.
+    fn offer_voter(&self, py: Python<'_>, directory: PathBuf) -> PyResult<Pending> {
+        let node = self.node()?.clone();
+        Pending::spawn(py, self.owner(), move || node.offer_voter(&directory))
     }
 
     /// Joins through these addresses. With a `timeout` of 0, the result is 0 immediately.

@@ -57,8 +57,13 @@ def test_channels_and_groups_span_members(bruit_cluster):
             await a.group_send(group, {"in": group})
         assert await c.receive(healthy) == {"in": "hall"}
 
+        # The specification's limit is 1 MB of JSON, and floats grow in MessagePack.
+        for large in ({"text": "x" * 1_000_000}, {"numbers": [0.5] * 249_000}):
+            await a.group_send("hall", large)
+            await a.send(healthy, large)
+            assert [await c.receive(healthy) for _ in range(2)] == [large, large]
         with pytest.raises(MessageTooLarge, match="max_broadcast"):
-            await a.group_send("room", {"data": bytes(1 << 20)})
+            await a.group_send("room", {"data": bytes(4 << 20)})
         with pytest.raises(ValueError, match="another process"):
             await a.receive(healthy)
         with c.node:

@@ -180,7 +180,8 @@ def test_a_cron_job_runs(voter):
     ids=["skipped", "repeated"],
 )
 def test_a_daily_job_is_due_once_when_daylight_saving_time_changes(expected):
-    schedule, times = _cron_schedule("30 2 * * *", "Europe/Paris"), [int(datetime.fromisoformat(at).timestamp()) for at in expected]
+    schedule = _cron_schedule("30 2 * * *", "Europe/Paris")
+    times = [int(datetime.fromisoformat(at).timestamp()) for at in expected]
     for due, following in zip(times, times[1:]):
         for now in (*range(due, following, 600), following - 0.5):
             assert schedule.next_after(now) == following

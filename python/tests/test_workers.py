@@ -1,69 +1,19 @@
-"""`bruit.worker`: slots, the machine's voter and the catalog, in one process and under real servers."""
+"""`bruit.worker`: slots, the machine's voter and the catalog. Edition 2 is in test_worker_stores.py."""
 
 from __future__ import annotations
 
 import asyncio
 import concurrent.futures
 import contextlib
-import functools
 import os
 import signal
-import types
 
 import bruit
 import bruit.aio
 import psutil
 import pytest
-from bruit._workers import servers as hooks
-from bruit._workers.files import FileLock
-from bruit._workers.slots import Slot
 from conftest import alone, until
 from servers import reserved_port
-from web_server import Server
-
-APP = """
-import contextlib, json, os
-import bruit, bruit.jobs
-
-# On a busy machine, a new worker takes long to start.
-bruit._workers.lifecycle._SUCCESSOR = 25
-node = bruit.worker("state", quorum_lease="1s", profile="local")
-PAGES = [f"/{number}" for number in range(100)]
-
-@bruit.jobs.every(node, "200ms")
-def tick():
-    node.map("shop").put("job", str(os.getpid()))
-
-def answer(path):
-    fence, shop = 0, node.map("shop")
-    if path == "/write":
-        shop.put("sale", "on")
-        node.log("orders").append(b"17")
-        node.cache("pages", timeout=60).set_many(dict.fromkeys(PAGES, "<html>"))
-    elif path == "/lock":
-        with contextlib.suppress(bruit.LostError), node.lock("stock", timeout=30) as lock:
-            fence = lock.fence
-    data = [shop.get("sale", b"").decode(), len(node.log("orders"))]
-    if path == "/pages":
-        data = len(node.cache("pages", timeout=60).get_many(PAGES))
-    return json.dumps({"pid": os.getpid(), "fence": fence, "job": int(shop.get("job", 0)), "data": data}).encode()
-
-def wsgi(environ, start_response):
-    start_response("200 OK", [])
-    return [answer(environ["PATH_INFO"])]
-
-async def asgi(scope, receive, send):
-    await send({"type": "http.response.start", "status": 200})
-    await send({"type": "http.response.body", "body": answer(scope["path"])})
-"""
-
-GUNICORN = "gunicorn app:wsgi --workers 2 --bind unix:web"
-SERVERS = {
-    "sync": f"{GUNICORN} --max-requests 20",
-    "threads": f"{GUNICORN} --threads 2 --preload",
-    "gevent": f"{GUNICORN} --worker-class gevent --preload",
-    "uvicorn": "uvicorn app:asgi --workers 2 --uds web --lifespan off --no-access-log --timeout-worker-healthcheck 60",
-}
 
 
 def worker(directory, **options):
@@ -75,38 +25,6 @@ def fence(node):
     with contextlib.suppress(bruit.LostError), node.lock("stock", timeout=60) as lock:
         token = lock.fence
     return token
-
-
-def check_reload(web, reload):
-    first = until(lambda: web.ask("/lock"), 90)
-    writer = until(lambda: web.ask("/write"), 60)["pid"]
-    until(lambda: reload() or not psutil.pid_exists(int(writer)), 90)
-    later = until(lambda: web.ask("/lock"), 90)
-    assert later["fence"] > first["fence"]
-    until(lambda: (seen := web.ask("/")) and seen["data"] == ["on", 1] and seen["job"] not in (0, writer), 60)
-
-
-@pytest.mark.unix("SIGHUP")
-@pytest.mark.parametrize("server", SERVERS)
-@pytest.mark.slow
-def test_locks_data_caches_and_jobs_survive_a_reload(tmp_path, server):
-    (tmp_path / "app.py").write_text(APP)
-    with Server(tmp_path, *SERVERS[server].split()) as web:
-        check_reload(web, functools.cache(web.reload))
-        assert until(lambda: web.ask("/pages"), 60)["data"] == 100
-    assert any(int(path.read_text()) for path in tmp_path.glob("state/slots/*/departure"))
-    with worker(tmp_path / "state") as node:
-        assert (node.map("shop")["sale"], len(node.log("orders"))) == (b"on", 1)
-
-
-@pytest.mark.slow
-def test_djangos_development_server_reloads(tmp_path):
-    (tmp_path / "app.py").write_text(APP)
-    (tmp_path / "settings.py").write_text("SECRET_KEY = 'test'\nDEBUG = True\nWSGI_APPLICATION = 'app.wsgi'\n")
-    with contextlib.ExitStack() as stack:
-        port = reserved_port(stack)
-        with Server(tmp_path, "django", "runserver", f"127.0.0.1:{port}", "--settings", "settings", port=port) as web:
-            check_reload(web, (tmp_path / "app.py").touch)
 
 
 def test_data_reaches_workers_that_never_opened_it_and_survives_a_restart(tmp_path):
@@ -146,32 +64,6 @@ def test_a_lone_worker_confirms_writes_after_predecessors_that_exited_at_once(tm
             node.map("flags").put("b", "")
     with worker(tmp_path) as node:
         node.map("flags").put("c", "").wait("all", timeout=30)
-
-
-@pytest.mark.slow
-def test_a_cache_survives_uvicorn_workers_that_are_recycled_together(tmp_path):
-    (tmp_path / "app.py").write_text(APP.replace("_SUCCESSOR = 25", "_SUCCESSOR = 55"))
-    with Server(tmp_path, *SERVERS["uvicorn"].replace("60", "10").split(), "--limit-max-requests", "1") as web:
-        pids = {until(lambda: web.ask("/write"), 90)["pid"]}
-        while len(pids) < 3:
-            answer = until(lambda: web.ask("/pages"), 90)
-            assert answer["data"] == 100
-            pids.add(answer["pid"])
-
-
-def test_a_signal_during_recycling_means_that_no_successor_comes(monkeypatch):
-    class Uvicorn:
-        should_exit = False
-        config = types.SimpleNamespace(workers=2)
-
-        async def shutdown(self):
-            assert hooks.is_recycled()
-            self.should_exit = True
-
-    monkeypatch.setattr(hooks, "_stopping_uvicorn", None)
-    hooks._wrap_shutdown(Uvicorn)
-    asyncio.run(Uvicorn().shutdown())
-    assert not hooks.is_recycled()
 
 
 def test_recycled_workers_add_no_members_and_no_files(tmp_path):
@@ -218,7 +110,7 @@ def test_a_worker_does_not_serve_apart_from_a_suspended_one(tmp_path, script, mo
     sleeper.expect("up", 60)
     sleeper.pause()
     with monkeypatch.context() as patch, pytest.raises(bruit.TimeoutError, match="suspended"):
-        patch.setattr("bruit._workers.lifecycle._CONTACT", 1)
+        patch.setattr("bruit._workers.base._PATIENCE", 1)
         bruit.worker(tmp_path)
     sleeper.resume()
     with bruit.worker(tmp_path) as node:
@@ -301,19 +193,6 @@ def test_a_killed_worker_frees_its_slot_its_lock_and_the_voter_although_its_chil
         os.kill(child, signal.SIGKILL)
 
 
-def test_a_crashed_slot_that_was_not_reused_does_not_count_as_the_newest(tmp_path):
-    crashed = [Slot(tmp_path), Slot(tmp_path)]
-    for step in (Slot.mark_in_use, Slot.release):
-        for slot in crashed:
-            step(slot)
-    for _ in range(2):
-        slot = Slot(tmp_path)
-        slot.mark_in_use()
-        slot.mark_departed()
-        slot.release()
-        assert slot.number == 0
-
-
 def test_three_machines_keep_granting_locks_without_one_of_them(tmp_path):
     with contextlib.ExitStack() as stack:
         machines = {name: f"127.0.46.{number}:{reserved_port(stack)}" for number, name in enumerate("abc", 1)}
@@ -321,7 +200,8 @@ def test_three_machines_keep_granting_locks_without_one_of_them(tmp_path):
         a, b, c, second = (stack.enter_context(worker(tmp_path / name, machine=name, **options)) for name in "abcb")
         before = fence(a)
         assert (second.name, c.voters) == ("b-1", ["a-voter", "b-voter", "c-voter"])
-        until(lambda: all(node._voter_host._node.is_ready_voter for node in (a, b, c)), 60)
+        # Each voter has then joined the group.
+        assert all(fence(node) for node in (b, c))
         with a, b:
             pass
         assert before < fence(c) < fence(second)
@@ -403,16 +283,6 @@ def test_an_address_file_that_is_closed_twice_spares_the_next_descriptor(tmp_pat
         assert other.write(b"x") == 1
 
 
-@pytest.mark.unix("dup2 over an open file")
-@pytest.mark.parametrize("make", [lambda at: bruit.SameMachine(at).enter("127.0.0.1:1"), lambda at: FileLock(at / "lock")])
-def test_a_lock_file_spares_the_file_that_has_taken_its_number(tmp_path, make):
-    lock = make(tmp_path)
-    number = lock._file.number()
-    with open(tmp_path / "other", "wb") as other, open(os.dup2(other.fileno(), number), "wb", buffering=0) as reused:
-        lock.close()
-        assert reused.write(b"x") == 1
-
-
 def test_a_running_worker_recovers_the_slot_of_a_killed_one(tmp_path):
     with bruit.worker(tmp_path) as running:
         log = running.log("jobs")
@@ -446,3 +316,13 @@ def test_a_suspended_worker_recovers_the_slot_of_one_that_left_meanwhile(tmp_pat
 def test_a_directory_without_a_key_is_reported_on_standard_error(tmp_path, script):
     _, _, errors = script("import sys, bruit; bruit.worker(sys.argv[1], keys=[])", str(tmp_path)).finish(60)
     assert "have no key" in errors
+
+
+@pytest.mark.linux("/proc/self/fd")
+def test_an_address_file_spares_the_file_that_has_taken_its_number(tmp_path):
+    entry = bruit.SameMachine(tmp_path).enter("127.0.0.1:1")
+    files = psutil.Process().open_files()
+    (number,) = (file.fd for file in files if file.path.endswith(".bruit-node") and str(tmp_path) in file.path)
+    with open(tmp_path / "other", "wb") as other, open(os.dup2(other.fileno(), number), "wb", buffering=0) as reused:
+        entry.close()
+        assert reused.write(b"x") == 1

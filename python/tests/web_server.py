@@ -27,7 +27,11 @@ class Server(http.client.HTTPConnection):
         super().__init__("127.0.0.1", port, timeout=60)
         self._folder = folder
         self._log = (folder / "output").open("w+")
-        program = [str(pathlib.Path(__file__).with_name("run_uvicorn.py"))] if command[0] == "uvicorn" else ["-m", command[0]]
+        scripts = {
+            "uvicorn": pathlib.Path(__file__).with_name("run_uvicorn.py"),
+            "pyuwsgi": pathlib.Path(sys.executable).with_name("pyuwsgi"),
+        }
+        program = [str(scripts[command[0]])] if command[0] in scripts else ["-m", command[0]]
         self._process = subprocess.Popen(
             [sys.executable, *program, *command[1:]],
             cwd=folder,

@@ -88,7 +88,9 @@
 
 // Nodes and their configuration.
 pub use bruit_core::config::{self, Config, ConfigBuilder, Profile, Resources};
-pub use bruit_core::runtime::{Adopt, Compressor, LogSink, Node, NodeState, PeerStore, Runtime, Wait, WeakNode, join};
+pub use bruit_core::runtime::{
+    Adopt, Compressor, LogSink, Node, NodeState, PeerStore, Runtime, Wait, WeakNode, join, worker,
+};
 pub use bruit_core::{Code, Error, Result};
 
 // Applications that run on real nodes and in the simulator.

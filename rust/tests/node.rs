@@ -176,3 +176,20 @@ fn join_returns_a_member_whose_first_reads_are_complete() {
     let lost = bruit::join(&builder().seed("127.0.0.1:1").build().unwrap(), Wait::Now).unwrap_err();
     assert_eq!(lost.code, Code::Timeout);
 }
+
+#[test]
+fn workers_keep_their_data_in_their_directory() {
+    let directory = std::env::temp_dir().join(format!("bruit-workers-{}", std::process::id()));
+    let config = Config::builder(Profile::Local).bind("127.0.0.1:0").suspicion_mult(Milli(100_000)).build().unwrap();
+    let start = || bruit::worker(&directory, &config, SOON).unwrap();
+    let (first, second) = (start(), start());
+    // The voter moves to the second worker.
+    first.leave(SOON).and_then(|()| first.stop(SOON)).unwrap();
+    second.collection(CollectionKind::Map, "prices").unwrap().put(b"tea", b"4", None).unwrap();
+    second.leave(SOON).and_then(|()| second.stop(SOON)).unwrap();
+
+    let later = start();
+    assert!(later.collection(CollectionKind::Map, "prices").unwrap().get(b"tea").unwrap().is_some());
+    later.stop(SOON).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
+}

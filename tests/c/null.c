@@ -205,6 +205,8 @@ void test_null_pointers(void) {
 
     /* node */
     ROW(bruit_join(NULL, 0, &node), BRUIT_E_INVALID);
+    ROW(bruit_worker(NULL, NULL, 0, &node), BRUIT_E_INVALID);
+    ROW(bruit_worker("unused", NULL, 0, NULL), BRUIT_E_INVALID);
     ROW(bruit_join("", 0, NULL), BRUIT_E_INVALID);
     ROW(bruit_node_new(NULL, &node), BRUIT_E_HANDLE);
     ROW(bruit_node_new(config, NULL), BRUIT_E_INVALID);

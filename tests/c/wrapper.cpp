@@ -1753,8 +1753,30 @@ static void join_returns_a_member_or_throws() {
     CHECK(code_of([&] { bruit::join(local + "seeds = 127.0.0.1:1", 0ms); }) == BRUIT_E_TIMEOUT);
 }
 
+static void workers_keep_their_data_in_their_directory() {
+    char directory[TEST_PATH_MAX];
+    test_directory(directory);
+    bruit::config options;
+    options.set("suspicion_mult", "100").set("store_timeout", "40s").on_log(BRUIT_LEVEL_WARNING, [](auto &&...) {});
+    {
+        bruit::node first = bruit::worker(directory, options, 40s), second = bruit::worker(directory, options, 40s);
+        CHECK(first.name() == "worker-0" && second.name() == "worker-1");
+        bruit::map prices(second, "prices");
+        prices.put("tea", "4");
+        second.leave(40s);
+        first.leave(40s);
+    }
+    {
+        bruit::node later = bruit::worker(directory, options, 40s);
+        CHECK(bruit::map(later, "prices").get("tea").has_value());
+    }
+    CHECK(code_of([&] { bruit::worker(directory, options.set("data_dir", directory), 40s); }) == BRUIT_E_INVALID);
+    std::filesystem::remove_all(directory);
+}
+
 int main() {
     test_begin(300);
+    workers_keep_their_data_in_their_directory();
     join_returns_a_member_or_throws();
     a_node_lives_without_blocking();
     move_assignment_releases_the_target();

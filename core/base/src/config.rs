@@ -337,7 +337,8 @@ const LANE_WINDOW_MAX: usize = 4 << 20;
 pub const SEATS_MAX: usize = 9;
 
 /// The options that one log can set for itself.
-const LOG_OPTIONS: &[&str] =
+#[doc(hidden)]
+pub const LOG_OPTIONS: &[&str] =
     &["keep_time", "keep_bytes", "keep_events", "keep_of_topic", "keep_of_member", "keep_unacked", "one_order"];
 
 impl Config {
@@ -405,6 +406,24 @@ impl Config {
         };
         let text = core::str::from_utf8(value).map(ToOwned::to_owned);
         text.map_err(|_| Error::new(Code::Invalid, format!("{key} has {} bytes that are not UTF-8", value.len())))
+    }
+
+    /// Whether an option was set, or assigned a value other than its default.
+    #[doc(hidden)]
+    pub fn is_set(&self, key: &str) -> bool {
+        let Ok(row) = row(key) else { return false };
+        let mut unset = Config::new();
+        let is_default = (ACCESS[row].set)(&mut unset, DESCS[row].default_with(self.profile, self.resources)).is_ok();
+        unset.data_dir.clone_from(&self.data_dir);
+        unset.edition = if key == "edition" { unset.edition } else { self.edition };
+        unset.follow_edition();
+        self.explicit[row] || is_default && (ACCESS[row].differs)(self, &unset)
+    }
+
+    /// The seeds without those that a node adds itself.
+    #[doc(hidden)]
+    pub fn own_seeds(&self) -> Vec<String> {
+        self.seeds.iter().filter(|seed| !is_from_node(seed)).cloned().collect()
     }
 
     /// Returns a copy with one live option changed. Fails with `E_STATE` if the option is not live, and otherwise like

@@ -54,6 +54,7 @@ use self::owner::{Answer, Owner, Request};
 pub use self::ring::Partition;
 use self::ring::{Distance, Ring};
 use self::store::Shard;
+pub use self::store::Store;
 use bruit_base::error::{Code, Error, Result};
 use bruit_base::id::RunId;
 use bruit_base::outbox::Outgoing;
@@ -266,6 +267,11 @@ impl Cache {
     pub fn has_handed_over(&self) -> bool {
         let is_idle = self.links.values().all(|link| link.sender.acked == link.sender.end);
         self.is_agreed && is_idle && self.owner.store.len == 0 && self.in_flight() == 0
+    }
+
+    /// Call it before [`Cache::end`]. Returns the entries, unless another member may serve the cache.
+    pub fn take_last_copy(&mut self) -> Option<Store> {
+        (self.links.is_empty() && self.owner.store.len > 0).then(|| self.owner.store.take())
     }
 
     pub fn end(mut self, out: &mut Output) {

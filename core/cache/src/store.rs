@@ -103,6 +103,16 @@ impl Store {
         self.shards[partition.index()].entries.iter().map(|(key, (entry, _))| (key, entry))
     }
 
+    /// Like [`Store::entries`], for all partitions and without the expired ones.
+    pub fn live_entries(&self, now: Instant) -> impl Iterator<Item = (&Blob, &Entry)> {
+        Partition::all().flat_map(|partition| self.entries(partition)).filter(move |(_, entry)| entry.is_live(now))
+    }
+
+    /// Moves all entries to a new store.
+    pub fn take(&mut self) -> Store {
+        core::mem::replace(self, Store::new(self.max_bytes, self.keys))
+    }
+
     pub fn discard(&mut self, partition: Partition) {
         let shard = core::mem::replace(&mut self.shards[partition.index()], Shard::new(self.keys));
         (self.bytes, self.len) = (self.bytes - shard.bytes, self.len - shard.entries.len());

@@ -79,6 +79,12 @@ impl Access {
         self.rules.is_empty()
     }
 
+    /// The arguments of [`Access::limit`] for each rule.
+    #[doc(hidden)]
+    pub fn rules(&self) -> impl Iterator<Item = [String; 3]> {
+        self.rules.iter().map(|it| [it.topic.clone(), it.readers.names().join(","), it.writers.names().join(",")])
+    }
+
     /// The rules as options of an item in the stores' catalog.
     #[doc(hidden)]
     pub fn to_options(&self) -> impl Iterator<Item = (String, String)> {

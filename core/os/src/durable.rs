@@ -6,7 +6,6 @@
 //! Every sync goes through std, which also empties the drive's cache: with `F_FULLFSYNC` on macOS, whose fsync(2) does
 //! not, and with `FlushFileBuffers` on Windows.
 
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -28,7 +27,7 @@ fn create_with(path: &Path, create: fn(&Path) -> io::Result<()>) -> io::Result<(
         return Ok(());
     }
     if parent(path) != path {
-        create_with(parent(path), |ancestor| fs::create_dir(ancestor))?;
+        create_with(parent(path), sys::fs::create_dir)?;
     }
     match create(path) {
         Err(e) if !path.is_dir() => Err(e),

@@ -1,4 +1,4 @@
-//! An exclusive lock on a directory, held on its file `lock`. The system releases it when the process ends.
+//! An exclusive lock on a file, or on a directory through its file `lock`. The system releases it when the process ends.
 
 use std::io;
 use std::path::Path;
@@ -24,6 +24,12 @@ impl FileLock {
     /// The change time of a directory's lock file, which nothing but a copy or a restore rewrites. 0 if it has none.
     pub fn created(directory: &Path) -> u64 {
         std::fs::metadata(directory.join("lock")).map_or(0, |file| change_time(&file))
+    }
+
+    /// Locks any open file, unless another holder has. Never waits.
+    pub fn try_file(file: std::fs::File) -> io::Result<Option<FileLock>> {
+        let file = LockFile::new(file)?;
+        Ok(file.try_lock()?.then_some(FileLock { _file: file }))
     }
 
     /// Locks an existing directory. Never waits.

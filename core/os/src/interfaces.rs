@@ -10,8 +10,17 @@ pub fn number_of(name: &str) -> Option<u32> {
 
 /// The machine's name, which generated node names begin with.
 pub fn hostname() -> String {
-    let name: String = host::hostname().chars().filter(|c| !c.is_control()).take(48).collect();
+    full_hostname().chars().take(48).collect()
+}
+
+pub fn full_hostname() -> String {
+    let name: String = host::hostname().chars().filter(|c| !c.is_control()).collect();
     if name.is_empty() { "node".into() } else { name }
+}
+
+/// Identifies this process's network namespace. Only Linux has them.
+pub fn network_namespace() -> Option<u64> {
+    std::fs::read_link("/proc/self/ns/net").ok()?.to_str()?.strip_prefix("net:[")?.strip_suffix(']')?.parse().ok()
 }
 
 /// A text that the processes of one machine share. On Linux, those in different containers share it too.

@@ -1,5 +1,7 @@
 //! Creates files and directories that only their owner can access, whatever the umask or the parent's ACL. Existing
 //! ones keep their permissions. Files are opened for reading and writing.
+//!
+//! What root creates in another user's directory belongs to that user, so that `sudo` cannot lock a service out.
 
 use std::fs::File;
 use std::io;
@@ -9,6 +11,15 @@ pub use bruit_secrets::open_to_others;
 
 use crate::sys::fs;
 pub use crate::sys::fs::{copy_access, create_private_dir as create_dir, is_in_group_volume, is_provisioned};
+pub use crate::sys::fs::{keep_owner, vet};
+
+/// Whether only this user controls a directory or a secret file. The texts continue a sentence that begins with its path.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Trust {
+    Private,
+    Repaired(String),
+    Refused(String),
+}
 
 /// Truncates an existing file.
 pub fn create(path: &Path) -> io::Result<File> {

@@ -10,6 +10,7 @@ use super::completion::{Completion, Done};
 use crate::delivery::cancel_check;
 use crate::delivery::{oneshot, task};
 use crate::node::replicas::check_running;
+use crate::node::services::{Opening, What};
 use crate::node::{Node, Shared};
 use crate::pending::caches::Outcomes;
 use crate::types::Wait;
@@ -71,6 +72,10 @@ impl Node {
     /// Besides those of [`Node::collection`]: `E_STATE` if it is open with other values, and `E_REFUSED` on a read-only
     /// member.
     pub fn cache_with(&self, name: &str, options: Option<&Config>) -> Result<Cache> {
+        self.open(Opening { name, what: What::Cache, options }, |options| self.open_cache(name, options))
+    }
+
+    fn open_cache(&self, name: &str, options: Option<&Config>) -> Result<Cache> {
         let (node, id) = (self.shared().clone(), cache_id(name));
         check_running(&node).and_then(|()| check_name("cache", name))?;
         node.optional.require("caches")?;

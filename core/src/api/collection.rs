@@ -13,6 +13,7 @@ use super::completion::{Completion, Done};
 use super::first_sync::FirstSync;
 use crate::delivery::task::block_on;
 use crate::node::replicas::{Caller, HandleId, OpenCollection, OpenHandle, check_running};
+use crate::node::services::{Opening, What};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_os::clock;
@@ -145,7 +146,9 @@ impl Node {
     #[doc(hidden)]
     pub fn begin_collection(&self, kind: Kind, name: &str, options: Option<&Config>) -> Result<Collection> {
         let node = self.shared().clone();
-        let opened = node.services.replicas.collections.open(&node, kind, name, options)?;
+        let opening = Opening { name, what: What::Collection(kind), options };
+        let opened =
+            self.open(opening, |options| node.services.replicas.collections.open(&node, kind, name, options))?;
         let behaviour = self.behaviour(options);
         let (is_closed, first_sync) = (AtomicBool::new(false), FirstSync::new(behaviour));
         let handle = Arc::new(Handle { node, opened, is_closed, behaviour, first_sync });

@@ -35,6 +35,7 @@ impl Node {
     pub fn configure(&self, config: &Config) -> Result<Vec<&'static str>> {
         self.shared().check()?;
         let mut config = config.clone();
+        self.shared().companion.get().map_or(Ok(()), |worker| worker.complete(&mut config))?;
         let keys = config.take_keys();
         let identity =
             IdentityFile::open_existing(&self.shared().locate(&config.identity)).ok().map(|file| file.identity());

@@ -156,7 +156,7 @@ impl Node {
         }
     }
 
-    async fn first_view_task(&self, wait: Wait) -> Result<()> {
+    pub(crate) async fn first_view_task(&self, wait: Wait) -> Result<()> {
         let shared = self.shared();
         shared.check()?;
         if shared.state() != NodeState::Running {
@@ -212,7 +212,12 @@ impl Node {
     ///
     /// After `E_TIMEOUT` the node has still left, but messages or writes may be lost, or peers may declare it dead.
     pub fn leave(&self, wait: Wait) -> Result<()> {
-        self.shared().leave(wait)
+        let shared = self.shared();
+        shared.check()?;
+        match shared.companion.get() {
+            Some(worker) => worker.leave(shared, wait, &|| shared.leave(wait)),
+            None => shared.leave(wait),
+        }
     }
 
     /// Registers an admission handler, which decides whether a node may join through this one.

@@ -20,6 +20,13 @@ impl Node {
     /// After an error the node is still NEW. Returns `E_STATE` for a stopped node, which cannot restart, and `E_BUSY`
     /// if another process is using the `data_dir`.
     pub fn start(&self) -> Result<()> {
+        match self.shared().companion.get() {
+            Some(worker) => worker.start(self.shared(), &|| self.start_node()),
+            None => self.start_node(),
+        }
+    }
+
+    fn start_node(&self) -> Result<()> {
         let shared = self.shared();
         shared.optional.admin.start(shared, &|| shared.start())?;
         shared.optional.data.map_or(Ok(()), |data| data.on_started(shared)).map_err(|mut error| {

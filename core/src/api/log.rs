@@ -22,6 +22,7 @@ use crate::delivery::cancel_check;
 use crate::delivery::task::{block_on, sleep};
 use crate::delivery::watch::WatchQueue;
 use crate::node::replicas::{Caller, HandleId, Member, OpenHandle, OpenLog, StoredFn, check_running};
+use crate::node::services::{Opening, What};
 use crate::node::{Node, Shared};
 use crate::types::Wait;
 use bruit_os::clock;
@@ -222,7 +223,9 @@ impl Node {
         store: Option<Arc<dyn Store>>,
     ) -> Result<EventLog> {
         let node = self.shared().clone();
-        let log = node.services.replicas.logs.open(&node, name, access, options, store)?;
+        let opening = Opening { name, what: What::Log(store.is_none().then_some(&access)), options };
+        let logs = &node.services.replicas.logs;
+        let log = self.open(opening, |options| logs.open(&node, name, access.clone(), options, store))?;
         let behaviour @ Behaviour { appends_at_majority, .. } = self.behaviour(options);
         let (is_closed, first_sync) = (AtomicBool::new(false), FirstSync::new(behaviour));
         let handle = Arc::new(Handle { node, log, is_closed, first_sync, appends_at_majority });

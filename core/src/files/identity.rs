@@ -181,9 +181,11 @@ impl IdentityFile {
 /// Atomically replaces a file with one that only its owner can read.
 pub fn replace_private(path: &Path, text: &str) -> io::Result<()> {
     let mut new = path.as_os_str().to_owned();
-    new.push(format!(".new-{}", std::process::id()));
-    let written = private::create(new.as_ref());
+    // Containers can share a volume and a process ID.
+    new.push(format!(".new-{}", hex(&random::<6>().map_err(io::Error::other)?)));
+    let written = private::create_new(new.as_ref());
     let written = written.and_then(|mut file| {
+        fs::metadata(path).map_or(Ok(()), |original| private::keep_owner(&file, &original))?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         durable::rename(new.as_ref(), path)

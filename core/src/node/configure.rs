@@ -8,7 +8,7 @@ use super::turn::{Concluded, Origin};
 use crate::net::key_rotation;
 use crate::types::{Adopt, NodeState};
 use bruit_os::clock;
-use bruit_proto::config::{Config, SEED_FUNCTION};
+use bruit_proto::config::{Config, SEED_FUNCTION, WipedConfig};
 use bruit_proto::error::{Code, Error, Result};
 use bruit_proto::key_memory::KeyVec;
 use bruit_proto::wire::encryption::Replies;
@@ -70,6 +70,23 @@ impl Shared {
         self.poke_driver();
         warning.into_iter().for_each(|text| self.warn(text));
         taken.map(|()| later)
+    }
+
+    /// A copy of the configuration that has the keys, and only the application's seeds.
+    pub fn full_config(&self) -> WipedConfig {
+        let (mut config, current) = (WipedConfig::default(), self.config.lock());
+        (*config).clone_from(&current);
+        (config.keys, config.seeds) = (self.keys.lock().to_vec(), current.own_seeds());
+        config
+    }
+
+    /// Call it only before the start.
+    pub fn replace_config(&self, config: &Config) -> Result<()> {
+        config.validate()?;
+        let (mut config, mut current) = (config.clone(), self.config.lock());
+        *self.keys.lock() = config.take_keys();
+        *current = Arc::new(config);
+        Ok(())
     }
 
     /// Adds the application's discovery callback to the seeds, or removes it.

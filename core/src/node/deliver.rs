@@ -146,11 +146,15 @@ impl Shared {
     pub fn log(self: &Arc<Self>, level: i32, target: &'static str, text: impl FnOnce() -> String) {
         let is_handled = || self.delivery.logs_to_stderr && self.delivery.callbacks.wants(EventKind::Warning.bit());
         if self.delivery.log.wants(level) && !is_handled() && self.delivery.log.push(level, target, text()) {
-            if self.delivery.is_manual {
-                self.poke_reader();
-            } else {
-                self.post();
-            }
+            self.post_log();
+        }
+    }
+
+    pub(super) fn post_log(self: &Arc<Self>) {
+        if self.delivery.is_manual {
+            self.poke_reader();
+        } else {
+            self.post();
         }
     }
 

@@ -3,7 +3,9 @@
 use std::sync::{Arc, Weak};
 
 use super::Shared;
-use super::services::Flush;
+use super::services::{Flush, Opening};
+use bruit_proto::config::Config;
+use bruit_proto::error::Result;
 
 /// A member of a cluster, and the entry point of the API.
 ///
@@ -15,7 +17,13 @@ pub struct Node(Arc<Handle>);
 
 /// Shared by all handles of a node. The threads hold only the [`Shared`], so a node ends when its last handle is
 /// dropped.
-struct Handle(Option<Arc<Shared>>);
+struct Handle(Option<Arc<Shared>>, Holder);
+
+#[derive(PartialEq, Eq)]
+enum Holder {
+    Application,
+    Library,
+}
 
 impl Drop for Handle {
     fn drop(&mut self) {
@@ -43,11 +51,21 @@ impl Node {
     }
 
     pub(crate) fn from_shared(shared: Arc<Shared>) -> Node {
-        Node(Arc::new(Handle(Some(shared))))
+        Node(Arc::new(Handle(Some(shared), Holder::Application)))
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         self.0.0.as_ref().expect("taken in drop only")
+    }
+
+    /// Runs `open` with the options to use. A worker records what its application opens, but not what tools do.
+    pub(crate) fn open<T>(&self, opening: Opening<'_>, open: impl FnOnce(Option<&Config>) -> Result<T>) -> Result<T> {
+        self.shared().check()?;
+        let worker = self.shared().companion.get().filter(|_| self.0.1 == Holder::Application);
+        let options = worker.and_then(|worker| worker.before_opening(&opening));
+        let opened = open(options.as_ref().or(opening.options));
+        worker.inspect(|worker| worker.after_opening(&opening, opened.is_ok()));
+        opened
     }
 
     #[cfg(test)]
@@ -90,7 +108,7 @@ pub(crate) struct InternalHandle(Option<Node>);
 
 impl InternalHandle {
     pub fn new(node: &Arc<Shared>) -> InternalHandle {
-        InternalHandle(Some(Node::from_shared(node.clone())))
+        InternalHandle(Some(Node(Arc::new(Handle(Some(node.clone()), Holder::Library)))))
     }
 }
 

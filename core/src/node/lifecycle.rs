@@ -68,10 +68,13 @@ impl Shared {
         self.anchor_paths();
         self.services.remembered.recall(&**self, &self.config);
         let config = self.config.lock().clone();
-        // Children of a fork must not use the random name that their parent generated.
-        let needs_new_name = config.name.is_empty() && std::process::id() != self.creator;
         let (mut listen, mut storage_warning, mut warnings) = (None, None, Vec::new());
-        let name = if needs_new_name { automatic_name() } else { Ok(self.first_name.clone()) };
+        let name = match config.name.as_str() {
+            // Children of a fork must not use the random name that their parent generated.
+            "" if std::process::id() != self.creator => automatic_name(),
+            "" => Ok(self.first_name.clone()),
+            name => NodeName::new(name),
+        };
         let opened = name.and_then(|mut name| {
             storage_warning = self.services.data_dir.lock_at_start(&config)?;
             if config.name.is_empty() && !config.data_dir.is_empty() && config.behaviour().keeps_name {
@@ -97,6 +100,10 @@ impl Shared {
         self.register_for_exit();
         if let Some(listen) = listen {
             listen();
+        }
+        // Lines from before the start have woken nobody.
+        if self.delivery.log.len() > 0 {
+            self.post_log();
         }
         storage_warning.into_iter().chain(warnings).for_each(|text| self.warn(text));
         if let Some(why) = begun.open_to_all {
@@ -202,7 +209,7 @@ impl Shared {
     }
 
     /// A stop discards queued log lines, and the last ones may be the only report of lost writes.
-    pub(super) fn await_warnings(&self, deadline: Option<Clock>) {
+    pub fn await_warnings(&self, deadline: Option<Clock>) {
         if !self.delivery.is_manual && self.delivery.callbacks.is_open() && self.control.lock().phase == Phase::Live {
             let half = deadline.map(|at| clock::until(at) / 2);
             self.delivery.log.await_warnings(half.map_or(LOG_FLUSH_MAX, |half| half.min(LOG_FLUSH_MAX)));
@@ -248,6 +255,7 @@ impl Shared {
         // The threads that flush collections and logs keep the directory locked until they are done.
         self.services.data_dir.release();
         self.run(Work::Stop);
+        self.companion.get().inspect(|companion| companion.close());
         self.delivery.view_watches.close();
         self.optional.admin.close();
         self.delivery.close(&self.tally);
@@ -310,6 +318,7 @@ impl Shared {
             || !self.services.replicas.join(deadline)
             || !self.services.remembered.join(deadline)
             || !self.services.voter.join(deadline)
+            || !self.companion.get().is_none_or(|companion| companion.join(deadline))
         {
             return false;
         }

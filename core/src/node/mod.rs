@@ -60,7 +60,7 @@ use std::sync::{Arc, OnceLock};
 use self::lifecycle::{Control, automatic_name};
 use self::replicas::Replicas;
 use self::runtime::Inner;
-use self::services::Optional;
+use self::services::{Companion, Optional};
 use crate::delivery::callbacks::LogSink;
 use crate::delivery::router::Router;
 use crate::discovery::remembered::Remembered;
@@ -135,6 +135,7 @@ pub(crate) struct Shared {
 
     pub services: Services,
     pub optional: Optional,
+    pub companion: OnceLock<Arc<dyn Companion>>,
 }
 
 /// The parts of a node that own their state and locks.
@@ -233,6 +234,7 @@ impl Shared {
                 foreign: ForeignPackets::default(),
             },
             optional,
+            companion: OnceLock::new(),
             keys: Mutex::new(config.take_keys()),
             config: Mutex::new(Arc::new(config)),
         })

@@ -12,10 +12,13 @@ use super::{Live, Shared};
 use crate::discovery::seeds::{DnsDiscovery, literal};
 use crate::net::dialer::UrlTransport;
 use crate::stats::RuntimeCounters;
+use crate::types::Wait;
 use bruit_proto::config::{Config, Readiness, Seed, redact};
+use bruit_proto::crdt::replica::Kind;
 use bruit_proto::engine::{Engine, unsupported};
 use bruit_proto::error::Result;
 use bruit_proto::id::NodeName;
+use bruit_proto::log::access::Access;
 use bruit_proto::outbox::{Outbox, ToolNews};
 use bruit_proto::time::Now;
 use bruit_proto::wire::agreement::Entry;
@@ -137,6 +140,51 @@ pub(crate) trait Admin: Send + Sync {
     }
 
     fn count(&self, _: &mut RuntimeCounters) {}
+}
+
+/// What a node has in a directory that it shares with other processes: all of a worker's steps, or only a voter.
+pub(crate) trait Companion: Send + Sync {
+    /// Adds its own options to a configuration from the application.
+    fn complete(&self, _: &mut Config) -> Result<()> {
+        Ok(())
+    }
+
+    fn start(&self, _: &Arc<Shared>, start: &dyn Fn() -> Result<()>) -> Result<()> {
+        start()
+    }
+
+    fn leave(&self, _: &Arc<Shared>, _: Wait, leave: &dyn Fn() -> Result<()>) -> Result<()> {
+        leave()
+    }
+
+    /// Returns the options to use instead of the application's.
+    fn before_opening(&self, _: &Opening<'_>) -> Option<Config> {
+        None
+    }
+
+    fn after_opening(&self, _: &Opening<'_>, _is_open: bool) {}
+
+    fn end_command(&self, _: &Arc<Shared>) {}
+
+    /// The node has begun to stop. Never blocks.
+    fn close(&self);
+
+    /// Waits until it has released everything. Returns false if the deadline passes first.
+    fn join(&self, deadline: Option<Clock>) -> bool;
+}
+
+/// A collection, log or cache that the application opens.
+pub(crate) struct Opening<'a> {
+    pub name: &'a str,
+    pub what: What<'a>,
+    pub options: Option<&'a Config>,
+}
+
+pub(crate) enum What<'a> {
+    Collection(Kind),
+    /// `None` for one in a custom store.
+    Log(Option<&'a Access>),
+    Cache,
 }
 
 impl Optional {

@@ -123,6 +123,11 @@ impl Shared {
         anchor.and_then(|anchor| anchor.resolve().ok()).unwrap_or_else(|| path.into())
     }
 
+    /// The address that the node advertised at its start.
+    pub fn first_address(&self) -> Option<SocketAddr> {
+        Some(self.started.get()?.address)
+    }
+
     /// Returns the advertised address, or `None` before the start.
     pub fn address(self: &Arc<Self>) -> Option<SocketAddr> {
         let first = self.started.get()?.address;

@@ -48,6 +48,7 @@ const RUNTIME: Layers = &[
     "api",
     "admin",
     "assembly",
+    "workers",
     "objects",
     "fuzzing",
     "applications",

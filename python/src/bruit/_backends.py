@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import multiprocessing.util
 from typing import Any, Optional, TypeVar, Union
 
 from bruit import aio
+from bruit._agreement import AgreedKeys
 from bruit._cache import Cache
 from bruit._convert import Duration
 from bruit._node import Node
@@ -81,6 +81,11 @@ class LazyCache:
             opened = self._opened = node, Cache(node._cache(*self._settings), self._timeout)
         return opened[1]
 
+    def locks(self) -> AgreedKeys:
+        """The agreed keys that go with this cache. Their calls block, also on an asyncio worker."""
+        node, name = self._worker.get(), f"{self._settings[0]}/locks"
+        return AgreedKeys(node, name, node._agreed_keys(name, keep=True))
+
     async def awaitable(self) -> aio.Cache:
         await self._worker.start()
         return aio.Cache(self.blocking()._handle, self._timeout)
@@ -106,7 +111,4 @@ def _start_worker(registration: registry.Registration, options: dict[str, Any]) 
     settings.is_command = start and "cache_standby" not in given and not registration.is_wanted and not servers.is_server()
     worker = new_worker(settings, start)
     registration.offer(worker, is_unclaimed=True)
-    if multiprocessing.parent_process() is not None:
-        # Such a child skips `atexit`, and would take its part of the data with it.
-        multiprocessing.util.Finalize(None, worker._close, exitpriority=0)
     return worker

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, Callable, Optional, Union
 
 from bruit import _convert, _logging, _native, _threads
-from bruit._same_machine import Entry, SameMachine
+from bruit._same_machine import SameMachine
 from bruit.errors import IoError
 
 Addresses = Union[str, Iterable[str]]
@@ -36,7 +36,7 @@ class Finding:
         self._searches = _native.Searches()
         self._has_thread = False
         self._awaited: set[Future[Any]] = set()
-        self._entry: Optional[Entry] = None
+        self._entry: Optional[_native.AddressEntry] = None
         self._publishing: Optional[threading.Lock] = None
         """Held until a `SameMachine` lists this node. An earlier lookup could find nothing, which counts as a seed that does not
         answer, and blocks majority acknowledgements until the next lookup."""

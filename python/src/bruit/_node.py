@@ -242,8 +242,6 @@ class Node(NodeBase):
         except IoError as error:
             unflushed = error
         self._stopped(patience != 0)
-        if self._voter_host is not None and patience != 0:
-            self._voter_host.join()
         if self._callbacks is not None and patience != 0:
             left = None if patience is None else max(0.0, patience - (time.monotonic() - began))
             if not self._callbacks.join(left) and unflushed is None:

@@ -30,10 +30,9 @@ from bruit._native import Member, Members, Rate, Ring
 from bruit._options import AllOptions, Options
 from bruit._platform import system
 from bruit._plugins import Compressor, PeerStore, Plugins
+from bruit._same_machine import SameMachine
 from bruit._sockets import Adopted, Sockets
 from bruit._states import NODE_STATES, NodeState
-from bruit._workers.on_demand import ensure_voter
-from bruit._workers.voter import VoterHost
 from bruit.errors import (
     BruitError,
     DeadlockError,
@@ -167,7 +166,7 @@ class NodeBase:
             implied = {key for key, value in given.items() if isinstance(value, Implied)}
             self._made = self._made.over_file(config_file, has_seeds=seeds != (), has_keys=keys != (), implied=implied)
         self._log_level = _logging.native_level(_convert.level(log_level))
-        self._voter_host: Optional[VoterHost] = None
+        self._offers_voter = False
         # Only a worker has this list, and only until it starts. It holds the jobs that were registered before a fork.
         self._deferred: Optional[list[Callable[[], None]]] = None
         self._make()
@@ -183,8 +182,11 @@ class NodeBase:
         """Raise `TypeError` for a function that this node cannot call."""
         check_is_function(what, fn)
 
+    def _new_native(self) -> _native.Node:
+        return _native.Node(*self._made, _logging.ring(), self._log_level)
+
     def _make_native(self) -> None:
-        self._native = _native.Node(*self._made, _logging.ring(), self._log_level)
+        self._native = self._new_native()
         self._finding.attach(self._native)
         self._dialing.attach(self._native)
         self._carrying.attach(self._native)
@@ -527,8 +529,6 @@ class NodeBase:
             if not is_new:
                 restart = self._native.configure(new.options, new.seeds, new.keys, new.meta)
                 self._made = new
-                if self._voter_host is not None:
-                    self._voter_host.worker = new
                 if function is not old_function:
                     self._finding.seeds = function
                     self._finding.attach(self._native)
@@ -786,7 +786,7 @@ class NodeBase:
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()
         if given.get("one_order"):
-            ensure_voter(self)
+            self._ensure_voter()
         with self._lock:
             log = self._logs.get(name)
             if log is None or log.is_closed:
@@ -822,14 +822,19 @@ class NodeBase:
     # Consensus.
 
     def _ensure_voter(self) -> None:
-        ensure_voter(self)
+        """Start a voter for nodes that have only a `SameMachine`, when they first need consensus."""
+        seeds = self._finding.seeds
+        if isinstance(seeds, SameMachine) and not seeds._others and self.state is NodeState.RUNNING:
+            if not (self._offers_voter and self.voters):
+                self._native.offer_voter(seeds._folder).wait_result()
+                self._offers_voter = True
 
     def _agreed_keys(self, name: str, keep: bool = False) -> _native.Agreed:
         """Open the agreed keys with this name. With `keep`, the node retains them and their replica until they are closed."""
         if not isinstance(name, str):
             raise TypeError(f"name: expected a str, not {name!r}")
         self._check_fork()
-        ensure_voter(self)
+        self._ensure_voter()
         if not keep:
             return self._native.agreed(name)
         with self._lock:
@@ -879,8 +884,6 @@ class NodeBase:
         self._finding.close()
         self._dialing.close()
         self._carrying.close()
-        if self._voter_host is not None:
-            self._voter_host.close()
         if self._callbacks is not None:
             self._callbacks.close()
 
@@ -912,8 +915,6 @@ class NodeBase:
             has_stopped = stopping.wait(_EXIT_SECONDS)
             if self._callbacks is not None:
                 self._callbacks.join(_EXIT_SECONDS)
-            if self._voter_host is not None:
-                self._voter_host.join()
             if has_stopped:
                 with contextlib.suppress(TimeoutError):
                     stopping.result()

@@ -5,6 +5,8 @@ CACHES = {"default": {"BACKEND": "bruit.django.Cache", "LOCATION": "/var/lib/sho
 
 from __future__ import annotations
 
+import hashlib
+import math
 import pickle
 from collections.abc import Iterable, Mapping
 from typing import Any, Optional
@@ -14,15 +16,19 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
 
 from bruit._backends import LazyCache, is_counter
+from bruit._django_lock import Lock, LockError, LockNotOwnedError
 from bruit._workers.settings import Directory
 from bruit.errors import InvalidError
 
-__all__ = ["Cache"]
+__all__ = ["Cache", "Lock", "LockError", "LockNotOwnedError"]
 
 Version = Optional[int]
 
 # Fixed, so that members with different versions of Python can read each other's values.
 _PICKLE_PROTOCOL = 5
+
+# The longest key of a cache, and of a lock, in bytes.
+_KEY_MAX, _LOCK_MAX = 4096, 512
 
 
 class Cache(BaseCache):  # type: ignore[misc]
@@ -43,6 +49,11 @@ class Cache(BaseCache):  # type: ignore[misc]
     def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> Optional[float]:
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(float(seconds), 0.0)
+
+    def make_and_validate_key(self, key: Any, version: Version = None) -> str:
+        made: str = self.make_key(key, version)
+        self.validate_key(made)
+        return made if len(made) <= _KEY_MAX // 4 else _shortened(made, _KEY_MAX)
 
     def get(self, key: Any, default: Any = None, version: Version = None) -> Any:
         data = self._cache.blocking().get(self.make_and_validate_key(key, version))
@@ -87,6 +98,27 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def clear(self) -> None:
         self._cache.blocking().clear()
+
+    # As in django-redis.
+
+    def ttl(self, key: Any, version: Version = None) -> Optional[int]:
+        """Return the seconds until a key expires: 0 if it is missing, and None if it never does."""
+        entry = self._cache.blocking().entry(self.make_and_validate_key(key, version))
+        return 0 if entry is None else None if entry.ttl is None else math.ceil(entry.ttl)
+
+    def lock(
+        self,
+        key: Any,
+        version: Version = None,
+        timeout: Optional[float] = None,
+        sleep: float = 0.1,
+        blocking: bool = True,
+        blocking_timeout: Optional[float] = None,
+        thread_local: bool = True,
+    ) -> Lock:
+        """Return a lock that the voters keep. It ends after `timeout` seconds, or without one when this process does."""
+        name = _shortened(self.make_key(key, version), _LOCK_MAX)
+        return Lock(self._cache.locks(), name, timeout, sleep, blocking, blocking_timeout, thread_local)
 
     # Django's own coroutines would use a thread, send one key at a time, and increment without atomicity.
 
@@ -145,6 +177,11 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def _keys(self, keys: Iterable[Any], version: Version) -> dict[str, Any]:
         return {self.make_and_validate_key(key, version): key for key in keys}
+
+
+def _shortened(key: str, limit: int) -> str:
+    data = key.encode("utf-8", "surrogatepass")
+    return key if len(data) <= limit else f"{key[:64]}#{hashlib.sha256(data).hexdigest()}"
 
 
 def _dumps(value: Any) -> bytes:

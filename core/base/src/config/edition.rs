@@ -62,6 +62,8 @@ pub struct Behaviour {
     pub reports_stale_views: bool,
     /// A member that has outlived its lease writes its ephemeral keys again.
     pub restores_ephemerals: bool,
+    /// Workers are clients of their machine's voter, and move the data of a directory with slots there.
+    pub converts_workers: bool,
 }
 
 /// The values that the edition has given to [`OPTIONS`]. They are ignored when comparing configurations.
@@ -105,6 +107,7 @@ impl Config {
             never_blocks_at_zero: is_new,
             reports_stale_views: is_new,
             restores_ephemerals: is_new,
+            converts_workers: is_new,
         }
     }
 

@@ -132,9 +132,13 @@ impl Certificate {
         self.expiry().is_some_and(|expiry| expiry.0 <= at.0)
     }
 
+    /// A certificate for `web-*` is valid for `web-` followed by anything without a hyphen, as a machine's workers need.
     pub fn is_from(&self, authorities: &[PublicKey], label: &str, name: &str, public: &PublicKey) -> bool {
-        let message = certified(label, name, public, self.terms);
-        authorities.iter().any(|authority| is_signed(authority, &message, &self.signature))
+        let is_for = |name: &str| {
+            let message = certified(label, name, public, self.terms);
+            authorities.iter().any(|authority| is_signed(authority, &message, &self.signature))
+        };
+        is_for(name) || name.rsplit_once('-').is_some_and(|(stem, _)| is_for(&format!("{stem}-*")))
     }
 }
 

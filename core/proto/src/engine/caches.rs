@@ -24,7 +24,7 @@ use bruit_base::wire::cache::{Action, KEY_MAX, Location, Operation, Packet, Rank
 use bruit_base::wire::certificate::Role;
 use bruit_base::wire::frame::LISTS_REPLICAS;
 use bruit_cache::mutants::Rules;
-use bruit_cache::{Cache, Listing, Loss, Output, PAUSE_MAX, Settings, Stats};
+use bruit_cache::{Cache, Listing, Loss, Output, PAUSE_MAX, Settings, Stats, Store};
 use bruit_data::crdt::messages::CollectionId;
 use bruit_data::replication::version_vector::Writer;
 use bruit_gossip::membership::table::Entry;
@@ -50,6 +50,8 @@ pub(super) struct Caches {
     pub deadline: Option<Instant>,
     /// A hash of what [`Engine::set_machine`] was given.
     machine: Option<u64>,
+    /// What the caches held when they ended, if the driver has asked for that.
+    ended: Option<Vec<(CollectionId, Store)>>,
     rules: Rules,
 }
 
@@ -141,6 +143,16 @@ impl Engine {
 
     pub fn has_cached_entries(&self) -> bool {
         self.caches.open.values().any(|open| open.cache.stats().entries > 0)
+    }
+
+    /// From now on, a cache that ends without another owner keeps its entries for [`Engine::take_ended_caches`], instead
+    /// of parking them.
+    pub fn keep_ended_caches(&mut self) {
+        self.caches.ended.get_or_insert_default();
+    }
+
+    pub fn take_ended_caches(&mut self) -> Vec<(CollectionId, Store)> {
+        self.caches.ended.take().unwrap_or_default()
     }
 
     /// Identifies this node's machine, unless `cache_machine` does. Without either, only its address does.
@@ -282,8 +294,11 @@ impl Engine {
     }
 
     fn end_cache(&mut self, now: Now, id: CollectionId, out: &mut Outbox) {
-        let Some(OpenCache { cache, name, .. }) = self.caches.open.remove(&id) else { return };
+        let Some(OpenCache { mut cache, name, .. }) = self.caches.open.remove(&id) else { return };
         add_totals(&mut self.counters, &cache.stats());
+        if let Some(ended) = &mut self.caches.ended {
+            ended.extend(cache.take_last_copy().map(|store| (id, store)));
+        }
         cache.end(&mut self.caches.out);
         self.report_cache_losses(now, &name, out);
         self.deliver_cache_output(now, id, out);
@@ -294,7 +309,12 @@ impl Engine {
     /// Asks other members to park a cache that has no owners left. Returns whether to keep waiting for one.
     fn offer_cache(&mut self, now: Now, id: CollectionId) -> bool {
         let OpenCache { cache, parked_until, offered_until, .. } = &self.caches.open[&id];
-        if cache.stats().entries == 0 || self.config.park_bytes == 0 || parked_until.is_some_and(|at| at <= now.mono) {
+        let is_kept = self.caches.ended.is_some();
+        if is_kept
+            || cache.stats().entries == 0
+            || self.config.park_bytes == 0
+            || parked_until.is_some_and(|at| at <= now.mono)
+        {
             return false;
         }
         if let Some(until) = *offered_until {

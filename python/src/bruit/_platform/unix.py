@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import fcntl
 import os
 import sys
-from typing import TYPE_CHECKING, Callable, TypeVar
+from typing import TYPE_CHECKING, Callable
 
 if TYPE_CHECKING:
     import asyncio
@@ -15,8 +14,6 @@ if TYPE_CHECKING:
     from _typeshed import StrPath
 
 assert sys.platform != "win32"
-
-T = TypeVar("T")
 
 
 def add_reader(loop: asyncio.AbstractEventLoop, descriptor: int, callback: Callable[[], object]) -> None:
@@ -33,24 +30,13 @@ def after_fork_in_child(hook: Callable[[], object]) -> None:
     os.register_at_fork(after_in_child=hook)
 
 
-def try_lock(descriptor: int, *, shared: bool = False) -> bool:
+def try_lock(descriptor: int) -> bool:
     """Take an advisory lock, or return False. It belongs to the open file, and ends however the process exits. Not reentrant."""
     try:
-        fcntl.flock(descriptor, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True
-
-
-def unlock(descriptor: int) -> None:
-    fcntl.flock(descriptor, fcntl.LOCK_UN)
-
-
-def unlink_and_close(path: str, close: Callable[[], None]) -> None:
-    """Delete a locked file, so that nobody can take its lock and then lose the file. Windows keeps it if others have it open."""
-    with contextlib.suppress(FileNotFoundError):
-        os.unlink(path)
-    close()
 
 
 def sync(descriptor: int) -> None:
@@ -74,8 +60,3 @@ def replace(source: StrPath, target: StrPath) -> None:
         sync(directory)
     finally:
         os.close(directory)
-
-
-def retry_in_use(operation: Callable[[], T]) -> T:
-    """Read or delete a file that another process may be reading or replacing. Only Windows refuses that."""
-    return operation()

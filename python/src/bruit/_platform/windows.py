@@ -40,7 +40,6 @@ class _Overlapped(ctypes.Structure):
 
 _kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
 _kernel32.LockFileEx.argtypes = (HANDLE, DWORD, DWORD, DWORD, DWORD, ctypes.POINTER(_Overlapped))
-_kernel32.UnlockFile.argtypes = (HANDLE, DWORD, DWORD, DWORD, DWORD)
 _kernel32.MoveFileExW.argtypes = (LPCWSTR, LPCWSTR, DWORD)
 
 
@@ -62,24 +61,13 @@ def after_fork_in_child(hook: Callable[[], object]) -> None:
     """Windows cannot fork."""
 
 
-def try_lock(descriptor: int, *, shared: bool = False) -> bool:
-    flags = _LOCKFILE_FAIL_IMMEDIATELY | (0 if shared else _LOCKFILE_EXCLUSIVE_LOCK)
+def try_lock(descriptor: int) -> bool:
+    flags = _LOCKFILE_FAIL_IMMEDIATELY | _LOCKFILE_EXCLUSIVE_LOCK
     if _kernel32.LockFileEx(msvcrt.get_osfhandle(descriptor), flags, 0, 1, 0, _Overlapped(offset=_LOCKED_BYTE)):
         return True
     if ctypes.get_last_error() == _ERROR_LOCK_VIOLATION:
         return False
     raise _last_error()
-
-
-def unlock(descriptor: int) -> None:
-    if not _kernel32.UnlockFile(msvcrt.get_osfhandle(descriptor), _LOCKED_BYTE, 0, 1, 0):
-        raise _last_error()
-
-
-def unlink_and_close(path: str, close: Callable[[], None]) -> None:
-    close()
-    with contextlib.suppress(FileNotFoundError, PermissionError):
-        os.unlink(path)
 
 
 def sync(descriptor: int) -> None:
@@ -91,10 +79,10 @@ def replace(source: StrPath, target: StrPath) -> None:
         if not _kernel32.MoveFileExW(os.fspath(source), os.fspath(target), _MOVEFILE_REPLACE_EXISTING | _MOVEFILE_WRITE_THROUGH):
             raise _last_error(os.fspath(target))
 
-    retry_in_use(move)
+    _retry_in_use(move)
 
 
-def retry_in_use(operation: Callable[[], T]) -> T:
+def _retry_in_use(operation: Callable[[], T]) -> T:
     until = time.monotonic() + _IN_USE_MAX
     while time.monotonic() < until:
         with contextlib.suppress(PermissionError):

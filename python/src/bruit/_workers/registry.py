@@ -12,11 +12,11 @@ from typing import Any, Optional
 from bruit import _threads
 from bruit._platform import system
 from bruit._states import NodeState
-from bruit._workers.lifecycle import WorkerBase
+from bruit._workers.base import WorkerBase
 from bruit._workers.settings import Directory
 from bruit.errors import ForkedError, InvalidError, TimeoutError
 
-# Seconds to wait while another thread starts the worker. It exceeds the sum of the timeouts in `lifecycle`.
+# Seconds to wait while another thread starts the worker. It exceeds the sum of the timeouts of a start.
 _START = 90.0
 
 

@@ -1,4 +1,4 @@
-"""Hooks into gunicorn and uvicorn. Neither lets an application register one, so each wraps a method of the server."""
+"""Hooks into web servers. gunicorn and uvicorn let an application register none, so those wrap a method of the server."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ import atexit
 import contextlib
 import functools
 import importlib
+import multiprocessing.util
 import os
 import pathlib
 import sys
 import threading
 import traceback
-from typing import Any, Callable
+from typing import Any, Callable, Optional
 
 # A process is a web server if one of these packages or modules has called the application.
 _SERVERS = (
@@ -27,7 +28,7 @@ _stopping_uvicorn: Any = None
 
 def is_server() -> bool:
     """Return whether this process is a web server. Imports prove nothing, because commands load the same application."""
-    if "uwsgi" in sys.modules or hasattr(sys.modules.get("mod_wsgi"), "process_group"):  # These embed Python.
+    if _uwsgi() is not None or hasattr(sys.modules.get("mod_wsgi"), "process_group"):  # These embed Python.
         return True
     tops = sys._getframe(), sys._current_frames().get(threading.main_thread().ident or 0)
     callers = {f"{frame.f_globals.get('__name__')}." for top in tops if top is not None for frame, _ in traceback.walk_stack(top)}
@@ -42,37 +43,48 @@ def is_recycled() -> bool:
     return _stopping_uvicorn is not None and not _stopping_uvicorn.should_exit and _stopping_uvicorn.config.workers > 1
 
 
-def is_gunicorn_master() -> bool:
-    """Return whether gunicorn is importing the caller before it forks, as it does with ``--preload``."""
+def defer_to_children(hook: Callable[[], object]) -> bool:
+    """If a server is importing the caller before it forks, make each of its workers call `hook`, and return True."""
     calls = {(frame.f_globals.get("__name__"), frame.f_code.co_name) for frame, _ in traceback.walk_stack(sys._getframe())}
-    return any(module == "gunicorn.app.base" for module, _ in calls) and ("gunicorn.arbiter", "spawn_worker") not in calls
+    if any(module == "gunicorn.app.base" for module, _ in calls) and ("gunicorn.arbiter", "spawn_worker") not in calls:
+        # By then a worker has dropped privileges, and gevent has patched it.
+        worker = importlib.import_module("gunicorn.workers.base").Worker
+        original = worker.load_wsgi
+        worker.load_wsgi = functools.wraps(original)(lambda self: (hook(), original(self))[1])
+        return True
+    if (uwsgi := _uwsgi()) is not None and uwsgi.worker_id() == uwsgi.mule_id() == 0:
+        # Importing uwsgidecorators would replace a hook of our own.
+        if uwsgi.masterpid():
+            with contextlib.suppress(ImportError):
+                importlib.import_module("uwsgidecorators").postfork_chain.insert(0, hook)
+                return True
+        earlier = getattr(uwsgi, "post_fork_hook", lambda: None)
+        uwsgi.post_fork_hook = lambda: (hook(), earlier())
+        return True
+    return False
 
 
-def in_each_gunicorn_worker(hook: Callable[[], object]) -> None:
-    """Call `hook` where a worker would import the application: after it has dropped privileges and gevent has patched it."""
-    worker = importlib.import_module("gunicorn.workers.base").Worker
-    original = worker.load_wsgi
-
-    @functools.wraps(original)
-    def load_wsgi(self: Any) -> Any:
-        hook()
-        return original(self)
-
-    worker.load_wsgi = load_wsgi
+def has_successor() -> Optional[bool]:
+    """Return whether a server seems about to replace this process, or None if it belongs to no server that does."""
+    is_child = multiprocessing.parent_process() is not None and not {"uvicorn.server", "granian"}.isdisjoint(sys.modules)
+    if is_child or "gunicorn.workers.base" in sys.modules or _uwsgi() is not None:
+        return is_recycled() or _has_sibling()
+    return None
 
 
-def is_supervised() -> bool:
-    """Return whether this process is a worker of a server that may replace it."""
-    parent = sys.modules["multiprocessing"].parent_process() if "multiprocessing" in sys.modules else None
-    return "gunicorn.workers.base" in sys.modules or parent is not None and "uvicorn.server" in sys.modules
+def _uwsgi() -> Any:
+    try:
+        return importlib.import_module("uwsgi") if "uwsgi" in sys.builtin_module_names or "uwsgi" in sys.modules else None
+    except ImportError:
+        return None
 
 
 def is_in_pool() -> bool:
     """Return whether this process belongs to a `multiprocessing.Pool`, which usually ends by killing its processes."""
-    return "multiprocessing" in sys.modules and "PoolWorker" in sys.modules["multiprocessing"].current_process().name
+    return "PoolWorker" in multiprocessing.current_process().name
 
 
-def has_sibling() -> bool:
+def _has_sibling() -> bool:
     """Return whether the server is running another worker process. Without /proc, the answer is no."""
     for process in pathlib.Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError, ValueError):  # It has exited.
@@ -87,6 +99,9 @@ def add_exit_hook(hook: Callable[[], None]) -> None:
     """Call `hook` when the process exits gracefully."""
     _exit_hooks[hook] = None
     atexit.register(hook)
+    if multiprocessing.parent_process() is not None:
+        # Such a child skips `atexit`.
+        multiprocessing.util.Finalize(None, lambda: hook() if hook in _exit_hooks else None, exitpriority=0)
     if "uvicorn.server" in sys.modules:
         _wrap_shutdown(sys.modules["uvicorn.server"].Server)
 

@@ -194,8 +194,6 @@ class Node(NodeBase):
         except IoError as error:
             unflushed = error
         self._stopped(patience != 0)
-        if self._voter_host is not None and patience != 0:
-            await asyncio.to_thread(self._voter_host.join)
         here = [one for one in self._handlers if one._task is None or one._task.get_loop() is loop]
         if running := {task for one in here for task in one._other_tasks()}:
             await asyncio.wait(running, timeout=None if until is None else max(0.0, until - loop.time()))

@@ -43,6 +43,10 @@ _GONE = (NoHandlerError, NotFoundError, UnreachableError)
 # Seconds between sweeps for expired messages and memberships. Not derived.
 _SWEEP = 5.0
 
+# A larger frame travels in parts that fit every profile's `max_broadcast`. The specification requires 1 MB of JSON, which can
+# take over twice as much in MessagePack.
+_PART, _FRAME_MAX = 60_000, 4 << 20
+
 # How many channels `receive` remembers having checked. Not derived.
 _PREPARED_MAX = 10_000
 
@@ -88,6 +92,7 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         """This layer's address. The random part tells it from its predecessors in the same slot."""
         self._mailboxes = Mailboxes(self.get_capacity, self.expiry, self.group_expiry)
         self._receives_from: set[str] = set()
+        self._parts: dict[str, tuple[float, bytearray]] = {}
         self._prepare_once = functools.lru_cache(_PREPARED_MAX)(self._prepare_to_receive)
         self._swept = time.monotonic()
         self.node.on_message(self._topic, self._on_message)
@@ -169,9 +174,10 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         """Apply an operation at one layer, and return its reply, or None if that layer is gone."""
         if address == self.client_prefix:
             return self._apply(operation, name, argument)
-        data = self._frame(operation, name, argument)
         try:
-            return (await _sending.request(self.node, self._member(address), data, _topic(address), _backends.TIMEOUT)).data
+            for data in self._frames(operation, name, argument, "max_message"):
+                reply = await _sending.request(self.node, self._member(address), data, _topic(address), _backends.TIMEOUT)
+            return reply.data
         except _GONE as error:
             _logging.say(logging.INFO, "channel layer: %s %s: %s", operation, name, error)
             return None
@@ -180,16 +186,21 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
 
     async def _call_all(self, operation: str, name: str, argument: object) -> None:
         self._follow_fork()
-        data = self._frame(operation, name, argument)
         try:
-            broadcast = functools.partial(self.node.broadcast, data, topic=self._topic, ordered=True)
-            await _sending.when_writable(self.node, broadcast, _backends.TIMEOUT)
+            for data in self._frames(operation, name, argument, "max_broadcast"):
+                broadcast = functools.partial(self.node.broadcast, data, topic=self._topic, ordered=True)
+                await _sending.when_writable(self.node, broadcast, _backends.TIMEOUT)
         except TooBigError as error:
             raise MessageTooLarge(f"group {name}: {error}") from error
         self._apply(operation, name, argument)
 
-    def _frame(self, operation: str, name: str, argument: object) -> bytes:
-        return bytes(msgpack.packb((operation, name, argument)))
+    def _frames(self, operation: str, name: str, argument: object, option: str) -> list[bytes]:
+        """Split an operation only if it exceeds this option, because release 0.1.2 cannot join the parts."""
+        frame = bytes(msgpack.packb((operation, name, argument)))
+        if len(frame) <= _PART or len(frame) + len(self._topic) <= _size(self.node.get(option)) or len(frame) > _FRAME_MAX:
+            return [frame]
+        number = secrets.token_hex(12)
+        return [msgpack.packb(("part", number, (at, len(frame), frame[at : at + _PART]))) for at in range(0, len(frame), _PART)]
 
     def _member(self, address: str) -> str:
         for member in self.node.members():
@@ -206,6 +217,8 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
     def _apply(self, operation: str, name: str, argument: Any) -> bytes:
         if operation == "send":
             return _FULL if self._mailboxes.put([name], argument) else _DONE
+        if operation == "part":
+            return self._join_part(name, *argument)
         if operation == "group_send":
             channels = self._mailboxes.members(name)
             if full := self._mailboxes.put(channels, argument):
@@ -220,12 +233,26 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
             raise InvalidError(f"channel layer: unknown operation {operation!r}; upgrade bruit on {self.node.name}")
         return _DONE
 
+    def _join_part(self, number: str, at: int, size: int, part: bytes) -> bytes:
+        _, frame = self._parts.pop(number, (0.0, bytearray()))
+        # A layer that has started in between lacks the first parts.
+        if at != len(frame) or size > _FRAME_MAX:
+            return _DONE
+        frame += part
+        if len(frame) >= size:
+            return self._apply(*msgpack.unpackb(frame))
+        self._parts[number] = time.monotonic() + self.expiry, frame
+        return _DONE
+
     def _on_tick(self) -> None:
         for channel in self._mailboxes.nonempty():
             if "!" not in channel and self._holds(channel):
                 self._forward(channel)
         if time.monotonic() - self._swept >= _SWEEP:
             self._swept = time.monotonic()
+            for number, (expires, _) in self._parts.copy().items():
+                if expires <= self._swept:
+                    self._parts.pop(number, None)
             if expired := self._mailboxes.sweep():
                 _logging.say(logging.INFO, "channel layer: %d messages expired unread", expired)
 
@@ -251,9 +278,10 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
 
     def _offer(self, address: str, channel: str, data: bytes) -> bool:
         """Return False if the receiver is full or gone. A timeout counts as a delivery, to avoid a duplicate."""
-        frame = self._frame("send", channel, data)
         try:
-            return self.node.request(self._member(address), frame, topic=_topic(address), timeout=_backends.TIMEOUT).data == _DONE
+            for frame in self._frames("send", channel, data, "max_message"):
+                reply = self.node.request(self._member(address), frame, topic=_topic(address), timeout=_backends.TIMEOUT)
+            return reply.data == _DONE
         except _GONE:
             return False
         except BruitError as error:
@@ -265,6 +293,11 @@ def _encode(message: dict[str, Any]) -> bytes:
     if not isinstance(message, dict):
         raise TypeError(f"message: expected a dict, not {type(message).__name__}")
     return bytes(msgpack.packb(message))
+
+
+def _size(option: str) -> int:
+    number = option.rstrip("KMGiB")
+    return int(number) << 10 * " KMG".find(option[len(number) :].rstrip("iB") or " ")
 
 
 def _address(channel: str) -> str:

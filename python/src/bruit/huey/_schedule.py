@@ -7,6 +7,7 @@ import uuid
 from datetime import datetime, timezone
 
 from bruit._backends import TIMEOUT
+from bruit._collections import Others
 from bruit._node import Node
 from bruit.huey._atomic import AtomicKeys
 
@@ -20,10 +21,11 @@ BATCH = 1000
 class Schedule:
     def __init__(self, node: Node, name: str) -> None:
         self._tasks, self._claims = node.map(name), AtomicKeys(node, name)
+        self._copies: Others = 0 if node.get("data_dir") else "majority"
 
     def add(self, task: bytes, due: datetime) -> None:
         # huey acknowledges the queue's copy next, so this one must be on disk.
-        self._tasks.put(f"{_sortable(due)} {uuid.uuid4().hex}", task).wait(0, durable=True, timeout=TIMEOUT)
+        self._tasks.put(f"{_sortable(due)} {uuid.uuid4().hex}", task).wait(self._copies, durable=True, timeout=TIMEOUT)
 
     def take(self, now: datetime) -> list[bytes]:
         end = f"{_sortable(now)}~"

@@ -96,7 +96,7 @@ class Node(aio.Node):
     def _on_handler_error(self, error: BaseException) -> None:
         self._loop.errors.append(error)
 
-    def __del__(self) -> None:
+    def __del__(self, *_: object) -> None:
         """The world ends the node."""
 
 

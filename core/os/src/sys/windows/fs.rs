@@ -106,6 +106,22 @@ pub fn copy_access(_path: &Path, _original: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
+pub fn create_dir(path: &Path) -> io::Result<()> {
+    std::fs::create_dir(path)
+}
+
+/// The new file inherits its directory's ACL.
+pub fn keep_owner(_new: &File, _original: &Metadata) -> io::Result<()> {
+    Ok(())
+}
+
+/// Refuses a file that other users can open. A directory cannot harm files that have their own ACLs.
+pub fn vet(path: &Path) -> io::Result<crate::private::Trust> {
+    use crate::private::{Trust, open_to_others};
+    let finding = if path.is_dir() { None } else { open_to_others(&File::open(path)?)? };
+    Ok(finding.map_or(Trust::Private, |finding| Trust::Refused(format!("is open to other users {finding}"))))
+}
+
 /// Whether a secret was provisioned as read-only.
 pub fn is_provisioned(file: &Metadata) -> bool {
     file.permissions().readonly()

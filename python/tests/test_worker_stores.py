@@ -1,0 +1,174 @@
+"""Workers of edition 2, whose machine's voter stores the data, and the conversion of a directory with slots."""
+
+from __future__ import annotations
+
+import contextlib
+import pathlib
+import tarfile
+
+import bruit
+import pytest
+from agents import CALM, KEY, LINUX
+from conftest import until
+from servers import reserved_port
+
+RELEASED = pathlib.Path(__file__).parents[2] / "tests/compat/0.1.2/stored/workers.tar.gz"
+
+HOST = """
+import sys, time, bruit
+node = bruit.worker(sys.argv[1], edition=2, quorum_lease="1s", store_timeout="60s")
+node.log("orders").append(b"first")
+print("up")
+time.sleep(150)
+"""
+
+
+def worker(directory, **options):
+    return bruit.worker(directory, **{"edition": 2, "quorum_lease": "1s", "store_timeout": "60s", "log_level": 40, **options})
+
+
+def size(directory):
+    return sum(file.stat().st_size for file in directory.rglob("*") if file.is_file())
+
+
+def events(node, name="orders"):
+    return [event.data for event in node.log(name).read(timeout=60)]
+
+
+def is_converted(directory):
+    return (directory / "slots").is_file()
+
+
+def test_only_the_voter_holds_data(tmp_path):
+    with contextlib.ExitStack() as stack:
+        nodes = [stack.enter_context(worker(tmp_path)) for _ in range(3)]
+        for node in nodes:
+            node.log("orders").append(bytes(100_000))
+            node.map("stock").put(node.name, "1").wait("majority", timeout=60)
+        assert [node.stats()["event_log_bytes"] for node in nodes] == [0, 0, 0]
+    assert size(tmp_path) - size(tmp_path / "voter") < 1000
+    # A program that names no edition gets the directory's.
+    with bruit.worker(tmp_path) as node:
+        assert (node.name, node.get("edition")) == ("worker-0", "2")
+        assert (sorted(node.map("stock")), len(events(node))) == (["worker-0", "worker-1", "worker-2"], 3)
+    with pytest.raises(bruit.InvalidError, match="converted to edition 2"):
+        bruit.worker(tmp_path, edition=1)
+
+
+@pytest.mark.parametrize("ending", ["kill", "leave"])
+def test_no_confirmed_write_is_lost_when_the_store_moves(tmp_path, script, ending):
+    (host := script(HOST, str(tmp_path))).expect("up", 90)
+    with worker(tmp_path) as node:
+        log = node.log("orders")
+        for number in range(20):
+            if number == 10:
+                host.kill() if ending == "kill" else host.send(2)
+            log.append(b"%d" % number)
+        host.process.wait(60)
+        assert events(node) == [b"first", *(b"%d" % number for number in range(20))]
+        with node.lock("stock", timeout=60):
+            pass
+
+
+def test_reconfiguring_a_worker_keeps_its_key_and_tag(tmp_path):
+    with worker(tmp_path) as first:
+        assert first.configure(meta={"role": "web"}, probe_interval="3s") == []
+        with worker(tmp_path) as second:
+            until(lambda: second.member(first.name).meta.keys() >= {"role", "worker"}, 60)
+
+
+@pytest.mark.parametrize("ending", ["left", "killed"])
+def test_a_released_directory_is_converted_whole(tmp_path, ending):
+    with tarfile.open(RELEASED) as archive:
+        archive.extractall(tmp_path, [entry for entry in archive if entry.name.startswith(ending)], filter="data")
+    directory = tmp_path / ending
+
+    def check(node):
+        assert (dict(node.map("stock").items()), node.counter("visits").value) == ({"item 0": b"0", "item 1": b"1"}, 3)
+        assert node.agreed("config").get("key 1", timeout=60) == b"1"
+        return events(node)
+
+    with worker(directory) as node:
+        before = check(node)
+        until((directory / "edition").exists, 90)
+    with worker(directory) as node:
+        until(lambda: is_converted(directory), 90)
+    with worker(directory) as node:
+        assert check(node) == before != [] and node.get("data_dir") == ""
+    assert not [*directory.glob("slot-*")]
+
+
+def test_a_directory_is_converted_only_once_its_older_workers_have_gone(tmp_path):
+    old = bruit.worker(tmp_path, quorum_lease="1s")
+    old.log("orders", keep_events=1000).append(b"old")
+    with worker(tmp_path) as replica:
+        with old:
+            replica.log("orders").append(b"both")
+            old.map("stock").put("pears", "12")
+            assert not (tmp_path / "edition").exists()
+        until((tmp_path / "edition").exists, 90)
+        with worker(tmp_path) as client:
+            assert (client.name, client.get("data_dir"), client.map("stock")["pears"]) == ("worker-2", "", b"12")
+            replica.map("stock").put("plums", "7")
+            replica.log("orders").append(b"last")
+            replica.stop()
+            until(lambda: is_converted(tmp_path), 90)
+            until(lambda: "plums" in client.map("stock"), 60)
+            assert sorted(events(client)) == [b"both", b"last", b"old"]
+
+
+def test_a_slot_with_data_outside_the_catalog_is_kept(tmp_path):
+    with bruit.worker(tmp_path, quorum_lease="1s") as node:
+        node.log("retired").append(b"17")
+    (entry,) = tmp_path.glob("catalog/*")
+    entry.unlink()
+    with worker(tmp_path):
+        until((tmp_path / "edition").exists, 90)
+    with worker(tmp_path):
+        until(lambda: is_converted(tmp_path), 90)
+    with bruit.Node("worker-0", bind="127.0.0.1:0", data_dir=tmp_path / "slot-0/data", log_level=50) as node:
+        assert [*(tmp_path / "slot-0/data").glob("log-retired*")]
+
+
+def test_three_machines_share_one_identity_each_under_an_authority(tmp_path):
+    authority = bruit.identity(tmp_path / "authority")
+    for name in "abcd":
+        public_key = bruit.identity(tmp_path / f"{name}.identity")
+        certificate = bruit.issue_certificate(tmp_path / "authority", public_key, name=f"{name}-*", role="voter")
+        bruit.install_certificate(tmp_path / f"{name}.identity", certificate)
+    with contextlib.ExitStack() as stack:
+        machines = {name: f"127.0.0.1:{reserved_port(stack)}" for name in "abc"}
+        options = {"machines": machines, "keys": KEY, "identity_authority": authority, "leave_timeout": 1}
+
+        def start(name, owner):
+            return worker(tmp_path / name, machine=name, identity=str(tmp_path / f"{owner}.identity"), **options)
+
+        a, b, c, second = (stack.enter_context(start(name, name)) for name in "abcb")
+        a.log("orders").append(b"17")
+        with a:
+            pass
+        assert events(second) == events(c) == [b"17"]
+        with pytest.raises(bruit.BruitError):
+            stack.enter_context(start("a", "d")).log("orders", store_timeout="2s")
+
+
+class TestWithAgents:
+    pytestmark = LINUX
+
+    def test_workers_in_separate_directories_are_clients_of_the_agents(self, fleet, tmp_path):
+        options = {"edition": 2, "quorum": "a,b,c", "data_dir": "data", "seed": fleet.host("a"), **CALM}
+        agents = [fleet.agent(name, **options) for name in "abc"]
+        shared = {"seeds": [agent.host for agent in agents], "keys": KEY}
+        with worker(tmp_path / "web", machine="web", **shared) as web:
+            web.log("orders").append(b"17")
+        agents[0].kill()
+        with worker(tmp_path / "consumer", machine="consumer", **shared) as consumer:
+            assert events(consumer) == [b"17"]
+        assert size(tmp_path / "web") < 1000
+
+    def test_a_cluster_without_stores_is_refused(self, fleet, tmp_path):
+        agent = fleet.agent("a", quorum="a")
+        with pytest.raises(bruit.StateError, match="no stores"):
+            worker(tmp_path / "web", seeds=agent.host, keys=KEY)
+        with bruit.worker(tmp_path / "web", seeds=agent.host, keys=KEY, quorum="a") as node:
+            assert node.get("data_dir")
