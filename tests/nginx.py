@@ -44,13 +44,11 @@ BANNED, VISITOR, SPENT, GUESSER, PROBE = (f"127.0.1.{n}" for n in range(1, 6))
 def test_nginx_t_reports_configuration_errors(a: Instance, b: Instance) -> None:
     a.command("-t").check_returncode()
     for name, old, new, message in [
-        ("bruit.conf", "seed =", "sede =", "sede"),
+        ("bruit.conf", "seeds =", "sede =", "sede"),
         ("bruit.conf", "key = ", "key = x", "key"),
-        ("bruit.conf", "seed =", "probe_timeout = 9s\nseed =", "probe_interval"),
-        ("bruit.conf", "seed =", "name = web\nseed =", 'cannot share "name"'),
-        ("bruit.conf", "seed =", "bind = 127.0.0.1\nseed =", "a port"),
+        ("bruit.conf", "seeds =", "probe_timeout = 9s\nseeds =", "probe_interval"),
         ("nginx.conf", "bruit.conf", "absent.conf", "absent.conf"),
-        ("nginx.conf", "bruit_cluster bruit.conf;", "", 'needs "bruit_cluster"'),
+        ("nginx.conf", "bruit_directory", "#", 'needs "bruit_directory"'),
         ("nginx.conf", "bruit_window 1h", "bruit_window 0", "bruit_window"),
         ("nginx.conf", f"addr {LOGIN_LIMIT};", "addr many;", "positive count"),
     ]:
@@ -75,8 +73,6 @@ def test_bans_and_counts_survive_reloads_under_load(a: Instance, b: Instance) ->
         for reloading in ([a], [b], both, both, [a, a, b, b], both):
             reload(reloading)
     await_count(both, f"site:{VISITOR}", len(visits))
-    retired = {pid for instance in both for pid in instance.started() - instance.workers()}
-    until("the old workers to leave", lambda: retired <= set(map(int, re.findall(r"LEFT \S+-(\d+)-", a.log() + b.log()))))
 
     # The new workers share the limit too.
     assert {a.request(GUESSER, "/login").status for _ in range(LOGIN_LIMIT)} == {200}
@@ -91,7 +87,8 @@ def test_bans_and_counts_survive_reloads_under_load(a: Instance, b: Instance) ->
     stop(both)
 
 
-def test_a_lone_instance_keeps_its_data_and_passes_it_to_a_new_one(a: Instance, b: Instance) -> None:
+def test_a_lone_instance_keeps_its_data_through_reloads_and_a_restart(a: Instance, b: Instance) -> None:
+    a.detach()
     start([a])
     assert a.admin("PUT", f"addr={BANNED}&ttl=1h") == 204
     await_status([a], BANNED, 403)
@@ -100,7 +97,7 @@ def test_a_lone_instance_keeps_its_data_and_passes_it_to_a_new_one(a: Instance, 
         reload([a])
         reload([a, a])
         # A reload that fails must not make the workers wait for successors.
-        with a.edited("bruit.conf", "seed =", "sede ="):
+        with a.edited("nginx.conf", "bruit_window", "sede"):
             a.master.send_signal(signal.SIGHUP)
             until("the reload to fail", lambda: "sede" in a.log())
         reload([a])
@@ -114,20 +111,34 @@ def test_a_lone_instance_keeps_its_data_and_passes_it_to_a_new_one(a: Instance, 
     until("new workers", lambda: len(a.workers() - old) == WORKERS)
     with concurrent.futures.ThreadPoolExecutor(16) as pool:
         replies = [pool.submit(a.request, BANNED) for _ in range(16)]
-        time.sleep(1)  # longer than a replica takes to settle alone
+        time.sleep(1)  # longer than a node takes to settle alone
         for pid in old:
             os.kill(pid, signal.SIGCONT)
         assert {reply.result().status for reply in replies} == {403}
     until("the old workers to exit", lambda: not a.workers() & old)
 
-    until("the seed to listen", a.is_seed)
+    stop([a], expected="sede")
+    start([a])
+    assert {reply.status for reply in a.ask_every_worker(BANNED)} == {403}
+    assert not flood([a], SPENT)
+    stop([a], expected="sede")
+
+
+def test_an_instance_serves_without_the_stores_and_catches_up(a: Instance, b: Instance) -> None:
+    start([a, b])
+    assert a.admin("PUT", f"addr={BANNED}&ttl=1h") == 204
+    await_status([a, b], BANNED, 403)
+    stop([a, b])
+    with a.edited("bruit.conf", "seeds =", "store_timeout = 1s\nseeds ="):
+        start([a])
+        assert {reply.status for reply in a.ask_every_worker(VISITOR)} == {200}
+    assert "serving with incomplete data" in a.log()
     start([b])
-    assert {reply.status for reply in b.ask_every_worker(BANNED)} == {403}
-    assert not flood([b], SPENT)
-    stop([a, b], expected="sede")
+    await_status([a, b], BANNED, 403)
 
 
 def test_bans_are_validated_and_expire(a: Instance, b: Instance) -> None:
+    a.detach()
     start([a])
     for query in ("", f"addr={BANNED}", "addr=host&ttl=1h", f"addr={BANNED}&ttl=0", f"addr={BANNED}&ttl=99999999y"):
         assert a.admin("PUT", query) == 400, query
@@ -173,11 +184,15 @@ class Instance:
         (here / "admin").mkdir(mode=0o700)
         for page in ("index.html", "login.html"):
             (here / "html" / page).write_text("hello\n")
+        (here / "data").mkdir(mode=0o700)
+        if os.geteuid() == 0:
+            shutil.chown(here / "data", "nobody")
         paths = "".join(f"{kind}_temp_path {kind}; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         changes = {
             "nginx.conf": {
                 "modules/ngx_http_bruit_module.so": str(module),
                 "/var/log/nginx/error.log warn": f"{here}/error.log info",
+                "/var/lib/nginx-bruit": f"{here}/data",
                 "/run/nginx.pid": f"{here}/nginx.pid",
                 "http {": f"http {{ access_log off; add_header Worker $pid always; {paths}",
                 "bruit_window 1m": "bruit_window 1h",
@@ -187,7 +202,9 @@ class Instance:
                 "/run/nginx-admin": f"{here}/admin",
             },
             "bruit.conf": {
-                "10.0.0.1:18946, 10.0.0.2:18946": ", ".join(f"{each.host}:{each.gossip_port}" for each in cluster),
+                "web1-voter, web2-voter, web3-voter": ", ".join(f"{each.directory.name}-voter" for each in cluster),
+                "web1": here.name,
+                "10.0.0.1:18946, 10.0.0.2:18946, 10.0.0.3:18946": ", ".join(f"{it.host}:{it.gossip_port}" for it in cluster),
                 "10.0.0.1:18946": f"{self.host}:{self.gossip_port}",
                 "<output of openssl rand -base64 32>": self.key,
             },
@@ -198,6 +215,11 @@ class Instance:
                 text = replace(text, old, new)
             (here / name).write_text(text)
         (here / "bruit.conf").chmod(0o600)
+
+    def detach(self) -> None:
+        """Configures a single instance."""
+        path = self.directory / "nginx.conf"
+        path.write_text(replace(path.read_text(), "bruit_cluster bruit.conf;", ""))
 
     @contextlib.contextmanager
     def edited(self, name: str, old: str, new: str) -> Iterator[None]:
