@@ -75,6 +75,7 @@ help:
 	@echo 'make bench-regression  the short ones of them beside the last release, ten minutes; fails at 5 % worse'
 	@echo 'make bench-servers bruit beside Redis, Valkey, etcd, ZooKeeper and NATS, half an hour. Its parts take ARGS=--help:'
 	@echo '                   bench-memory, bench-consensus, bench-queues, bench-web'
+	@echo 'make bench-workers huey beside Redis, the pause when a store moves, and the size of a workers directory'
 	@echo 'make bench-stores  declared stores and their clients, beside JetStream; ARGS=--help lists the rows and sizes'
 	@echo 'make bench-network bruit, etcd and NATS on slow and lossy links, a quarter of an hour, as root; ARGS=--help lists the options'
 	@echo 'make bench-scaling maps, logs, stores and locks among 10 to 1,000 simulated members, about 25 minutes'

@@ -1,7 +1,7 @@
 # Benchmarks, simulations and soaks; see docs/design/performance.md. Included by the Makefile.
 
 .PHONY: sim figures bench papers papers-full counts soak soak-features \
-        $(addprefix bench-,peers regression servers memory lease consensus queues web stores network scaling)
+        $(addprefix bench-,peers regression servers memory lease consensus queues web workers stores network scaling)
 
 # With these glibc asks for huge pages, and a large simulated cluster runs much faster: docs/guides/simulator.md.
 HUGE_PAGES = GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold=33554432
@@ -59,6 +59,9 @@ build/bench/%/installed: $(VENV)/made bench/servers/requirements-%.txt
 
 bench-web: $(VENV)/tested-with build/bench/wheel build/bench/web/installed
 	@PYTHONPATH=bench/side_by_side:bench/figures:build/bench/python:build/bench/web $(BIN)/python bench/servers/web.py $(ARGS)
+
+bench-workers: $(VENV)/tested-with build/bench/wheel build/bench/web/installed
+	@PYTHONPATH=build/bench/python:build/bench/web $(BIN)/python bench/workers.py $(ARGS)
 
 bench-stores: build/bench/wheel build/bench/stores/installed
 	@PYTHONPATH=bench/side_by_side:bench/servers:build/bench/python:build/bench/stores $(BIN)/python bench/servers/stores.py $(ARGS)
