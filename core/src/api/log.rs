@@ -516,7 +516,8 @@ impl EventLog {
         self.0.log.is_ordered
     }
 
-    /// Returns the approximate number of events in this replica.
+    /// Returns the approximate number of events in this replica. A client has the store's count as of its last read;
+    /// [`EventLog::stats`] asks a store.
     pub fn len(&self) -> u64 {
         self.0.log.read(Log::events)
     }

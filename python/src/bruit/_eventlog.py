@@ -66,7 +66,10 @@ class EventLogBase:
         return f"<bruit.EventLog {self._log.name!r} of {self._node!r}>"
 
     def __len__(self) -> int:
-        """Return the approximate number of events that this member retains."""
+        """Return the approximate number of events that this member retains.
+
+        A client has the store's count as of its last read. `stats` asks a store.
+        """
         return len(self._log)
 
     def __bool__(self) -> bool:
