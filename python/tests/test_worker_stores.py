@@ -70,6 +70,16 @@ def test_no_confirmed_write_is_lost_when_the_store_moves(tmp_path, script, endin
             pass
 
 
+def test_a_client_reports_no_loss_of_confirmed_writes_if_the_store_has_stopped_first(caplog, tmp_path):
+    options = {"bind": "127.0.0.1:0", "edition": 2, "profile": "local", "quorum": "a"}
+    with bruit.Node("a", data_dir=tmp_path, **options) as store, bruit.Node("b", seeds=store.address, **options) as client:
+        client.map("stock").put("pears", "12").wait("majority", timeout=60)
+        client.log("orders").append(b"17")
+        store.leave(60)
+        store.stop()
+    assert "b: map" not in caplog.text and "b: log" not in caplog.text
+
+
 def test_reconfiguring_a_worker_keeps_its_key_and_tag(tmp_path):
     with worker(tmp_path) as first:
         assert first.configure(meta={"role": "web"}, probe_interval="3s") == []
@@ -91,6 +101,8 @@ def test_a_released_directory_is_converted_whole(tmp_path, ending):
     with worker(directory) as node:
         before = check(node)
         until((directory / "edition").exists, 90)
+    with pytest.raises(NotADirectoryError):  # This is how release 0.1.2 looks for a slot.
+        [(slot / "departure").read_bytes() for slot in directory.glob("slots/*") if slot.name.isdecimal()]
     with worker(directory) as node:
         until(lambda: is_converted(directory), 90)
     with worker(directory) as node:

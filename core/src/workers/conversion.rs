@@ -2,9 +2,10 @@
 //!
 //! 1. Workers of edition 2 still take slots, and say in their metadata that they are willing.
 //! 2. Once no other worker runs, one of them makes the voters the stores, which copy what it has open.
-//! 3. It then writes the file `edition`. Later workers are clients.
+//! 3. It then writes the file `edition`, and later workers are clients. A file among the slots makes release 0.1.2 fail
+//!    to start, instead of serving their stale data.
 //! 4. Clients import each slot that has become free, and delete it.
-//! 5. A file takes the place of `slots`, so that release 0.1.2 fails to start instead of finding no data.
+//! 5. A file takes the place of `slots`, with the same effect.
 //!
 //! A new directory begins with the last step.
 
@@ -32,7 +33,10 @@ pub(super) const WILLING_KEY: &str = "worker.stores";
 
 const NOTE: &str = "These workers have edition 2, and keep their data in the stores. Release 0.1.2 cannot use them.\n";
 
-/// How long a replica holds the gate while it waits for the stores. Not derived.
+/// Release 0.1.2 takes this name for a slot's. Later ones do not, because it exceeds 32 bits.
+const BARRIER: &str = "9999999999";
+
+/// One wait for the stores. It delays the gate at a replica, and the stop of a client. Not derived.
 const CONFIRMATION: Duration = Duration::from_secs(1);
 
 pub(super) fn is_done(directory: &Path) -> bool {
@@ -46,10 +50,13 @@ pub(super) fn is_new(directory: &Path) -> bool {
 
 /// Steps 3 and 5. Call it inside the gate.
 pub(super) fn mark(directory: &Path) -> Result<()> {
+    let slots = Slots::of(directory);
     if !is_done(directory) {
+        if slots.root().is_dir() {
+            directory::write(&slots.root().join(BARRIER), NOTE)?;
+        }
         directory::write(&directory.join("edition"), "2\n")?;
     }
-    let slots = Slots::of(directory);
     // It fails unless the directory is empty.
     let _ = fs::remove_dir(slots.root());
     if slots.root().exists() { Ok(()) } else { directory::write(slots.root(), NOTE) }
@@ -73,13 +80,8 @@ pub(super) fn advance(settings: &Settings, node: &Arc<Shared>, catalog: &Catalog
         return node.call(|live, out, now| live.engine.edit_catalog(now, &edit, out))?;
     }
     catalog.check_readable()?;
-    if !catalog.has_caught_up() || !has_adopted(node) {
-        return Ok(());
-    }
-    match catalog.wait_for_majority(clock::instant() + CONFIRMATION) {
-        Err(Error { code: Code::Timeout, .. }) => Ok(()),
-        confirmed => confirmed.and_then(|()| mark(&settings.directory)),
-    }
+    let is_copied = catalog.has_caught_up() && has_adopted(node) && is_confirmed(catalog)?;
+    if is_copied { mark(&settings.directory) } else { Ok(()) }
 }
 
 /// Steps 4 and 5, at a client. It does nothing while another client is at it.
@@ -92,10 +94,10 @@ pub(super) fn import(settings: &Settings, node: &Arc<Shared>, own: &Catalog, clo
     for number in slots.numbers()? {
         let Some(loaded) = Loaded::start(settings, node, number)? else { continue };
         loaded.catalog.check_readable()?;
-        if !closed.poll(COPY, || Ok(has_adopted(loaded.node.shared())))? {
+        let is_copied = || Ok(has_adopted(loaded.node.shared()) && is_confirmed(&loaded.catalog)?);
+        if !closed.poll(COPY, is_copied)? {
             return Err(Error::new(Code::Timeout, "the stores have not copied its data yet; run `bruit stores`"));
         }
-        loaded.catalog.wait_for_majority(clock::instant() + COPY)?;
         let stored = loaded.node.shared().peek(|live| live.engine.catalog().cloned()).flatten().unwrap_or_default();
         let (slot, name) = (loaded.slot.clone(), loaded.node.name());
         drop(loaded);
@@ -118,6 +120,13 @@ pub(super) fn import(settings: &Settings, node: &Arc<Shared>, own: &Catalog, clo
         fs::remove_dir_all(slots.root()).map_err(failed("remove", slots.root()))?;
     }
     mark(root)
+}
+
+fn is_confirmed(catalog: &Catalog) -> Result<bool> {
+    match catalog.wait_for_majority(clock::instant() + CONFIRMATION) {
+        Err(Error { code: Code::Timeout, .. }) => Ok(false),
+        confirmed => confirmed.map(|()| true),
+    }
 }
 
 /// Whether the stores have created and synchronized everything that a replica has open.

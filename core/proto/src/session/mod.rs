@@ -57,6 +57,8 @@ pub struct Session<R: ?Sized> {
     members_version: Option<u64>,
     is_complete: bool,
     is_ready: bool,
+    /// A copy in memory that the stores have filled. One that they have adopted may hold more than they do.
+    is_mirror: bool,
     /// When the journal is flushed next. `None` if nothing has changed since the last flush began.
     flush_at: Option<Instant>,
     /// A flush was due while writes were held back.
@@ -266,6 +268,7 @@ impl<R> Session<R> {
             members_version: None,
             is_complete: false,
             is_ready: false,
+            is_mirror: false,
             flush_at: None,
             is_flush_late: false,
             has_had_opening: false,
@@ -383,6 +386,7 @@ impl<R: Replicated + ?Sized> Session<R> {
         append(&mut self.news.failed, self.replica.peers_mut().acks.take_failed(last));
         if !self.is_complete && self.replica.is_complete() {
             self.is_complete = true;
+            self.is_mirror = self.home == Home::Memory && self.acks().replicas.stores().is_some();
             // No application has been told of a parked copy's shortfall, so it keeps its backlog to pass on.
             if self.parked.is_none() {
                 self.replica.on_complete();

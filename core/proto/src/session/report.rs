@@ -183,6 +183,8 @@ impl<R: Replicated + ?Sized> Session<R> {
         let (parking, replicas) = (self.acks().parking.as_ref(), &self.acks().replicas);
         let (cause, is_loss) = match verdict {
             Verdict::Done => return None,
+            // The stores have all of it on their disks, even if they have stopped first.
+            Verdict::LastReplica | Verdict::OthersDown if self.is_mirror && !is_unconfirmed => return None,
             Verdict::LastReplica if is_stored => return None,
             // An empty collection that was not worth parking.
             Verdict::LastReplica if self.descriptor.is_some() && parking.is_none() && !has_data => return None,

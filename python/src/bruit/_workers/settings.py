@@ -21,6 +21,8 @@ class Settings:
     def __init__(
         self, directory: Directory, machine: Optional[str], machines: Optional[Mapping[str, str]], given: dict[str, Any]
     ) -> None:
+        if not os.fspath(directory):
+            raise InvalidError("worker: the directory is empty; pass a path, such as '/var/lib/shop'")
         self.directory = os.path.join(os.getcwd(), directory) if not os.path.isabs(directory) else os.fspath(directory)
         named = {"machine": machine, "machines": machines}
         self.arguments = {**given, **{key: value for key, value in named.items() if value is not None}}
@@ -52,7 +54,8 @@ class Settings:
 def _check(given: Mapping[str, Any], has_machines: bool) -> None:
     for option in _REFUSED:
         if option in given:
-            raise InvalidError(f"worker: {option} cannot be shared by several workers; omit it, or use bruit.Node")
+            remedy = "pass machine=…" if option == "name" else "omit it"
+            raise InvalidError(f"worker: {option} cannot be shared by several workers; {remedy}, or use bruit.Node")
     if not str(given.get("bind", ":0")).endswith(":0"):
         raise InvalidError(f"worker: bind = {given['bind']!r}: workers cannot share a port; use port 0")
     if has_machines and "quorum" in given:
