@@ -12,14 +12,7 @@ pub use bruit_secrets::open_to_others;
 use crate::sys::fs;
 pub use crate::sys::fs::{copy_access, create_private_dir as create_dir, is_in_group_volume, is_provisioned};
 pub use crate::sys::fs::{keep_owner, vet};
-
-/// Whether only this user controls a directory or a secret file. The texts continue a sentence that begins with its path.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Trust {
-    Private,
-    Repaired(String),
-    Refused(String),
-}
+pub use crate::sys::trust::Trust;
 
 /// Truncates an existing file.
 pub fn create(path: &Path) -> io::Result<File> {

@@ -16,6 +16,7 @@ pub mod datagram;
 pub mod process_exit;
 pub mod readiness;
 pub mod schedule;
+pub mod trust;
 
 #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "macos", target_os = "freebsd", windows)))]
 compile_error!(

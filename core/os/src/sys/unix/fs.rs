@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::Path;
 
 use super::fork::{Listed, this_process};
-use crate::private::Trust;
+use crate::sys::trust::Trust;
 
 pub const HAS_CHROOT: bool = true;
 

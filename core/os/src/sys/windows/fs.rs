@@ -23,6 +23,7 @@ use windows_sys::Win32::Storage::FileSystem as win;
 use super::security::privately;
 use super::win32::{check, owned, wide};
 use crate::lock::Mutex;
+use crate::sys::trust::Trust;
 
 pub const HAS_CHROOT: bool = false;
 
@@ -116,9 +117,8 @@ pub fn keep_owner(_new: &File, _original: &Metadata) -> io::Result<()> {
 }
 
 /// Refuses a file that other users can open. A directory cannot harm files that have their own ACLs.
-pub fn vet(path: &Path) -> io::Result<crate::private::Trust> {
-    use crate::private::{Trust, open_to_others};
-    let finding = if path.is_dir() { None } else { open_to_others(&File::open(path)?)? };
+pub fn vet(path: &Path) -> io::Result<Trust> {
+    let finding = if path.is_dir() { None } else { bruit_secrets::open_to_others(&File::open(path)?)? };
     Ok(finding.map_or(Trust::Private, |finding| Trust::Refused(format!("is open to other users {finding}"))))
 }
 
