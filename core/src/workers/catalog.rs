@@ -206,7 +206,7 @@ impl Catalog {
         };
         let late =
             || format!("cannot copy the data of {member} within {} s; start this worker again", timeout.as_secs());
-        closed.poll(timeout, has_copied)?.ok_or_else(|| Error::new(Code::Timeout, late()))
+        if closed.poll(timeout, has_copied)? { Ok(()) } else { Err(Error::new(Code::Timeout, late())) }
     }
 
     /// Deletes the entries that only replicas need.
