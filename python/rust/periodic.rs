@@ -81,7 +81,7 @@ impl PeriodicJob {
         }
         Ok(Pending::begin(py, &self.0.owner, async move {
             let has_run = job.next_task().await.is_some();
-            *slot.lock().expect("no thread panics under this lock") = Some(job).filter(|_| has_run);
+            *slot.lock().expect("no thread panics under this lock") = has_run.then_some(job);
             Ok(has_run)
         }))
     }

@@ -222,6 +222,11 @@ impl Inner {
             && others.iter().all(|listed| is_voter(listed.socket()))
     }
 
+    /// Like [`Inner::is_last`], but outwaits a move of the voter, during which the list and the view disagree.
+    fn proves_last(&self, node: &Arc<Shared>) -> bool {
+        self.settings.is_alone && self.closed.poll(STEP, || Ok(self.is_last(node))).unwrap_or(false)
+    }
+
     /// Lets the node contact the running ones, after a time in which all of them may have been replaced.
     fn rejoin(&self, node: &Arc<Shared>) -> Result<()> {
         let addresses = self.addresses.addresses()?;

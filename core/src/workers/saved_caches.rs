@@ -74,6 +74,10 @@ pub(super) fn save(node: &Arc<Shared>, directory: &Path, last_departure: u64) ->
     written.map_err(failed("write", &path)).inspect_err(|_| _ = discard(directory))
 }
 
+pub(super) fn exist(directory: &Path) -> bool {
+    path(directory).exists()
+}
+
 pub(super) fn discard(directory: &Path) -> Result<()> {
     directory::remove(&path(directory))
 }

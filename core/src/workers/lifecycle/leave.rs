@@ -34,7 +34,7 @@ impl Inner {
             }
         }
         self.retired.set();
-        let is_last = self.is_last(node);
+        let is_last = self.is_last(node) || is_only_holder(node, &catalog) && self.proves_last(node);
         if is_last {
             node.peek(|live| live.engine.keep_ended_caches());
         }
@@ -54,8 +54,7 @@ impl Inner {
             voter.outlast_lease(node);
         }
         self.enter_gate(node)?;
-        let has_entries = || catalog.caches().iter().any(|cache| cache.stats().is_ok_and(|stats| stats.entries > 0));
-        if is_supervised && !self.is_last(node) && other_workers(node)?.is_empty() && has_entries() {
+        if is_supervised && is_only_holder(node, catalog) && !self.proves_last(node) {
             self.await_successor(node)?;
         }
         let is_shared = || {
@@ -107,7 +106,7 @@ impl Inner {
         if let Some(last_departure) = Slots::of(directory).last_departure()?.filter(|_| is_last) {
             saved = saved_caches::save(node, directory, last_departure);
             // A worker may have started without the gate.
-            if !self.is_last(node) {
+            if saved_caches::exist(directory) && !self.proves_last(node) {
                 saved_caches::discard(directory)?;
             }
         }
@@ -117,4 +116,10 @@ impl Inner {
         }
         saved.map_err(|error| Error { text: format!("its caches are lost: {}", error.text), ..error })
     }
+}
+
+/// Whether this worker has cache entries, and no other worker to give them to.
+fn is_only_holder(node: &Arc<Shared>, catalog: &Catalog) -> bool {
+    other_workers(node).is_ok_and(|others| others.is_empty())
+        && catalog.caches().iter().any(|cache| cache.stats().is_ok_and(|stats| stats.entries > 0))
 }

@@ -138,7 +138,7 @@ impl Inner {
         if other_workers(node)?.is_empty() {
             self.set_command(node, |command| (command == Command::Standby).then_some(Command::Alone));
         }
-        let saved = saved.filter(|_| self.is_last(node));
+        let saved = saved.filter(|_| self.proves_last(node));
         saved_caches::discard(&settings.directory)?;
         if let Some(Err(error)) = saved.map(|saved| saved.restore(&catalog.caches())) {
             node.warn(format!("the caches have not been restored completely: {}", error.text));
