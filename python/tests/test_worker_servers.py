@@ -18,11 +18,21 @@ from servers import reserved_port
 from web_server import Server
 
 APP = """
-import contextlib, json, os
+import contextlib, json, os, signal, sys, threading, time
 import bruit, bruit.jobs
 
 node = bruit.worker("state", quorum_lease="1s", profile="local", edition=int(os.environ.get("EDITION", 1)))
 PAGES = [f"/{number}" for number in range(100)]
+
+# granian's main thread waits without a timeout, so it misses a signal that arrives just as the wait begins.
+def wake_main_thread():
+    while True:
+        time.sleep(1)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGURG)
+
+if "granian" in sys.modules:
+    signal.signal(signal.SIGURG, lambda *_: None)
+    threading.Thread(target=wake_main_thread, daemon=True).start()
 
 @bruit.jobs.every(node, "200ms")
 def tick():
