@@ -14,6 +14,7 @@ import sys
 from typing import Any
 
 import psutil
+from conftest import until
 
 
 class Server(http.client.HTTPConnection):
@@ -32,8 +33,9 @@ class Server(http.client.HTTPConnection):
             "pyuwsgi": pathlib.Path(sys.executable).with_name("pyuwsgi"),
         }
         program = [str(scripts[command[0]])] if command[0] in scripts else ["-m", command[0]]
+        hook = ["--hook-accepting", "print:"] if command[0] == "pyuwsgi" else []
         self._process = subprocess.Popen(
-            [sys.executable, *program, *command[1:]],
+            [sys.executable, *program, *command[1:], *hook],
             cwd=folder,
             env={**os.environ, **environment},
             stdout=self._log,
@@ -60,7 +62,13 @@ class Server(http.client.HTTPConnection):
         finally:
             self.close()
 
+    def _takes_signals(self) -> bool:
+        """A uWSGI worker ignores signals while it loads the application, and the master then waits for it forever."""
+        said = (self._folder / "output").read_text()
+        return said.count("spawned uWSGI worker") == said.count("(accepting)")
+
     def reload(self) -> None:
+        until(self._takes_signals, 90)
         self._process.send_signal(signal.SIGHUP)
 
     def __enter__(self) -> Server:
@@ -70,8 +78,9 @@ class Server(http.client.HTTPConnection):
         # On Windows this kills the server, and there is no process group in which to find its workers afterwards.
         has_orphans = sys.platform == "win32" and self._process.poll() is None
         orphans = psutil.Process(self._process.pid).children(recursive=True) if has_orphans else []
-        self._process.terminate()
         try:
+            until(self._takes_signals, 90)
+            self._process.terminate()
             self._process.wait(timeout=30)
         finally:
             for orphan in orphans:
