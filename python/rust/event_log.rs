@@ -157,8 +157,9 @@ impl EventLog {
         Ok(self.log()?.catch_up_stall())
     }
 
-    fn __len__(&self) -> PyResult<usize> {
-        Ok(usize::try_from(self.log()?.len()).unwrap_or(usize::MAX))
+    fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
+        let log = self.log()?;
+        Ok(usize::try_from(py.detach(|| log.try_len()).or_raise()?).unwrap_or(usize::MAX))
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {

@@ -221,6 +221,7 @@ impl Log {
                 client.cursors.insert(cursor.place, cursor.clone());
             }
             &Reply::Page { events, .. } | &Reply::Opened { events, .. } => client.events = events,
+            Reply::Stats(stats) => client.events = stats.events,
             _ => {}
         }
         Some(reply)

@@ -294,7 +294,7 @@ impl EventLog {
     /// than appending them one by one.
     ///
     /// The batch is atomic: after an error or a crash, the log has all of it or none. Other members deliver it only
-    /// once they have all of it, within the limits given in `docs/guides/event-log.md`.
+    /// once they have all of it, within the limits given in `docs/reference/replication.md`.
     pub fn append_all(&self, events: &[(&str, &[u8])]) -> Result<u64> {
         self.0.check()?;
         self.append_confirmed(events, None).map(|(last, _)| last)
@@ -516,10 +516,14 @@ impl EventLog {
         self.0.log.is_ordered
     }
 
-    /// Returns the approximate number of events in this replica. A client has the store's count as of its last read;
-    /// [`EventLog::stats`] asks a store.
+    /// Like [`EventLog::try_len`], but returns a client's last known count if no store answers.
     pub fn len(&self) -> u64 {
-        self.0.log.read(Log::events)
+        self.try_len().unwrap_or_else(|_| self.0.log.read(Log::events))
+    }
+
+    /// Returns the approximate number of retained events. A client asks a store, and blocks for up to `store_timeout`.
+    pub fn try_len(&self) -> Result<u64> {
+        if self.0.log.read(Log::is_client) { Ok(self.stats()?.events) } else { Ok(self.0.log.read(Log::events)) }
     }
 
     pub fn is_empty(&self) -> bool {

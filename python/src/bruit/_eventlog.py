@@ -66,10 +66,7 @@ class EventLogBase:
         return f"<bruit.EventLog {self._log.name!r} of {self._node!r}>"
 
     def __len__(self) -> int:
-        """Return the approximate number of events that this member retains.
-
-        A client has the store's count as of its last read. `stats` asks a store.
-        """
+        """Return the approximate number of events that this member retains. A client asks a store, as `stats` does."""
         return len(self._log)
 
     def __bool__(self) -> bool:
@@ -203,7 +200,7 @@ class EventLogBase:
         return None if raw is None else LogEvent(self._log, None, raw)
 
     def stats(self) -> LogStats:
-        """Describe this member's replica as it is now."""
+        """Describe this member's replica as it is now. A client asks a store."""
         return LogStats(*self._log.stats())
 
     def readers(self) -> list[ReaderStats]:
