@@ -98,7 +98,7 @@ impl Ledger {
     }
 }
 
-fn map_id() -> CollectionId {
+pub(super) fn map_id() -> CollectionId {
     collection_id(MAP.0, MAP.2, MAP.1)
 }
 

@@ -5,9 +5,11 @@
 //! |---|---|
 //! | `faults` | what happens to the machines, and what the operator does |
 //! | `clients` | what the clients do, and the invariants that they check |
+//! | `parting` | what clients report when they outlive the stores |
 
 mod clients;
 mod faults;
+mod parting;
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -137,7 +139,7 @@ impl Trial {
             self.empty_during_a_change()?;
             self.check_everything()?;
         }
-        Ok(())
+        self.leave_after_the_stores()
     }
 
     fn attach(&mut self, i: NodeIndex) {
