@@ -46,6 +46,16 @@ def until(condition: Callable[[], Any], timeout: float = 10.0) -> Any:
     return value
 
 
+@contextlib.contextmanager
+def flocked(path: Path) -> Iterator[None]:
+    """Hold a file's lock as a node would. Raises `BlockingIOError` if it is taken."""
+    import fcntl
+
+    with path.open("a") as file:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for name, is_met in (("unix", os.name == "posix"), ("linux", sys.platform == "linux"), ("native", not WINE)):
         if not is_met and (mark := item.get_closest_marker(name)):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import concurrent.futures
+import contextlib
 import shutil
 
 import bruit
 import pytest
-from conftest import until
+from conftest import flocked, until
 
 PAGES = {f"/{number}": b"%d" % number for number in range(1000)}
 
@@ -76,6 +78,25 @@ def test_nothing_is_saved_while_a_suspended_worker_may_serve_again(tmp_path, scr
         node.wait_for(lambda members: "worker-1" not in [member.name for member in members.alive], timeout=90)
         node.cache("pages", timeout=60).set_many(PAGES)
     assert not (tmp_path / "caches").exists()
+
+
+@pytest.mark.unix("flock")
+def test_entries_are_saved_although_a_voter_that_has_moved_is_still_listed(tmp_path):
+    node = bruit.worker(tmp_path, edition=2)
+    node.cache("pages", timeout=60).set_many(PAGES)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        with flocked(listing := tmp_path / "addresses/former-voter.bruit-node"):
+            listing.write_text("127.0.0.1:1")
+            left = pool.submit(node.__exit__, None, None, None)
+            until(lambda: is_locked(tmp_path / "gate"), 60)
+        left.result()
+    assert read(tmp_path, 2) == PAGES
+
+
+def is_locked(path):
+    with contextlib.suppress(BlockingIOError), flocked(path):
+        return False
+    return True
 
 
 def test_a_killed_worker_causes_no_error_and_no_miss_with_two_copies(tmp_path, script, edition):

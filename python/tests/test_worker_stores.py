@@ -9,7 +9,7 @@ import tarfile
 import bruit
 import pytest
 from agents import CALM, KEY, LINUX
-from conftest import until
+from conftest import flocked, until
 from servers import reserved_port
 
 RELEASED = pathlib.Path(__file__).parents[2] / "tests/compat/0.1.2/stored/workers.tar.gz"
@@ -45,6 +45,7 @@ def test_only_the_voter_holds_data(tmp_path):
         for node in nodes:
             node.log("orders").append(bytes(100_000))
             node.map("stock").put(node.name, "1").wait("majority", timeout=60)
+        assert [len(node.log("orders")) for node in nodes] == [3, 3, 3]
         assert [node.stats()["event_log_bytes"] for node in nodes] == [0, 0, 0]
     assert size(tmp_path) - size(tmp_path / "voter") < 1000
     # A program that names no edition gets the directory's.
@@ -78,6 +79,13 @@ def test_a_client_reports_no_loss_of_confirmed_writes_if_the_store_has_stopped_f
         store.leave(60)
         store.stop()
     assert "b: map" not in caplog.text and "b: log" not in caplog.text
+
+
+def test_a_tilde_does_not_become_a_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(bruit.InvalidError, match="only a shell expands ~"):
+        worker("~/shop")
+    assert not [*tmp_path.iterdir()]
 
 
 def test_reconfiguring_a_worker_keeps_its_key_and_tag(tmp_path):
@@ -127,6 +135,26 @@ def test_a_directory_is_converted_only_once_its_older_workers_have_gone(tmp_path
             until(lambda: is_converted(tmp_path), 90)
             until(lambda: "plums" in client.map("stock"), 60)
             assert sorted(events(client)) == [b"both", b"last", b"old"]
+
+
+@pytest.mark.unix("SIGSTOP and flock")
+def test_a_stop_interrupts_an_import_that_a_later_worker_completes(tmp_path, script):
+    with worker(tmp_path, edition=1) as node:
+        node.log("orders").append(b"old")
+    with worker(tmp_path):
+        until((tmp_path / "edition").exists, 90)
+    (tmp_path / "names").mkdir(mode=0o700, exist_ok=True)
+    with flocked(tmp_path / "names/import"):
+        (host := script(HOST, str(tmp_path))).expect("up", 90)
+        node = worker(tmp_path, log_level=50)
+        host.pause()
+    until(lambda: "worker-0" in [member.name for member in node.members()], 90)  # The slot's node has started.
+    node.stop(timeout=20)
+    host.kill()
+    assert (tmp_path / "slots/0/data").is_dir()
+    with worker(tmp_path) as node:
+        until(lambda: is_converted(tmp_path), 90)
+        assert sorted(events(node)) == [b"first", b"old"]
 
 
 def test_a_slot_with_data_outside_the_catalog_is_kept(tmp_path):

@@ -1,4 +1,4 @@
-//! The workers' directory: who may own it, its key, and its small files and locks.
+//! The workers' directory: its owner, its key, and its small files and locks.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -27,7 +27,7 @@ pub(super) fn open(node: &Arc<Shared>, directory: &Path) -> Result<()> {
     vet(node, directory)
 }
 
-/// Whoever has the key, or can plant one, can make the Python backends unpickle any data.
+/// Any user that can read or replace the key can make the Python backends unpickle any data.
 pub(super) fn vet(node: &Arc<Shared>, path: &Path) -> Result<()> {
     match private::vet(path).map_err(failed("check the permissions of", path))? {
         Trust::Private => Ok(()),

@@ -77,6 +77,9 @@ impl Settings {
         let is_alone = config.quorum.is_empty() && config.seeds.is_empty();
         let has_stores = config.behaviour().converts_workers || conversion::is_done(&directory);
         check(config, is_alone, has_stores)?;
+        if has_stores && !directory.exists() && directory.iter().any(|part| part == "~") {
+            return Err(invalid(format!("{}: only a shell expands ~; pass the full path", directory.display())));
+        }
         let machine = match config.name.as_str() {
             "" if is_alone => "worker".into(),
             "" => interfaces::full_hostname(),

@@ -4,7 +4,7 @@
 //! at a reload. A durable voter is its directory, not its process. When its worker exits or crashes, another one
 //! restarts it, and neither the voters nor the stores change.
 //!
-//! A restarted voter counts all leases anew. If it kept moving, it would never begin to grant locks in a new directory,
+//! A restarted voter restarts the timers of all leases. If it kept moving, it would never begin to grant locks in a new directory,
 //! nor free those of a worker that crashed with it. So after either event, one worker keeps it for a whole lease. The
 //! file `due` has the time of such an event, and `clean` shows that the last worker has stopped the voter.
 
