@@ -1,7 +1,8 @@
 """Measures a workers' directory of edition 2: `make bench-workers`. It needs Linux, and redis-server or valkey-server in PATH.
 
 huey: three producers enqueue tasks one at a time, and a consumer with two threads runs them and stores their results. CPU time
-sums all processes, including the server, which fsyncs every write as bruit does.
+sums all processes, including the server, which fsyncs every write as bruit does. Two more runs bound what a cheaper result store
+could gain: their consumer stores only the result that ends a producer's round, or their workers never open a queue.
 move: the longest confirmed append at a client while the worker that runs the store exits, or is killed.
 disk: the directory's size after each worker has read a log of 20 MB.
 """
@@ -27,19 +28,23 @@ TASKS, PRODUCERS, IDLE_SECONDS = 1000, 3, 5
 
 APPLICATION = """
 import sys, huey, huey.consumer, bruit, bruit.huey
-role, place = sys.argv[1:]
+role, place, kept = sys.argv[1:]
 if place.isdecimal():
     queue = huey.RedisHuey("bench", host="127.0.0.1", port=int(place))
 else:
     bruit.worker(place, edition=2, quorum_lease="1s")
     queue = bruit.huey.BruitHuey("bench", directory=place)
-add = queue.task()(lambda a, b: a + b)
+add = queue.task()(lambda a, b: a + b if a >= 0 else None)  # huey does not store None.
+if kept == "nothing":
+    for line in sys.stdin:
+        print(flush=True)
 if role == "consumer":
-    print(flush=True)
+    print(input(), flush=True)
     queue.create_consumer(workers=2).run()
 for line in sys.stdin:
-    results = [add(n, 1) for n in range(int(line))]
-    assert results[-1].get(blocking=True, timeout=120) == len(results)
+    for n in range(1, int(line)):
+        add(n if kept == "results" else -n, 1)
+    assert add(2, 3).get(blocking=True, timeout=120) == 5
     print(flush=True)
 """
 
@@ -73,7 +78,7 @@ def cpu_seconds(processes: list[Process]) -> float:
     return sum(time.clock_gettime(~process.pid << 3 | 2) for process in processes)  # as clock_getcpuclockid
 
 
-def huey(server: str | None) -> tuple[float, float]:
+def huey(server: str | None, kept: str = "results") -> tuple[float, float]:
     """Returns the CPU seconds for the tasks, and the idle share of a core."""
     with tempfile.TemporaryDirectory() as place, contextlib.ExitStack() as stack:
         others = []
@@ -83,10 +88,13 @@ def huey(server: str | None) -> tuple[float, float]:
             durable = ("--appendonly", "yes", "--appendfsync", "always", "--dir", place)
             others.append(stack.enter_context(running(server, "--bind", "127.0.0.1", "--port", port, *durable)))
             assert others[0].stdout and any("Ready to accept" in line for line in others[0].stdout)
-        start = [sys.executable, "-c", APPLICATION]
-        others.append(stack.enter_context(running(*start, "consumer", port if server else place)))
+
+        def start(role: str) -> Process:
+            return stack.enter_context(running(sys.executable, "-c", APPLICATION, role, port if server else place, kept))
+
+        others.append(start("consumer"))
         ask(others[-1:])
-        producers = [stack.enter_context(running(*start, "producer", port if server else place)) for _ in range(PRODUCERS)]
+        producers = [start("producer") for _ in range(PRODUCERS)]
         ask(producers, 10)
         began = cpu_seconds(others + producers)
         ask(producers, -(-TASKS // PRODUCERS))
@@ -136,10 +144,12 @@ def main() -> None:
         server = (
             shutil.which("redis-server") or shutil.which("valkey-server") or sys.exit("install redis-server or valkey-server")
         )
-        rounds = [(*huey(None), *huey(server)) for _ in range(arguments.rounds)]
-        busy, idle, their_busy, their_idle = map(statistics.median, zip(*rounds))
+        rounds = [(*huey(None), *huey(server), huey(None, "tasks")[0], huey(None, "nothing")[1]) for _ in range(arguments.rounds)]
+        busy, idle, their_busy, their_idle, least_busy, least_idle = map(statistics.median, zip(*rounds))
         print(f"CPU for {TASKS} huey tasks: {busy:.2f} s, with the server {their_busy:.2f} s; ratio {busy / their_busy:.2f}")
+        print(f"  without storing results: {least_busy:.2f} s; ratio {least_busy / their_busy:.2f}")
         print(f"idle CPU: {idle:.2%} of a core, with the server {their_idle:.2%}; ratio {idle / their_idle:.1f}")
+        print(f"  the workers without huey: {least_idle:.2%}; ratio {least_idle / their_idle:.1f}")
     if arguments.only in (None, "move"):
         with tempfile.TemporaryDirectory() as directory:
             fill(directory, arguments.megabytes)
