@@ -80,7 +80,7 @@ help:
 	@echo 'make bench-network bruit, etcd and NATS on slow and lossy links, a quarter of an hour, as root; ARGS=--help lists the options'
 	@echo 'make bench-scaling maps, logs, stores and locks among 10 to 1,000 simulated members, about 25 minutes'
 	@echo 'make figures       regenerates the published figures from bench/results'
-	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above docs/design/performance.md'
+	@echo 'make counts        instruction counts of the hot paths; fails at 10 % above bench/results/bruit.md'
 	@echo 'make papers        the experiments of the papers, scaled down; make papers-full runs them at full size'
 	@echo
 	@echo 'make install       the library, headers, pkg-config and CMake files, to DESTDIR=$(DESTDIR) PREFIX=$(PREFIX)'

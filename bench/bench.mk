@@ -1,4 +1,4 @@
-# Benchmarks, simulations and soaks; see docs/design/performance.md. Included by the Makefile.
+# Benchmarks, simulations and soaks; see bench/results/README.md. Included by the Makefile.
 
 .PHONY: sim figures bench papers papers-full counts soak soak-features \
         $(addprefix bench-,peers regression servers memory lease consensus queues web workers stores network scaling)
@@ -68,8 +68,9 @@ bench-stores: build/bench/wheel build/bench/stores/installed
 
 NETWORK_PATH := bench/side_by_side:bench/figures:bench/servers:bench:tests
 
-bench-network: build/bench/wheel
+bench-network: $(VENV)/tested-with build/bench/wheel
 	@PYTHONPATH=build/bench/python:$(NETWORK_PATH) $(BIN)/python -m network $(ARGS)
+	@$(FIGURES) write
 
 SIM_BENCH = $(CARGO) bench --quiet --package bruit-sim
 

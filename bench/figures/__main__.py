@@ -1,4 +1,4 @@
-"""Runs the benchmarks of `make bench`, and generates docs/design/performance.md's tables and the README's headline figures.
+"""Runs the benchmarks of `make bench`, and generates the tables of bench/results, their summary and the README's headline.
 
 run [NAME...]       print the results
 record [NAME...]    also store them in bench/results/figures.json and update the pages; needs an idle machine

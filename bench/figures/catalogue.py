@@ -1,6 +1,6 @@
-"""The benchmarks of `make bench`, and the figures that docs/design/performance.md takes from their output.
+"""The benchmarks of `make bench`, and the figures that bench/results/bruit.md takes from their output.
 
-A workload that docs/design/comparison.md measures has no figure here, so that the manual states each figure once.
+A workload that bench/results/peers.md measures has no figure here, so that each figure is stated once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The comparisons with servers: their systems and their rows in docs/design/performance.md."""
+"""The comparisons with servers: their systems and their rows in bench/results/servers.md."""
 
 from __future__ import annotations
 

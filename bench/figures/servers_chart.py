@@ -5,7 +5,7 @@ from __future__ import annotations
 import pathlib
 
 from samples import Trouble, number
-from servers_table import advantage, overlaps, recorded
+from servers_table import recorded, standing
 
 CHART = pathlib.Path(__file__).resolve().parents[2] / "docs" / "images" / "servers.svg"
 WINS, LOSES = "#0072B2", "#D55E00"
@@ -19,9 +19,9 @@ def draw(path: pathlib.Path = CHART) -> None:
         raise Trouble(f"{path.name} was not redrawn: install matplotlib") from None
     panels = {
         comparison.title: [
-            (row.title(results.size), found[0], comparison.systems[found[1]], overlaps(results, row, found[1]))
+            (row.title(results.size), found.advantage, comparison.systems[found.rival], found.overlaps)
             for row in reversed(comparison.rows)
-            if (found := advantage(results, row))
+            if (found := standing(results, row))
         ]
         for comparison, results in recorded()
     }

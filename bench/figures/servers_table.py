@@ -1,16 +1,18 @@
-"""The results of the comparisons with servers, and their blocks in docs/design/performance.md."""
+"""The results of the comparisons with servers, and their blocks in bench/results/servers.md."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from samples import Results, Trouble, number
+from samples import Results, Trouble
 from servers_catalogue import COMPARISONS, FLOOR, RESULTS, Comparison, Row
+from standing import Standing
 from table import build_name, cell, filled
 from this_machine import require_publishable
 
 UNRECORDED = "No run has been recorded."
 LEASE_SOAK = RESULTS / "lease-soak.json"
+NETWORK = RESULTS / "network.json"
 
 
 @dataclass
@@ -34,32 +36,16 @@ def recorded() -> list[tuple[Comparison, ServerResults]]:
 
 def server_blocks() -> dict[str, list[str]]:
     blocks = {comparison.name: [UNRECORDED] for comparison in COMPARISONS}
-    blocks |= {comparison.name: table(comparison, results) for comparison, results in recorded()}
-    return blocks | {"lease-soak": lease_soak(ServerResults.load(LEASE_SOAK))}
+    return blocks | {comparison.name: table(comparison, results) for comparison, results in recorded()}
 
 
-def advantage(results: ServerResults, row: Row) -> tuple[float, str] | None:
-    """How many times better bruit's median is than the best server's, and that server. None if a trial failed."""
-    systems = results.samples.get(row.workload, {}).keys() - {FLOOR}
-    medians = {name: found.median for name in systems if (found := results.summary(row.workload, name, row.figure))}
-    ours = medians.pop("bruit", None)
-    if not ours or not medians or row.workload in results.failures:
+def standing(results: ServerResults, row: Row) -> Standing | None:
+    """bruit beside the best server of a row. None if a trial failed."""
+    if row.workload in results.failures:
         return None
-    return min((ours / theirs if row.figure == "per_second" else theirs / ours, name) for name, theirs in medians.items())
-
-
-def overlaps(results: ServerResults, row: Row, server: str) -> bool:
-    """Whether the difference to that server is smaller than the spread of the rounds."""
-    ours, theirs = (results.summary(row.workload, name, row.figure) for name in ("bruit", server))
-    return bool(ours and theirs and ours.least <= theirs.most and theirs.least <= ours.most)
-
-
-def verdict(results: ServerResults, row: Row) -> str:
-    if not (found := advantage(results, row)):
-        return ""
-    factor, best = found
-    text = f"**{number(factor)}, loses**" if factor < 1 else number(factor)
-    return f"{text}, overlaps" if overlaps(results, row, best) else text
+    systems = results.samples.get(row.workload, {}).keys() - {FLOOR}
+    summaries = {name: results.summary(row.workload, name, row.figure) for name in systems}
+    return Standing.among(summaries, more_is_better=row.figure == "per_second")
 
 
 def table(comparison: Comparison, results: ServerResults) -> list[str]:
@@ -71,7 +57,7 @@ def table(comparison: Comparison, results: ServerResults) -> list[str]:
         cells = [
             "failed" if name in failed else cell(results.summary(row.workload, name, row.figure)) for name in comparison.systems
         ]
-        cells.append(verdict(results, row))
+        cells.append(found.verdict if (found := standing(results, row)) else "")
         if has_floor:
             cells.append(cell(results.summary(row.workload, FLOOR, row.figure)))
         if any(cells):

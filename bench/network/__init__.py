@@ -1,4 +1,4 @@
-"""`make bench-network`: three members on links with delay, loss and limited rates. docs/design/performance.md has the method.
+"""`make bench-network`: three members on links with delay, loss and limited rates. bench/results/servers.md has the method.
 
     __main__   the command line: runs each workload on each link
     workloads  what is timed

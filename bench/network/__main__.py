@@ -2,7 +2,7 @@
 
 It needs root on Linux, /dev/net/tun, util-linux and iproute2.
 
-A complete run on an idle machine is recorded in bench/results and published in docs/design/performance.md. Every run is saved as
+A complete run on an idle machine is recorded in bench/results and published in bench/results/servers.md. Every run is saved as
 build/network.json.
 """
 
@@ -20,7 +20,7 @@ from packages import BUILT, fetch
 from publish import ROOT
 from running import leave_nobody_behind
 from samples import Figures, Trouble
-from servers_table import ServerResults
+from servers_table import NETWORK, ServerResults
 from this_machine import this_machine, wait_until_idle
 
 from . import report
@@ -48,7 +48,7 @@ def main() -> int:
         print(f"not recorded: {reason}")
     else:
         report.record(results)
-        print(f"recorded in {report.RECORDED}")
+        print(f"recorded in {NETWORK}")
     return 1 if results.failures else 0
 
 

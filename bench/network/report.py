@@ -1,17 +1,15 @@
-"""The results of `make bench-network`, and their block in docs/design/performance.md."""
+"""The results of `make bench-network`, and their block in bench/results/servers.md."""
 
 from __future__ import annotations
 
-from publish import PERFORMANCE, ROOT, with_blocks
+from publish import SERVERS, with_blocks
 from samples import Figures, number
-from servers_table import UNRECORDED, ServerResults, provenance
+from servers_table import NETWORK, UNRECORDED, ServerResults, provenance
 from table import filled
 from this_machine import is_idle
 
 from .emulator import Link
 from .workloads import WORKLOADS, Workload
-
-RECORDED = ROOT / "bench" / "results" / "network.json"
 
 # The rounds on each link. Short trials depend on scheduling, and long ones mostly on the number of round trips.
 LINKS = {Link(1, 0): 3, Link(50, 0): 3, Link(50, 1): 1, Link(10, 0, 256): 1}
@@ -48,13 +46,13 @@ def why_not_recorded(results: ServerResults) -> str | None:
 
 
 def record(results: ServerResults) -> None:
-    results.save(RECORDED)
-    PERFORMANCE.write_text(expected_page(), encoding="utf-8")
+    results.save(NETWORK)
+    SERVERS.write_text(expected_page(), encoding="utf-8")
 
 
 def expected_page() -> str:
-    lines = table(ServerResults.load(RECORDED)) if RECORDED.exists() else [UNRECORDED]
-    return with_blocks(PERFORMANCE.read_text(encoding="utf-8"), {"network": lines})
+    lines = table(ServerResults.load(NETWORK)) if NETWORK.exists() else [UNRECORDED]
+    return with_blocks(SERVERS.read_text(encoding="utf-8"), {"network": lines})
 
 
 def table(results: ServerResults) -> list[str]:

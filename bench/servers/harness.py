@@ -1,4 +1,4 @@
-"""Runs a comparison with servers in interleaved rounds. docs/design/performance.md describes the method.
+"""Runs a comparison with servers in interleaved rounds. bench/results/servers.md describes the method.
 
 Only a full run without a failed trial, on an idle machine, is recorded in bench/results and published on that page.
 Other runs stay in build/servers.
@@ -133,7 +133,7 @@ class Benchmark:
         results.save(self.comparison.path)
         write_pages()
         draw()
-        print(f"published {self.comparison.path.name} in docs/design/performance.md")
+        print(f"published {self.comparison.path.name} in bench/results/servers.md")
 
 
 def now() -> str:

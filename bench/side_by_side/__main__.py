@@ -2,7 +2,7 @@
 
 Builds or installs each library under build/peers (about 15 minutes the first time), measures, prints tables, and saves
 build/peers/NAME.json. Only a complete run on an idle machine, in which bruit passes every trial, is recorded in bench/results and
-published in docs/design/comparison.md.
+published in bench/results/peers.md.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from this_machine import require_publishable, this_machine, wait_until_idle
 from works import FOOTPRINT, TABLES, WORKS
 
 RESULTS = ROOT / "bench" / "results"
-PAGE = ROOT / "docs" / "design" / "comparison.md"
+PAGE = RESULTS / "peers.md"
 PICTURE = ROOT / "docs" / "images" / "peers"
 
 
@@ -83,7 +83,7 @@ def main() -> int:
     parser.add_argument("--resume", metavar="FILE", type=pathlib.Path, help=text)
     parser.add_argument("--no-variants", action="store_true", help="run default configurations only")
     parser.add_argument("--page", metavar="FILE", type=pathlib.Path, help="only regenerate the page from this results file")
-    parser.add_argument("--no-page", action="store_true", help="leave docs/design/comparison.md as it is")
+    parser.add_argument("--no-page", action="store_true", help="leave bench/results/peers.md as it is")
     options = parser.parse_args()
     leave_nobody_behind()
     if options.page:

@@ -1,4 +1,4 @@
-"""Generates docs/design/comparison.md from a results file."""
+"""Generates bench/results/peers.md from a results file."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def opening(results: Results, source: str) -> list[str]:
     paragraph = (
         "bruit and other gossip libraries run the same workloads on one machine. Each cell is the median of the rounds, with the "
         "range in brackets. Any result that beats bruit's by more than 1 % is listed above its table. **Only ratios carry over "
-        "to other machines.** [performance.md](performance.md) has the figures that only bruit's own benchmarks measure."
+        "to other machines.** [Performance](../../docs/design/performance.md) summarizes these results."
     )
-    picture = "![Bar charts of six results, best first](../images/peers.png)"
+    picture = "![Bar charts of six results, best first](../../docs/images/peers.png)"
     command = "make bench-peers ARGS=--quick" if results.quick else "make bench-peers"
     machine = "; ".join(f"{key}: {value}" for key, value in results.machine.items())
     points = [

@@ -12,11 +12,11 @@ from works import TABLES, Column
 # Work, figure, and a title that explains the figure on its own.
 PANELS = (
     ("join-50", "seconds", "50 nodes join, s"),
-    ("detect-50", "all_s", "a death is known to 50, s"),
+    ("detect-50", "all_s", "50 nodes detect a crash, s"),
     ("broadcast-10", "p50_ms", "broadcast to 10, p50, ms"),
-    ("broadcast-10", "per_second", "broadcasts to 10 a second"),
-    ("broadcast-10", "cpu_us", "broadcast: CPU each, µs"),
+    ("broadcast-10", "per_second", "broadcasts per second"),
     ("idle-100", "cpu_percent", "idle, 100 nodes: CPU, %"),
+    ("idle-100", "resident_kb", "idle, 100 nodes: RSS, kB"),
 )
 COLOR, OUR_COLOR = "#B0B0B0", "#0072B2"
 
@@ -31,7 +31,7 @@ def draw(results: Results, base: pathlib.Path) -> list[pathlib.Path]:
     figure = matplotlib.figure.Figure(figsize=(10, 7.2), layout="constrained")
     for axes, (work, name, title) in zip(figure.subplots(2, 3).flat, PANELS):
         panel(axes, results, column(work, name), title)
-    figure.suptitle("bruit and its peers: median, least and most of the rounds; logarithmic", fontsize=11)
+    figure.suptitle("bruit and other gossip libraries: median and range of the rounds, on logarithmic axes", fontsize=11)
     base.parent.mkdir(parents=True, exist_ok=True)
     written = [base.with_suffix(ending) for ending in (".png", ".svg")]
     # The same results give the same file: it has no date, and its text stays text.

@@ -12,9 +12,12 @@ sys.path[:0] = [str(BENCH / "figures"), str(BENCH / "side_by_side")]
 import measure  # noqa: E402
 import page  # noqa: E402
 import publish  # noqa: E402
+import summary  # noqa: E402
 import this_machine  # noqa: E402
 from catalogue import BENCHMARKS, FIGURES  # noqa: E402
 from samples import Results, Trouble  # noqa: E402
+from servers_catalogue import MEMORY  # noqa: E402
+from servers_table import ServerResults  # noqa: E402
 
 # Excerpts in the format of each benchmark, with rows that a careless pattern would match first.
 OUTPUT = """\
@@ -63,15 +66,39 @@ PARSED = {
 }
 
 
-@pytest.mark.parametrize("path", [publish.PERFORMANCE, publish.README], ids=lambda path: path.name)
+@pytest.mark.parametrize("path", publish.PAGES, ids=lambda path: path.name)
 def test_the_page_matches_the_results_files(path: pathlib.Path) -> None:
     assert path.read_text(encoding="utf-8") == publish.expected(path), "run `make figures`"
 
 
 def test_the_comparison_matches_its_results_file() -> None:
-    source = publish.comparison_source()
+    source = publish.peers_source()
     generated = page.page(Results.load(publish.ROOT / source), source)
-    assert publish.COMPARISON.read_text(encoding="utf-8") == generated, f"run `make bench-peers ARGS='--page {source}'`"
+    assert publish.PEERS.read_text(encoding="utf-8") == generated, f"run `make bench-peers ARGS='--page {source}'`"
+
+
+def test_the_summary_of_the_libraries_has_the_best_rival_and_every_loss() -> None:
+    results = Results("", {}, 1, quick=False, entrants=Results.load(publish.ROOT / publish.peers_source()).entrants)
+    for name, seconds, cpu in ("bruit", 1.0, 1.0), ("bruit (Python)", 0.5, 0.5), ("foca", 3.0, 2.0), ("serf", 4.0, 2.0):
+        results.add("join-50", name, {"seconds": seconds, "cpu_ms_a_node": cpu})
+    for name, deaths, stall in ("bruit", 2.0, 9.0), ("foca", 0.0, 1.0):
+        results.add("busy", name, {"false_deaths": deaths, "longest_stall_s": stall})
+    win, loss = summary.peers_table(results)[2:]
+    assert win == "| 50 nodes join, s | 1.00 | foca: 3.00 | 3.00 |"
+    assert loss.startswith("| False deaths") and loss.endswith("| 2.00 | foca: 0 | **0, loses** |")
+
+
+def test_the_summary_of_the_servers_has_a_minor_row_only_if_it_is_lost_and_no_failover_time() -> None:
+    results = ServerResults("", {}, 1, quick=False)
+    for name, value in ("bruit", 2.0), ("redis", 4.0), ("nats", 8.0):
+        results.add("put", name, {"longest_ms": value})
+        results.add("see", name, {"p50_ms": value, "p99_ms": 1 / value})
+        results.add("killed", name, {"p50_ms": value})
+    assert summary.servers_table(MEMORY, results)[2:] == [
+        "| Write → seen by two others, p50, ms | 2.00 | Redis: 4.00 | 2.00 |",
+        "| Write → seen by two others, p99, ms | 0.500 | NATS: 0.125 | **0.250, loses** |",
+    ]
+    assert summary.failover_beside_servers([(MEMORY, results)])[2].endswith("| 2.00 (Redis) |")
 
 
 def test_the_results_file_has_exactly_the_figures_of_the_catalogue() -> None:

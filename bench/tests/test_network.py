@@ -97,13 +97,13 @@ def test_only_a_complete_default_run_on_an_idle_machine_is_recorded() -> None:
 
 
 def test_recording_generates_the_table(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    page = tmp_path / "performance.md"
-    page.write_bytes(report.PERFORMANCE.read_bytes())
-    monkeypatch.setattr(report, "PERFORMANCE", page)
-    monkeypatch.setattr(report, "RECORDED", tmp_path / "network.json")
+    page = tmp_path / "servers.md"
+    page.write_bytes(report.SERVERS.read_bytes())
+    monkeypatch.setattr(report, "SERVERS", page)
+    monkeypatch.setattr(report, "NETWORK", tmp_path / "network.json")
     report.record(complete_run())
     assert "\n".join(report.table(complete_run())) in page.read_text(encoding="utf-8")
 
 
 def test_the_page_matches_the_recorded_run() -> None:
-    assert report.PERFORMANCE.read_text(encoding="utf-8") == report.expected_page()
+    assert report.SERVERS.read_text(encoding="utf-8") == report.expected_page()

@@ -38,8 +38,8 @@ def check_pages_named_in_source() -> None:
     missing = []
     for path in source_files():
         name = path.relative_to(ROOT).as_posix()
-        if not FROZEN.match(name) and "docs/" in read(path):
-            pages = re.findall(r"(?<![\w/-])(?:\.\./)*(docs/[\w./-]+\.md)\b", read(path))
+        if not FROZEN.match(name) and ".md" in read(path):
+            pages = re.findall(r"(?<![\w/-])(?:\.\./)*((?:docs|bench/results)/[\w./-]+\.md)\b", read(path))
             missing += [f"{page} ({name})" for page in pages if not (ROOT / page).exists()]
     fail_if_any("no such page", missing)
 

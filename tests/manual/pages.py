@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
+RESULTS = ROOT / "bench" / "results"
 OUTSIDE_DOCS = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "examples/README.md", "python/README.md")
 GENERATED = {"build", "target", "__pycache__", "node_modules"}
 
@@ -40,7 +41,7 @@ class Block:
 
 
 def all_pages() -> list[pathlib.Path]:
-    return [*(ROOT / name for name in OUTSIDE_DOCS), *sorted(DOCS.rglob("*.md"))]
+    return [*(ROOT / name for name in OUTSIDE_DOCS), *sorted(DOCS.rglob("*.md")), *sorted(RESULTS.rglob("*.md"))]
 
 
 def blocks(page: pathlib.Path) -> Iterator[Block]:

@@ -80,7 +80,7 @@ fn a_table_is_read_back_from_its_page_and_leaves_the_rest_of_it_alone() {
 
 #[test]
 fn the_kept_table_says_what_made_it() {
-    let page = include_str!("../../../docs/design/performance.md");
+    let page = include_str!("../../../bench/results/bruit.md");
     let kept = Table::read(page);
     assert!(kept.made.starts_with("rustc 1.") && kept.rows.len() > 6, "{kept:?}");
     assert_eq!(kept.put_into(page), page);

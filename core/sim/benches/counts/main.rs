@@ -30,8 +30,7 @@ const COUNTED: &str = "--counted";
 const IF_COMPARABLE: &str = "--if-comparable";
 
 /// The page with the recorded counts. `make check` counts a build with assertions, which has a table of its own.
-const PAGE: &str =
-    if cfg!(debug_assertions) { "core/sim/benches/counts/checked.md" } else { "docs/design/performance.md" };
+const PAGE: &str = if cfg!(debug_assertions) { "core/sim/benches/counts/checked.md" } else { "bench/results/bruit.md" };
 
 const NO_ANSWER: u8 = 2;
 

@@ -1,4 +1,4 @@
-//! The counts that are kept in docs/design/performance.md, and what a run's are beside them.
+//! The counts that are kept in bench/results/bruit.md, and what a run's are beside them.
 
 use std::fmt::Write as _;
 
@@ -99,7 +99,7 @@ fn not_alike(kept: &str, here: &str) -> String {
         "\nNOT COMPARED. The kept counts were made with\n    {kept}\nand these with\n    {here}\n\
          which alone makes counts differ: nothing above is a failure, and nothing has passed. To check a change here:\n    \
          without it: BRUIT_UPDATE=1 make counts\n    \
-         with it:    make counts; git checkout docs/design/performance.md\n"
+         with it:    make counts; git checkout bench/results/bruit.md\n"
     )
 }
 

@@ -300,10 +300,10 @@ impl Last {
     }
 }
 
-/// Puts the tables into the pages of docs/design/papers and into docs/guides/simulator.md, each between its own two marks.
+/// Puts the tables into the pages of bench/results/papers and into docs/guides/simulator.md, each between its own two marks.
 pub fn write_down(tables: &[Table], last: &Last) {
     let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let papers = std::fs::read_dir(docs.join("design/papers")).expect("docs/design/papers is there");
+    let papers = std::fs::read_dir(docs.join("../bench/results/papers")).expect("bench/results/papers is there");
     let papers = papers.map(|entry| entry.expect("it can be listed").path());
     let read = |path: PathBuf| (std::fs::read_to_string(&path).expect("a page can be read"), path);
     let mut pages: Vec<(String, PathBuf)> = papers.chain([docs.join("guides/simulator.md")]).map(read).collect();

@@ -3,7 +3,7 @@
 //!     cargo bench --package bruit-sim --bench scaling -- [membership|map|log|stores|lock…] [members…]
 //!
 //! Time is virtual and the seed is fixed, so every machine gets the same figures. `BRUIT_UPDATE=1` writes those of a full run into
-//! docs/design/performance.md.
+//! bench/results/bruit.md.
 
 #[path = "../../../benches/report/mod.rs"]
 mod report;
@@ -15,7 +15,7 @@ use std::time::Instant;
 use workloads::{Figure, WORKLOADS};
 
 const SIZES: [usize; 4] = [10, 100, 300, 1_000];
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/design/performance.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bench/results/bruit.md");
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
