@@ -50,7 +50,7 @@ LIST_LICENSES   = CARGO=$(CARGO) RUSTC='$(RUSTC)' $(PYTHON) packaging/licenses.p
 WHEEL_LICENSES := python/LICENSE-THIRD-PARTY
 
 .DELETE_ON_ERROR:
-.PHONY: help tools demo doc site clean
+.PHONY: help tools demo doc site diagrams clean
 
 help:
 	@echo 'make demo          five processes in C and Python form a cluster, lose a member and get it back'
@@ -59,7 +59,7 @@ help:
 	@echo 'make quick         the core tests that fail first; make quick-python does the same for Python'
 	@echo 'make lint          formatting and static checks; make fmt fixes what it can'
 	@echo 'make doc           rustdoc, including private items'
-	@echo 'make site          the manual and the API references as a website, in build/site'
+	@echo 'make site          the manual and the API references as a website, in build/site; make diagrams redraws its diagrams'
 	@echo
 	@echo 'make swarm         random simulated clusters under faults: SEEDS=$(SEEDS) FIRST=$(FIRST); see docs/design/testing.md'
 	@echo 'make mutants       finds new seeds for the mutants that a protocol change has hidden'
@@ -150,6 +150,12 @@ doc: tools
 # The generator has requirements of its own.
 site: tools
 	@$(MAKE) --no-print-directory -C packaging/site
+
+# It needs Graphviz.
+diagrams: $(patsubst %.dot,%.svg,$(wildcard docs/diagrams/*.dot))
+
+docs/diagrams/%.svg: docs/diagrams/%.dot
+	dot -Tsvg -o $@ $<
 
 clean:
 	rm -rf build target $(VENV) $(WHEEL_LICENSES)

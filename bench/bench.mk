@@ -3,7 +3,7 @@
 .PHONY: sim figures bench papers papers-full counts soak soak-features \
         $(addprefix bench-,peers regression servers memory lease consensus queues web workers stores network scaling)
 
-# With these glibc asks for huge pages, and a large simulated cluster runs much faster: docs/guides/simulator.md.
+# With these glibc asks for huge pages, and a large simulated cluster runs much faster: examples/sim/README.md.
 HUGE_PAGES = GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.mmap_threshold=33554432
 
 # The optimised build runs ten times as fast.

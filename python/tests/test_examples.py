@@ -52,8 +52,8 @@ def example():
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="it needs several loopback addresses")
 def test_the_service_of_the_readme_runs_on_three_machines(example, tmp_path):
-    service, call = re.findall(r"```python\n(.*?)```", (EXAMPLES.parents[1] / "README.md").read_text("utf-8"), re.DOTALL)
-    program = "import os, sys\n" + re.sub(r"bruit\.join\(.*\)", call.strip(), service)
+    service, queue, call = re.findall(r"```python\n(.*?)```", (EXAMPLES.parents[1] / "README.md").read_text("utf-8"), re.DOTALL)
+    program = "import os, sys\n" + re.sub(r"bruit\.join\(.*\)", call.strip(), service) + queue
     # Each stays a member, because the others need a majority.
     program += '    print("done", flush=True)\n    sys.stdin.read()\n'
     program = program.replace("10.0.0.", f"127.{random.randrange(2, 255)}.{random.randrange(255)}.")
@@ -66,8 +66,7 @@ def test_the_service_of_the_readme_runs_on_three_machines(example, tmp_path):
     assert len({machine.expect("fencing token ", 50) for machine in machines}) == 3
     for machine in machines:
         machine.expect("done")
-    assert all("b'4'\n" in machine.lines for machine in machines)
-    assert any("b'2 tea'\n" in machine.lines for machine in machines)
+    assert any("b'tea for 4'\n" in machine.lines for machine in machines)
 
 
 def test_asyncio_chat(example):

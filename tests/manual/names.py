@@ -180,7 +180,7 @@ def prefixed_names() -> set[str]:
     texts += [read(ROOT / name) for name in ("CMakeLists.txt", "packaging/prebuilt.cmake")]
     texts += re.findall(r"def \w+", read(ROOT / "python" / "src" / "bruit" / "pytest_plugin.py"))
     for path in source_files():
-        if path.suffix in (".rs", ".py", ".c", ".sh") and "manual" not in path.parts:
+        if path.suffix in (".rs", ".py", ".c", ".sh") and path.parent != ROOT / "tests" / "manual":
             texts += re.findall(r'["$]\{?BRUIT_\w+', read(path))
     return set(re.findall(r"\b(?:bruit|BRUIT)_\w+", "\n".join(texts)))
 
