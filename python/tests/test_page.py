@@ -38,6 +38,9 @@ def test_a_dead_member_comes_first(fleet, size):
         shows(tab, "#events", f"{victim.name} was declared dead")
         click(tab, "#problems .DEAD button")
         shows(tab, "#details", "declared it dead")
+        shows(tab, "#details", "reliability\t–")
+        shows(tab, "#problems .DEAD code", "bruit forget")
+        assert "`" not in tab.eval("document.body.innerText")
         assert tab.problems == []
 
 
