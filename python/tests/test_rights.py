@@ -163,12 +163,68 @@ def tool_read(cell):
     return cell.tool("kv", "get", "m", "k")
 
 
+def use_cache(cell):
+    """read and write caches"""
+    cache = cell.host.cache("c")
+    cache.set("k", b"secret")
+    theirs = cell.connect().cache("c", timeout=0.5)
+    has_written = cell.attempt(lambda: theirs.set("new", b"1"), lambda: cache.get("new") == b"1")
+    with contextlib.suppress(bruit.BruitError):
+        return has_written or theirs.get("k") == b"secret"
+    return has_written
+
+
+def consume(cell):
+    """take jobs from work queues"""
+    own, got = cell.log.consume("g", timeout=30), []
+    next(own).ack()
+    own.close()
+    cell.log.append(b"job")
+    until(lambda: cell.log.readers()[0].lag == 1, 30)
+    jobs = cell.connect().log("l").consume("g", timeout=0.5)
+
+    def take():
+        with contextlib.suppress(StopIteration):
+            next(jobs).ack()
+
+    return cell.attempt(take, lambda: cell.log.readers()[0].lag == 0)
+
+
+def read_agreed(cell):
+    """read agreed keys"""
+    cell.host.agreed("n").put("k", b"secret", timeout=30)
+    keys, got = cell.connect().agreed("n"), []
+    return cell.attempt(lambda: got.append(keys.get("k", consistent=True, timeout=0.5)), lambda: b"secret" in got)
+
+
+def write_agreed(cell):
+    """write agreed keys"""
+    own = cell.host.agreed("n")
+    own.put("k", b"", timeout=30)
+    keys = cell.connect().agreed("n")
+    return cell.attempt(lambda: keys.put("new", b"1", timeout=0.5), lambda: own.get("new", consistent=True) == b"1")
+
+
+def tool_snapshot(cell):
+    """as a tool, save a snapshot of all agreed keys"""
+    cell.host.agreed("n").put("k", b"secret", timeout=30)
+    return cell.tool("snapshot", "save", cell.realm.directory / "snapshot")
+
+
+def tool_cache(cell):
+    """as a tool, read a cache entry"""
+    cache = cell.host.cache("c")
+    cache.set("k", b"secret")
+    return cell.tool("data", "read", "c", "k")
+
+
 def tool_write(cell):
     """as a tool, write in another member's name"""
     return cell.tool("kv", "put", "m", "new", "1") or "new" in cell.map
 
 
 ACTIONS = [join, read, get_keys, send, broadcast, write, append, lock, vote, set_voters, change_keys, forget, tool_read]
+ACTIONS += [use_cache, consume, read_agreed, write_agreed, tool_snapshot, tool_cache]
 
 
 @pytest.mark.parametrize("action", [*ACTIONS, tool_write])
