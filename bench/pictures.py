@@ -1,4 +1,4 @@
-"""Draws the pictures of docs/guides/simulator.md from the scenarios in examples/sim: docs/images/*.png and *.svg.
+"""Draws the pictures of docs/guides/simulator.md and examples/sim/README.md from that directory's scenarios, into docs/images.
 
     python bench/pictures.py [FOLDER]      in a Python environment with bruit[plot]; takes a minute
 """

@@ -369,6 +369,9 @@ pub unsafe extern "C" fn bruit_node_voters(
 /// caught up and no longer depend on the old ones. Also update the option "quorum", which takes effect if all voters
 /// restart without a store in "data_dir".
 ///
+/// Old voters that crash right after a change can still show it as pending, or not at all. Start the new voters before
+/// you consider a reset.
+///
 /// \param names 1 to 9 comma-separated names, such as "a,b,d".
 /// \return BRUIT_OK, or:
 ///         - BRUIT_E_NOT_FOUND: a new voter is not a live member. Nothing changed.
@@ -394,6 +397,9 @@ pub unsafe extern "C" fn bruit_node_set_voters(
 ///
 /// Shut down the old voters first. If they are merely partitioned from this node, you get split brain: both groups
 /// grant locks until they meet, and only fencing tokens can protect your resources.
+///
+/// The call polls the current voters for about two seconds. It also fails if `names` leaves out every running voter
+/// that has the keys, or while a running voter cannot use its "data_dir".
 ///
 /// \param names 1 to 9 comma-separated names, such as "a,d,e", including this node's.
 /// \return BRUIT_OK, or:

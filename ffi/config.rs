@@ -290,6 +290,9 @@ pub unsafe extern "C" fn bruit_config_set_meta(
 /// port bound until you have freed the configuration, its copies, and any of its nodes that were never started.
 /// The TCP socket is non-blocking while the node runs. On Windows both become non-blocking, and stay so.
 ///
+/// On Linux, the node sets IP_RECVERR, IP_PKTINFO, their IPv6 equivalents and SO_RXQ_OVFL on the UDP socket, and
+/// SO_RCVBUF if "recv_buffer" is set. It restores them when it stops.
+///
 /// \param udp_fd a bound UDP socket, or -1 for none.
 /// \param tcp_fd a listening TCP socket on the same port, or -1 for none.
 /// \return BRUIT_OK, or BRUIT_E_INVALID if a descriptor is not a socket of the right type.
@@ -315,8 +318,8 @@ pub extern "C" fn bruit_config_set_runtime(config: *mut bruit_config, runtime: *
     })
 }
 
-/// Sets the log callback for nodes created from this configuration. Without one they log nothing: bruit never writes
-/// to stdout or stderr.
+/// Sets the log callback for nodes created from this configuration. Without one, a node of edition 2 writes
+/// warnings to stderr, and a node of edition 1 logs nothing.
 ///
 /// \param max_level the most verbose BRUIT_LEVEL_* to deliver, 0 to 8.
 /// \param callback replaces the previous callback. NULL disables logging.

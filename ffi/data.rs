@@ -340,8 +340,9 @@ pub unsafe extern "C" fn bruit_data_write(
     })
 }
 
-/// Blocks until other members have acknowledged a write and all of this node's earlier writes. For a CRDT, an
-/// acknowledgement means that the write is in the member's memory, not necessarily on its disk.
+/// Blocks until other members have acknowledged a write and all of this node's earlier writes. For a CRDT in
+/// edition 2, a member with a "data_dir" acknowledges after its fsync. Otherwise an acknowledgement means that the
+/// write is in the member's memory, not necessarily on its disk. With stores, the replica set is the stores.
 ///
 ///     bruit_data_put(data, "color", BRUIT_TEXT, "red", BRUIT_TEXT);
 ///     if (bruit_data_wait(data, 0, BRUIT_MAJORITY, 1000) == BRUIT_OK)

@@ -54,7 +54,7 @@ pub struct bruit_member_keys {
 ///
 /// Keys are sent encrypted with the current key, so if that key is compromised, distribute the new one through each
 /// member's configuration instead. In any case, add it to the configuration, because a restarted node starts with
-/// its configured keys.
+/// its configured keys unless it has a "keyring_file". In edition 2, a node with a "data_dir" has one by default.
 ///
 /// \param key 32 random bytes.
 /// \param flags 0 or BRUIT_KEYS_EVERYWHERE.

@@ -126,7 +126,7 @@ pub unsafe extern "C" fn bruit_data_get_event(
     })
 }
 
-/// Describes this member's replica of a log.
+/// Describes this member's replica of a log. At a client, this asks a store.
 ///
 /// \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, or BRUIT_E_IO.
 #[unsafe(no_mangle)]

@@ -160,6 +160,8 @@ pub unsafe extern "C" fn bruit_node_new(config: *const bruit_config, out: *mut *
 /// the code of all other features. See docs/guides/embedding.md.
 ///
 /// Collections, logs, caches, locks, agreed keys and requests from the CLI fail with BRUIT_E_UNSUPPORTED.
+/// A minimal member keeps no data for members that leave. A replica that restarts as one gives up its place in every
+/// replica set.
 ///
 /// \return as for bruit_node_new(), or BRUIT_E_UNSUPPORTED: "data_dir", "open", "quorum", "websocket" or "http" is set,
 ///         or a seed is a URL or needs SRV records or mDNS.

@@ -1,4 +1,6 @@
 # Builds for other platforms, and runs what Wine and qemu-user can run; see docs/operations/platforms.md. Included by the Makefile.
+# `make cross-tools FOR='cross-arm64 wheels'` installs only what those steps need, into build/cross/tools or the absolute path
+# in CROSS_TOOLS.
 
 CROSS := $(CURDIR)/packaging/cross
 WITH  := $(CROSS)/with.sh

@@ -10,7 +10,8 @@ from bruit.channels import ChannelLayer
 from channels.exceptions import ChannelFull, MessageTooLarge
 from conftest import until
 
-# docs/guides/websockets.md gives the reasons.
+# The first two inspect Redis keys and a private buffer. The layer refuses a bad prefix with InvalidError. channels_redis marks
+# the last one as an expected failure.
 EXCLUDED = ["group_key_format", "receive_buffer_respects_capacity", "reject_bad_client_prefix", "one_channel_expires_message"]
 
 ADAPTER = """

@@ -12,7 +12,8 @@ import upstream
 from conftest import until
 from web_server import Server
 
-# docs/guides/cache-backends.md gives the reasons. Some of these names also match a `test_test_…`, which does run.
+# No member knows how many keys a reset removes. Approximate windows are aligned to the wall clock, expire up to 10% late, and are
+# moving windows instead of weighted estimates. Some of these names also match a `test_test_…`, which does run.
 INEXACT = ["test_fixed_window[", "previous_window", "counter_stats", "window_stats", "moving_window_multiple_cost", "huge_cost"]
 EXCLUDED = ["storage_reset", *(f"approximate and {test} and not test_test_" for test in INEXACT)]
 SLEEPING = [*INEXACT, "expiry_", "test_sliding_window_counter[", "total_reset", "test_moving_window["]

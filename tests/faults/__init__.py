@@ -13,5 +13,5 @@
     history    the records that all of them write
     checks/    one guarantee per file, as a pure function of the history
 
-Only the members' code imports bruit, so they can run any build. docs/design/testing.md describes the options and the checks.
+Only the members' code imports bruit, so they can run any build. docs/design/testing.md describes the checks.
 """

@@ -2,6 +2,9 @@
 //!
 //! An event carries the hash of its key. A member loads the hashes from its store only when it appends with a key, so
 //! other logs pay nothing.
+//!
+//! Repeating another writer's key stores a small internal record, which takes a sequence number. Without `one_order`, a
+//! projection counts that record in `missing`.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -2,6 +2,9 @@
 //!
 //! A restoration requests every absent event, and needs a replica that has had them all. There is none for events that
 //! were appended and compacted while the other replicas were down. This list proves that those are not lost.
+//!
+//! If more events than the list covers have reached no other replica, the earlier compactions among them can appear as
+//! gaps after damage.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

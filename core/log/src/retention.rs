@@ -2,6 +2,9 @@
 //!
 //! The store drops whole spans, once all their events exceed a limit. A new reader finds the exact boundary in the
 //! first remaining span ([`Cutoff`]). A reader that is already open gets whatever is still stored.
+//!
+//! Events expire in order of arrival, and the newest stays even if it exceeds `keep_bytes`. In total order,
+//! `keep_events` keeps the last positions, but an event that arrived more than twice that many events ago can be gone.
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;

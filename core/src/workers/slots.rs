@@ -8,6 +8,8 @@
 //! | `departure` | numbers the vacated slots, because the clock can step. Absent while the slot is in use, or has crashed |
 //! | `orphan` | the slot may have data that no running worker has |
 //! | `name` | the member name that replica sets may still list |
+//!
+//! A slot keeps its writer ids until the machine or container restarts.
 
 use std::fs;
 use std::io::ErrorKind::PermissionDenied;

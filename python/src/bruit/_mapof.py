@@ -1,7 +1,7 @@
 """Nested collections: maps whose values are collections, such as one set per user.
 
 A nested map is a single collection of the inner kind with two-part keys. It costs no more than that collection, and other
-languages can read the same data (see docs/guides/crdts.md).
+languages can read the same data (include/bruit.h describes the keys).
 """
 
 from __future__ import annotations

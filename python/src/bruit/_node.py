@@ -731,8 +731,8 @@ class Node(NodeBase):
         store: a custom `LogStore`, instead of memory or `data_dir`.
 
         If the log is already open, other options or rules raise `StateError`; edition 1 ignores them. The ``keep_*`` arguments
-        and `one_order` default to the node's options of the same names; 0 removes a limit. See docs/guides/event-log.md for the
-        limits of retention, total order and access rules.
+        and `one_order` default to the node's options of the same names; 0 removes a limit. See docs/reference/replication.md
+        for the limits of retention, total order and access rules.
 
         Raises the errors of `map`, and `IoError` if the store cannot be opened.
         """

@@ -11,6 +11,9 @@
 //!
 //! A store that may have forgotten a promise keeps its log but loses its id. Its voter rejoins as a learner, like a
 //! volatile one.
+//!
+//! A store that was written under another name stays until its member gets a seat. A sole voter's keys then carry over
+//! into a new group. In an existing group, the voter does not vote until `set_voters`, which saves those keys aside.
 
 pub mod backup;
 pub mod flusher;

@@ -6,6 +6,9 @@
 //!
 //! The header is rewritten in place, so a failed write can tear it too. It holds no state, and its loss alone is not
 //! damage.
+//!
+//! After a crash, the loss of a busy voter's last few group commits can look like a torn write. It then counts as a
+//! rollback, which only a witness can detect.
 
 use alloc::boxed::Box;
 

@@ -3,6 +3,9 @@
 //! A store counts its writes, including one at every start, and each message carries the count. A run that opened the
 //! store below a count seen from another run has been restored from a backup, has lost its tail, or runs beside a
 //! clone. It may have forgotten a vote or an entry, so it must give up the store's id.
+//!
+//! If a voter with the lost writes returns after an unwitnessed rollback, it counts `quorum_recoveries`, saves its keys
+//! aside, and adopts the state of the others.
 
 use alloc::vec::Vec;
 

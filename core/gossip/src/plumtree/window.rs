@@ -1,7 +1,7 @@
 //! The retention window: keeps received broadcasts for members that missed them.
 //!
 //! `broadcast_window` bounds its size and `broadcast_keep` its age. At either bound the oldest broadcasts are dropped.
-//! docs/reference/limits.md lists all limits on broadcasts.
+//! docs/reference/limits.md lists the limits on broadcasts.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Bound::{Included, Unbounded};

@@ -97,6 +97,9 @@ impl Endpoint {
     /// `files` is the directory for the journals of collections, like a node's `data_dir`. With `None` they live in
     /// memory. The endpoint writes and syncs these files inside your calls. Returns `E_IO` if it cannot list the
     /// directory.
+    ///
+    /// An endpoint has no named readers, consumers, idempotency keys, access rules, text anchors, siblings or exchanges
+    /// on demand, and cannot `forget` a dead replica. It can be a voter for `one_order`, with its Raft state in memory.
     #[inline]
     pub fn with_data(
         config: &Config,

@@ -3,6 +3,9 @@
 //! Each copy must have the awaited event itself, and the rest of its batch. The writer's earlier events must be stored
 //! somewhere too, unless a wait has confirmed them or has reported their loss. Events that no replica of the set would
 //! have kept do not count as missing.
+//!
+//! A replica tracks a bounded number of missing ranges per writer (`holes`). Beyond that, a wait for an old event can
+//! fail although the event is stored.
 
 use alloc::vec::Vec;
 

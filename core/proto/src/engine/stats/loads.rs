@@ -1,7 +1,7 @@
 //! The size and the limit of every bounded table, queue and list.
 //!
 //! This file only reports. Each limit is enforced where the memory is used, such as in `plumtree/window.rs` for
-//! broadcasts. docs/reference/limits.md lists all limits, and what happens when one is reached.
+//! broadcasts. docs/reference/limits.md lists the limits, and what happens when one is reached.
 
 use crate::engine::Engine;
 use crate::engine::frames::PULLS_MAX;
