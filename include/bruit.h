@@ -516,6 +516,9 @@ int bruit_config_set_meta(bruit_config *config, const char *key, const void *val
  * port bound until you have freed the configuration, its copies, and any of its nodes that were never started.
  * The TCP socket is non-blocking while the node runs. On Windows both become non-blocking, and stay so.
  *
+ * On Linux, the node sets IP_RECVERR, IP_PKTINFO, their IPv6 equivalents and SO_RXQ_OVFL on the UDP socket, and
+ * SO_RCVBUF if "recv_buffer" is set. It restores them when it stops.
+ *
  * \param udp_fd a bound UDP socket, or -1 for none.
  * \param tcp_fd a listening TCP socket on the same port, or -1 for none.
  * \return BRUIT_OK, or BRUIT_E_INVALID if a descriptor is not a socket of the right type.
@@ -531,8 +534,8 @@ int bruit_config_adopt_sockets(bruit_config *config, bruit_fd udp_fd, bruit_fd t
 int bruit_config_set_runtime(bruit_config *config, bruit_runtime *runtime);
 
 /**
- * Sets the log callback for nodes created from this configuration. Without one they log nothing: bruit never writes
- * to stdout or stderr.
+ * Sets the log callback for nodes created from this configuration. Without one, a node of edition 2 writes
+ * warnings to stderr, and a node of edition 1 logs nothing.
  *
  * \param max_level the most verbose BRUIT_LEVEL_* to deliver, 0 to 8.
  * \param callback replaces the previous callback. NULL disables logging.
@@ -675,6 +678,8 @@ int bruit_node_new(const bruit_config *config, bruit_node **out);
  * the code of all other features. See docs/guides/embedding.md.
  *
  * Collections, logs, caches, locks, agreed keys and requests from the CLI fail with BRUIT_E_UNSUPPORTED.
+ * A minimal member keeps no data for members that leave. A replica that restarts as one gives up its place in every
+ * replica set.
  *
  * \return as for bruit_node_new(), or BRUIT_E_UNSUPPORTED: "data_dir", "open", "quorum", "websocket" or "http" is set,
  *         or a seed is a URL or needs SRV records or mDNS.
@@ -2595,7 +2600,7 @@ typedef struct bruit_member_keys {
  *
  * Keys are sent encrypted with the current key, so if that key is compromised, distribute the new one through each
  * member's configuration instead. In any case, add it to the configuration, because a restarted node starts with
- * its configured keys.
+ * its configured keys unless it has a "keyring_file". In edition 2, a node with a "data_dir" has one by default.
  *
  * \param key 32 random bytes.
  * \param flags 0 or BRUIT_KEYS_EVERYWHERE.
@@ -3135,8 +3140,9 @@ int bruit_data_delete(bruit_data *data, const void *key, size_t key_len);
 int bruit_data_write(bruit_data *data, const bruit_write *writes, size_t count, uint64_t *ticket);
 
 /**
- * Blocks until other members have acknowledged a write and all of this node's earlier writes. For a CRDT, an
- * acknowledgement means that the write is in the member's memory, not necessarily on its disk.
+ * Blocks until other members have acknowledged a write and all of this node's earlier writes. For a CRDT in
+ * edition 2, a member with a "data_dir" acknowledges after its fsync. Otherwise an acknowledgement means that the
+ * write is in the member's memory, not necessarily on its disk. With stores, the replica set is the stores.
  *
  *     bruit_data_put(data, "color", BRUIT_TEXT, "red", BRUIT_TEXT);
  *     if (bruit_data_wait(data, 0, BRUIT_MAJORITY, 1000) == BRUIT_OK)
@@ -3717,7 +3723,7 @@ int bruit_data_get_event(const bruit_data *data,
                          const bruit_entry **out);
 
 /**
- * Describes this member's replica of a log.
+ * Describes this member's replica of a log. At a client, this asks a store.
  *
  * \return BRUIT_OK, BRUIT_E_UNSUPPORTED if the collection is not a log, or BRUIT_E_IO.
  */
@@ -4308,6 +4314,9 @@ int bruit_node_voters(const bruit_node *node, char *buf, size_t cap, size_t *len
  * caught up and no longer depend on the old ones. Also update the option "quorum", which takes effect if all voters
  * restart without a store in "data_dir".
  *
+ * Old voters that crash right after a change can still show it as pending, or not at all. Start the new voters before
+ * you consider a reset.
+ *
  * \param names 1 to 9 comma-separated names, such as "a,b,d".
  * \return BRUIT_OK, or:
  *         - BRUIT_E_NOT_FOUND: a new voter is not a live member. Nothing changed.
@@ -4324,6 +4333,9 @@ int bruit_node_set_voters(bruit_node *node, const char *names, int timeout_ms);
  *
  * Shut down the old voters first. If they are merely partitioned from this node, you get split brain: both groups
  * grant locks until they meet, and only fencing tokens can protect your resources.
+ *
+ * The call polls the current voters for about two seconds. It also fails if `names` leaves out every running voter
+ * that has the keys, or while a running voter cannot use its "data_dir".
  *
  * \param names 1 to 9 comma-separated names, such as "a,d,e", including this node's.
  * \return BRUIT_OK, or:
